@@ -53,7 +53,7 @@ mod views;
 pub use crate::log::StorageError;
 pub use errors::{Ending, TryError};
 pub use gauges::Gauges;
-pub use leases::{Awake, Drops, LeaseHolders, Local};
+pub use leases::{Awake, Invalidation, LeaseHolders, Local};
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{
     FailureTolerance, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, member_name,

@@ -39,7 +39,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(250);
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
 const MEMBERS_TIME: Duration = Duration::from_secs(5);
 /// How long a node may take to answer a client that keeps answers: longer than a lease.
-const NEWS_TIME: Duration = Duration::from_millis(600);
+const RENEWAL_TIME: Duration = Duration::from_millis(600);
 /// How long the test of the preferred node may take.
 const TEST_TIME: Duration = Duration::from_secs(1);
 
@@ -281,15 +281,15 @@ impl Client {
     }
 
     /// Tell a node that this client has dropped what entries up to `dropped` touch, and wait for what to drop next.
-    pub(super) async fn follow_up(
+    pub(super) async fn renew_lease(
         &self,
         node: SocketAddr,
         client: u64,
         dropped: Option<u64>,
-    ) -> Result<News, TryError> {
-        let to = To { address: node, node: None, lane: Lane::News };
-        let (request, deadline) = (FollowUp { client, dropped }, Instant::now() + NEWS_TIME);
-        self.inner.links.ask(to, request, Bytes::new(), deadline).await.map(|(news, _)| news)
+    ) -> Result<Renewal, TryError> {
+        let to = To { address: node, node: None, lane: Lane::Renewal };
+        let (request, deadline) = (RenewLease { client, dropped }, Instant::now() + RENEWAL_TIME);
+        self.inner.links.ask(to, request, Bytes::new(), deadline).await.map(|(renewal, _)| renewal)
     }
 
     /// Ask one node, once.
@@ -299,7 +299,7 @@ impl Client {
         request: impl FnOnce(u32) -> C,
         deadline: Instant,
     ) -> Option<(C::Response, Bytes)> {
-        let deadline = deadline.min(Instant::now() + NEWS_TIME);
+        let deadline = deadline.min(Instant::now() + RENEWAL_TIME);
         self.try_at(&Target::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).boxed().await.ok()
     }
 

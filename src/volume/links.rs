@@ -20,7 +20,7 @@ pub(super) enum Lane {
     /// Read indexes.
     Confirm,
     /// What a client that keeps answers has to drop.
-    News,
+    Renewal,
     Small,
     Bulk,
 }

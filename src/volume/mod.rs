@@ -15,19 +15,19 @@
 //! | `nodes`, `client` | how a client sends a request: the only place that retries |
 //! | `session`, `current`, `opens`, `shared`, `keeper` | sequence numbers, files in use, and how a session is used and kept alive |
 //! | `view` | the state of one log entry, for backups |
-//! | `copies`, `following` | answers that a mount keeps, and how it learns that they are outdated |
+//! | `cache`, `lease` | answers that a mount keeps, and how it learns that they are outdated |
 //!
 //! Deliberately absent: errno, and everything else that only some front ends need.
 //!
 //! The design of sessions is from Ongaro's thesis, chapter 6.
 
+mod cache;
 mod client;
-mod copies;
 mod current;
-mod following;
 mod gate;
 mod keeper;
 mod leader;
+mod lease;
 mod limited;
 mod links;
 mod nodes;
@@ -41,8 +41,8 @@ mod shared;
 mod status;
 mod view;
 
+pub use cache::{Held, OnDrop};
 pub use client::{Client, NoAddress};
-pub use copies::{Held, OnDrop};
 pub use limited::Limited;
 pub use protocol::{Freshness, Head, KIND_FIRST};
 pub use results::{Capacity, Failure};
@@ -52,9 +52,9 @@ pub use view::View;
 
 use crate::fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId};
 use bytes::{Bytes, BytesMut};
+use cache::Cache;
 use client::Answered;
-use copies::Copies;
-use protocol::{Ask, AwaitChange, FileRange, GetCapacity, HeadTold, KeepView, ReadKept};
+use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
 use shared::Shared;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -112,22 +112,22 @@ impl Volume {
     /// changed anything in them. `on_drop` is called with what was changed, before the change completes: whoever has got answers from
     /// here must not use them any more when it returns.
     pub fn keep_answers(&self, bytes_max: u64, on_drop: OnDrop) {
-        let copies = self.shared.copies.get_or_init(|| Arc::new(Copies::new(bytes_max, on_drop)));
+        let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
-        tokio::spawn(following::follow(client, Arc::downgrade(copies), copies.wanted.clone()));
+        tokio::spawn(lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
     }
 
     /// Run a linearizable query: the answer reflects every command that completed before this call began.
     pub async fn query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
-        if let Some(copies) = self.shared.copies.get() {
-            if let Some(answer) = copies.answer(&query) {
+        if let Some(cache) = self.shared.cache.get() {
+            if let Some(answer) = cache.answer(&query) {
                 return Ok(answer?);
             }
-            if let Some(question) = copies.ask() {
-                let ask = |wait_ms| Ask { query: query.clone(), wait_ms };
-                if let Some((told, _)) = self.shared.client.ask_at(question.node, ask, deadline).await {
-                    copies.keep(question, &query, &told);
-                    return Ok(told.answer?);
+            if let Some(question) = cache.ask() {
+                let ask = |wait_ms| LeasedQuery { query: query.clone(), wait_ms };
+                if let Some((leased, _)) = self.shared.client.ask_at(question.node, ask, deadline).await {
+                    cache.keep(question, &query, &leased);
+                    return Ok(leased.answer?);
                 }
             }
         }
@@ -141,13 +141,13 @@ impl Volume {
 
     /// Hold off `on_drop` of [`Volume::keep_answers`], to pass on answers that it will take back. `None`: no answers are kept.
     pub fn hold_answers(&self) -> Option<Held<'_>> {
-        Some(self.shared.copies.get()?.hold())
+        Some(self.shared.cache.get()?.hold())
     }
 
     /// Query the state of the nearest node, however old it is. Use this for what a command checks again (`expected` inodes), or
     /// for a mount whose user chose stale reads.
     pub async fn peek(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
-        if let Some(answer) = self.shared.copies.get().and_then(|copies| copies.answer(&query)) {
+        if let Some(answer) = self.shared.cache.get().and_then(|cache| cache.answer(&query)) {
             return Ok(answer?);
         }
         self.shared.client.query(&query, Freshness::Nearest, deadline).await
@@ -203,19 +203,19 @@ impl Volume {
 
     /// Read from memory, or read whole pieces to keep them. `None`: there is no lease.
     async fn read_kept(&self, range: FileRange, deadline: Instant) -> Option<Result<(Head, Bytes), Refusal>> {
-        let copies = self.shared.copies.get()?;
-        if let Some(kept) = copies.read(range) {
+        let cache = self.shared.cache.get()?;
+        if let Some(kept) = cache.read(range) {
             return Some(Ok(kept));
         }
-        let (question, whole) = (copies.ask()?, Copies::whole_pieces(range));
-        let ask = |wait_ms| ReadKept { range: whole, wait_ms };
-        let (told, bytes) = self.shared.client.ask_at(question.node, ask, deadline).await?;
-        let HeadTold { head, dependencies } = match told {
-            Ok(told) => told,
+        let (question, whole) = (cache.ask()?, Cache::whole_pieces(range));
+        let ask = |wait_ms| LeasedRead { range: whole, wait_ms };
+        let (leased, bytes) = self.shared.client.ask_at(question.node, ask, deadline).await?;
+        let LeasedHead { head, dependencies } = match leased {
+            Ok(leased) => leased,
             Err(refusal) => return Some(Err(refusal)),
         };
         if let Some(dependencies) = dependencies {
-            copies.keep_bytes(question, whole, head, &bytes, &dependencies);
+            cache.keep_bytes(question, whole, head, &bytes, &dependencies);
         }
         let start = ((range.offset - whole.offset) as usize).min(bytes.len());
         let end = (start + range.bytes_in(head)).min(bytes.len());

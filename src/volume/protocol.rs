@@ -16,7 +16,7 @@ use crate::limits::{
     SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 use crate::net::{Message, NodeAddress, NodeId};
-use crate::raft::{Drops, MemberChange, MemberChanged, Roster, TryError};
+use crate::raft::{Invalidation, MemberChange, MemberChanged, Roster, TryError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -190,11 +190,11 @@ requests! {
     /// As `ReadIndex`, after a majority has confirmed that the node leads.
     ConfirmIndex { wait_ms: u32 } -> Index(LogIndex);
     /// From a client that keeps answers: it has dropped what entries up to `dropped` touch; `None`: it keeps nothing.
-    FollowUp { client: u64, dropped: Option<u64> } -> News(News);
+    RenewLease { client: u64, dropped: Option<u64> } -> Renewal(Renewal);
     /// As `RunQuery`, for a client that keeps answers.
-    Ask { query: Query, wait_ms: u32 } -> Told(Box<Told>);
+    LeasedQuery { query: Query, wait_ms: u32 } -> LeasedAnswer(Box<LeasedAnswer>);
     /// As `ReadFile`, for a client that keeps answers.
-    ReadKept { range: FileRange, wait_ms: u32 } -> ContentsTold(Result<HeadTold, Refusal>);
+    LeasedRead { range: FileRange, wait_ms: u32 } -> LeasedContents(Result<LeasedHead, Refusal>);
     /// The node's wall clock, in nanoseconds since 1970.
     GetClock {} -> Clock(u64);
     /// The node's metrics, in the text format of Prometheus.
@@ -211,15 +211,15 @@ requests! {
 
 /// What a client that keeps answers has to drop, and how long it may keep the others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct News {
-    pub(super) drops: Drops,
+pub(super) struct Renewal {
+    pub(super) invalidation: Invalidation,
     /// Counted from when the client sent its request. 0: it may keep nothing.
     pub(super) lease_us: u64,
 }
 
 /// An answer, and whether the client may keep it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Told {
+pub(super) struct LeasedAnswer {
     pub(super) answer: Result<Answer, Refusal>,
     /// The client may keep the answer until one of these objects is touched. `None`: it may not.
     pub(super) dependencies: Option<Vec<Object>>,
@@ -229,7 +229,7 @@ pub(super) struct Told {
 
 /// The same for the bytes of a file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct HeadTold {
+pub(super) struct LeasedHead {
     pub(super) head: Head,
     pub(super) dependencies: Option<Vec<Object>>,
 }
@@ -262,9 +262,9 @@ pub(super) enum Response {
     /// The other cases of [`TryError`].
     Failed(Failure),
     Reached(Result<(), String>),
-    News(News),
-    Told(Box<Told>),
-    ContentsTold(Result<HeadTold, Refusal>),
+    Renewal(Renewal),
+    LeasedAnswer(Box<LeasedAnswer>),
+    LeasedContents(Result<LeasedHead, Refusal>),
     Clock(u64),
     Metrics(String),
     View(Option<LogIndex>),
@@ -352,7 +352,7 @@ impl Request {
             }
             Request::ReadFile(ReadFile { freshness, .. }) => *freshness == Freshness::Confirmed,
             // The first release for which this matters does not know these and the later ones.
-            _ => self.position() >= Type::FollowUp as usize,
+            _ => self.position() >= Type::RenewLease as usize,
         }
     }
 
@@ -360,11 +360,11 @@ impl Request {
     pub(super) fn response_bytes(&self) -> usize {
         let data = match self {
             Request::ReadFile(ReadFile { range, .. })
-            | Request::ReadKept(ReadKept { range, .. })
+            | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
             Request::FetchBody(FetchBody { part }) => (part.length as usize).min(BODY_BYTES_MAX),
             Request::RunQuery(RunQuery { query, .. })
-            | Request::Ask(Ask { query, .. })
+            | Request::LeasedQuery(LeasedQuery { query, .. })
             | Request::QueryView(QueryView { query, .. }) => match query {
                 Query::ReadDirectory { limit, .. } => {
                     (*limit as usize).min(DIRECTORY_ANSWER_ENTRIES_MAX) * DIRECTORY_ENTRY_BYTES
@@ -390,7 +390,7 @@ impl Request {
         match self {
             // Its answer has one piece for each extent of a file, however many. Nodes run it themselves, for one read.
             Request::RunQuery(RunQuery { query: Query::Content { .. }, .. })
-            | Request::Ask(Ask { query: Query::Content { .. }, .. })
+            | Request::LeasedQuery(LeasedQuery { query: Query::Content { .. }, .. })
             | Request::QueryView(QueryView { query: Query::Content { .. }, .. }) => {
                 Err("clients cannot query where the bytes of a file are")
             }

@@ -7,7 +7,7 @@
 use super::gate::ReadGate;
 use super::leader::LeaderPath;
 use super::links::{Lane, To};
-use super::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, HeadTold, READ_BYTES_MAX, Told};
+use super::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX};
 use super::results::{Capacity, Tried};
 use crate::fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
 use crate::raft::{Local, Replica, StorageError, TryError};
@@ -84,7 +84,7 @@ impl Reader {
 
     pub(super) async fn query(&self, query: &Query, freshness: Freshness, deadline: Instant) -> Tried<Answer> {
         match freshness {
-            Freshness::Linearizable => Ok(self.tell(query, deadline).await?.answer),
+            Freshness::Linearizable => Ok(self.leased_answer(query, deadline).await?.answer),
             _ => Ok(self.state(freshness, deadline).await?.answer(query)),
         }
     }
@@ -113,22 +113,22 @@ impl Reader {
     }
 
     /// A linearizable answer, for a client that may keep it.
-    pub(super) async fn tell(&self, query: &Query, deadline: Instant) -> Result<Told, TryError> {
+    pub(super) async fn leased_answer(&self, query: &Query, deadline: Instant) -> Result<LeasedAnswer, TryError> {
         self.replica.going_on()?;
-        let tell = |state: &Arc<State>| {
+        let leased_answer = |state: &Arc<State>| {
             let answer = state.answer(query);
             let dependencies = state.dependencies(query, &answer);
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
-            (Told { answer, dependencies: None, without_xattrs }, dependencies)
+            (LeasedAnswer { answer, dependencies: None, without_xattrs }, dependencies)
         };
-        match self.replica.leases().answer(deadline, tell).await {
-            Some(Local { value, dependencies }) => Ok(Told { dependencies, ..value }),
-            None => Ok(tell(&self.state(Freshness::Linearizable, deadline).await?).0),
+        match self.replica.leases().answer(deadline, leased_answer).await {
+            Some(Local { value, dependencies }) => Ok(LeasedAnswer { dependencies, ..value }),
+            None => Ok(leased_answer(&self.state(Freshness::Linearizable, deadline).await?).0),
         }
     }
 
     /// At most [`READ_BYTES_MAX`] bytes of a file, linearizable, for a client that may keep them.
-    pub(super) async fn read_kept(&self, range: FileRange, deadline: Instant) -> Tried<(HeadTold, Bytes)> {
+    pub(super) async fn read_kept(&self, range: FileRange, deadline: Instant) -> Tried<(LeasedHead, Bytes)> {
         self.replica.going_on()?;
         let query = content_query(range);
         let find = |state: &Arc<State>| {
@@ -145,14 +145,14 @@ impl Reader {
         Ok(read.map(|(head, bytes)| {
             // If the content was replaced while it was read, the bytes are newer than the state.
             let dependencies = dependencies.filter(|_| version == Ok(head.version));
-            (HeadTold { head, dependencies }, bytes)
+            (LeasedHead { head, dependencies }, bytes)
         }))
     }
 
     /// At most [`READ_BYTES_MAX`] bytes.
     pub(super) async fn read(&self, range: FileRange, freshness: Freshness, deadline: Instant) -> Tried<(Head, Bytes)> {
         if freshness == Freshness::Linearizable {
-            return Ok(self.read_kept(range, deadline).await?.map(|(told, bytes)| (told.head, bytes)));
+            return Ok(self.read_kept(range, deadline).await?.map(|(leased, bytes)| (leased.head, bytes)));
         }
         let state = self.state(freshness, deadline).await?;
         self.read_from(state, &content_query(range), deadline).await

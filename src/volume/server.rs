@@ -195,17 +195,19 @@ impl Server {
             Request::ConfirmIndex(ConfirmIndex { wait_ms }) => {
                 respond::<ConfirmIndex>(within(deadline(wait_ms), replica.confirmed_index()).await)
             }
-            Request::FollowUp(FollowUp { client, dropped }) => {
-                let (drops, lease) = replica.leases().follow_up(client, dropped).await;
-                respond::<FollowUp>(Ok(News { drops, lease_us: lease.as_micros() as u64 }))
+            Request::RenewLease(RenewLease { client, dropped }) => {
+                let (invalidation, lease) = replica.leases().renew_lease(client, dropped).await;
+                respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
             }
-            Request::Ask(Ask { query, wait_ms }) => {
-                let answer = reader.tell(&query, self.patience(deadline(wait_ms))).map_ok(Box::new).boxed();
-                respond::<Ask>(self.unless_leaderless(Freshness::Linearizable, answer).await)
+            Request::LeasedQuery(LeasedQuery { query, wait_ms }) => {
+                let answer = reader.leased_answer(&query, self.patience(deadline(wait_ms))).map_ok(Box::new).boxed();
+                respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)
             }
-            Request::ReadKept(ReadKept { range, wait_ms }) => {
+            Request::LeasedRead(LeasedRead { range, wait_ms }) => {
                 let read = reader.read_kept(range, self.patience(deadline(wait_ms))).boxed();
-                return respond_with_bytes::<ReadKept, _>(self.unless_leaderless(Freshness::Linearizable, read).await);
+                return respond_with_bytes::<LeasedRead, _>(
+                    self.unless_leaderless(Freshness::Linearizable, read).await,
+                );
             }
             Request::GetClock(_) => {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -1,7 +1,7 @@
 //! The parts of a volume, and how it submits a command in its session.
 
+use super::cache::Cache;
 use super::client::Client;
-use super::copies::Copies;
 use super::current::CurrentSession;
 use super::opens::Opens;
 use super::protocol::{Executed, check_body};
@@ -27,7 +27,7 @@ pub(super) struct Shared {
     pub(super) current: CurrentSession,
     pub(super) opens: Mutex<Opens>,
     /// Set if this volume keeps answers.
-    pub(super) copies: OnceLock<Arc<Copies>>,
+    pub(super) cache: OnceLock<Arc<Cache>>,
     /// The cluster has asked about orphans.
     pub(super) asked: Notify,
     in_flight: Semaphore,
@@ -36,8 +36,8 @@ pub(super) struct Shared {
 impl Shared {
     pub(super) fn new(client: Client, label: &str) -> Shared {
         let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
-        let (copies, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
-        Shared { client, current, opens, copies, asked, in_flight }
+        let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
+        Shared { client, current, opens, cache, asked, in_flight }
     }
 
     pub(super) async fn submit(

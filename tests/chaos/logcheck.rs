@@ -85,7 +85,7 @@ struct Replay {
 
 /// The result of checking a history against a log.
 #[derive(Default)]
-pub struct Verdict {
+pub struct Findings {
     pub wrong: Vec<String>,
     /// How many requests were repeated.
     pub repeated: usize,
@@ -102,7 +102,7 @@ struct Session {
     done: BTreeMap<u64, String>,
 }
 
-pub fn check(log: &Printed, agreed: u64, history: &History) -> Verdict {
+pub fn check(log: &Printed, agreed: u64, history: &History) -> Findings {
     let begins_at = log.keys().next().copied().filter(|first| *first > 1);
     let mut replay = Replay { begins_at, ..Replay::default() };
     let mut entries = Vec::new();
@@ -119,7 +119,7 @@ pub fn check(log: &Printed, agreed: u64, history: &History) -> Verdict {
     }
     entries.iter().for_each(|(index, entry)| replay.entry(*index, entry));
     replay.check(&checked);
-    Verdict { wrong: replay.wrong, repeated: replay.repeated, begins_at, checked: checked.len() }
+    Findings { wrong: replay.wrong, repeated: replay.repeated, begins_at, checked: checked.len() }
 }
 
 /// The first request of these calls in each session. A session numbers its requests in order, so all later ones are new as well,

@@ -129,9 +129,9 @@ const ANSWERS: [(&str, &str); 23] = [
     ("StartScrub", DENIED),
     ("TestAddress", DENIED),
     ("ConfirmIndex", DENIED),
-    ("FollowUp", ""),
-    ("Ask", ""),
-    ("ReadKept", ""),
+    ("RenewLease", ""),
+    ("LeasedQuery", ""),
+    ("LeasedRead", ""),
     ("RunQuery, confirmed", "05"),
 ];
 

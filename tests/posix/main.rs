@@ -153,9 +153,9 @@ fn run_all(chosen: &[Check]) -> bool {
     let begun = Instant::now();
     for (number, check) in chosen.iter().enumerate() {
         match run(&places, number, check) {
-            Verdict::Passed => passed += 1,
-            Verdict::Failed => failed += 1,
-            Verdict::Skipped => skipped += 1,
+            Status::Passed => passed += 1,
+            Status::Failed => failed += 1,
+            Status::Skipped => skipped += 1,
         }
     }
     let seconds = begun.elapsed().as_secs_f64();
@@ -179,13 +179,13 @@ fn end(cluster: Cluster, failed: bool) {
     }
 }
 
-enum Verdict {
+enum Status {
     Passed,
     Failed,
     Skipped,
 }
 
-fn run(places: &[PathBuf], number: usize, check: &Check) -> Verdict {
+fn run(places: &[PathBuf], number: usize, check: &Check) -> Status {
     let begun = Instant::now();
     let fixture = catch_unwind(|| Fixture::new(places, number)).unwrap_or_else(|_| {
         panic!("cannot create a directory for {}: {}", check.name, panics());
@@ -194,9 +194,9 @@ fn run(places: &[PathBuf], number: usize, check: &Check) -> Verdict {
     let seconds = begun.elapsed().as_secs_f64();
     let (notes, skipped) = fixture.end();
     let (verdict, word) = match (&outcome, &skipped) {
-        (Err(_), _) => (Verdict::Failed, "FAIL".to_owned()),
-        (Ok(()), Some(reason)) => (Verdict::Skipped, format!("skipped: {reason}")),
-        (Ok(()), None) => (Verdict::Passed, "ok".to_owned()),
+        (Err(_), _) => (Status::Failed, "FAIL".to_owned()),
+        (Ok(()), Some(reason)) => (Status::Skipped, format!("skipped: {reason}")),
+        (Ok(()), None) => (Status::Passed, "ok".to_owned()),
     };
     println!("{:<62} {seconds:6.1} s  {word}", check.name);
     for note in notes {

@@ -16,7 +16,7 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
 /// The fastest of so many round trips counts: the others waited for something else.
 const ROUND_TRIPS: usize = 5;
 
-/// What one node told.
+/// What one node reported.
 pub struct Probe {
     address: SocketAddr,
     /// `Err`: why there was no response.
@@ -114,7 +114,9 @@ pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     let found: Vec<Finding> = off.collect();
     match (found.is_empty(), clocks.is_empty()) {
         (false, _) => found,
-        (true, true) => vec![check.skipped("no node told its time: they do not respond, or run an earlier release")],
+        (true, true) => {
+            vec![check.skipped("no node reported its time: they do not respond, or run an earlier release")]
+        }
         (true, false) => vec![check.good(format!("the nodes differ by less than {CLOCK_MAX:?} from this machine"))],
     }
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use std::time::Instant;
 
 /// What one entry touches. `None`: anything.
-type News = (u64, Option<Arc<[Object]>>);
+type Touched = (u64, Option<Arc<[Object]>>);
 
 #[derive(Default)]
 pub struct Clients {
     leases: BTreeMap<u64, Lease>,
     /// What the clients with a lease have not all dropped yet, oldest first.
-    news: VecDeque<News>,
+    pending: VecDeque<Touched>,
 }
 
 struct Lease {
@@ -27,7 +27,7 @@ struct Lease {
 
 /// What a client is to drop. `None`: all that it keeps.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Drops {
+pub struct Invalidation {
     pub through: u64,
     pub objects: Option<Vec<Object>>,
 }
@@ -36,7 +36,7 @@ impl Clients {
     pub fn add(&mut self, found: Vec<(u64, Option<Vec<Object>>)>, now: Instant) {
         self.remove_ended(now);
         if !self.leases.is_empty() {
-            self.news.extend(found.into_iter().map(|(index, objects)| (index, objects.map(Arc::from))));
+            self.pending.extend(found.into_iter().map(|(index, objects)| (index, objects.map(Arc::from))));
         }
     }
 
@@ -66,7 +66,7 @@ impl Clients {
             lease.dropped = lease.dropped.max(dropped);
         }
         let known = self.leases.values().map(|lease| lease.dropped).min().unwrap_or(u64::MAX);
-        while self.news.pop_front_if(|(index, _)| *index <= known).is_some() {}
+        while self.pending.pop_front_if(|(index, _)| *index <= known).is_some() {}
     }
 
     /// Whether this client has a lease and nothing to drop.
@@ -77,11 +77,11 @@ impl Clients {
 
     /// Give the client a lease, or extend the one that it has, and tell it what to drop. `received`: the last entry that this node
     /// has received. The answers that a new client gets contain what they depend on of all entries up to there.
-    pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Drops {
+    pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
             self.leases.insert(client, Lease { dropped: received, until });
-            return Drops { through: received, objects: None };
+            return Invalidation { through: received, objects: None };
         };
         lease.until = lease.until.max(until);
         let dropped = lease.dropped;
@@ -89,7 +89,7 @@ impl Clients {
             all.extend_from_slice(objects.as_ref()?);
             Some(all)
         });
-        Drops { through: self.after(dropped).last().map_or(dropped, |(index, _)| *index), objects }
+        Invalidation { through: self.after(dropped).last().map_or(dropped, |(index, _)| *index), objects }
     }
 
     /// The client keeps nothing any more.
@@ -97,14 +97,14 @@ impl Clients {
         self.leases.remove(&client);
     }
 
-    fn after(&self, dropped: u64) -> impl Iterator<Item = &News> {
-        self.news.range(self.news.partition_point(|(index, _)| *index <= dropped)..)
+    fn after(&self, dropped: u64) -> impl Iterator<Item = &Touched> {
+        self.pending.range(self.pending.partition_point(|(index, _)| *index <= dropped)..)
     }
 
     fn remove_ended(&mut self, now: Instant) {
         self.leases.retain(|_, lease| lease.until > now);
         if self.leases.is_empty() {
-            self.news.clear();
+            self.pending.clear();
         }
     }
 }

@@ -25,7 +25,7 @@ mod touches;
 mod trust;
 
 pub use awake::Awake;
-pub use clients::Drops;
+pub use clients::Invalidation;
 pub use trust::Trust;
 
 use super::peers::messages::{LeaseAnswer, LeaseRequest};
@@ -312,8 +312,8 @@ impl Leases {
     /// A client has dropped what entries up to `dropped` touch; `None`: it keeps nothing, and wants no lease. Returns what it is to
     /// drop next, as soon as there is something or its lease is to be renewed, and for how long from the beginning of this call it
     /// may keep answers.
-    pub async fn follow_up(&self, client: u64, dropped: Option<u64>) -> (Drops, Duration) {
-        let (arrived, none) = (Instant::now(), (Drops { through: 0, objects: None }, Duration::ZERO));
+    pub async fn renew_lease(&self, client: u64, dropped: Option<u64>) -> (Invalidation, Duration) {
+        let (arrived, none) = (Instant::now(), (Invalidation { through: 0, objects: None }, Duration::ZERO));
         match dropped {
             Some(dropped) => self.state.lock().clients.drop_through(client, dropped, arrived),
             None => self.state.lock().clients.remove(client),

@@ -47,15 +47,15 @@ impl Leases {
     }
 
     /// As leader, tell the others how far they may apply. openraft sends each commit index only once.
-    pub async fn tell_announced(&self, peers: &Peers, own: NodeId) -> Infallible {
+    pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> Infallible {
         let mut changed = self.changed.subscribe();
-        let mut told = 0;
+        let mut last_sent = 0;
         loop {
             changed.mark_unchanged();
-            match self.to_announce(own, told) {
+            match self.to_announce(own, last_sent) {
                 Some(id) => {
-                    told = id.index;
-                    tell_all(peers, id);
+                    last_sent = id.index;
+                    broadcast(peers, id);
                 }
                 None => self.next_end_or(changed.changed()).await,
             }
@@ -108,7 +108,7 @@ impl Leases {
     }
 
     /// The last entry that this leader has withheld from the others, and that they may apply now.
-    fn to_announce(&self, own: NodeId, told: u64) -> Option<LogId> {
+    fn to_announce(&self, own: NodeId, last_sent: u64) -> Option<LogId> {
         let leader = self.trust.leader();
         let mut state = self.state.lock();
         let Some(leader) = leader.filter(|leader| leader.node_id == own) else {
@@ -120,12 +120,12 @@ impl Leases {
         if announced >= withheld {
             state.withheld = 0;
         }
-        (withheld > 0 && announced > told && announced >= state.touches.term_began)
+        (withheld > 0 && announced > last_sent && announced >= state.touches.term_began)
             .then(|| LogId::new(leader, announced))
     }
 }
 
-fn tell_all(peers: &Peers, id: LogId) {
+fn broadcast(peers: &Peers, id: LogId) {
     let vote = Vote { leader_id: id.leader_id, committed: true };
     let request = AppendRequest { vote, prev_log_id: Some(id), leader_commit: Some(id), entries: Vec::new() };
     let Ok(message) = messages::append_message(&request) else { return };

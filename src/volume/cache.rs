@@ -6,14 +6,13 @@
 //!
 //! Never kept: the result of this client's own changes. The client hears of its changes like everybody else.
 
-use super::protocol::{FileRange, Head, News, Told};
+use super::protocol::{FileRange, Head, LeasedAnswer, Renewal};
 use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, words};
-use crate::raft::{Awake, Drops};
+use crate::raft::{Awake, Invalidation};
 use crate::seeded::{Bug, planted};
 use bytes::{Bytes, BytesMut};
 use parking_lot::{RwLock, RwLockReadGuard};
 use quick_cache::Weighter;
-use quick_cache::sync::Cache;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -35,12 +34,12 @@ const MARGIN: f64 = 0.1;
 /// Called before the client confirms that it has dropped what was touched; `None`: everything.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 
-pub struct Copies {
+pub struct Cache {
     lease: RwLock<Lease>,
-    kept: Cache<Key, Arc<Copy>, Weight>,
+    kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
     awake: Awake,
     on_drop: OnDrop,
-    /// An answer was asked for since the last call of [`Copies::was_used`].
+    /// An answer was asked for since the last call of [`Cache::was_used`].
     is_used: AtomicBool,
     pub(super) wanted: Arc<Notify>,
 }
@@ -51,7 +50,7 @@ enum Key {
     Piece(Ino, u64),
 }
 
-struct Copy {
+struct Cached {
     asked: u64,
     dependencies: Arc<[Object]>,
     value: Value,
@@ -86,12 +85,12 @@ pub(super) struct Question {
 
 /// While this exists, nothing is dropped.
 pub struct Held<'a> {
-    copies: &'a Copies,
+    cache: &'a Cache,
     lease: RwLockReadGuard<'a, Lease>,
 }
 
-impl Weighter<Key, Arc<Copy>> for Weight {
-    fn weight(&self, _: &Key, copy: &Arc<Copy>) -> u64 {
+impl Weighter<Key, Arc<Cached>> for Weight {
+    fn weight(&self, _: &Key, copy: &Arc<Cached>) -> u64 {
         let bytes = match &copy.value {
             Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Piece(_, bytes) => bytes.len(),
             Value::Answer(_) => 0,
@@ -105,7 +104,7 @@ impl Lease {
         self.time.is_some_and(|(from, until)| Instant::now() < until && awake.since(from))
     }
 
-    fn is_current(&self, copy: &Copy) -> bool {
+    fn is_current(&self, copy: &Cached) -> bool {
         let is_touched = |object| self.touched.get(object).is_some_and(|touched| *touched > copy.asked);
         let is_touched = copy.dependencies.iter().any(is_touched) && !planted(Bug::KeptOvertaken);
         copy.asked >= self.first && !is_touched
@@ -115,37 +114,37 @@ impl Lease {
 impl Held<'_> {
     /// For how long the kernel may keep these attributes as the answer to a query.
     pub fn time(&self, query: &Query, attributes: &Attributes) -> Duration {
-        let Held { copies, lease } = self;
-        let is_kept = copies.kept_answer(lease, query) == Some(Ok(Answer::Attributes(*attributes)));
-        let end = lease.time.filter(|_| is_kept && lease.is_valid(&copies.awake)).map(|(_, until)| until);
+        let Held { cache, lease } = self;
+        let is_kept = cache.kept_answer(lease, query) == Some(Ok(Answer::Attributes(*attributes)));
+        let end = lease.time.filter(|_| is_kept && lease.is_valid(&cache.awake)).map(|(_, until)| until);
         let left = end.map(|until| until.saturating_duration_since(Instant::now()).saturating_sub(KERNEL_MARGIN));
         left.unwrap_or_default()
     }
 }
 
-impl Drop for Copies {
+impl Drop for Cache {
     fn drop(&mut self) {
         // Its task ends.
         self.wanted.notify_one();
     }
 }
 
-impl Copies {
-    pub(super) fn new(bytes_max: u64, on_drop: OnDrop) -> Copies {
-        let kept = Cache::with_weighter(bytes_max as usize / (2 * ANSWER_BYTES), bytes_max, Weight);
+impl Cache {
+    pub(super) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
+        let kept = quick_cache::sync::Cache::with_weighter(bytes_max as usize / (2 * ANSWER_BYTES), bytes_max, Weight);
         let (lease, awake, wanted) = (RwLock::default(), Awake::new(), Arc::default());
-        Copies { lease, kept, awake, on_drop, is_used: AtomicBool::new(false), wanted }
+        Cache { lease, kept, awake, on_drop, is_used: AtomicBool::new(false), wanted }
     }
 
     // --- the lease
 
     /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers. `is_new`: the
     /// lease begins with it.
-    pub(super) fn take(&self, node: SocketAddr, news: &News, sent: Instant, is_new: bool) {
-        let until = sent + Duration::from_micros(news.lease_us).mul_f64(1.0 - MARGIN);
+    pub(super) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) {
+        let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - MARGIN);
         let mut lease = self.lease.write();
         let continues = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
-        let Drops { objects, .. } = &news.drops;
+        let Invalidation { objects, .. } = &renewal.invalidation;
         let objects = objects.as_deref().filter(|_| continues && lease.touched.len() < TOUCHED_MAX);
         lease.now += 1;
         let now = lease.now;
@@ -217,24 +216,24 @@ impl Copies {
         }
     }
 
-    fn kept(&self, lease: &Lease, key: &Key) -> Option<Arc<Copy>> {
+    fn kept(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
         self.kept.get(key).filter(|copy| lease.is_current(copy))
     }
 
     /// Keep an answer, if the node allows it.
-    pub(super) fn keep(&self, question: Question, query: &Query, told: &Told) {
-        let Some(dependencies) = &told.dependencies else { return };
+    pub(super) fn keep(&self, question: Question, query: &Query, leased: &LeasedAnswer) {
+        let Some(dependencies) = &leased.dependencies else { return };
         let (asked, dependencies) = (question.asked, Arc::<[Object]>::from(&dependencies[..]));
-        match (&told.answer, query) {
+        match (&leased.answer, query) {
             (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
-                entries.iter().for_each(|entry| self.keep_entry(question, *ino, entry, &told.without_xattrs));
+                entries.iter().for_each(|entry| self.keep_entry(question, *ino, entry, &leased.without_xattrs));
             }
             (Ok(Answer::Attributes(attributes)), _) => {
-                self.keep_attributes(question, query.clone(), *attributes, &dependencies, &told.without_xattrs);
+                self.keep_attributes(question, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
             }
             (answer, _) => {
                 let value = Value::Answer(answer.clone());
-                self.kept.insert(Key::Answer(query.clone()), Arc::new(Copy { asked, dependencies, value }));
+                self.kept.insert(Key::Answer(query.clone()), Arc::new(Cached { asked, dependencies, value }));
             }
         }
     }
@@ -255,7 +254,7 @@ impl Copies {
         without_xattrs: &[Ino],
     ) {
         let copy =
-            |value| Arc::new(Copy { asked, dependencies: dependencies.clone(), value: Value::Answer(Ok(value)) });
+            |value| Arc::new(Cached { asked, dependencies: dependencies.clone(), value: Value::Answer(Ok(value)) });
         let (ino, found) = (attributes.ino, copy(Answer::Attributes(attributes)));
         self.kept.insert(Key::Answer(Query::Attributes { ino }), found.clone());
         self.kept.insert(Key::Answer(query), found);
@@ -266,7 +265,7 @@ impl Copies {
     }
 
     pub(super) fn hold(&self) -> Held<'_> {
-        Held { copies: self, lease: self.lease.read() }
+        Held { cache: self, lease: self.lease.read() }
     }
 
     // --- contents
@@ -326,7 +325,7 @@ impl Copies {
                 return;
             }
             let value = Value::Piece(head, bytes.slice((from - offset) as usize..(to - offset) as usize));
-            let copy = Copy { asked: question.asked, dependencies: dependencies.clone(), value };
+            let copy = Cached { asked: question.asked, dependencies: dependencies.clone(), value };
             self.kept.insert(Key::Piece(ino, number), Arc::new(copy));
         }
     }
