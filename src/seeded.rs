@@ -29,6 +29,8 @@ pub enum Bug {
     UnlinkWithoutCheck,
     /// Damaged records that were acknowledged are taken for a torn write and truncated.
     TruncatedDamage,
+    /// A leader is trusted although no majority has responded to it recently.
+    TrustWithoutMajority,
     /// A restarted voter votes at once, although it may have promised a leader not to.
     VoteAfterRestart,
     /// A leader transfers its leadership while its leases last.
@@ -37,16 +39,22 @@ pub enum Bug {
     AnnouncedUnheard,
     /// The holder of a new lease answers before it has applied what was shown earlier.
     LeaseWithoutFirst,
-    /// A node reports entries as heard before its clients have dropped what they touch, and tells the clients late.
+    /// A node reports entries as heard before its clients have dropped what they touch.
     HeardBeforeClients,
     /// The holder of a lease answers although an entry that it has heard is missing.
     HeardNotAwaited,
     /// A client keeps an answer that an entry has overtaken.
     KeptOvertaken,
+    /// A client drops what its own change touches before it sends the change, and not when its node asks for it.
+    WriterNotInvalidated,
+    /// A client that has lost its node keeps its answers under the next lease.
+    KeptFromEarlierLease,
+    /// Leases continue after the machine has slept.
+    LeaseOutlastsSleep,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 18] = [
+    pub const ALL: [Bug; 22] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -58,6 +66,7 @@ impl Bug {
         Bug::CasNotAtomic,
         Bug::UnlinkWithoutCheck,
         Bug::TruncatedDamage,
+        Bug::TrustWithoutMajority,
         Bug::VoteAfterRestart,
         Bug::TransferAtOnce,
         Bug::AnnouncedUnheard,
@@ -65,6 +74,9 @@ impl Bug {
         Bug::HeardBeforeClients,
         Bug::HeardNotAwaited,
         Bug::KeptOvertaken,
+        Bug::WriterNotInvalidated,
+        Bug::KeptFromEarlierLease,
+        Bug::LeaseOutlastsSleep,
     ];
 }
 

@@ -3,6 +3,8 @@
 
 #[path = "mount/access_lists.rs"]
 mod access_lists;
+#[path = "mount/caches.rs"]
+mod caches;
 #[path = "mount/commands.rs"]
 mod commands;
 #[path = "mount/logs.rs"]
@@ -16,6 +18,7 @@ use keelfs::fuse::table::mounted_at;
 use keelfs::fuse::{self, Mount, MountOptions};
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
 use keelfs::raft::Timing;
+use keelfs::volume::Client;
 use rustix::fs::{FlockOperation, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -72,9 +75,10 @@ impl Mounted {
     fn mount_at(&mut self, name: &str, options: MountOptions) -> Mount {
         let path = self.directory.path().join(name);
         fs::create_dir_all(&path).expect("a directory to mount at");
-        let (node, runtime) = (&mut self.node, &self.runtime);
-        let volume = runtime.block_on(async { node.volume("test") });
-        fuse::mount(volume, runtime.handle().clone(), &path, options).expect("a mount")
+        // Only a client with a connection gets leases, and caches anything.
+        let client = Client::new(vec![self.address], uuid::Uuid::nil()).expect("a client");
+        let volume = self.runtime.block_on(async { client.volume("test") });
+        fuse::mount(volume, self.runtime.handle().clone(), &path, options).expect("a mount")
     }
 
     /// The same name on both mounts.
@@ -148,6 +152,7 @@ fn two_mounts_behave_like_one_file_system() {
     an_unlinked_file_exists_while_it_is_open(&mounted);
     a_mapped_page_is_not_appended(&mounted);
     access_lists::all(&mounted);
+    caches::all(&mounted);
     pages::all(&mut mounted);
     strangers::all(&mut mounted);
     mounted.stop();

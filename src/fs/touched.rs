@@ -11,7 +11,7 @@ use super::query::{Answer, Query};
 use super::reply::Refusal;
 use super::state::State;
 use super::types::{Attributes, FileKind, Ino, Name};
-use super::words;
+use super::words::{self, Virtual};
 use serde::{Deserialize, Serialize};
 
 /// A part of the state that entries touch and answers depend on.
@@ -83,9 +83,10 @@ impl State {
         ephemerals.flat_map(|(_, ino)| self.around(*ino)).chain(orphans.into_iter().map(Object::Inode)).collect()
     }
 
-    /// An inode and the directories in which it has names.
+    /// An inode, its names, and their directories.
     fn around(&self, ino: Ino) -> impl Iterator<Item = Object> + '_ {
-        [Object::Inode(ino)].into_iter().chain(self.links_of(ino).map(|(parent, _)| Object::Inode(parent)))
+        let names = self.links_of(ino).flat_map(|(parent, name)| [Object::Inode(parent), Object::Name(parent, name)]);
+        [Object::Inode(ino)].into_iter().chain(names)
     }
 
     /// What an answer of this state depends on. `None`: on the time, on too much, or on an inode that this state does not have.
@@ -106,7 +107,7 @@ impl State {
                 self.add_inode(*ino, &mut found);
                 entries.iter().for_each(|entry| self.add_inode(entry.attributes.ino, &mut found));
             }
-            (Query::Xattr { name, .. }, _) if words::virtual_name(name).is_some() => return None,
+            (Query::Xattr { name, .. }, _) if is_volatile(name, answer) => return None,
             (Query::Xattr { ino, .. }, Ok(_) | Err(Refusal::NoSuchXattr))
             | (
                 Query::ReadLink { ino }
@@ -128,6 +129,15 @@ impl State {
     /// Whether this inode has neither extended attributes nor access lists.
     pub fn has_no_xattrs(&self, ino: Ino) -> bool {
         self.inodes.get(&ino).is_some_and(|inode| inode.xattr_bytes == 0)
+    }
+}
+
+/// Whether this answer about an extended attribute may change although its inode is not touched: with the time, or with a lock.
+fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
+    match words::virtual_name(name).map(Virtual::named) {
+        None | Some(Some(Virtual::Version)) => false,
+        Some(Some(Virtual::Ttl)) => answer.is_ok(),
+        Some(_) => true,
     }
 }
 

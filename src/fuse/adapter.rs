@@ -8,9 +8,8 @@ use super::activity::Begun;
 use super::attributes;
 use super::call::{Call, Mounted};
 use super::directory::Listing;
-use super::forget;
-use super::invalidate;
 use super::locks::LockRequest;
+use super::notifier::PRUNES_SINCE;
 use super::options::MountOptions;
 use super::permissions::NOBODY;
 use super::respond::Respond;
@@ -104,11 +103,8 @@ impl Adapter {
             tracing::error!("this kernel does not pass locks to FUSE file systems: upgrade to Linux 3.1 or later");
             return Err(std::io::Error::from_raw_os_error(libc::EPROTONOSUPPORT));
         }
-        if config.kernel_abi() >= forget::SUPPORTED_SINCE {
+        if config.kernel_abi() >= PRUNES_SINCE {
             self.mounted.handles.set_forgets_on_request();
-        }
-        if config.kernel_abi() >= invalidate::SUPPORTED_SINCE {
-            self.mounted.handles.set_drops_names();
         }
         self.supports_acls = config.capabilities().contains(ACCESS_LISTS);
         if !self.supports_acls {

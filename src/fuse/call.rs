@@ -1,9 +1,12 @@
 //! The context of one request: the caller, the deadline, and the calls to the volume.
 
 use super::activity::Activity;
+use super::cached_attributes::CachedAttributes;
+use super::cached_names::CachedNames;
 use super::errno::{Kind, of_failure};
 use super::handles::Handles;
 use super::lock_table::LockTable;
+use super::notifier::Notifier;
 use super::overlay::Overlay;
 use super::pages::Pages;
 use crate::fs::{Answer, Attributes, Command, Credentials, Ino, Query, Reply, SessionId};
@@ -20,6 +23,9 @@ pub struct Mounted {
     /// The directory of the tree that is mounted.
     pub root: Ino,
     pub handles: Arc<Handles>,
+    pub notifier: Arc<Notifier>,
+    pub cached_attributes: CachedAttributes,
+    pub cached_names: CachedNames,
     pub locks: Arc<LockTable>,
     pub overlay: Arc<Overlay>,
     pub runtime: tokio::runtime::Handle,

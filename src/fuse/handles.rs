@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::sync::Notify;
 
 pub struct Handles {
     volume: Volume,
@@ -27,17 +28,28 @@ pub struct Handles {
     held: Mutex<HashMap<Ino, Held>>,
     /// The kernel forgets unused inodes on request.
     forgets_on_request: AtomicBool,
-    /// The kernel drops all names on request, so it may keep them.
-    drops_names: AtomicBool,
-    /// By directory, the names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it
-    /// knows the directory.
-    names: Mutex<HashMap<Ino, HashSet<Box<[u8]>>>>,
+    /// The kernel should not know more inodes than this, and no more names are recorded.
+    known_max: usize,
+    /// Notified when it knows more.
+    pub crowded: Notify,
+    /// Notified when it has forgotten one.
+    pub forgotten: Notify,
+    names: Mutex<Names>,
     /// By handle of an open directory, the cookie at which its current listing ends.
     listing_ends: Mutex<HashMap<u64, u64>>,
 }
 
 /// Limit of names that are recorded for one directory. The kernel may keep a directory with more until it needs the memory.
 const NAMES_MAX: usize = 10_000;
+/// The kernel may know one inode for so many bytes of the mount option `memory`. Its records take about a tenth of that.
+const BYTES_PER_INODE: u64 = 2048;
+
+/// The names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it knows the directory.
+#[derive(Default)]
+struct Names {
+    by_directory: HashMap<Ino, HashSet<Box<[u8]>>>,
+    count: usize,
+}
 
 /// The kernel's references to one inode.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,14 +68,16 @@ struct Held {
 }
 
 impl Handles {
-    pub fn new(volume: Volume, overlay: Arc<Overlay>) -> Arc<Handles> {
+    pub fn new(volume: Volume, overlay: Arc<Overlay>, memory_bytes: u64) -> Arc<Handles> {
         Arc::new(Handles {
             volume,
             overlay,
             next: AtomicU64::new(1),
             held: Mutex::default(),
             forgets_on_request: AtomicBool::new(false),
-            drops_names: AtomicBool::new(false),
+            known_max: (memory_bytes / BYTES_PER_INODE) as usize,
+            crowded: Notify::new(),
+            forgotten: Notify::new(),
             names: Mutex::default(),
             listing_ends: Mutex::default(),
         })
@@ -74,12 +88,12 @@ impl Handles {
         self.forgets_on_request.store(true, Ordering::Relaxed);
     }
 
-    pub fn set_drops_names(&self) {
-        self.drops_names.store(true, Ordering::Relaxed);
+    pub fn forgets_on_request(&self) -> bool {
+        self.forgets_on_request.load(Ordering::Relaxed)
     }
 
-    pub fn drops_names(&self) -> bool {
-        self.drops_names.load(Ordering::Relaxed)
+    pub fn is_open(&self, ino: Ino) -> bool {
+        self.held.lock().get(&ino).is_some_and(|held| held.opens > 0)
     }
 
     /// The inodes that the kernel knows.
@@ -125,7 +139,7 @@ impl Handles {
 
     /// The last name of this inode is about to be removed through this mount.
     pub fn note_removal(&self, ino: Ino) {
-        if !self.forgets_on_request.load(Ordering::Relaxed) {
+        if !self.forgets_on_request() {
             self.change(ino, |held| held.is_removed_here = true);
         }
     }
@@ -152,16 +166,20 @@ impl Handles {
 
     /// Record a name in this directory that is about to be returned to the kernel.
     pub fn note_name(&self, directory: Ino, name: &[u8]) {
-        let mut all = self.names.lock();
-        let names = all.entry(directory).or_default();
-        if names.len() < NAMES_MAX && !names.contains(name) {
+        let Names { by_directory, count } = &mut *self.names.lock();
+        let names = by_directory.entry(directory).or_default();
+        if *count < self.known_max && names.len() < NAMES_MAX && !names.contains(name) {
             names.insert(name.into());
+            *count += 1;
         }
     }
 
     /// Remove and return the recorded names of this directory, which the kernel is about to forget.
     pub fn take_names(&self, directory: Ino) -> HashSet<Box<[u8]>> {
-        self.names.lock().remove(&directory).unwrap_or_default()
+        let mut all = self.names.lock();
+        let names = all.by_directory.remove(&directory).unwrap_or_default();
+        all.count -= names.len();
+        names
     }
 
     /// Those of the inodes that the kernel knows and no process has open.
@@ -182,7 +200,7 @@ impl Handles {
         let before = all.get(&ino).copied().unwrap_or_default();
         let mut held = before;
         change(&mut held);
-        let is_known = held.lookups > 0 && (held.is_removed_here || self.forgets_on_request.load(Ordering::Relaxed));
+        let is_known = held.lookups > 0 && (held.is_removed_here || self.forgets_on_request());
         match (before.is_counted, held.opens > 0 || is_known) {
             (false, true) if !self.volume.opened(ino) => return false,
             (true, false) => self.volume.closed(ino),
@@ -194,10 +212,13 @@ impl Handles {
             self.overlay.closed(ino);
         }
         if held.opens > 0 || held.lookups > 0 {
-            all.insert(ino, held);
+            if all.insert(ino, held).is_none() && all.len() > self.known_max && self.forgets_on_request() {
+                self.crowded.notify_one();
+            }
         } else {
             all.remove(&ino);
-            self.names.lock().remove(&ino);
+            self.take_names(ino);
+            self.forgotten.notify_waiters();
         }
         true
     }

@@ -10,7 +10,8 @@
 //! | [`translate`], [`errno`], [`wire`] | conversion from and to the types of the kernel |
 //! | [`waiting`] | a caller can be killed while it waits |
 //! | [`handles`], [`forget`] | counts of the inodes that the kernel refers to; asking the kernel to forget inodes |
-//! | [`invalidate`] | the kernel drops names and attributes that others have changed |
+//! | [`cached_attributes`], [`cached_names`] | what the kernel may cache, and how it loses what has changed |
+//! | [`expiring`], [`notifier`] | the records and the notifications for that |
 //! | [`lock_table`], [`claims`] | the locks of this mount; files that only one mount at a time may lock |
 //! | [`activity`] | what the mount does, counted for monitoring |
 //! | [`overlay`] | write-back of mapped pages does not undo newer writes |
@@ -18,8 +19,8 @@
 //! | [`options`], [`mounts`], [`table`], [`namespace`], [`kernel`] | mounting, and warnings about the machine's kernel |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps answers in
-//! memory under a lease, and so does the kernel with names and attributes, for a shorter time. Both drop what others change before
-//! the change completes. Files are opened for direct IO: the kernel revalidates pages by modification time and size, and a remote
+//! memory under a lease, and so does the kernel with names and attributes, for a shorter time. Neither uses what others have
+//! changed. Files are opened for direct IO: the kernel revalidates pages by modification time and size, and a remote
 //! writer can restore both. So a `read` is a request to this process, unless the mount option [`pages`] is set.
 //!
 //! Three things still use the kernel's page cache: mappings, executed programs, and `sendfile`. A private mapping reads its
@@ -35,21 +36,24 @@
 mod activity;
 mod adapter;
 mod attributes;
+mod cached_attributes;
+mod cached_names;
 mod call;
 mod caller;
 mod claims;
 mod contents;
 mod directory;
 mod errno;
+mod expiring;
 mod forget;
 mod handles;
-mod invalidate;
 pub mod kernel;
 mod lock_table;
 mod locks;
 mod mounts;
 mod names;
 mod namespace;
+mod notifier;
 mod options;
 mod overlay;
 mod pages;
@@ -70,12 +74,15 @@ pub use options::{BadOption, MountOptions, Retry, split};
 pub use respond::log_of_killed_caller;
 
 use crate::fs::Ino;
-use crate::volume::{Freshness, Volume};
+use crate::volume::{Freshness, OnDrop, Volume};
 use adapter::Adapter;
+use cached_attributes::CachedAttributes;
+use cached_names::CachedNames;
 use call::Mounted;
 use fuser::{Config, Session, SessionACL};
 use handles::Handles;
 use lock_table::LockTable;
+use notifier::Notifier;
 use overlay::Overlay;
 use pages::Pages;
 use std::os::fd::{AsFd, OwnedFd};
@@ -145,9 +152,18 @@ impl Unserved {
     /// Start to serve requests. `root` is the directory of the tree that becomes the root of the mount. Blocks until the FUSE
     /// handshake is done.
     pub fn serve(mut self, volume: Volume, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
-        let overlay = Arc::new(Overlay::default());
+        let session_error = |error: std::io::Error| MountError::Session { why: error.to_string() };
+        let Some(requests) = &self.requests else {
+            return Err(MountError::Session { why: "it has been unmounted".into() });
+        };
+        let device = || requests.try_clone().map_err(session_error);
+        let (overlay, notifier) = (Arc::new(Overlay::default()), Arc::new(Notifier { device: device()?, root }));
+        let handles = Handles::new(volume.clone(), overlay.clone(), self.options.memory_bytes);
         let mounted = Arc::new(Mounted {
-            handles: Handles::new(volume.clone(), overlay.clone()),
+            cached_attributes: CachedAttributes::new(handles.clone(), notifier.clone()),
+            cached_names: CachedNames::new(handles.clone(), notifier.clone()),
+            handles,
+            notifier,
             locks: Arc::new(LockTable::default()),
             overlay,
             freshness: self.options.freshness,
@@ -159,27 +175,20 @@ impl Unserved {
             pages: OnceLock::new(),
         });
         let adapter = Adapter::new(mounted.clone(), &self.options);
-        let session_error = |error: std::io::Error| MountError::Session { why: error.to_string() };
-        let requests = self.requests.as_ref().map(OwnedFd::try_clone).transpose().map_err(session_error)?;
-        let Some(requests) = requests else { return Err(MountError::Session { why: "it has been unmounted".into() }) };
         // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
-        let session = Session::from_fd(adapter, requests, SessionACL::All, config()).map_err(session_error)?;
+        let session = Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(session_error)?;
         let notifier = session.notifier();
-        if self.options.pages
-            && let Some(device) = &self.requests
-        {
-            let device = device.try_clone().map_err(session_error)?;
+        if self.options.pages {
+            let device = device()?;
             mounted.pages.get_or_init(|| Pages::new(session.notifier(), device));
         }
         if self.options.freshness == Freshness::Linearizable {
             let _context = mounted.runtime.enter();
-            let on_drop = invalidate::on_drop(&mounted, session.notifier());
-            mounted.volume.keep_answers(self.options.memory_bytes, Box::new(on_drop));
+            mounted.volume.keep_answers(self.options.memory_bytes, invalidate_kernel(&mounted));
         }
         let mount = Mount::start(self.at.clone(), session, mounted.activity.clone()).map_err(session_error)?;
-        if let Some(device) = self.requests.take() {
-            forget::start(mounted, device, notifier, mount.ended()).map_err(session_error)?;
-        }
+        self.requests = None;
+        forget::start(mounted, notifier, mount.ended()).map_err(session_error)?;
         Ok(mount)
     }
 }
@@ -216,6 +225,17 @@ impl MountedAt {
             false => Ok(()),
         }
     }
+}
+
+/// The function that invalidates in the kernel what the volume drops.
+fn invalidate_kernel(mounted: &Arc<Mounted>) -> OnDrop {
+    let mounted = Arc::downgrade(mounted);
+    Box::new(move |objects| {
+        if let Some(mounted) = mounted.upgrade() {
+            mounted.cached_names.invalidate(objects);
+            mounted.cached_attributes.invalidate(objects);
+        }
+    })
 }
 
 fn config() -> Config {

@@ -5,12 +5,15 @@
 //! as `Raced`; only then the name is looked up linearizably and the command sent again. A name that the nearest state does not
 //! have is looked up linearizably at once, because another mount may just have created it.
 
+use super::cached_names::CachedName;
 use super::call::{Call, attributes_of, changed_attributes};
 use super::errno::{Kind, of_failure};
 use super::handles::{LookupGuard, OpenGuard};
 use super::permissions::mode_permits_open;
 use super::translate::{self, CreateMode, RenameOptions};
-use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Place, Query, Refusal, RenameMode};
+use crate::fs::{
+    Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Place, Query, Refusal, RenameMode,
+};
 use crate::volume::{Failure, Freshness};
 use fuser::Errno;
 use std::ffi::OsStr;
@@ -63,6 +66,12 @@ impl Call {
             entry.attributes.ino = Ino::ROOT;
         }
         Ok(entry)
+    }
+
+    /// The attributes for a request without a handle: the kernel may be about to use cached names, so it must have no outdated ones.
+    pub async fn attributes_before_lookup(&self, ino: Ino) -> Result<Attributes, Errno> {
+        self.mounted.cached_names.drop_outdated(ino).await;
+        self.attributes(ino).await
     }
 
     /// Count a lookup of this inode. The volume opens the session that this needs in the background, so a lookup does not wait
@@ -121,7 +130,11 @@ impl Call {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
-                outcome => return outcome.map(drop).map_err(|failure| of_failure(&failure, Kind::Change)),
+                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Ok(_) => {
+                    self.mounted.cached_names.changed_here(&place);
+                    return Ok(());
+                }
             }
         }
     }
@@ -149,8 +162,31 @@ impl Call {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
-                outcome => return outcome.map(drop).map_err(|failure| of_failure(&failure, Kind::Change)),
+                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Ok(_) => {
+                    self.note_rename(from, to, options.mode).await;
+                    return Ok(());
+                }
             }
+        }
+    }
+
+    /// The kernel moves its cached names itself. Another mount may have changed their new places already.
+    async fn note_rename(&self, from: Place, to: Place, mode: RenameMode) {
+        let names = &self.mounted.cached_names;
+        let moved = names.changed_here(&from).map(|name| CachedName { place: to.clone(), ..name });
+        let replaced = names.changed_here(&to).map(|name| CachedName { place: from, ..name });
+        for name in [moved, replaced.filter(|_| mode == RenameMode::Exchange)].into_iter().flatten() {
+            let query = Query::Lookup { parent: name.place.parent, name: name.place.name.clone() };
+            let answer = self.volume().query(query.clone(), name.until).await;
+            let held = self.volume().hold_answers();
+            let is_current = match (&held, answer) {
+                (Some(held), Ok(Answer::Attributes(found))) => {
+                    found.ino == name.ino && held.validity(&query, &found).is_some()
+                }
+                _ => false,
+            };
+            names.moved_here(name, is_current);
         }
     }
 

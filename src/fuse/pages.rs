@@ -2,7 +2,7 @@
 //!
 //! Before each `read` of such a file, the kernel asks for the file's attributes, unless it may keep the previous answer
 //! (`fuse_cache_read_iter` in fs/fuse/file.c). It forgets that answer before a change becomes visible, whoever makes the change
-//! ([`invalidate`](super::invalidate)). So the question comes first after every change, and outdated pages are dropped before it
+//! ([`cached_attributes`](super::cached_attributes)). So the question comes first after every change, and outdated pages are dropped before it
 //! is answered. No change waits for that.
 //!
 //! For each file, the mount remembers a version that no cached page is older than. While the content is newer than that, the kernel

@@ -316,7 +316,7 @@ impl Filesystem for Adapter {
         self.run(request, 0, reply, move |call| async move {
             match handle {
                 Some(handle) => call.attributes_before_read(call.ino(inode), handle.0).await,
-                None => call.attributes(call.ino(inode)).await,
+                None => call.attributes_before_lookup(call.ino(inode)).await,
             }
         });
     }

@@ -1,6 +1,6 @@
 //! One trait for all types of replies that fuser has.
 //!
-//! The kernel may keep names and attributes for as long as this mount may, and drops them when the mount has to. What an operation
+//! The kernel may keep names and attributes at most for as long as this mount may keep them itself. What an operation
 //! has just changed is not kept: the mount hears of its own changes like everybody else.
 
 use super::call::Mounted;
@@ -8,7 +8,7 @@ use super::handles::OpenGuard;
 use super::names::{Created, Entry, Opened};
 use super::pages::READS_PAGES;
 use super::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
-use crate::fs::{Attributes, LockHolder, Query, Space};
+use crate::fs::{Attributes, FileKind, LockHolder, Place, Query, Space};
 use crate::limits::NAME_BYTES_MAX;
 use crate::volume::{Capacity, Held};
 use bytes::Bytes;
@@ -48,17 +48,25 @@ pub struct Times {
 impl Mounted {
     /// How long the kernel may keep these attributes as the answer to a query.
     pub fn times(&self, held: Option<&Held<'_>>, query: &Query, attributes: &Attributes) -> Times {
-        let time = held.map_or(Duration::ZERO, |held| held.time(query, attributes));
-        Times {
-            name: if self.handles.drops_names() { time } else { Duration::ZERO },
-            attributes: if self.must_ask_before_read(attributes) { Duration::ZERO } else { time },
+        let Some(validity) = held.and_then(|held| held.validity(query, attributes)) else { return Times::default() };
+        let mut times = Times::default();
+        if let Query::Lookup { parent, name } = query {
+            let place = Place { parent: *parent, name: name.clone() };
+            times.name = self.cached_names.grant(place, attributes, validity.time);
         }
+        if !self.must_ask_before_use(attributes) {
+            times.attributes = self.cached_attributes.grant(attributes.ino, &validity);
+        }
+        times
     }
 
-    /// With the mount option `pages`, whether the kernel must ask again before it reads cached pages of this file.
-    fn must_ask_before_read(&self, file: &Attributes) -> bool {
+    /// Whether the kernel must ask again before it uses cached names of this directory, or cached pages of this file.
+    fn must_ask_before_use(&self, inode: &Attributes) -> bool {
+        if inode.kind == FileKind::Directory {
+            return self.cached_names.has_outdated(inode.ino);
+        }
         // A handle that has lost its locks must not read.
-        self.pages.get().is_some() && (self.handles.has_outdated_pages(file) || self.locks.is_locked(file.ino))
+        self.pages.get().is_some() && (self.handles.has_outdated_pages(inode) || self.locks.is_locked(inode.ino))
     }
 
     /// The reply to a program that opens a file with these flags.
@@ -158,7 +166,7 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     reply.statfs(total, free, free.min(on_disk), inodes, free_inodes, block, name, block)
 });
 
-/// The reply to `opendir`. It has no flags, because listings are never cached.
+/// The reply to `opendir`. It has no flags, because the kernel caches no listings.
 pub struct DirectoryReply(pub ReplyOpen);
 
 impl Respond for DirectoryReply {

@@ -214,8 +214,12 @@ impl Log {
 
     /// Record how far the log is known to be committed; `None` if nothing is. Becomes durable with a later sync.
     pub fn save_committed(&self, committed: Option<EntryId>) {
-        self.shared.memory.lock().set_committed(committed);
-        self.shared.wake();
+        let mut memory = self.shared.memory.lock();
+        memory.set_committed(committed);
+        // Otherwise the writer finds it by itself. A second wake-up for each entry would take time from other work.
+        if memory.is_writer_idle {
+            self.shared.wake();
+        }
     }
 
     /// The last entry that is known to be committed, but at most the last durable one.
@@ -284,6 +288,11 @@ impl Log {
     /// Read `length` bytes at `offset` of the body of entry `index`, which may be purged. Checksums are verified.
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
         self.shared.read_body(index, offset, length)
+    }
+
+    /// The same without waiting for the disk. `None`: these bytes are not in memory.
+    pub fn cached_body(&self, index: u64, offset: u32, length: u32) -> Option<Bytes> {
+        self.shared.cached_body(index, offset, length)
     }
 
     /// Whether the body of this entry is stored. After a restart this may also be true for a reclaimed body, until the next

@@ -114,6 +114,8 @@ pub struct Memory {
     pub durable_next: u64,
     pub failed: Option<Arc<StorageError>>,
     pub on_failure: Vec<OnFailure>,
+    /// The writer waits for work without a time limit.
+    pub is_writer_idle: bool,
     queue: Vec<Job>,
     next_serial: u64,
     closing: bool,
@@ -140,6 +142,7 @@ impl Memory {
             on_failure: Vec::new(),
             queue: Vec::new(),
             next_serial: 1,
+            is_writer_idle: false,
             closing: false,
             unmarked: false,
         }
@@ -294,7 +297,9 @@ impl Shared {
                 return Work::Close(memory.committed);
             }
             if !unmarked && !memory.unmarked {
+                memory.is_writer_idle = true;
                 self.wake.wait(&mut memory);
+                memory.is_writer_idle = false;
                 continue;
             }
             let at = *mark_at.get_or_insert_with(|| Instant::now() + MARK_DELAY);

@@ -153,6 +153,12 @@ impl Shared {
         }
     }
 
+    pub fn cached_body(&self, index: u64, offset: u32, length: u32) -> Option<Bytes> {
+        let BodySource::Memory(bytes) = self.locate_body(index).ok()? else { return None };
+        let range = offset as usize..offset.checked_add(length)? as usize;
+        (range.end <= bytes.len()).then(|| bytes.slice(range))
+    }
+
     fn locate_body(&self, index: u64) -> Result<BodySource, StorageError> {
         let memory = self.memory.lock();
         let body = match memory.index.slot(index) {

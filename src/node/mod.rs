@@ -32,7 +32,8 @@ use crate::net::{self, Caller, Expulsion, Handler, Identity, Judge, Keys, Messag
 use crate::raft::{self, Replica, Timing, Tuning};
 use crate::volume::{Client, KIND_FIRST, Limited, NodeStatus, Server, Volume};
 use fatal::Fatal;
-use futures_util::future::{Either, join_all, ready};
+use futures_util::FutureExt;
+use futures_util::future::{join_all, ready};
 use members::ask_peers;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use signals::Signals;
@@ -343,13 +344,12 @@ impl Dispatch {
 
 impl Handler for Dispatch {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
+        // Boxed: these futures are large, and would be copied several times on their way into a task.
         match (message.kind >= KIND_FIRST, from.node, &from.limit) {
-            (true, _, None) => Either::Left(Either::Left(self.server.handle(from.node, message))),
-            (true, _, Some(limit)) => {
-                Either::Left(Either::Right(self.limited.handle(from.key, limit.clone(), message)))
-            }
-            (false, Some(_), _) => Either::Right(Either::Left(self.replica.handle(from, message))),
-            (false, None, _) => Either::Right(Either::Right(ready(Message::refused("clients have no part in raft")))),
+            (true, _, None) => self.server.handle(from.node, message).boxed(),
+            (true, _, Some(limit)) => self.limited.handle(from.key, limit.clone(), message).boxed(),
+            (false, Some(_), _) => self.replica.handle(from, message).boxed(),
+            (false, None, _) => ready(Message::refused("clients have no part in raft")).boxed(),
         }
     }
 

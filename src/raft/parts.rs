@@ -36,6 +36,6 @@ pub struct Parts {
 
 impl Parts {
     pub fn voters(&self) -> Voters {
-        Voters::of(&self.reports.now().membership_config)
+        self.reports.read(|report| Voters::of(&report.membership_config))
     }
 }

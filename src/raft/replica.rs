@@ -292,6 +292,9 @@ impl Replica {
 
     /// `length` bytes from `offset` of the body of entry `index`, from this node's log.
     pub async fn read_body(&self, index: LogIndex, offset: u32, length: u32) -> Result<Bytes, StorageError> {
+        if let Some(bytes) = self.parts.log.cached_body(index.0, offset, length) {
+            return Ok(bytes);
+        }
         let log = self.parts.log.clone();
         let read = blocking(move || Ok(log.read_body(index.0, offset, length)));
         read.await.unwrap_or_else(|source| Err(StorageError::Io { operation: "read", file: "log".into(), source }))

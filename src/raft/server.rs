@@ -14,7 +14,7 @@ use crate::fs::FORMAT;
 use crate::net::{Caller, Message, NodeId, Purpose};
 use anyhow::anyhow;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, Either, ready};
+use futures_util::future::{BoxFuture, ready};
 use openraft::raft::TransferLeaderRequest;
 use std::time::{Duration, Instant};
 
@@ -33,10 +33,10 @@ impl Replica {
     pub fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + use<> {
         let (replica, stop) = (self.clone(), self.parts.stop.clone());
         let response = match (message.kind, from.node) {
-            (_, None) => Either::Left(ready(Err(anyhow!("only nodes of the cluster may send raft messages"))).boxed()),
+            (_, None) => ready(Err(anyhow!("only nodes of the cluster may send raft messages"))).boxed(),
             // Entries are queued now, not when the future runs.
-            (messages::APPEND, Some(node)) => Either::Left(self.append(node, from.purpose, &message)),
-            (_, Some(node)) => Either::Right(async move { replica.respond(node, message).await }),
+            (messages::APPEND, Some(node)) => self.append(node, from.purpose, &message),
+            (_, Some(node)) => async move { replica.respond(node, message).await }.boxed(),
         };
         async move {
             let response = unless_stopped(&stop, response).await.unwrap_or_else(|| Err(anyhow!(STOPPING)));

@@ -55,9 +55,14 @@ impl Reports {
     /// This is a copy, because openraft stops while somebody borrows its report, and stops forever if the borrower then reads the
     /// report a second time.
     pub fn now(&self) -> RaftMetrics<Types> {
+        self.read(Clone::clone)
+    }
+
+    /// A part of it, without a copy of the rest. `part` cannot capture anything, so it cannot read the report again.
+    pub fn read<T>(&self, part: fn(&RaftMetrics<Types>) -> T) -> T {
         match self.0.get() {
-            Some(metrics) => metrics.borrow_watched().clone(),
-            None => RaftMetrics::new_initial(0),
+            Some(metrics) => part(&metrics.borrow_watched()),
+            None => part(&RaftMetrics::new_initial(0)),
         }
     }
 }

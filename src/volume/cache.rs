@@ -22,8 +22,11 @@ use tokio::sync::Notify;
 
 /// Files are kept in pieces of this size.
 const PIECE_BYTES: u64 = 128 << 10;
-/// The most objects that are remembered as touched. Beyond that, everything counts as touched.
-const TOUCHED_MAX: usize = 1 << 20;
+/// For so many bytes of the cache, one object is remembered as touched. Beyond that, everything counts as touched.
+const BYTES_PER_TOUCHED: u64 = 1024;
+/// About how many bytes an entry of a listing needs, and an object on which an answer depends.
+const ENTRY_BYTES: usize = size_of::<DirectoryEntry>() + 64;
+const OBJECT_BYTES: usize = size_of::<Object>() + 32;
 /// About how many bytes a kept answer needs beside its variable parts.
 const ANSWER_BYTES: usize = 400;
 /// The kernel rounds times up.
@@ -37,6 +40,7 @@ pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 pub struct Cache {
     lease: RwLock<Lease>,
     kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
+    touched_max: usize,
     awake: Awake,
     on_drop: OnDrop,
     /// An answer was asked for since the last call of [`Cache::was_used`].
@@ -71,6 +75,8 @@ pub struct Lease {
     /// Answers that were asked for before are outdated.
     first: u64,
     touched: HashMap<Object, u64>,
+    /// Only with [`Bug::WriterNotInvalidated`].
+    dropped_early: Option<Vec<Object>>,
 }
 
 #[derive(Clone)]
@@ -89,13 +95,20 @@ pub struct Held<'a> {
     lease: RwLockReadGuard<'a, Lease>,
 }
 
+/// An answer is valid for this time, unless one of these objects is touched before.
+pub struct Validity {
+    pub time: Duration,
+    pub dependencies: Arc<[Object]>,
+}
+
 impl Weighter<Key, Arc<Cached>> for Weight {
     fn weight(&self, _: &Key, copy: &Arc<Cached>) -> u64 {
         let bytes = match &copy.value {
             Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Piece(_, bytes) => bytes.len(),
+            Value::Answer(Ok(Answer::Directory { entries, .. })) => entries.len() * ENTRY_BYTES,
             Value::Answer(_) => 0,
         };
-        (ANSWER_BYTES + bytes) as u64
+        (ANSWER_BYTES + copy.dependencies.len() * OBJECT_BYTES + bytes) as u64
     }
 }
 
@@ -106,19 +119,19 @@ impl Lease {
 
     fn is_current(&self, copy: &Cached) -> bool {
         let is_touched = |object| self.touched.get(object).is_some_and(|touched| *touched > copy.asked);
-        let is_touched = copy.dependencies.iter().any(is_touched) && !planted(Bug::KeptOvertaken);
-        copy.asked >= self.first && !is_touched
+        copy.asked >= self.first && !copy.dependencies.iter().any(is_touched)
     }
 }
 
 impl Held<'_> {
-    /// For how long the kernel may keep these attributes as the answer to a query.
-    pub fn time(&self, query: &Query, attributes: &Attributes) -> Duration {
+    /// Whether the kernel may keep these attributes as the answer to a query.
+    pub fn validity(&self, query: &Query, attributes: &Attributes) -> Option<Validity> {
         let Held { cache, lease } = self;
-        let is_kept = cache.kept_answer(lease, query) == Some(Ok(Answer::Attributes(*attributes)));
-        let end = lease.time.filter(|_| is_kept && lease.is_valid(&cache.awake)).map(|(_, until)| until);
-        let left = end.map(|until| until.saturating_duration_since(Instant::now()).saturating_sub(KERNEL_MARGIN));
-        left.unwrap_or_default()
+        let (_, until) = lease.time.filter(|_| lease.is_valid(&cache.awake))?;
+        let time = until.saturating_duration_since(Instant::now()).checked_sub(KERNEL_MARGIN)?;
+        let kept = cache.kept(lease, &Key::Answer(query.clone()))?;
+        matches!(&kept.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes)
+            .then(|| Validity { time, dependencies: kept.dependencies.clone() })
     }
 }
 
@@ -133,7 +146,8 @@ impl Cache {
     pub(super) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
         let kept = quick_cache::sync::Cache::with_weighter(bytes_max as usize / (2 * ANSWER_BYTES), bytes_max, Weight);
         let (lease, awake, wanted) = (RwLock::default(), Awake::new(), Arc::default());
-        Cache { lease, kept, awake, on_drop, is_used: AtomicBool::new(false), wanted }
+        let touched_max = (bytes_max / BYTES_PER_TOUCHED) as usize;
+        Cache { lease, kept, touched_max, awake, on_drop, is_used: AtomicBool::new(false), wanted }
     }
 
     // --- the lease
@@ -145,11 +159,13 @@ impl Cache {
         let mut lease = self.lease.write();
         let continues = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
         let Invalidation { objects, .. } = &renewal.invalidation;
-        let objects = objects.as_deref().filter(|_| continues && lease.touched.len() < TOUCHED_MAX);
+        let objects = objects.as_deref().filter(|_| continues && lease.touched.len() < self.touched_max);
         lease.now += 1;
         let now = lease.now;
         match objects {
+            Some(objects) if lease.dropped_early.take_if(|own| own == objects).is_some() => {}
             Some(objects) => lease.touched.extend(objects.iter().map(|object| (object.clone(), now))),
+            None if is_new && planted(Bug::KeptFromEarlierLease) => {}
             None => {
                 lease.touched.clear();
                 lease.first = now;
@@ -159,6 +175,13 @@ impl Cache {
         if objects.is_none_or(|objects| !objects.is_empty()) {
             (self.on_drop)(objects);
         }
+    }
+
+    /// [`Bug::WriterNotInvalidated`]: drop what an own change touches now, and not when the node asks for it.
+    pub(super) fn drop_early(&self, objects: Option<Vec<Object>>) {
+        let mut lease = self.lease.write();
+        lease.now += 1;
+        (lease.first, lease.dropped_early) = (lease.now, objects);
     }
 
     /// The lease has ended.
@@ -221,21 +244,29 @@ impl Cache {
     }
 
     /// Keep an answer, if the node allows it.
-    pub(super) fn keep(&self, question: Question, query: &Query, leased: &LeasedAnswer) {
+    pub(super) fn keep(&self, mut question: Question, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
-        let (asked, dependencies) = (question.asked, Arc::<[Object]>::from(&dependencies[..]));
+        if planted(Bug::KeptOvertaken) {
+            question.asked = self.lease.read().now;
+        }
+        let dependencies = Arc::<[Object]>::from(&dependencies[..]);
         match (&leased.answer, query) {
+            (Ok(Answer::Attributes(attributes)), Query::Lookup { .. } | Query::Attributes { .. }) => {
+                return self.keep_attributes(
+                    question,
+                    query.clone(),
+                    *attributes,
+                    &dependencies,
+                    &leased.without_xattrs,
+                );
+            }
             (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
                 entries.iter().for_each(|entry| self.keep_entry(question, *ino, entry, &leased.without_xattrs));
             }
-            (Ok(Answer::Attributes(attributes)), _) => {
-                self.keep_attributes(question, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
-            }
-            (answer, _) => {
-                let value = Value::Answer(answer.clone());
-                self.kept.insert(Key::Answer(query.clone()), Arc::new(Cached { asked, dependencies, value }));
-            }
+            _ => {}
         }
+        let cached = Cached { asked: question.asked, dependencies, value: Value::Answer(leased.answer.clone()) };
+        self.kept.insert(Key::Answer(query.clone()), Arc::new(cached));
     }
 
     fn keep_entry(&self, question: Question, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
@@ -324,7 +355,9 @@ impl Cache {
             if to < head.size && to < from + PIECE_BYTES {
                 return;
             }
-            let value = Value::Piece(head, bytes.slice((from - offset) as usize..(to - offset) as usize));
+            // A slice would keep the whole response in memory after the other pieces are evicted.
+            let piece = Bytes::copy_from_slice(&bytes[(from - offset) as usize..(to - offset) as usize]);
+            let value = Value::Piece(head, piece);
             let copy = Cached { asked: question.asked, dependencies: dependencies.clone(), value };
             self.kept.insert(Key::Piece(ino, number), Arc::new(copy));
         }

@@ -41,7 +41,7 @@ mod shared;
 mod status;
 mod view;
 
-pub use cache::{Held, OnDrop};
+pub use cache::{Held, OnDrop, Validity};
 pub use client::{Client, NoAddress};
 pub use limited::Limited;
 pub use protocol::{Freshness, Head, KIND_FIRST};

@@ -258,6 +258,8 @@ impl Server {
         match freshness {
             Freshness::Nearest => answer.await,
             Freshness::Linearizable | Freshness::Confirmed => tokio::select! {
+                // Most answers are ready at once, and need no timer.
+                biased;
                 answer = answer => answer,
                 () = self.is_leaderless() => Err(TryError::NoMajority),
             },

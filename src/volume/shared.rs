@@ -8,6 +8,7 @@ use super::protocol::{Executed, check_body};
 use super::results::Failure;
 use crate::fs::{Command, Credentials, Refusal, Reply, SessionId};
 use crate::limits::BODY_BYTES_MAX;
+use crate::seeded::{Bug, planted};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
@@ -49,6 +50,9 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Reply, Failure> {
         check_body(&command, &body)?;
+        if let Some(cache) = self.cache.get().filter(|_| planted(Bug::WriterNotInvalidated)) {
+            cache.drop_early(command.touched());
+        }
         // Wait for room among the commands in flight.
         let room = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
         let Ok(Ok(_room)) = timeout_at(deadline.into(), room).await else { return Err(Failure::NoMajority) };

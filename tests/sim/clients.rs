@@ -3,11 +3,11 @@
 use crate::history::Acknowledged;
 pub use crate::history::History;
 use crate::history::{NameInput, NameOutput, Records, ShortLived};
-use crate::lockers;
 use crate::nemesis::QUIET_MS;
 use crate::network::TICK_MS;
 use crate::os::{self, Rng};
 use crate::register::{Input, Output};
+use crate::{lockers, watchers};
 use bytes::Bytes;
 use keelfs::fs::{
     Answer, Attributes, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, NewNode, Query, Refusal,
@@ -29,7 +29,7 @@ pub const GRAIN_MS: u64 = 30;
 /// How long the last operations may take, after the faults are healed.
 const LAST_OPERATIONS: Duration = Duration::from_secs(30);
 
-/// Start `count` programs, and one more that takes locks if this run uses them.
+/// Start `count` programs, a watcher, and one more program that takes locks if this run uses them.
 pub fn start(volume: &Volume, first: u64, count: u64, history: &History, rng: &Rng) {
     for number in first..first + count {
         history.with(|records| records.clients.insert(number));
@@ -46,6 +46,7 @@ pub fn start(volume: &Volume, first: u64, count: u64, history: &History, rng: &R
         };
         tokio::spawn(client.run());
     }
+    tokio::spawn(watchers::watch(volume.clone(), first / 10, history.clone(), rng.clone()));
     if history.with(|records| records.locks) {
         lockers::start(volume, first + count, history, rng);
     }
@@ -204,6 +205,7 @@ impl Client {
         let output = match self.submit(command, body.clone(), within).await {
             Ok(Reply::Attributes(attributes)) => {
                 self.acknowledged(attributes.version, &body);
+                self.history.saw(register, attributes.version.0);
                 self.versions.insert(register, attributes.version.0);
                 Some(Output::Written(Some(attributes.version.0)))
             }
@@ -510,7 +512,8 @@ fn name_output(result: Result<Reply, Failure>) -> Result<NameOutput, Failure> {
 fn content(value: u64, padding: usize) -> Bytes {
     let mut bytes = value.to_le_bytes().to_vec();
     let mut rng = Rng::new(value, 7);
-    bytes.extend(std::iter::repeat_with(|| rng.any() as u8).take(padding));
+    (0..padding.div_ceil(8)).for_each(|_| bytes.extend_from_slice(&rng.any().to_le_bytes()));
+    bytes.truncate(8 + padding);
     bytes.into()
 }
 

@@ -13,6 +13,9 @@ use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// The register that the watchers read.
+pub const WATCHED: u64 = 0;
+
 /// All calls of one kind, each with the number of its object.
 pub struct Calls<I, O> {
     calls: Vec<(u64, Option<Call<I, O>>)>,
@@ -168,6 +171,8 @@ pub enum NameOutput {
 #[derive(Default)]
 pub struct Records {
     pub registers: Calls<register::Input, register::Output>,
+    /// The newest version of the watched register that any client has seen.
+    pub newest_watched: u64,
     pub names: Calls<NameInput, NameOutput>,
     /// Numbers appended to one file, and the contents that its readers saw.
     pub appends: Calls<u64, ()>,
@@ -210,6 +215,13 @@ impl History {
 
     pub fn with<T>(&self, look: impl FnOnce(&mut Records) -> T) -> T {
         look(&mut self.records.lock())
+    }
+
+    /// A client has read or written this version of a register.
+    pub fn saw(&self, register: u64, version: u64) {
+        if register == WATCHED {
+            self.with(|records| records.newest_watched = records.newest_watched.max(version));
+        }
     }
 
     pub fn operations(&self) -> u64 {

@@ -4,7 +4,7 @@
 //! keep counters for each process that seed their random choices.
 //!
 //! `sim` checks that a seed replays exactly, then runs the seeds of `KEELFS_SEEDS` (`A..B`), or a few by default;
-//! `sim --seeds A..B` runs these seeds; `sim --bugs` checks that each deliberate bug is found;
+//! `sim --seeds A..B` runs these seeds; `sim --bugs [NAME…]` checks that each deliberate bug, or these, are found;
 //! `sim --one SEED` runs one seed in this process, and with `KEELFS_SIM_TRACE` prints every event.
 //!
 //! Absent: scrubbing, and the kernel's side of the mounts. The chaos tests cover these.
@@ -25,6 +25,7 @@ mod register;
 mod report;
 mod runner;
 mod trace;
+mod watchers;
 mod world;
 
 use parking_lot::Mutex;
@@ -68,7 +69,7 @@ fn main() -> ExitCode {
             println!("{}", report::line(&outcome));
             ExitCode::SUCCESS
         }
-        ["--bugs"] => runner::bugs(),
+        ["--bugs", names @ ..] => runner::bugs(names),
         ["--seeds", range] => runner::seeds(runner::range(range)),
         // Other arguments come from cargo and select single tests, which this program does not have.
         _ => runner::tests(),

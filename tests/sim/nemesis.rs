@@ -42,6 +42,12 @@ pub enum Fault {
     PowerAll,
     Pause,
     PauseLeader,
+    /// A node sleeps: it is paused, and its monotonic clock stands still.
+    Sleep,
+    /// A client machine is paused or sleeps, and keeps its session.
+    PauseMount,
+    /// A node or a client machine can only send, or only receive.
+    OneWay,
     IsolateLeader,
     Minority,
     LeaderDeaf,
@@ -85,7 +91,7 @@ pub enum LongFault {
     Blackout,
 }
 
-const ALL: [Fault; 30] = [
+const ALL: [Fault; 33] = [
     Fault::KillOne,
     Fault::KillLeader,
     Fault::KillMajority,
@@ -97,6 +103,9 @@ const ALL: [Fault; 30] = [
     Fault::PowerAll,
     Fault::Pause,
     Fault::PauseLeader,
+    Fault::Sleep,
+    Fault::PauseMount,
+    Fault::OneWay,
     Fault::IsolateLeader,
     Fault::Minority,
     Fault::LeaderDeaf,
@@ -342,6 +351,16 @@ impl Nemesis {
             (Fault::PowerVoter, Some(leader)) => self.power_off_voters(on, leader),
             (Fault::Pause, _) => pause(on, any, until),
             (Fault::PauseLeader, Some(leader)) => pause(on, leader, until),
+            (Fault::Sleep, _) => {
+                node::of_mut(on.nodes, any).machine().into_iter().for_each(|machine| machine.sleep(until));
+                Attempt::Done
+            }
+            (Fault::PauseMount, _) => self.pause_mount(on, until),
+            (Fault::OneWay, _) => {
+                let hosts = [node::of(on.nodes, any).host, self.rng.pick(on.client_machines).host()];
+                let (host, is_mute) = (*self.rng.pick(&hosts), self.rng.chance(50));
+                self.isolate(on, &[host], (is_mute, !is_mute), until)
+            }
             (Fault::IsolateLeader, Some(leader)) => {
                 self.isolate(on, &[node::of(on.nodes, leader).host], (true, true), until)
             }
@@ -379,6 +398,16 @@ impl Nemesis {
             (Fault::Splintered, Some(leader)) => self.splinter(on, node::of(on.nodes, leader).host),
             _ => Attempt::Impossible,
         }
+    }
+
+    fn pause_mount(&mut self, on: &mut Targets, until: u64) -> Attempt {
+        let machine = &mut on.client_machines[self.rng.below(node::CLIENT_MACHINES) as usize];
+        match self.rng.chance(50) {
+            _ if machine.is_paused() => return Attempt::Impossible,
+            true => machine.sleep(until),
+            false => machine.pause(until),
+        }
+        Attempt::Done
     }
 
     /// Restart all but the leader, which is cut off from them.

@@ -302,7 +302,7 @@ impl Inner {
         }
     }
 
-    /// This host learns that the connection is violation: its writer, and the reader of the other direction.
+    /// This host learns that the connection is broken: its writer, and the reader of the other direction.
     fn break_at(&mut self, out: u64, host: Host, wakers: &mut Vec<Waker>) {
         let Some(pipe) = self.pipes.get_mut(&out) else { return };
         let other = pipe.other;
@@ -463,8 +463,8 @@ impl AsyncRead for ReadEnd {
         let Some(pipe) = inner.pipes.get_mut(&self.pipe) else { return Poll::Ready(Ok(())) };
         if !pipe.ready.is_empty() {
             let count = pipe.ready.len().min(buffer.remaining());
-            let bytes: Vec<u8> = pipe.ready.drain(..count).collect();
-            buffer.put_slice(&bytes);
+            buffer.put_slice(&pipe.ready.make_contiguous()[..count]);
+            pipe.ready.drain(..count);
             pipe.in_flight -= count;
             let writer = pipe.writer.take();
             drop(inner);

@@ -31,6 +31,8 @@ pub const FIRST_NEWCOMER: Host = NODES + CLIENT_MACHINES + 1;
 pub const NEWCOMERS_MAX: u64 = 4;
 /// How a reason begins that no fault of a disk explains.
 pub const DIVERGED: &str = "its state has diverged: ";
+/// Clocks run up to 4 % fast or slow.
+const DRIFT_PPM: i64 = 40_000;
 const CLUSTER: u128 = 0x5eed;
 const SEGMENT_BYTES: u64 = 256 << 10;
 /// How much each mount keeps.
@@ -76,14 +78,33 @@ pub struct Machine {
     pub elapsed_ms: u64,
     /// Paused from and to, by the simulation's clock.
     paused_ms: Option<(u64, u64)>,
+    /// Its monotonic clock stands still during this pause.
+    is_asleep: bool,
+    slept_ms: u64,
+    /// How fast its monotonic clock is, in parts per million.
+    drift_ppm: i64,
+    drift_rest: i64,
 }
 
 impl Machine {
-    pub fn new(host: Host) -> Machine {
+    pub fn new(host: Host, seed: u64) -> Machine {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
         let runtime = runtime.unwrap_or_else(|e| panic!("cannot create a runtime: {e}"));
         let begin = runtime.block_on(async { tokio::time::Instant::now() });
-        Machine { host, runtime, begin, elapsed_ms: 0, paused_ms: None }
+        // Two of three clocks are at a limit.
+        let drift_ppm = (Rng::new(seed, 300 + host).below(6 * DRIFT_PPM as u64) as i64 - 3 * DRIFT_PPM)
+            .clamp(-DRIFT_PPM, DRIFT_PPM);
+        Machine {
+            host,
+            runtime,
+            begin,
+            elapsed_ms: 0,
+            paused_ms: None,
+            is_asleep: false,
+            slept_ms: 0,
+            drift_ppm,
+            drift_rest: 0,
+        }
     }
 
     pub fn host(&self) -> Host {
@@ -96,6 +117,12 @@ impl Machine {
         self.paused_ms = Some((since, until.max(until_ms)));
     }
 
+    /// The same, but its monotonic clock stands still, as during a suspend to RAM.
+    pub fn sleep(&mut self, until_ms: u64) {
+        self.pause(until_ms);
+        self.is_asleep = true;
+    }
+
     /// End a pause now.
     pub fn wake(&mut self) {
         self.paused_ms = self.paused_ms.map(|(since, _)| (since, os::now_ms()));
@@ -105,18 +132,23 @@ impl Machine {
         self.paused_ms.is_some()
     }
 
-    /// Let `ms` pass on its clock, after the time that it was paused. `false` if it is still paused.
+    /// Let `ms` pass, after the time that it was paused. `false` if it is still paused.
     pub fn tick(&mut self, network: &Network, wall_offset_ms: i64, ms: u64) -> bool {
         let now = os::now_ms();
         match self.paused_ms {
             Some((_, until)) if now < until => return false,
             Some((since, _)) => {
                 self.paused_ms = None;
-                self.jump(network, wall_offset_ms, now - since);
+                match std::mem::take(&mut self.is_asleep) {
+                    true => self.slept_ms += now - since,
+                    false => self.jump(network, wall_offset_ms, now - since),
+                }
             }
             None => {}
         }
-        self.step(network, wall_offset_ms, ms);
+        let parts = ms as i64 * (1_000_000 + self.drift_ppm) + self.drift_rest;
+        self.drift_rest = parts % 1_000_000;
+        self.step(network, wall_offset_ms, (parts / 1_000_000) as u64);
         true
     }
 
@@ -125,14 +157,16 @@ impl Machine {
         network.enter(self.host);
         self.elapsed_ms += ms;
         let until = self.begin + Duration::from_millis(self.elapsed_ms);
-        os::stepping(wall_offset_ms, || self.runtime.block_on(async { tokio::time::sleep_until(until).await }));
+        os::stepping(wall_offset_ms, self.slept_ms, || {
+            self.runtime.block_on(async { tokio::time::sleep_until(until).await })
+        });
     }
 
     /// Resume after a pause of `ms`.
     fn jump(&mut self, network: &Network, wall_offset_ms: i64, ms: u64) {
         network.enter(self.host);
         self.elapsed_ms += ms;
-        os::stepping(wall_offset_ms, || {
+        os::stepping(wall_offset_ms, self.slept_ms, || {
             self.runtime.block_on(async { tokio::time::advance(Duration::from_millis(ms)).await })
         });
     }
@@ -140,7 +174,7 @@ impl Machine {
     pub fn within<T>(&self, network: &Network, wall_offset_ms: i64, run: impl FnOnce() -> T) -> T {
         network.enter(self.host);
         let _context = self.runtime.enter();
-        os::stepping(wall_offset_ms, run)
+        os::stepping(wall_offset_ms, self.slept_ms, run)
     }
 }
 
@@ -180,9 +214,6 @@ pub struct Node {
     pub incarnation: u64,
     pub state: NodeState,
     pub wall_offset_ms: i64,
-    /// How fast its monotonic clock is, in parts per million.
-    pub drift_ppm: i64,
-    drift_rest: i64,
     disk_busy_until_ms: u64,
     /// The duration of a sync, from and to. `None`: the default.
     pub slow_ms: Option<(u64, u64)>,
@@ -227,8 +258,6 @@ impl Node {
             incarnation: 0,
             state: NodeState::Down { until_ms: 0 },
             wall_offset_ms: rng.between(0, 4000) as i64 - 2000,
-            drift_ppm: rng.between(0, 80_000) as i64 - 40_000,
-            drift_rest: 0,
             disk_busy_until_ms: 0,
             slow_ms: None,
             slow_syncs: 0,
@@ -280,7 +309,7 @@ impl Node {
     pub fn boot(&mut self, environment: &mut Environment) -> Result<(), StorageError> {
         self.incarnation += 1;
         environment.network.power_on(self.host);
-        let machine = Machine::new(self.host);
+        let machine = Machine::new(self.host, environment.seed);
         let options = Options {
             segment_bytes: SEGMENT_BYTES,
             cache_bytes: 64 << 10,
@@ -326,11 +355,8 @@ impl Node {
     /// Let the process run for one tick, then let the disk execute a batch if it is not busy. `true` if it did, so that all that
     /// was queued is durable, as far as the process knows.
     pub fn step(&mut self, network: &Network, tick_ms: u64) -> bool {
-        let parts = tick_ms as i64 * (1_000_000 + self.drift_ppm) + self.drift_rest;
-        self.drift_rest = parts % 1_000_000;
-        let ms = (parts / 1_000_000) as u64;
         let NodeState::Up(process) = &mut self.state else { return false };
-        if !process.machine.tick(network, self.wall_offset_ms, ms) {
+        if !process.machine.tick(network, self.wall_offset_ms, tick_ms) {
             return false;
         }
         let now = os::now_ms();
@@ -449,9 +475,12 @@ impl Start {
 
 /// Campaign again and again for a second. The others admit a new process only after a moment.
 async fn campaign(replica: Replica) {
-    for _ in 0..20 {
+    for _ in 0..12 {
+        if replica.status().role == "leader" {
+            return;
+        }
         replica.campaign().await;
-        tokio::time::sleep(Duration::from_millis(50)).await;
+        tokio::time::sleep(Duration::from_millis(80)).await;
     }
 }
 

@@ -17,6 +17,7 @@ static STEPPING: AtomicBool = AtomicBool::new(false);
 /// Since the beginning.
 static NOW_NS: AtomicU64 = AtomicU64::new(0);
 static WALL_OFFSET_MS: AtomicI64 = AtomicI64::new(0);
+static SLEPT_NS: AtomicU64 = AtomicU64::new(0);
 static RANDOM: AtomicU64 = AtomicU64::new(0);
 static BEGIN: std::sync::OnceLock<Instant> = std::sync::OnceLock::new();
 
@@ -36,9 +37,11 @@ pub fn set_now_ms(ms: u64) {
     NOW_NS.store(ms * 1_000_000, Relaxed);
 }
 
-/// Run something inside a machine's runtime, with that runtime's time and with a wall clock that is off by this much.
-pub fn stepping<T>(wall_offset_ms: i64, run: impl FnOnce() -> T) -> T {
+/// Run something inside a machine's runtime, with that runtime's time and with a wall clock that is off by this much. The machine
+/// has slept for `slept_ms` in total, which its monotonic clock has not counted.
+pub fn stepping<T>(wall_offset_ms: i64, slept_ms: u64, run: impl FnOnce() -> T) -> T {
     WALL_OFFSET_MS.store(wall_offset_ms, Relaxed);
+    SLEPT_NS.store(slept_ms * 1_000_000, Relaxed);
     STEPPING.store(true, Relaxed);
     let result = run();
     STEPPING.store(false, Relaxed);
@@ -69,7 +72,8 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
         return unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) as libc::c_int };
     }
     let ns = match clock {
-        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => wall_ns(),
+        libc::CLOCK_REALTIME | libc::CLOCK_REALTIME_COARSE => wall_ns() + SLEPT_NS.load(Relaxed),
+        libc::CLOCK_BOOTTIME => monotonic_ns() + SLEPT_NS.load(Relaxed),
         _ => monotonic_ns(),
     };
     let result = libc::timespec { tv_sec: (ns / 1_000_000_000) as i64, tv_nsec: (ns % 1_000_000_000) as i64 };

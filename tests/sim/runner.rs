@@ -95,7 +95,6 @@ pub fn seeds(seeds: Range<u64>) -> ExitCode {
 fn violations(bug: Bug) -> &'static [&'static str] {
     match bug {
         Bug::NoDedup => &["exactly once: an append was executed more than once"],
-        Bug::LocalRead => &["linearizability of ", "exactly once: a reader at "],
         Bug::AcknowledgeBeforeSync => &["durability: ", "votes: "],
         Bug::VoteNotSynced => &["votes: "],
         Bug::WallClockExpiry | Bug::ExpiryWithoutRecheck => &["expired before "],
@@ -104,23 +103,32 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::CasNotAtomic => &["linearizability of register "],
         Bug::UnlinkWithoutCheck => &["linearizability of name "],
         Bug::TruncatedDamage => &["durability: "],
-        Bug::VoteAfterRestart
+        Bug::LocalRead
+        | Bug::TrustWithoutMajority
+        | Bug::VoteAfterRestart
         | Bug::TransferAtOnce
         | Bug::AnnouncedUnheard
         | Bug::LeaseWithoutFirst
         | Bug::HeardBeforeClients
         | Bug::HeardNotAwaited
-        | Bug::KeptOvertaken => &["linearizability of ", "exactly once: a reader at "],
+        | Bug::KeptOvertaken
+        | Bug::WriterNotInvalidated
+        | Bug::KeptFromEarlierLease
+        | Bug::LeaseOutlastsSleep => &["stale read: ", "linearizability of ", "exactly once: a reader at "],
     }
 }
 
-/// Check that each deliberate bug is found, and print after how many seeds.
-pub fn bugs() -> ExitCode {
+/// Check that the deliberate bugs of these names are found, by default all, and print after how many seeds.
+pub fn bugs(names: &[&str]) -> ExitCode {
     if !cfg!(debug_assertions) {
-        println!("a release build has no deliberate bugs; leave out --release");
+        println!("a build without debug assertions has no deliberate bugs; use scripts/sim --bugs");
         return ExitCode::FAILURE;
     }
-    let missed: Vec<Bug> = Bug::ALL.into_iter().filter(|bug| !is_found(*bug)).collect();
+    let named = |name: &&str| {
+        Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == *name).unwrap_or_else(|| panic!("there is no bug {name}"))
+    };
+    let bugs = if names.is_empty() { Bug::ALL.to_vec() } else { names.iter().map(named).collect() };
+    let missed: Vec<Bug> = bugs.into_iter().filter(|bug| !is_found(*bug)).collect();
     match missed.as_slice() {
         [] => ExitCode::SUCCESS,
         missed => {
@@ -168,7 +176,9 @@ pub fn tests() -> ExitCode {
 
 /// Check that two runs of one seed have the same events, and that another seed has others.
 fn replays_exactly() -> bool {
-    let (first, again, other) = (run(1, None), run(1, None), run(2, None));
+    let [first, again, other] = std::thread::scope(|scope| {
+        [1, 1, 2].map(|seed| scope.spawn(move || run(seed, None))).map(|thread| thread.join().expect("a run"))
+    });
     let same = first.trace == again.trace && first.operations == again.operations && first.violation == again.violation;
     let differs = first.trace != other.trace;
     println!("a seed replays exactly ... {}", if same && differs { "ok" } else { "FAILED" });

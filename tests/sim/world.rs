@@ -147,7 +147,7 @@ impl World {
 
     fn add_client_machine(&mut self, host: Host) {
         self.environment.network.power_on(host);
-        let machine = Machine::new(host);
+        let machine = Machine::new(host, self.environment.seed);
         let client = self.client();
         let (history, rng) = (self.environment.history.clone(), Rng::new(self.environment.seed, 500 + host));
         let volume = machine.within(&self.environment.network, 0, || {

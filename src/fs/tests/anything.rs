@@ -332,6 +332,8 @@ fn queries() -> Vec<Query> {
             Query::ReadDirectory { ino, after: 0, limit: 9 },
             Query::ListXattrs { ino },
             Query::Xattr { ino, name: Bytes::from_static(b"a") },
+            Query::Xattr { ino, name: Bytes::from_static(b"user.keelfs.ttl") },
+            Query::Xattr { ino, name: Bytes::from_static(b"user.keelfs.version") },
             Query::Content { ino, offset: 0, length: 99 },
             Query::Seek { ino, offset: 0, hole: false },
         ];
@@ -363,6 +365,11 @@ proptest! {
                     let is_gone = old == Err(Refusal::NoSuchName) && new == Err(Refusal::NoSuchInode);
                     let is_current = old == new || is_gone || is_touched;
                     prop_assert!(is_current, "{request:?} changed {query:?}: {old:?} to {new:?}");
+                    // The kernel caches a name apart from its inode.
+                    if let (Query::Lookup { parent, name }, Ok(_), Err(_)) = (query, &old, &new) {
+                        let objects = [Object::Name(*parent, name.clone()), Object::Inode(*parent)];
+                        prop_assert!(objects.iter().all(|object| touched.contains(object)), "{request:?}: {query:?}");
+                    }
                 }
             }
         }

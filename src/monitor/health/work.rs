@@ -9,7 +9,7 @@ use std::time::Duration;
 const DURATION: &str = "keelfs_request_duration_seconds";
 /// The types of requests from clients that change the tree, and those that read it.
 const CHANGES: [&str; 1] = ["submit"];
-const READS: [&str; 4] = ["run_query", "read_file", "ask", "read_kept"];
+const READS: [&str; 4] = ["run_query", "read_file", "leased_query", "leased_read"];
 
 /// What a node has answered since it started.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]

@@ -1,7 +1,7 @@
 //! Notices that the machine has slept. The monotonic clock, which measures leases, stands still meanwhile.
 
+use crate::seeded::{Bug, planted};
 use parking_lot::Mutex;
-use rustix::time::{ClockId, clock_gettime};
 use std::time::{Duration, Instant};
 
 /// A machine that sleeps does so for longer.
@@ -21,7 +21,7 @@ impl Awake {
     /// Whether the machine has been awake since this time.
     pub fn since(&self, start: Instant) -> bool {
         let (slept, mut seen) = (slept(), self.seen.lock());
-        if slept > seen.0 + SLEEP_MIN {
+        if slept > seen.0 + SLEEP_MIN && !planted(Bug::LeaseOutlastsSleep) {
             *seen = (slept, Some(Instant::now()));
         }
         seen.1.is_none_or(|woke| start > woke)
@@ -31,8 +31,10 @@ impl Awake {
 /// The time that this machine has slept since it booted. If the process is interrupted in between, the result is too small.
 fn slept() -> Duration {
     let since_boot = |clock| {
-        let time = clock_gettime(clock);
+        let mut time = libc::timespec::default();
+        // SAFETY: the pointer is valid. The C library is asked, as for `Instant`, so that the simulation can replace the clocks.
+        unsafe { libc::clock_gettime(clock, &mut time) };
         Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
     };
-    since_boot(ClockId::Boottime).saturating_sub(since_boot(ClockId::Monotonic))
+    since_boot(libc::CLOCK_BOOTTIME).saturating_sub(since_boot(libc::CLOCK_MONOTONIC))
 }

@@ -22,6 +22,8 @@ pub struct Clients {
 struct Lease {
     /// The client keeps nothing that entries up to here have touched.
     dropped: u64,
+    /// The client was asked to drop what entries up to here touch.
+    sent: u64,
     until: Instant,
 }
 
@@ -63,7 +65,7 @@ impl Clients {
     pub fn drop_through(&mut self, client: u64, dropped: u64, now: Instant) {
         self.remove_ended(now);
         if let Some(lease) = self.leases.get_mut(&client) {
-            lease.dropped = lease.dropped.max(dropped);
+            lease.dropped = lease.dropped.max(dropped.min(lease.sent));
         }
         let known = self.leases.values().map(|lease| lease.dropped).min().unwrap_or(u64::MAX);
         while self.pending.pop_front_if(|(index, _)| *index <= known).is_some() {}
@@ -80,16 +82,25 @@ impl Clients {
     pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
-            self.leases.insert(client, Lease { dropped: received, until });
+            self.leases.insert(client, Lease { dropped: received, sent: received, until });
             return Invalidation { through: received, objects: None };
         };
         lease.until = lease.until.max(until);
-        let dropped = lease.dropped;
+        lease.sent = self.pending.back().map_or(0, |(index, _)| *index).max(lease.dropped);
+        let (dropped, through) = (lease.dropped, lease.sent);
         let objects = self.after(dropped).try_fold(Vec::new(), |mut all, (_, objects)| {
             all.extend_from_slice(objects.as_ref()?);
             Some(all)
         });
-        Invalidation { through: self.after(dropped).last().map_or(dropped, |(index, _)| *index), objects }
+        Invalidation { through, objects }
+    }
+
+    /// The entries after `last` are replaced with others, of which no client has heard.
+    pub fn truncate(&mut self, last: u64) {
+        self.pending.retain(|(index, _)| *index <= last);
+        for lease in self.leases.values_mut() {
+            (lease.dropped, lease.sent) = (lease.dropped.min(last), lease.sent.min(last));
+        }
     }
 
     /// The client keeps nothing any more.

@@ -120,16 +120,21 @@ impl Leases {
         self.examine();
     }
 
+    /// The log ends with this entry. Other entries will get the later indexes.
     pub fn truncate(&self, last: Option<EntryId>) {
-        self.state.lock().touches.truncate(last);
+        let mut state = self.state.lock();
+        state.touches.truncate(last);
+        state.clients.truncate(last.map_or(0, |id| id.index));
     }
 
     /// This node's state was replaced with a snapshot.
     pub fn replace(&self, last: EntryId) {
         {
             let mut state = self.state.lock();
+            if state.touches.examined() < last.index {
+                state.clients.add(vec![(last.index, None)], Instant::now());
+            }
             state.touches.replace(last);
-            state.clients.add(vec![(last.index, None)], Instant::now());
         }
         self.examine();
     }
@@ -280,8 +285,7 @@ impl Leases {
         let leads = self.trust.leading().is_some();
         let (mut state, now) = (self.state.lock(), Instant::now());
         state.last_read = Some(now);
-        let lease = state.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since));
-        match lease {
+        match self.valid_lease(&state, now) {
             _ if leads => Some((0, true)),
             Some(lease) => Some((lease.first, false)),
             None => {
@@ -289,6 +293,11 @@ impl Leases {
                 None
             }
         }
+    }
+
+    /// The lease of this node, unless it has ended.
+    fn valid_lease(&self, state: &State, now: Instant) -> Option<Lease> {
+        state.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since))
     }
 
     /// Whether clients may keep an answer from a state at `applied`: not if entries are missing there, which nobody can have seen
@@ -330,14 +339,11 @@ impl Leases {
             {
                 let mut state = self.state.lock();
                 match end.filter(|_| !state.is_stopping) {
-                    Some(end)
-                        if now >= renewal
-                            || !(state.clients.is_up_to_date(client, now) || planted(Bug::HeardBeforeClients)) =>
-                    {
+                    Some(end) if now >= renewal || !state.clients.is_up_to_date(client, now) => {
                         let until = end.min(now + LEASE);
                         let received = state.received();
-                        let drops = state.clients.extend(client, received, until, now);
-                        return (drops, until.saturating_duration_since(arrived));
+                        let invalidation = state.clients.extend(client, received, until, now);
+                        return (invalidation, until.saturating_duration_since(arrived));
                     }
                     None if now >= renewal || state.is_stopping => return none,
                     _ => {}

@@ -17,7 +17,7 @@ const MARGIN: f64 = 0.1;
 
 impl Leases {
     /// While this node has readers, hold a lease of the leader. `run` identifies this run of the process.
-    pub async fn hold(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
+    pub async fn hold(&self, peers: &Peers, own: NodeId, mut run: u64) -> Infallible {
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
@@ -28,6 +28,8 @@ impl Leases {
                         Some(address) => peers.ask((leader.node_id, *address), KIND, &request, LEASE).await.ok(),
                         None => None,
                     };
+                    // A request that ends a lease may arrive late, and must not end the next one.
+                    run = run.wrapping_add(u64::from(request.ends) << 32);
                     let answer = answer.map(|(answer, _)| answer);
                     if !self.take(&request, answer, sent) && !request.ends {
                         sleep(RETRY_AFTER).await;
@@ -98,7 +100,7 @@ impl Leases {
         state.confirmed = request.heard;
         let is_given = answer.micros > 0 && answer.term == request.term && until > now;
         if is_given {
-            let held = state.lease.filter(|lease| lease.until > now && lease.term == request.term);
+            let held = self.valid_lease(&state, now).filter(|lease| lease.term == request.term);
             let first = held.map_or(answer.first, |lease| lease.first);
             state.lease = Some(Lease { term: answer.term, first, since: sent, until });
         }

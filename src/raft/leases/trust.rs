@@ -12,9 +12,9 @@
 //!   late, and would depose a newer leader. It counts only if this voter knows that its current leader has handed over.
 
 use super::awake::Awake;
-use crate::raft::types::{LeaderId, Reports};
+use crate::raft::types::{LeaderId, Reports, Types};
 use crate::seeded::{Bug, planted};
-use openraft::Instant as _;
+use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -57,16 +57,7 @@ impl Trust {
     /// Whether this node leads, is trusted, and has applied an entry of its own, and so everything that earlier leaders have
     /// shown. The caller may rely on the result until its end: this node remembers it.
     pub fn leading(&self) -> Option<Leading> {
-        let report = self.reports.now();
-        let id = report.vote.leader_id;
-        let leads = report.running_state.is_ok() && report.state.is_leader() && report.vote.committed;
-        if !leads || report.last_applied.is_none_or(|last| last.leader_id != id) {
-            return None;
-        }
-        let is_alone = report.membership_config.voter_ids().all(|node| node == report.id);
-        // Read before the age is: the result is not later than the time when the round was sent.
-        let now = Instant::now();
-        let sent = if is_alone { now } else { now.checked_sub(report.last_quorum_acked?.into_inner().elapsed())? };
+        let (id, sent) = self.reports.read(last_round)?;
         let until = sent + self.voter_lease.mul_f64(1.0 - MARGIN);
         let mut promised = self.promised.lock();
         if until <= Instant::now() || !self.awake.since(sent) || promised.ending == Some(id) {
@@ -83,7 +74,7 @@ impl Trust {
 
     /// The leader that this node knows, or itself.
     pub fn leader(&self) -> Option<LeaderId> {
-        let vote = self.reports.now().vote;
+        let vote = self.reports.read(|report| report.vote);
         vote.committed.then_some(vote.leader_id)
     }
 
@@ -112,4 +103,19 @@ impl Trust {
         let handed_over = self.promised.lock().handed_over;
         handed_over.is_some() && handed_over == self.leader()
     }
+}
+
+/// If this node leads and has applied an entry of its own: when it sent the last round that a majority has acknowledged.
+fn last_round(report: &RaftMetrics<Types>) -> Option<(LeaderId, Instant)> {
+    let id = report.vote.leader_id;
+    let leads = report.running_state.is_ok() && report.state.is_leader() && report.vote.committed;
+    if !leads || report.last_applied.is_none_or(|last| last.leader_id != id) {
+        return None;
+    }
+    // Read before the age is: the result is not later than the time when the round was sent.
+    let now = Instant::now();
+    if report.membership_config.voter_ids().all(|node| node == report.id) || planted(Bug::TrustWithoutMajority) {
+        return Some((id, now));
+    }
+    Some((id, now.checked_sub(report.last_quorum_acked?.into_inner().elapsed())?))
 }

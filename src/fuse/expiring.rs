@@ -1,0 +1,54 @@
+//! A bounded map whose entries expire, for records of what the kernel may have cached.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+use std::time::{Duration, Instant};
+
+/// More than a mount can answer in the time for which the kernel caches an answer.
+const ENTRIES_MAX: usize = 100_000;
+/// How often expired entries are removed.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(500);
+
+pub struct Expiring<K, V> {
+    entries: HashMap<K, (V, Instant)>,
+    swept: Instant,
+}
+
+impl<K, V> Default for Expiring<K, V> {
+    fn default() -> Self {
+        Expiring { entries: HashMap::new(), swept: Instant::now() }
+    }
+}
+
+impl<K: Hash + Eq, V> Expiring<K, V> {
+    /// `false`: the map is full, and unchanged.
+    pub fn insert(&mut self, key: K, value: V, until: Instant) -> bool {
+        let now = Instant::now();
+        if now >= self.swept + SWEEP_INTERVAL {
+            self.entries.retain(|_, (_, until)| *until > now);
+            self.swept = now;
+        }
+        let has_room = self.entries.len() < ENTRIES_MAX;
+        if has_room {
+            self.entries.insert(key, (value, until));
+        }
+        has_room
+    }
+
+    pub fn contains(&self, key: &K) -> bool {
+        self.entries.get(key).is_some_and(|(_, until)| *until > Instant::now())
+    }
+
+    pub fn remove(&mut self, key: &K) -> Option<V> {
+        self.entries.remove(key).filter(|(_, until)| *until > Instant::now()).map(|(value, _)| value)
+    }
+
+    /// Remove and return the values of these keys; `None`: all.
+    pub fn take(&mut self, keys: Option<&[K]>) -> Vec<V> {
+        let now = Instant::now();
+        match keys {
+            Some(keys) => keys.iter().filter_map(|key| self.remove(key)).collect(),
+            None => self.entries.drain().filter(|(_, (_, until))| *until > now).map(|(_, (value, _))| value).collect(),
+        }
+    }
+}
