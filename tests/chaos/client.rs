@@ -55,6 +55,10 @@ impl Worker<'_> {
         &self.task.mounts[self.task.own]
     }
 
+    pub fn mounts(&self) -> &[PathBuf] {
+        &self.task.mounts
+    }
+
     /// A random mount, possibly the own one.
     pub fn any(&mut self) -> PathBuf {
         self.rng.pick(&self.task.mounts).clone()

@@ -35,7 +35,7 @@ const EXPIRIES_BY_CLOCK_MIN: usize = 3;
 const JUDGED_BY_LOG_MIN: usize = 100;
 const DEFAULT_TIMEOUT_S: u64 = 30;
 /// Number of workloads in one run.
-const WORKLOADS: usize = 5;
+const WORKLOADS: usize = 6;
 /// libfaketime reads the file with the clock's offset again when its copy is more than one second old, in whole seconds. So it
 /// can take two seconds until a corrected clock is in use.
 const CLOCKS_ARE_READ: Duration = Duration::from_secs(3);
@@ -149,9 +149,9 @@ impl Stages {
     }
 }
 
-/// Registers, the workloads that the nemesis needs, and random others.
+/// Registers, warm caches, the workloads that the nemesis needs, and random others.
 fn choose(rng: &mut Rng, wants: &[&str]) -> Result<Vec<&'static Workload>, String> {
-    let mut chosen: Vec<&Workload> = workload::ALL.iter().take(1).collect();
+    let mut chosen: Vec<&Workload> = workload::ALL.iter().take(2).collect();
     for name in wants {
         let wanted = workload::ALL.iter().find(|workload| workload.name == *name);
         chosen.push(wanted.ok_or_else(|| format!("there is no workload {name}"))?);

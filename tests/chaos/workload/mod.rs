@@ -9,6 +9,7 @@ mod names;
 mod register;
 mod token;
 mod tree;
+mod warm;
 
 use crate::client::Worker;
 use crate::final_tree::FinalTree;
@@ -36,6 +37,7 @@ pub const EPOCHS: u64 = 8;
 
 pub const ALL: &[Workload] = &[
     Workload { name: "register", prepare: register::prepare, run: register::run, check: register::check },
+    Workload { name: "warm", prepare: only_directory, run: warm::run, check: no_more_checks },
     Workload { name: "append", prepare: append::prepare, run: append::run, check: append::check },
     Workload { name: "create", prepare: create::prepare, run: create::run, check: create::check },
     Workload { name: "token", prepare: token::prepare, run: token::run, check: token::check },
