@@ -22,7 +22,7 @@ pub struct Operation {
 }
 
 /// Later operations use the files of earlier ones.
-pub const OPERATIONS: [Operation; 12] = [
+pub const OPERATIONS: [Operation; 13] = [
     Operation {
         name: "create files",
         unit: "files",
@@ -34,6 +34,7 @@ pub const OPERATIONS: [Operation; 12] = [
         unit: "calls",
         run: |work, time| time.repeat(|step| fs::symlink_metadata(work.file(step))),
     },
+    Operation { name: "fstat", unit: "calls", run: fstat },
     Operation {
         name: "open and read a file",
         unit: "files",
@@ -106,7 +107,7 @@ impl Work {
 
 impl Drop for Work {
     fn drop(&mut self) {
-        // Nobody can be told why this fails, and the name says what the directory is.
+        // If this fails, the name of the directory shows where it came from.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
@@ -121,6 +122,11 @@ fn list(work: &Work, time: &Time) -> io::Result<usize> {
         Ok(())
     })?;
     Ok(listed)
+}
+
+fn fstat(work: &Work, time: &Time) -> io::Result<usize> {
+    let file = File::open(work.file(0))?;
+    time.repeat(|_| file.metadata())
 }
 
 fn read(work: &Work, time: &Time) -> io::Result<usize> {
