@@ -9,6 +9,7 @@ use super::lock_table::LockTable;
 use super::notifier::Notifier;
 use super::overlay::Overlay;
 use super::pages::Pages;
+use super::prefetch::Prefetch;
 use crate::fs::{Answer, Attributes, Command, Credentials, Ino, Query, Reply, SessionId};
 use crate::volume::{Failure, Freshness, Volume};
 use bytes::Bytes;
@@ -26,6 +27,7 @@ pub struct Mounted {
     pub notifier: Arc<Notifier>,
     pub cached_attributes: CachedAttributes,
     pub cached_names: CachedNames,
+    pub prefetch: Prefetch,
     pub locks: Arc<LockTable>,
     pub overlay: Arc<Overlay>,
     pub runtime: tokio::runtime::Handle,
@@ -85,6 +87,20 @@ impl Call {
 
     /// Run a query with the consistency that the mount options chose.
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
+        match self.cached(&query) {
+            Some(answer) => answer,
+            // Boxed: this future is large, and most requests do not need it.
+            None => Box::pin(self.query_node(query)).await,
+        }
+    }
+
+    /// The answer, if this mount has it in memory.
+    pub fn cached(&self, query: &Query) -> Option<Result<Answer, Errno>> {
+        let answer = self.volume().cached(query).filter(|_| self.mounted.freshness != Freshness::Confirmed)?;
+        Some(answer.map_err(|refusal| of_failure(&refusal.into(), Kind::Query)))
+    }
+
+    async fn query_node(&self, query: Query) -> Result<Answer, Errno> {
         let answer = match self.mounted.freshness {
             Freshness::Linearizable => self.volume().query(query, self.deadline).await,
             Freshness::Nearest => self.volume().peek(query, self.deadline).await,

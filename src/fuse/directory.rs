@@ -118,13 +118,24 @@ impl Call {
             _ => self.mounted.handles.listing_end(handle),
         };
         let mut after = Some(cookie(offset));
-        while let Some(from) = after {
+        // The kernel asks once more after the last entry, which needs no query.
+        while let Some(from) = after.filter(|after| listing_end.is_none_or(|end| after + 1 < end)) {
             let (page, end) = self.page(ino, from).await?;
             let listing_end = *listing_end.get_or_insert(end);
             self.mounted.handles.set_listing_end(handle, listing_end);
             after = fill(before(&page, listing_end), listing);
         }
         Ok(())
+    }
+
+    /// A name in this directory was not in the cache: read a page ahead, if it is [due](super::prefetch).
+    pub async fn prefetch(&self, directory: Ino) {
+        if let Some(after) = self.mounted.prefetch.missed(directory)
+            && let Ok((page, _)) = self.page(directory, after).await
+            && let Some(last) = page.get(PAGE_ENTRIES as usize - 1)
+        {
+            self.mounted.prefetch.continues(directory, last.cookie);
+        }
     }
 
     /// Add `.` and `..`. `false`: the reply is full.

@@ -1,4 +1,4 @@
-//! A bounded map whose entries expire, for records of what the kernel may have cached.
+//! A bounded map whose entries expire.
 
 use std::collections::HashMap;
 use std::hash::Hash;

@@ -12,6 +12,7 @@
 //! | [`handles`], [`forget`] | counts of the inodes that the kernel refers to; asking the kernel to forget inodes |
 //! | [`cached_attributes`], [`cached_names`] | what the kernel may cache, and how it loses what has changed |
 //! | [`expiring`], [`notifier`] | the records and the notifications for that |
+//! | [`prefetch`] | when a listing is read ahead of lookups |
 //! | [`lock_table`], [`claims`] | the locks of this mount; files that only one mount at a time may lock |
 //! | [`activity`] | what the mount does, counted for monitoring |
 //! | [`overlay`] | write-back of mapped pages does not undo newer writes |
@@ -58,6 +59,7 @@ mod options;
 mod overlay;
 mod pages;
 mod permissions;
+mod prefetch;
 mod requests;
 mod respond;
 pub mod table;
@@ -171,6 +173,7 @@ impl Unserved {
             root,
             runtime,
             write_back: Semaphore::new(contents::WRITE_BACK_BYTES_MAX),
+            prefetch: Default::default(),
             activity: Arc::default(),
             pages: OnceLock::new(),
         });

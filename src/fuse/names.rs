@@ -57,7 +57,8 @@ impl Call {
                 let name = translate::name(name)?;
                 self.mounted.handles.note_name(parent, bytes);
                 let query = Query::Lookup { parent, name };
-                (Some(query.clone()), attributes_of(self.query(query).await?)?)
+                let found = attributes_of(self.lookup_and_prefetch(parent, &query).await?)?;
+                (Some(query), found)
             }
         };
         self.mounted.locks.indexes.record(found.ino, name.as_encoded_bytes());
@@ -66,6 +67,18 @@ impl Call {
             entry.attributes.ino = Ino::ROOT;
         }
         Ok(entry)
+    }
+
+    async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
+        if let Some(answer) = self.cached(query) {
+            return answer;
+        }
+        let answer = self.query(query.clone()).await?;
+        // Without a lease, the listing would not be kept either.
+        if self.cached(query).is_some() {
+            self.prefetch(parent).await;
+        }
+        Ok(answer)
     }
 
     /// The attributes for a request without a handle: the kernel may be about to use cached names, so it must have no outdated ones.

@@ -117,6 +117,11 @@ impl Volume {
         tokio::spawn(lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
     }
 
+    /// The answer of [`Volume::query`], if it is in memory.
+    pub fn cached(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
+        self.shared.cache.get()?.answer(query)
+    }
+
     /// Run a linearizable query: the answer reflects every command that completed before this call began.
     pub async fn query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         if let Some(cache) = self.shared.cache.get() {
@@ -147,7 +152,7 @@ impl Volume {
     /// Query the state of the nearest node, however old it is. Use this for what a command checks again (`expected` inodes), or
     /// for a mount whose user chose stale reads.
     pub async fn peek(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
-        if let Some(answer) = self.shared.cache.get().and_then(|cache| cache.answer(&query)) {
+        if let Some(answer) = self.cached(&query) {
             return Ok(answer?);
         }
         self.shared.client.query(&query, Freshness::Nearest, deadline).await
