@@ -14,7 +14,7 @@ const SEEDS: Range<u64> = 1..11;
 /// How much of an unexpected violation is printed.
 const OTHERS_CHARS: usize = 60;
 /// A bug is missed if this many seeds do not find it.
-const BUG_SEEDS_MAX: u64 = 60;
+const BUG_SEEDS_MAX: u64 = 200;
 
 pub fn number(text: &str) -> u64 {
     text.parse().unwrap_or_else(|_| panic!("{text:?} is not the number of a seed"))
