@@ -277,6 +277,11 @@ impl RaftNetworkV2<Types> for Connection {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
+        // openraft also transfers by itself, when the leader is no longer a member.
+        if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
+            return Err(unreachable("the term of this transfer is over"));
+        }
+        self.parts.leases.end_promises().await;
         // The next leader must soon have all entries. On this connection, they come before the request.
         let purpose = if *request.to_node_id() == self.node { self.purpose } else { Purpose::Pulse };
         let (vote, last) = ((*request.from_leader()).into(), request.last_log_id().copied().map(entry_id));

@@ -11,6 +11,8 @@ use std::sync::mpsc;
 
 /// Seeds that `cargo test` runs.
 const SEEDS: Range<u64> = 1..11;
+/// Seeds that have found a bug, which it runs too. 234: a removed leader transferred its leadership while its leases lasted.
+const REGRESSIONS: [u64; 1] = [234];
 /// How much of an unexpected violation is printed.
 const OTHERS_CHARS: usize = 60;
 /// A bug is missed if this many seeds do not find it.
@@ -168,7 +170,8 @@ fn is_clean(seed: u64) -> bool {
 /// What `cargo test` runs.
 pub fn tests() -> ExitCode {
     let given = std::env::var("KEELFS_SEEDS").ok().map(|text| range(&text));
-    if !replays_exactly() {
+    let regressions = std::thread::spawn(|| REGRESSIONS.into_iter().all(is_clean));
+    if !replays_exactly() || !regressions.join().unwrap_or(false) {
         return ExitCode::FAILURE;
     }
     seeds(given.unwrap_or(SEEDS))

@@ -7,7 +7,7 @@ use crate::history::{History, NameInput, NameOutput};
 use crate::linearizable::{Spec, Verdict, check};
 use crate::register::{self, State};
 
-const CONFIGURATIONS_MAX: usize = 2_000_000;
+const CONFIGURATIONS_MAX: usize = 10_000_000;
 
 pub fn holds(history: &History) -> Check {
     let (registers, names) = history.with(|records| (records.registers.by_object(), records.names.by_object()));
