@@ -160,7 +160,8 @@ impl Adapter {
         };
         let (tid, deadline, mounted) = (call.tid, call.deadline, self.mounted.clone());
         let begun = Begun::new(request, deadline - self.timeout);
-        let work = work(call);
+        // Boxed: each future around it would otherwise hold a copy.
+        let work = Box::pin(work(call));
         self.start(async move {
             let outcome = waiting::bounded(tid, deadline, work).await;
             mounted.activity.end(begun, &outcome);

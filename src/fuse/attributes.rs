@@ -76,6 +76,9 @@ impl Call {
     }
 
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
+        if AclKind::named(name.as_bytes()).is_some() {
+            self.mounted.cached_attributes.note_acl(ino);
+        }
         bytes_of(self.query(Query::Xattr { ino, name: full_name(name) }).await?)
     }
 
@@ -83,10 +86,9 @@ impl Call {
     /// because programs that copy files fail if they cannot read a listed attribute.
     pub async fn xattr_names(&self, ino: Ino) -> Result<Bytes, Errno> {
         let names = bytes_of(self.query(Query::ListXattrs { ino }).await?)?;
-        match caller::is_administrator(self.tid, self.credentials) {
-            true => Ok(names),
-            false => Ok(without_trusted(&names)),
-        }
+        let public = without_trusted(&names);
+        // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each file.
+        Ok(if public == names || caller::is_administrator(self.tid, self.credentials) { names } else { public })
     }
 
     pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {

@@ -48,6 +48,7 @@ impl Mounted {
 }
 
 /// One request.
+#[derive(Clone)]
 pub struct Call {
     pub mounted: Arc<Mounted>,
     pub credentials: Credentials,

@@ -6,7 +6,7 @@
 //! a program that renames each listed entry would otherwise never finish.
 
 use super::call::{Call, Mounted, attributes_of, unexpected};
-use super::handles::LookupGuard;
+use super::handles::{Cursor, LookupGuard};
 use super::translate::{GENERATION, file_attr, file_type};
 use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Name, Query};
 use crate::volume::Held;
@@ -15,6 +15,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::OwnedMutexGuard;
 
 const OFFSET_DOT: u64 = 1;
 const OFFSET_DOT_DOT: u64 = 2;
@@ -113,28 +114,47 @@ impl Call {
         if offset < OFFSET_DOT_DOT && !self.list_dots(ino, offset, listing).await? {
             return Ok(());
         }
-        let mut listing_end = match offset {
-            0 => None,
-            _ => self.mounted.handles.listing_end(handle),
-        };
-        let mut after = Some(cookie(offset));
+        let (cursor, listed) = (self.mounted.handles.cursor(handle).filter(|_| offset != 0), cookie(offset));
+        let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
+        let turn = ahead.clone().lock_owned().await;
+        let first = cursor.as_ref().map_or(listed, |at| resume(at.page, listed, |page| self.cached_page(ino, page)));
+        let (mut after, mut listing_end, mut last) = (Some(first), cursor.map(|cursor| cursor.end), first);
         // The kernel asks once more after the last entry, which needs no query.
-        while let Some(from) = after.filter(|after| listing_end.is_none_or(|end| after + 1 < end)) {
+        while let Some(from) = after.filter(|after| listing_end.is_none_or(|end| listed.max(*after) + 1 < end)) {
             let (page, end) = self.page(ino, from).await?;
-            let listing_end = *listing_end.get_or_insert(end);
-            self.mounted.handles.set_listing_end(handle, listing_end);
-            after = fill(before(&page, listing_end), listing);
+            let end = *listing_end.get_or_insert(end);
+            self.mounted.handles.set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
+            (after, last) = (fill(before(&page, end), listed, listing), from);
         }
+        self.read_ahead(ino, last, turn);
         Ok(())
+    }
+
+    /// Read the page after this one into the cache, while the program works on the reply. Without a lease, nothing is cached.
+    fn read_ahead(&self, ino: Ino, page: u64, turn: OwnedMutexGuard<()>) {
+        if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
+            && self.cached_page(ino, next).is_none()
+        {
+            let call = self.clone();
+            self.mounted.runtime.spawn(async move {
+                // The request that needs the page reports a failure.
+                let _ = call.page(ino, next).await;
+                drop(turn);
+            });
+        }
+    }
+
+    fn cached_page(&self, ino: Ino, after: u64) -> Option<Vec<DirectoryEntry>> {
+        self.cached(&page_query(ino, after))?.and_then(page_of).ok().map(|(entries, _)| entries)
     }
 
     /// A name in this directory was not in the cache: read a page ahead, if it is [due](super::prefetch).
     pub async fn prefetch(&self, directory: Ino) {
         if let Some(after) = self.mounted.prefetch.missed(directory)
             && let Ok((page, _)) = self.page(directory, after).await
-            && let Some(last) = page.get(PAGE_ENTRIES as usize - 1)
+            && let Some(next) = next_page(&page)
         {
-            self.mounted.prefetch.continues(directory, last.cookie);
+            self.mounted.prefetch.continues(directory, next);
         }
     }
 
@@ -154,11 +174,38 @@ impl Call {
 
     /// A page of entries, and a cookie that is greater than all current ones.
     async fn page(&self, ino: Ino, after: u64) -> Result<(Vec<DirectoryEntry>, u64), Errno> {
-        match self.query(Query::ReadDirectory { ino, after, limit: PAGE_ENTRIES }).await? {
-            Answer::Directory { entries, end } => Ok((entries, end)),
-            other => Err(unexpected(&other)),
+        page_of(self.query(page_query(ino, after)).await?)
+    }
+}
+
+fn page_query(ino: Ino, after: u64) -> Query {
+    Query::ReadDirectory { ino, after, limit: PAGE_ENTRIES }
+}
+
+fn page_of(answer: Answer) -> Result<(Vec<DirectoryEntry>, u64), Errno> {
+    match answer {
+        Answer::Directory { entries, end } => Ok((entries, end)),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// The cookie after which the next page begins, unless this page is the last one.
+fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
+    page.get(PAGE_ENTRIES as usize - 1).map(|last| last.cookie)
+}
+
+/// The page with which a listing continues after the cookie `listed`. A reply usually ends within a page. Its rest is used if it
+/// is still cached: otherwise the node would send most entries several times.
+fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
+    while page < listed
+        && let Some(entries) = cached(page)
+    {
+        match next_page(&entries) {
+            Some(next) if next <= listed => page = next,
+            _ => return page,
         }
     }
+    listed
 }
 
 /// The entries of a page whose cookies are below the end of the listing.
@@ -166,11 +213,12 @@ fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
     &page[..page.partition_point(|entry| entry.cookie < listing_end)]
 }
 
-/// Add a page of entries. Returns the cookie of the last one, or `None` if the reply is full or the listing complete.
-fn fill(page: &[DirectoryEntry], listing: &mut impl Listing) -> Option<u64> {
-    let room = page.iter().all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
-    let last = page.last().filter(|_| room && page.len() >= PAGE_ENTRIES as usize)?;
-    Some(last.cookie)
+/// Add the entries of a page after the cookie `listed`. Returns the next page, or `None` if the reply is full or the listing
+/// complete.
+fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
+    let mut entries = page.iter().filter(|entry| entry.cookie > listed);
+    let has_room = entries.all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
+    next_page(page).filter(|_| has_room)
 }
 
 fn offset(cookie: u64) -> u64 {
@@ -186,6 +234,7 @@ mod tests {
     use super::*;
     use crate::fs::Name;
     use crate::fuse::tests::attributes;
+    use std::collections::BTreeSet;
 
     /// A reply that is full with `capacity` entries.
     struct Buffer {
@@ -210,32 +259,37 @@ mod tests {
         DirectoryEntry { name, cookie, attributes: Attributes { ino: Ino(cookie + 100), ..attributes() } }
     }
 
-    /// List as the kernel does: each request starts at the last offset that was returned.
-    fn list(directory: &[DirectoryEntry], capacity: usize) -> Vec<Vec<u8>> {
-        let (mut names, mut from) = (Vec::new(), OFFSET_DOT_DOT);
+    /// List as the kernel does: each request starts at the last offset that was returned. Returns the names, and the number of
+    /// different pages.
+    fn list(directory: &[DirectoryEntry], capacity: usize, caches: bool) -> (Vec<Vec<u8>>, usize) {
+        let page = |after: u64| -> Vec<_> {
+            directory.iter().filter(|entry| entry.cookie > after).take(PAGE_ENTRIES as usize).cloned().collect()
+        };
+        let (mut names, mut from, mut first, mut read) = (Vec::new(), OFFSET_DOT_DOT, 0, BTreeSet::new());
         loop {
             let mut buffer = Buffer { capacity, entries: Vec::new() };
-            let mut after = Some(cookie(from));
-            while let Some(cookie) = after {
-                let page: Vec<_> =
-                    directory.iter().filter(|e| e.cookie > cookie).take(PAGE_ENTRIES as usize).cloned().collect();
-                after = fill(&page, &mut buffer);
+            first = resume(first, cookie(from), |after| (caches && read.contains(&after)).then(|| page(after)));
+            let mut next = Some(first);
+            while let Some(after) = next {
+                read.insert(after);
+                next = fill(&page(after), cookie(from), &mut buffer);
             }
-            let Some((last, _)) = buffer.entries.last() else { return names };
+            let Some((last, _)) = buffer.entries.last() else { return (names, read.len()) };
             from = *last;
             names.extend(buffer.entries.into_iter().map(|(_, name)| name));
         }
     }
 
     #[test]
-    fn every_entry_is_listed_once_for_any_buffer_size() {
+    fn every_entry_is_listed_and_fetched_once_for_any_buffer_size() {
         // More than two pages, with gaps between the cookies, as after removals.
         let directory: Vec<_> = (1..=700).map(|n| entry(n * 3)).collect();
         let expected: Vec<_> = directory.iter().map(|e| e.name.as_bytes().to_vec()).collect();
         for capacity in [1, 7, 255, 256, 257, 699, 700, 5000] {
-            assert_eq!(list(&directory, capacity), expected, "{capacity} entries per reply");
+            assert_eq!(list(&directory, capacity, false).0, expected, "{capacity} entries per reply");
+            assert_eq!(list(&directory, capacity, true), (expected.clone(), 3), "{capacity} entries per reply");
         }
-        assert!(list(&[], 10).is_empty());
+        assert!(list(&[], 10, true).0.is_empty());
     }
 
     #[test]

@@ -35,8 +35,19 @@ pub struct Handles {
     /// Notified when it has forgotten one.
     pub forgotten: Notify,
     names: Mutex<Names>,
-    /// By handle of an open directory, the cookie at which its current listing ends.
-    listing_ends: Mutex<HashMap<u64, u64>>,
+    /// By handle of an open directory.
+    cursors: Mutex<HashMap<u64, Cursor>>,
+}
+
+/// The current listing of an open directory.
+#[derive(Clone)]
+pub struct Cursor {
+    /// The cookie after which the first page of the last reply begins.
+    pub page: u64,
+    /// The cookie at which the listing ends.
+    pub end: u64,
+    /// Locked while a page is read ahead.
+    pub ahead: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Limit of names that are recorded for one directory. The kernel may keep a directory with more until it needs the memory.
@@ -65,6 +76,8 @@ struct Held {
     is_counted: bool,
     /// No cached page of the file is older than this version. `None`: the file was never opened.
     pages_since: Option<LogIndex>,
+    /// The [epoch](super::cached_attributes) in which the kernel first asked for an access list that it may still have.
+    acl_epoch: Option<u32>,
 }
 
 impl Handles {
@@ -79,7 +92,7 @@ impl Handles {
             crowded: Notify::new(),
             forgotten: Notify::new(),
             names: Mutex::default(),
-            listing_ends: Mutex::default(),
+            cursors: Mutex::default(),
         })
     }
 
@@ -164,6 +177,17 @@ impl Handles {
         }
     }
 
+    pub fn note_acl(&self, ino: Ino, epoch: u32) {
+        if let Some(held) = self.held.lock().get_mut(&ino) {
+            held.acl_epoch.get_or_insert(epoch);
+        }
+    }
+
+    /// Whether the kernel may have an access list from another epoch than this one. If so, the caller must make it drop the list.
+    pub fn take_outdated_acl(&self, ino: Ino, epoch: u32) -> bool {
+        self.held.lock().get_mut(&ino).is_some_and(|held| held.acl_epoch.take_if(|asked| *asked != epoch).is_some())
+    }
+
     /// Record a name in this directory that is about to be returned to the kernel.
     pub fn note_name(&self, directory: Ino, name: &[u8]) {
         let Names { by_directory, count } = &mut *self.names.lock();
@@ -223,17 +247,17 @@ impl Handles {
         true
     }
 
-    pub fn listing_end(&self, handle: u64) -> Option<u64> {
-        self.listing_ends.lock().get(&handle).copied()
+    pub fn cursor(&self, handle: u64) -> Option<Cursor> {
+        self.cursors.lock().get(&handle).cloned()
     }
 
-    pub fn set_listing_end(&self, handle: u64, end: u64) {
-        self.listing_ends.lock().insert(handle, end);
+    pub fn set_cursor(&self, handle: u64, cursor: Cursor) {
+        self.cursors.lock().insert(handle, cursor);
     }
 
     /// Count the close of a directory.
     pub fn close_directory(&self, ino: Ino, handle: u64) {
-        self.listing_ends.lock().remove(&handle);
+        self.cursors.lock().remove(&handle);
         self.close(ino);
     }
 

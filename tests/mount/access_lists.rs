@@ -1,7 +1,7 @@
 //! Access control lists, with `setfacl` and `getfacl`: set through one mount, enforced by the kernel on the other. Cases that
 //! need several users run only as root.
 
-use super::Mounted;
+use super::{Mounted, caches};
 use rustix::fs::XattrFlags;
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -9,7 +9,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 const BOB: u32 = 65_001;
 const EVE: u32 = 65_002;
@@ -33,6 +33,23 @@ pub fn all(mounted: &Mounted) {
     } else {
         println!("SKIPPED: only root can test access by other users");
     }
+}
+
+/// The kernel keeps the old list, and a mount without a lease hears of no change. Holds [V1].
+#[test]
+fn a_list_that_changes_while_a_mount_is_idle_holds_under_a_new_name() {
+    let mounted = Mounted::start();
+    let ((old_here, old_there), (new_here, new_there)) = (mounted.both("old"), mounted.both("new"));
+    fs::write(&old_here, "x").expect("a file");
+    set(&old_here, &["-m", "u:65001:r--"]);
+    assert!(entries(&old_there).contains("user:65001:r--"));
+    // An idle mount hands its lease back after ten seconds.
+    std::thread::sleep(Duration::from_secs(12));
+    set(&old_here, &["-m", "u:65001:---"]);
+    fs::rename(&old_here, &new_here).expect("a rename");
+    caches::cached_attributes_need_no_requests(&mounted.mounts[1]);
+    assert!(entries(&new_there).contains("user:65001:---"));
+    mounted.stop();
 }
 
 fn a_list_is_the_same_on_every_mount_and_in_every_copy(mounted: &Mounted) {

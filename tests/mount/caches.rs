@@ -126,7 +126,7 @@ fn other_names_stay_as_they_are(mounted: &Mounted) {
 }
 
 /// Otherwise the other tests would show nothing.
-fn cached_attributes_need_no_requests(mount: &Mount) {
+pub fn cached_attributes_need_no_requests(mount: &Mount) {
     let requests = || mount.activity().requests().map(|(_, requests)| requests.count).sum::<u64>();
     wait_until("a stat without a request", || {
         let before = requests();
