@@ -12,7 +12,7 @@ use crate::raft::{Awake, Invalidation};
 use crate::seeded::{Bug, planted};
 use bytes::{Bytes, BytesMut};
 use parking_lot::{RwLock, RwLockReadGuard};
-use quick_cache::Weighter;
+use quick_cache::{OptionsBuilder, Weighter};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,6 +29,9 @@ const ENTRY_BYTES: usize = size_of::<DirectoryEntry>() + 64;
 const OBJECT_BYTES: usize = size_of::<Object>() + 32;
 /// About how many bytes a kept answer needs beside its variable parts.
 const ANSWER_BYTES: usize = 400;
+/// The part of a full cache that answers may take which came first or were used again. New answers must stay in the rest until
+/// they are used: `find` lists a whole directory before it looks at the first file.
+const HOT_PART: f64 = 0.5;
 /// The kernel rounds times up.
 const KERNEL_MARGIN: Duration = Duration::from_millis(20);
 /// The part of a lease that is not used, because two clocks may run at different rates.
@@ -144,7 +147,13 @@ impl Drop for Cache {
 
 impl Cache {
     pub(super) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
-        let kept = quick_cache::sync::Cache::with_weighter(bytes_max as usize / (2 * ANSWER_BYTES), bytes_max, Weight);
+        let options = OptionsBuilder::new()
+            .weight_capacity(bytes_max)
+            .estimated_items_capacity(bytes_max as usize / (2 * ANSWER_BYTES))
+            .hot_allocation(HOT_PART)
+            .build()
+            .expect("both capacities are set");
+        let kept = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
         let (lease, awake, wanted) = (RwLock::default(), Awake::new(), Arc::default());
         let touched_max = (bytes_max / BYTES_PER_TOUCHED) as usize;
         Cache { lease, kept, touched_max, awake, on_drop, is_used: AtomicBool::new(false), wanted }
@@ -361,5 +370,22 @@ impl Cache {
             let copy = Cached { asked: question.asked, dependencies: dependencies.clone(), value };
             self.kept.insert(Key::Piece(ino, number), Arc::new(copy));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_cache_stays_within_its_limit_and_keeps_new_answers() {
+        const CAPACITY: u64 = 50_000;
+        let cache = Cache::new(CAPACITY * ANSWER_BYTES as u64, Box::new(|_| ()));
+        let value = Value::Answer(Err(Refusal::NoSuchXattr));
+        let answer = Arc::new(Cached { asked: 0, dependencies: Arc::new([]), value });
+        let keys = || (0..2 * CAPACITY).map(|number| Key::Answer(Query::ListXattrs { ino: Ino(number) }));
+        keys().for_each(|key| cache.kept.insert(key, answer.clone()));
+        assert!(cache.kept.len() as u64 <= CAPACITY);
+        assert!(keys().rev().take(CAPACITY as usize / 8).all(|key| cache.kept.contains_key(&key)));
     }
 }
