@@ -345,6 +345,14 @@ impl Cluster {
         host::try_run(&all)
     }
 
+    /// Run `keelfs join` on the machine at this place, because the members connect back to it.
+    pub fn join(&self, place: u64, data: &Path) -> Result<String, String> {
+        let [nsenter, namespace] = self.network.inside(place);
+        let (binary, data) = (self.setup.binary.to_string_lossy(), data.to_string_lossy());
+        let (own, others) = (self.address(place), self.addresses_but(place));
+        host::try_run(&[&nsenter, &namespace, &binary, "join", "--data", &data, "--address", &own, "--node", &others])
+    }
+
     /// Run `keelfs check` on these nodes and return the JSON that it prints.
     pub fn check(&self, nodes: &str) -> Result<Value, String> {
         let printed = self.keelfs(&["check", "--json", "--timeout", "60s", "--node", nodes])?;

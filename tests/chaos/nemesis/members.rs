@@ -39,8 +39,7 @@ pub fn remove_leader(context: &mut Context) -> Episode {
     context.cluster.wait_for_leader_but(Some(place))?;
     context.hold(0, 2000);
     wipe(context, place)?;
-    let (address, data) = (context.cluster.address(place), context.cluster.data(place).display().to_string());
-    context.cluster.keelfs(&["join", "--data", &data, "--address", &address, "--node", &others])?;
+    context.cluster.join(place, &context.cluster.data(place))?;
     context.cluster.start_node(place)?;
     wait_for_replacement(context, place, &before)
 }
@@ -52,7 +51,7 @@ pub fn add(context: &mut Context) -> Episode {
     let (data, all) = (directory.join("data").display().to_string(), context.cluster.addresses_but(0));
     fs::create_dir_all(&directory).map_err(|e| format!("cannot make {}: {e}", directory.display()))?;
     let address = context.cluster.address(EXTRA_NODE);
-    context.cluster.keelfs(&["join", "--data", &data, "--address", &address, "--node", &all])?;
+    context.cluster.join(EXTRA_NODE, &directory.join("data"))?;
     let process = context.cluster.serve(EXTRA_NODE, &directory.join("data"))?;
     let mut extra = ExtraNode { process, directory };
     let six = voters(context, NODES + 1)?;
