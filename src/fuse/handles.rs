@@ -52,7 +52,7 @@ pub struct Cursor {
 
 /// Limit of names that are recorded for one directory. The kernel may keep a directory with more until it needs the memory.
 const NAMES_MAX: usize = 10_000;
-/// The kernel may know one inode for so many bytes of the mount option `memory`. Its records take about a tenth of that.
+/// The kernel may know one inode for so many bytes of the mount option `memory`.
 const BYTES_PER_INODE: u64 = 2048;
 
 /// The names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it knows the directory.
@@ -177,6 +177,7 @@ impl Handles {
         }
     }
 
+    /// Record that the kernel asks for an access list in this epoch.
     pub fn note_acl(&self, ino: Ino, epoch: u32) {
         if let Some(held) = self.held.lock().get_mut(&ino) {
             held.acl_epoch.get_or_insert(epoch);

@@ -277,7 +277,8 @@ impl RaftNetworkV2<Types> for Connection {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
-        // openraft also transfers by itself, when the leader is no longer a member.
+        // Each transfer passes here, also the one that openraft starts when the leader is removed. Our own transfers have ended
+        // the leases already, because openraft accepts no changes once a transfer has begun.
         if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
             return Err(unreachable("the term of this transfer is over"));
         }

@@ -29,8 +29,8 @@ const ENTRY_BYTES: usize = size_of::<DirectoryEntry>() + 64;
 const OBJECT_BYTES: usize = size_of::<Object>() + 32;
 /// About how many bytes a kept answer needs beside its variable parts.
 const ANSWER_BYTES: usize = 400;
-/// The part of a full cache that answers may take which came first or were used again. New answers must stay in the rest until
-/// they are used: `find` lists a whole directory before it looks at the first file.
+/// The part of a full cache that is reserved for answers in frequent use. The rest must hold new answers until their first use:
+/// `find` lists a whole directory before it looks at the first file.
 const HOT_PART: f64 = 0.5;
 /// The kernel rounds times up.
 const KERNEL_MARGIN: Duration = Duration::from_millis(20);
