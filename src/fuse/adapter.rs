@@ -7,7 +7,6 @@
 use super::activity::Begun;
 use super::attributes;
 use super::call::{Call, Mounted};
-use super::directory::Listing;
 use super::locks::LockRequest;
 use super::notifier::PRUNES_SINCE;
 use super::options::MountOptions;
@@ -16,7 +15,7 @@ use super::respond::Respond;
 use super::waiting;
 use crate::fs::{AclKind, Credentials};
 use crate::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
-use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyEmpty, Request};
+use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
@@ -31,20 +30,19 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Absent on purpose:
 ///
 /// * WRITEBACK_CACHE: a write must be in the cluster when it returns.
+/// * DO_READDIRPLUS: the kernel caches no names, so it would look each of them up again.
 /// * CACHE_SYMLINKS: links could be stale.
 /// * ATOMIC_O_TRUNC: the kernel would not hold back the write-back of mapped pages during the truncation, as it does when it
 ///   sends a separate one, so truncated bytes could return.
 /// * SETXATTR_EXT: fuser 0.19 cannot parse the extended requests.
 /// * ALLOW_IDMAP: requests would not contain the caller's ids, which permission checks need.
 /// * ABORT_ERROR: fuser would report the normal end of the session as an error.
-const CAPABILITIES: [InitFlags; 12] = [
+const CAPABILITIES: [InitFlags; 10] = [
     // Without these two, the kernel of each machine grants locks by itself.
     InitFlags::FUSE_POSIX_LOCKS,
     InitFlags::FUSE_FLOCK_LOCKS,
     InitFlags::FUSE_EXPORT_SUPPORT,
     InitFlags::FUSE_PARALLEL_DIROPS,
-    InitFlags::FUSE_DO_READDIRPLUS,
-    InitFlags::FUSE_READDIRPLUS_AUTO,
     // The command that writes also clears the setuid and setgid bits.
     InitFlags::FUSE_HANDLE_KILLPRIV,
     // The kernel sends with each write and truncation whether the caller may keep these bits.
@@ -129,11 +127,13 @@ impl Adapter {
     }
 
     fn call(&self, request: &Request) -> Call {
+        let arrived = Instant::now();
         Call {
             mounted: self.mounted.clone(),
             credentials: credentials(request),
             tid: request.pid(),
-            deadline: Instant::now() + self.timeout,
+            arrived,
+            deadline: arrived + self.timeout,
         }
     }
 
@@ -159,7 +159,7 @@ impl Adapter {
             Err(errno) => return reply.respond(Err(errno), &self.mounted),
         };
         let (tid, deadline, mounted) = (call.tid, call.deadline, self.mounted.clone());
-        let begun = Begun::new(request, deadline - self.timeout);
+        let begun = Begun::new(request, call.arrived);
         // Boxed: each future around it would otherwise hold a copy.
         let work = Box::pin(work(call));
         self.start(async move {
@@ -196,18 +196,21 @@ impl Adapter {
         });
     }
 
-    pub fn list(&self, request: &Request, directory: INodeNo, handle: u64, offset: u64, mut listing: impl Listing) {
+    pub fn list(&self, request: &Request, directory: INodeNo, handle: u64, offset: u64, mut reply: ReplyDirectory) {
         let call = self.call(request);
         let permit = match self.admit(&call, LISTING_BYTES) {
             Ok(permit) => permit,
-            Err(errno) => return listing.finish(Err(errno)),
+            Err(errno) => return reply.error(errno),
         };
-        let begun = Begun::new(request, call.deadline - self.timeout);
+        let begun = Begun::new(request, call.arrived);
         self.start(async move {
-            let filled = call.list(call.ino(directory), handle, offset, &mut listing);
+            let filled = call.list(call.ino(directory), handle, offset, &mut reply);
             let outcome = waiting::bounded(call.tid, call.deadline, filled).await;
             call.mounted.activity.end(begun, &outcome);
-            listing.finish(outcome);
+            match outcome {
+                Ok(()) => reply.ok(),
+                Err(errno) => reply.error(errno),
+            }
             drop(permit);
         });
     }
@@ -220,7 +223,7 @@ impl Adapter {
         let Ok(permit) = self.lock_waits.clone().try_acquire_owned() else { return reply.error(Errno::ENOLCK) };
         let call = self.call(request);
         let (has_warned, mounted) = (self.has_warned.clone(), self.mounted.clone());
-        let begun = Begun::new(request, call.deadline - self.timeout);
+        let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
             let (tid, deadline) = (call.tid, call.deadline);
             // If the caller is in a pid namespace that this process cannot see, its signals are unknown.

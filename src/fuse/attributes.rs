@@ -8,8 +8,7 @@
 //! attributes are plain data, as on a local disk.
 //!
 //! `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether they are
-//! valid, and enforces them. It requests the list for each access check of a user other than the owner. Exception: for an open
-//! descriptor, the kernel keeps the result of `fgetxattr(2)` until it drops the inode's attributes.
+//! valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
 
 use super::call::{Call, bytes_of};
 use super::caller;
@@ -76,9 +75,6 @@ impl Call {
     }
 
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
-        if AclKind::named(name.as_bytes()).is_some() {
-            self.mounted.cached_attributes.note_acl(ino);
-        }
         bytes_of(self.query(Query::Xattr { ino, name: full_name(name) }).await?)
     }
 

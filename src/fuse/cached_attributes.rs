@@ -1,80 +1,70 @@
-//! The attributes that the kernel may have cached. It drops them before a change of them completes.
+//! The kernel may cache attributes that have stopped changing. It drops them before a change of them completes.
+//!
+//! The notification for that makes the kernel discard the replies in flight, and use its old copy instead
+//! ([`coherence`](super::coherence)). Two rules make this harmless, because the old copy is then still current:
+//!
+//! * The kernel may cache only attributes on which it has [settled](super::kernel_inodes::KernelInode::settle).
+//! * It is notified only of attributes that it may cache: once, and within the lease under which it got them.
+//!
+//! Absent on purpose: cached names. The kernel drops a name only under the lock of its directory, so two mounts that create files
+//! in one directory could wait for each other. So each step of a path is one request, whose reply also renews the attributes.
 //!
 //! An entry of the log may touch only a name, and still change the inode behind it: an unlink changes the number of links, and a
 //! `Put` the size. So the mount records for a short time which inode depends on which names.
-//!
-//! The kernel keeps access lists without a time limit, also when it finds their inode under a new name. An *epoch* is a time in
-//! which the mount hears of each change. The kernel must drop a list from an earlier epoch before it may cache the attributes.
 
 use super::expiring::Expiring;
-use super::handles::Handles;
+use super::kernel_inodes::KernelInodes;
 use super::notifier::Notifier;
 use crate::fs::{Ino, Object};
 use crate::volume::Validity;
 use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a record is kept: much longer than a lease, because the kernel counts from when the caller continues.
+/// The longest time for which the kernel caches attributes.
+const CACHE_TIME: Duration = Duration::from_millis(100);
+/// The kernel counts that time from when the caller continues. So it ends this much before the lease.
+const SCHEDULING_TIME: Duration = Duration::from_millis(100);
+/// How long a record is kept: much longer than a lease, for the same reason.
 const RECORD_TIME: Duration = Duration::from_secs(2);
 /// The kernel does not cache an inode with more names than this.
 const DEPENDENCIES_MAX: usize = 16;
-/// How long the kernel may take to accept a reply that it has got, and how often that is checked.
-const ACCEPT_TIME: Duration = Duration::from_millis(100);
-const ACCEPT_POLL: Duration = Duration::from_micros(50);
+/// How often the mount checks whether the kernel has processed a reply with a new inode.
+const PROCESS_POLL: Duration = Duration::from_micros(50);
 
 pub struct CachedAttributes {
-    handles: Arc<Handles>,
+    inodes: Arc<KernelInodes>,
     notifier: Arc<Notifier>,
     /// The inode whose attributes depend on each object.
     dependents: Mutex<Expiring<Object, Ino>>,
-    epoch: AtomicU32,
 }
 
 impl CachedAttributes {
-    pub fn new(handles: Arc<Handles>, notifier: Arc<Notifier>) -> CachedAttributes {
-        CachedAttributes { handles, notifier, dependents: Mutex::default(), epoch: AtomicU32::new(0) }
+    pub fn new(inodes: Arc<KernelInodes>, notifier: Arc<Notifier>) -> CachedAttributes {
+        CachedAttributes { inodes, notifier, dependents: Mutex::default() }
     }
 
-    /// Record that the kernel asks for an access list of this inode.
-    pub fn note_acl(&self, ino: Ino) {
-        self.handles.note_acl(ino, self.epoch.load(Ordering::SeqCst));
-    }
-
-    /// Record that the kernel gets these attributes. Returns how long it may cache them.
+    /// Record that the kernel gets the attributes on which it has settled. Returns how long it may cache them.
     pub fn grant(&self, ino: Ino, Validity { time, dependencies }: &Validity) -> Duration {
-        let (mut dependents, until) = (self.dependents.lock(), Instant::now() + RECORD_TIME);
-        // Under the lock, so that no other reply comes first.
-        if self.handles.take_outdated_acl(ino, self.epoch.load(Ordering::SeqCst)) {
-            self.notifier.drop_attributes(ino);
-        }
+        let (mut dependents, now) = (self.dependents.lock(), Instant::now());
         let is_recorded = dependencies.len() <= DEPENDENCIES_MAX
-            && dependencies.iter().all(|object| dependents.insert(object.clone(), ino, until));
-        if is_recorded { *time } else { Duration::ZERO }
+            && dependencies.iter().all(|object| dependents.insert(object.clone(), ino, now + RECORD_TIME))
+            && self.inodes.with(ino, |inode| inode.granted = Some(now + *time)).is_some();
+        if is_recorded { time.saturating_sub(SCHEDULING_TIME).min(CACHE_TIME) } else { Duration::ZERO }
     }
 
-    /// Have the kernel drop the attributes that depend on these objects; `None`: all.
+    /// Have the kernel drop the attributes that depend on these objects. `None`: all, and the lease may have ended.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
-        if objects.is_none() {
-            self.epoch.fetch_add(1, Ordering::SeqCst);
-        }
-        let granted = BTreeSet::from_iter(self.dependents.lock().take(objects));
-        let end = Instant::now() + ACCEPT_TIME;
-        for &ino in &granted {
-            // The kernel reports an unknown inode also while it has not accepted the reply yet that contains it.
-            while !self.notifier.drop_attributes(ino) && self.handles.is_known(ino) && Instant::now() < end {
-                std::thread::sleep(ACCEPT_POLL);
-            }
-        }
-        // Access lists outlast the records.
-        for object in objects.unwrap_or_default() {
-            if let Object::Inode(ino) = *object
-                && !granted.contains(&ino)
-                && (ino == self.notifier.root || self.handles.is_known(ino))
-            {
-                self.notifier.drop_attributes(ino);
+        let dependents = self.dependents.lock().take(objects);
+        let end = Instant::now() + SCHEDULING_TIME;
+        for ino in dependents {
+            let lease_end = self.inodes.with(ino, |inode| inode.granted.take()).flatten();
+            if lease_end.is_some_and(|lease_end| objects.is_some() || lease_end > Instant::now()) {
+                // The kernel may have evicted the inode just before the reply, and not have created it again yet.
+                let is_known = || self.inodes.with(ino, |_| ()).is_some();
+                while !self.notifier.drop_attributes(ino) && is_known() && Instant::now() < end {
+                    std::thread::sleep(PROCESS_POLL);
+                }
             }
         }
     }

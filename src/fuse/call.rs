@@ -2,19 +2,19 @@
 
 use super::activity::Activity;
 use super::cached_attributes::CachedAttributes;
-use super::cached_names::CachedNames;
 use super::errno::{Kind, of_failure};
 use super::handles::Handles;
+use super::kernel_inodes::KernelInodes;
 use super::lock_table::LockTable;
 use super::notifier::Notifier;
 use super::overlay::Overlay;
-use super::pages::Pages;
 use super::prefetch::Prefetch;
 use crate::fs::{Answer, Attributes, Command, Credentials, Ino, Query, Reply, SessionId};
+use crate::repeated::Repeated;
 use crate::volume::{Failure, Freshness, Volume};
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
 
@@ -26,7 +26,7 @@ pub struct Mounted {
     pub handles: Arc<Handles>,
     pub notifier: Arc<Notifier>,
     pub cached_attributes: CachedAttributes,
-    pub cached_names: CachedNames,
+    pub inodes: Arc<KernelInodes>,
     pub prefetch: Prefetch,
     pub locks: Arc<LockTable>,
     pub overlay: Arc<Overlay>,
@@ -36,8 +36,9 @@ pub struct Mounted {
     /// What reads and lookups may return. Changes do not depend on it.
     pub freshness: Freshness,
     pub activity: Arc<Activity>,
-    /// Set by the mount option `pages`.
-    pub pages: OnceLock<Arc<Pages>>,
+    pub warnings: Repeated,
+    /// The mount option `pages`.
+    pub reads_pages: bool,
 }
 
 impl Mounted {
@@ -54,6 +55,7 @@ pub struct Call {
     pub credentials: Credentials,
     /// The thread id of the caller; 0 if the caller is in a pid namespace that this process cannot see.
     pub tid: u32,
+    pub arrived: Instant,
     pub deadline: Instant,
 }
 

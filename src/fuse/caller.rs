@@ -10,12 +10,38 @@ use crate::fs::{Attributes, Credentials};
 
 /// capabilities(7): change the owner and group of any file.
 const CAP_CHOWN: u64 = 1;
+/// capabilities(7): bypass all permission bits; bypass those for reading and searching.
+const CAP_DAC_OVERRIDE: u64 = 1 << 1;
+const CAP_DAC_READ_SEARCH: u64 = 1 << 2;
 /// capabilities(7): perform operations that are reserved for the owner of a file.
 const CAP_FOWNER: u64 = 1 << 3;
 /// capabilities(7): keep the setuid and setgid bits of a file that is modified.
 const CAP_FSETID: u64 = 1 << 4;
 /// capabilities(7): among other things, read and write `trusted.*` attributes.
 const CAP_SYS_ADMIN: u64 = 1 << 21;
+
+/// `/proc/<tid>/status`. `None`: the thread has ended, or is in another pid namespace.
+pub fn status(tid: u32) -> Option<String> {
+    // It contains the name of the thread, which is bytes: the kernel may have cut it within a character.
+    let bytes = std::fs::read(format!("/proc/{tid}/status")).ok()?;
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+/// Whether the caller is a member of this group. `None`: its groups are unknown.
+pub fn is_in_group(tid: u32, credentials: Credentials, gid: u32) -> Option<bool> {
+    if credentials.gid == gid {
+        return Some(true);
+    }
+    Thread::with_credentials(tid, credentials).map(|thread| thread.groups.contains(&gid))
+}
+
+/// Whether a capability lets the caller ignore the mode of this file. Unknown capabilities count as present: the kernel knows
+/// them, and has admitted the caller.
+pub fn may_override_mode(tid: u32, credentials: Credentials, file: &Attributes, only_reads: bool) -> bool {
+    let capabilities = CAP_DAC_OVERRIDE | if only_reads { CAP_DAC_READ_SEARCH } else { 0 };
+    Thread::with_credentials(tid, credentials)
+        .is_none_or(|thread| thread.has(capabilities, credentials, || Namespace::of(tid), |inside| inside.maps(file)))
+}
 
 /// Whether the setgid bit of this file stays when the caller changes it: `in_group_or_capable` in the kernel.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
@@ -51,7 +77,7 @@ pub fn may_change_owner(tid: u32, credentials: Credentials, file: &Attributes) -
 /// this to root without the capability `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace. Where the
 /// capabilities are unknown ([`Thread::uses_other_credentials`]), root counts as having it.
 pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
-    match Thread::read(tid).filter(|thread| !thread.uses_other_credentials(credentials)) {
+    match Thread::with_credentials(tid, credentials) {
         Some(thread) => thread.capabilities & CAP_SYS_ADMIN != 0 && is_in_our_namespace(tid),
         None => credentials.uid == 0,
     }
@@ -73,10 +99,12 @@ struct Thread {
 impl Thread {
     /// `None`: the thread is unknown here.
     fn read(tid: u32) -> Option<Thread> {
-        match tid {
-            0 => None,
-            _ => Thread::parse(&std::fs::read_to_string(format!("/proc/{tid}/status")).ok()?),
-        }
+        Thread::parse(&status(tid)?)
+    }
+
+    /// `None` also if the request does not carry the thread's own credentials.
+    fn with_credentials(tid: u32, credentials: Credentials) -> Option<Thread> {
+        Thread::read(tid).filter(|thread| !thread.uses_other_credentials(credentials))
     }
 
     fn parse(status: &str) -> Option<Thread> {

@@ -7,9 +7,11 @@
 use super::call::{Call, changed_attributes, unexpected};
 use super::errno::{Kind, of_failure};
 use super::overlay::{Overlay, PageRead, Ticket};
-use super::pages::READS_PAGES;
+use super::respond::{READS_PAGES, Reported};
 use super::translate;
-use crate::fs::{AllocateMode, Answer, AttributeChanges, Attributes, Command, Ino, Query, Refusal, Reply, Space};
+use crate::fs::{
+    AllocateMode, Answer, AttributeChanges, Attributes, Command, Ino, Query, Refusal, Reply, Space, TimeChange,
+};
 use crate::volume::{Capacity, Failure};
 use bytes::Bytes;
 use fuser::Errno;
@@ -25,8 +27,6 @@ const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
 const STATFS_TIME: Duration = Duration::from_secs(2);
 /// How much later than others a read of pages after the end of the file is answered.
 const AFTER_END_TIME: Duration = Duration::from_millis(20);
-/// How long reads into pages are awaited before the pages are dropped.
-const PAGE_READS_TIME: Duration = Duration::from_millis(100);
 /// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in flight, so
 /// that other requests can proceed.
 pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
@@ -93,60 +93,41 @@ impl Call {
         Ok(bytes)
     }
 
-    /// The attributes for a request with a handle: the kernel may be about to read cached pages, so it must have no outdated ones.
-    pub async fn attributes_before_read(&self, ino: Ino, handle: u64) -> Result<Attributes, Errno> {
-        let (handles, overlay) = (&self.mounted.handles, &self.mounted.overlay);
-        let pages = match self.mounted.pages.get() {
-            Some(pages) if handle & READS_PAGES != 0 => pages,
-            _ => return self.attributes(ino).await,
-        };
-        self.lock_session(ino, handle).await?;
-        let file = self.attributes(ino).await?;
-        if !handles.has_outdated_pages(&file) {
-            return Ok(file);
+    /// `handle`: the kernel is about to use the size or the pages of this open file.
+    pub async fn get_attributes(&self, ino: Ino, handle: Option<u64>) -> Result<Reported, Errno> {
+        // A handle that has lost its locks must not read cached pages either.
+        if let Some(handle) = handle.filter(|handle| handle & READS_PAGES != 0) {
+            self.lock_session(ino, handle).await?;
         }
-        let _dropping = pages.dropping.lock().await;
-        let file = self.attributes(ino).await?;
-        if handles.has_outdated_pages(&file) {
-            // Drop the pages even if there are always some reads.
-            let _ = tokio::time::timeout(PAGE_READS_TIME, overlay.page_reads_ended(ino)).await;
-            let pages = pages.clone();
-            let dropped = tokio::task::spawn_blocking(move || pages.drop_all(ino, file.size));
-            dropped.await.map_err(|_| Errno::EIO)?;
-            handles.set_pages_since(ino, file.version);
-        }
-        Ok(file)
+        let attributes = self.for_kernel(self.attributes(ino).await?, handle.is_some()).await;
+        Ok(Reported { attributes, arrived: self.arrived })
     }
 
-    /// `ticket`: the result of [`Target::register`].
+    /// `at`: where the kernel takes the data to go. `ticket`: the result of [`Target::register`].
     pub async fn write(
         &self,
-        ino: Ino,
+        at: Position,
         handle: u64,
         target: Target,
         data: Bytes,
         ticket: Ticket,
     ) -> Result<u32, Errno> {
-        let length = u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?;
+        let (ino, length) = (at.ino, u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?);
         let turn = tokio::time::timeout_at(self.deadline.into(), ticket.wait_turn()).await;
         turn.map_err(|_| of_failure(&Failure::NoMajority, Kind::Change))?;
-        match target {
-            Target::At(offset) => {
-                let command = Command::Write { ino, offset, length };
-                let written = changed_attributes(self.change(ino, Some(handle), command, data.clone()).await?)?;
-                ticket.completed(offset, written.version, written.size, data);
-            }
-            Target::End => {
-                let command = Command::Append { ino, length };
-                let written = changed_attributes(self.change(ino, Some(handle), command, data.clone()).await?)?;
-                let offset = written.size.saturating_sub(u64::from(length));
-                ticket.completed(offset, written.version, written.size, data);
-            }
+        let command = match target {
+            Target::At(offset) => Command::Write { ino, offset, length },
+            Target::End => Command::Append { ino, length },
             Target::Pages(offset) => {
                 let pages = ticket.with_newer_writes(offset, data);
-                changed_attributes(self.write_back(Command::Write { ino, offset, length }, pages).await?)?;
+                let written = self.write_back(Command::Write { ino, offset, length }, pages).await;
+                return written.inspect_err(|errno| self.log_lost_pages(ino, *errno)).map(|_| length);
             }
-        }
+        };
+        let written = changed_attributes(self.change(ino, Some(handle), command, data.clone()).await?)?;
+        let offset = if target == Target::End { written.size.saturating_sub(length.into()) } else { at.offset };
+        ticket.completed(offset, written.version, written.size, data);
+        self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
         Ok(length)
     }
 
@@ -168,6 +149,16 @@ impl Call {
         }
     }
 
+    /// The program that stored in these pages may have closed the file, and then never learns of the error.
+    fn log_lost_pages(&self, ino: Ino, errno: Errno) {
+        let (why, number) = (std::io::Error::from_raw_os_error(errno.code()).to_string(), ino.0);
+        let message = format!(
+            "stores through a mapping of inode {number} are lost: {why}; `find -inum {number}` finds the file, and msync reports \
+             such errors to the program"
+        );
+        self.mounted.warnings.warn(&why, message);
+    }
+
     /// Change any attributes, including the size.
     pub async fn set_attributes(
         &self,
@@ -177,12 +168,16 @@ impl Call {
     ) -> Result<Attributes, Errno> {
         self.check_set_attributes(ino, &changes).await?;
         let size = changes.size;
+        // Pages that are written back later would set the modification time again.
+        if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {
+            self.write_back_pages(ino).await;
+        }
         let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
         let attributes = changed_attributes(changed)?;
         if let Some(size) = size {
             self.mounted.overlay.cleared(ino, size..u64::MAX, attributes.version);
         }
-        Ok(attributes)
+        Ok(self.after_set_attributes(attributes, size.is_some()).await)
     }
 
     /// Submit a change that came through a handle. It fails if locks that were taken through the handle have been lost.
@@ -198,6 +193,7 @@ impl Call {
     }
 
     pub async fn allocate(&self, ino: Ino, handle: u64, mode: i32, offset: u64, length: u64) -> Result<(), Errno> {
+        let end = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;
         let command = Command::Allocate { ino, mode, offset, length };
@@ -205,6 +201,7 @@ impl Call {
         if matches!(mode, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. }) {
             self.mounted.overlay.cleared(ino, offset..offset.saturating_add(length), allocated.version);
         }
+        self.after_change(ino, Some(&allocated), end).await;
         Ok(())
     }
 
@@ -247,7 +244,11 @@ impl Call {
             length: length.min(COPY_BYTES_MAX),
         };
         match self.change(to.ino, Some(to_handle), command, Bytes::new()).await? {
-            Reply::Copied(bytes) => u32::try_from(bytes).map_err(|_| unexpected(&bytes)),
+            Reply::Copied(bytes) => {
+                let end = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
+                self.after_change(to.ino, None, end).await;
+                u32::try_from(bytes).map_err(|_| unexpected(&bytes))
+            }
             other => Err(unexpected(&other)),
         }
     }

@@ -5,16 +5,13 @@
 //! are added or removed while it runs. It ends at the last entry that existed when it began: a renamed entry moves to the end, so
 //! a program that renames each listed entry would otherwise never finish.
 
-use super::call::{Call, Mounted, attributes_of, unexpected};
-use super::handles::{Cursor, LookupGuard};
-use super::translate::{GENERATION, file_attr, file_type};
-use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Name, Query};
-use crate::volume::Held;
-use fuser::{Errno, INodeNo, ReplyDirectory, ReplyDirectoryPlus};
+use super::call::{Call, attributes_of, unexpected};
+use super::handles::Cursor;
+use super::translate::file_type;
+use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Query};
+use fuser::{Errno, INodeNo, ReplyDirectory};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::sync::Arc;
-use std::time::Duration;
 use tokio::sync::OwnedMutexGuard;
 
 const OFFSET_DOT: u64 = 1;
@@ -23,88 +20,15 @@ const OFFSET_DOT_DOT: u64 = 2;
 const PAGE_ENTRIES: u32 = 256;
 
 /// The reply to a listing request, which is filled entry by entry.
-pub trait Listing: Send + 'static {
+pub trait Listing {
     /// `false`: the reply is full and the entry was not added.
     fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool;
-    fn finish(self, outcome: Result<(), Errno>);
 }
 
 impl Listing for ReplyDirectory {
     fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool {
         let ino = INodeNo(attributes.ino.0);
         !ReplyDirectory::add(self, ino, offset, file_type(attributes.kind), OsStr::from_bytes(name))
-    }
-
-    fn finish(self, outcome: Result<(), Errno>) {
-        match outcome {
-            Ok(()) => self.ok(),
-            Err(errno) => self.error(errno),
-        }
-    }
-}
-
-/// The reply to `readdirplus`, which counts as a lookup of each entry.
-pub struct PlusReply {
-    reply: ReplyDirectoryPlus,
-    directory: Ino,
-    mounted: Arc<Mounted>,
-    /// Offset, name and attributes. They are added to the reply together, when nothing else has to be waited for.
-    entries: Vec<(u64, Box<[u8]>, Attributes)>,
-}
-
-impl PlusReply {
-    pub fn new(reply: ReplyDirectoryPlus, directory: Ino, mounted: Arc<Mounted>) -> PlusReply {
-        PlusReply { reply, directory, mounted, entries: Vec::new() }
-    }
-
-    /// Add as many entries as fit.
-    fn fill(&mut self, mounted: &Mounted, held: Option<&Held<'_>>) -> Vec<LookupGuard> {
-        let mut lookups = Vec::new();
-        for (offset, name, attributes) in std::mem::take(&mut self.entries) {
-            let attr = file_attr(&attributes);
-            let mut add = |time| !self.reply.add(attr.ino, offset, OsStr::from_bytes(&name), &time, &attr, GENERATION);
-            // The kernel does not count these two as lookups.
-            let is_added = match Name::new(&name) {
-                Err(_) => add(Duration::ZERO),
-                Ok(found) => {
-                    // The inode has been deleted since the query, so the entry is left out.
-                    let Some(lookup) = mounted.handles.count_lookup(attributes.ino) else { continue };
-                    mounted.handles.note_name(self.directory, &name);
-                    let query = Query::Lookup { parent: self.directory, name: found };
-                    let times = mounted.times(held, &query, &attributes);
-                    let is_added = add(times.name.min(times.attributes));
-                    lookups.extend(is_added.then_some(lookup));
-                    is_added
-                }
-            };
-            if !is_added {
-                break;
-            }
-        }
-        lookups
-    }
-}
-
-impl Listing for PlusReply {
-    fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool {
-        let has_room = self.entries.len() < PAGE_ENTRIES as usize;
-        if has_room {
-            self.entries.push((offset, name.into(), *attributes));
-        }
-        has_room
-    }
-
-    fn finish(mut self, outcome: Result<(), Errno>) {
-        match outcome {
-            Ok(()) => {
-                let mounted = self.mounted.clone();
-                let held = mounted.volume.hold_answers();
-                let lookups = self.fill(&mounted, held.as_ref());
-                lookups.into_iter().for_each(LookupGuard::sent);
-                self.reply.ok();
-            }
-            Err(errno) => self.reply.error(errno),
-        }
     }
 }
 
@@ -250,8 +174,6 @@ mod tests {
             self.entries.push((offset, name.to_vec()));
             true
         }
-
-        fn finish(self, _: Result<(), Errno>) {}
     }
 
     fn entry(cookie: u64) -> DirectoryEntry {

@@ -35,10 +35,6 @@ impl<K: Hash + Eq, V> Expiring<K, V> {
         has_room
     }
 
-    pub fn contains(&self, key: &K) -> bool {
-        self.entries.get(key).is_some_and(|(_, until)| *until > Instant::now())
-    }
-
     pub fn remove(&mut self, key: &K) -> Option<V> {
         self.entries.remove(key).filter(|(_, until)| *until > Instant::now()).map(|(value, _)| value)
     }

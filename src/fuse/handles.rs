@@ -10,8 +10,9 @@
 //! ([`forget`](super::forget)). Kernels before Linux 6.18 do not support that, and forget by themselves only inodes whose last
 //! name was removed through this mount. There, only such inodes count as in use without being open.
 
+use super::kernel_inodes::KernelInodes;
 use super::overlay::Overlay;
-use crate::fs::{Attributes, Ino, LogIndex};
+use crate::fs::Ino;
 use crate::volume::Volume;
 use fuser::FileHandle;
 use parking_lot::Mutex;
@@ -24,6 +25,8 @@ pub struct Handles {
     volume: Volume,
     /// Notified of the last close of an inode.
     overlay: Arc<Overlay>,
+    /// Notified when the kernel has forgotten an inode.
+    inodes: Arc<KernelInodes>,
     next: AtomicU64,
     held: Mutex<HashMap<Ino, Held>>,
     /// The kernel forgets unused inodes on request.
@@ -32,8 +35,6 @@ pub struct Handles {
     known_max: usize,
     /// Notified when it knows more.
     pub crowded: Notify,
-    /// Notified when it has forgotten one.
-    pub forgotten: Notify,
     names: Mutex<Names>,
     /// By handle of an open directory.
     cursors: Mutex<HashMap<u64, Cursor>>,
@@ -74,23 +75,19 @@ struct Held {
     is_nameless: bool,
     /// The volume counts it as in use.
     is_counted: bool,
-    /// No cached page of the file is older than this version. `None`: the file was never opened.
-    pages_since: Option<LogIndex>,
-    /// The [epoch](super::cached_attributes) in which the kernel first asked for an access list that it may still have.
-    acl_epoch: Option<u32>,
 }
 
 impl Handles {
-    pub fn new(volume: Volume, overlay: Arc<Overlay>, memory_bytes: u64) -> Arc<Handles> {
+    pub fn new(volume: Volume, overlay: Arc<Overlay>, inodes: Arc<KernelInodes>, memory_bytes: u64) -> Arc<Handles> {
         Arc::new(Handles {
             volume,
             overlay,
+            inodes,
             next: AtomicU64::new(1),
             held: Mutex::default(),
             forgets_on_request: AtomicBool::new(false),
             known_max: (memory_bytes / BYTES_PER_INODE) as usize,
             crowded: Notify::new(),
-            forgotten: Notify::new(),
             names: Mutex::default(),
             cursors: Mutex::default(),
         })
@@ -101,7 +98,7 @@ impl Handles {
         self.forgets_on_request.store(true, Ordering::Relaxed);
     }
 
-    pub fn forgets_on_request(&self) -> bool {
+    fn forgets_on_request(&self) -> bool {
         self.forgets_on_request.load(Ordering::Relaxed)
     }
 
@@ -112,10 +109,6 @@ impl Handles {
     /// The inodes that the kernel knows.
     pub fn known(&self) -> Vec<Ino> {
         self.held.lock().keys().copied().collect()
-    }
-
-    pub fn is_known(&self, ino: Ino) -> bool {
-        self.held.lock().contains_key(&ino)
     }
 
     /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has lost its
@@ -159,34 +152,6 @@ impl Handles {
 
     pub fn is_held(&self, ino: Ino) -> bool {
         self.held.lock().get(&ino).is_some_and(|held| held.is_counted)
-    }
-
-    /// No cached page of the file is older than this version. `None`: the file was never opened, so there are no pages.
-    pub fn pages_since(&self, ino: Ino) -> Option<LogIndex> {
-        self.held.lock().get(&ino)?.pages_since
-    }
-
-    /// Whether the kernel may have cached pages that are older than this content.
-    pub fn has_outdated_pages(&self, file: &Attributes) -> bool {
-        self.pages_since(file.ino).is_some_and(|version| version < file.version)
-    }
-
-    pub fn set_pages_since(&self, ino: Ino, version: LogIndex) {
-        if let Some(held) = self.held.lock().get_mut(&ino) {
-            held.pages_since = Some(version);
-        }
-    }
-
-    /// Record that the kernel asks for an access list in this epoch.
-    pub fn note_acl(&self, ino: Ino, epoch: u32) {
-        if let Some(held) = self.held.lock().get_mut(&ino) {
-            held.acl_epoch.get_or_insert(epoch);
-        }
-    }
-
-    /// Whether the kernel may have an access list from another epoch than this one. If so, the caller must make it drop the list.
-    pub fn take_outdated_acl(&self, ino: Ino, epoch: u32) -> bool {
-        self.held.lock().get_mut(&ino).is_some_and(|held| held.acl_epoch.take_if(|asked| *asked != epoch).is_some())
     }
 
     /// Record a name in this directory that is about to be returned to the kernel.
@@ -243,7 +208,7 @@ impl Handles {
         } else {
             all.remove(&ino);
             self.take_names(ino);
-            self.forgotten.notify_waiters();
+            self.inodes.forget(ino);
         }
         true
     }

@@ -10,25 +10,23 @@
 //! | [`translate`], [`errno`], [`wire`] | conversion from and to the types of the kernel |
 //! | [`waiting`] | a caller can be killed while it waits |
 //! | [`handles`], [`forget`] | counts of the inodes that the kernel refers to; asking the kernel to forget inodes |
-//! | [`cached_attributes`], [`cached_names`] | what the kernel may cache, and how it loses what has changed |
+//! | [`coherence`], [`kernel_inodes`] | how the kernel's copy of an inode stays current; what the mount knows of that copy |
+//! | [`cached_attributes`] | what the kernel may cache, and how it loses what has changed |
 //! | [`expiring`], [`notifier`] | the records and the notifications for that |
 //! | [`prefetch`] | when a listing is read ahead of lookups |
 //! | [`lock_table`], [`claims`] | the locks of this mount; files that only one mount at a time may lock |
 //! | [`activity`] | what the mount does, counted for monitoring |
 //! | [`overlay`] | write-back of mapped pages does not undo newer writes |
-//! | [`pages`] | the mount option `pages`: reading through the kernel's page cache |
 //! | [`options`], [`mounts`], [`table`], [`namespace`], [`kernel`] | mounting, and warnings about the machine's kernel |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps answers in
-//! memory under a lease, and so does the kernel with names and attributes, for a shorter time. Neither uses what others have
-//! changed. Files are opened for direct IO: the kernel revalidates pages by modification time and size, and a remote
-//! writer can restore both. So a `read` is a request to this process, unless the mount option [`pages`] is set.
+//! memory under a lease. The kernel caches no names, and only attributes that have stopped changing. Files are opened for direct
+//! IO, so a `read` is one request to this process, and atomic. With the mount option `pages`, files that are open only for reading
+//! use the kernel's page cache instead, and the kernel makes sure before each `read` that it has current attributes.
 //!
-//! Three things still use the kernel's page cache: mappings, executed programs, and `sendfile`. A private mapping reads its
-//! pages when it is made. A shared mapping is coherent on its own mount; it shows changes of other mounts as of the last open
-//! or attribute request. The mount does not invalidate these pages when another mount writes: the invalidation would arrive
-//! after the write has completed, so it would guarantee nothing, and every change would cost a request for each mapped file.
-//! [`overlay`] names further costs.
+//! Mappings, executed programs and `sendfile` always use the page cache. They show changes of other mounts as of the last open or
+//! attribute request. The mount does not drop these pages when another mount writes, because the write would then wait for the
+//! reads of all programs. [`overlay`] names further costs.
 //!
 //! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`wire`] reads it from the kernel's bytes.
 //!
@@ -38,10 +36,10 @@ mod activity;
 mod adapter;
 mod attributes;
 mod cached_attributes;
-mod cached_names;
 mod call;
 mod caller;
 mod claims;
+mod coherence;
 mod contents;
 mod directory;
 mod errno;
@@ -49,6 +47,7 @@ mod expiring;
 mod forget;
 mod handles;
 pub mod kernel;
+mod kernel_inodes;
 mod lock_table;
 mod locks;
 mod mounts;
@@ -57,7 +56,6 @@ mod namespace;
 mod notifier;
 mod options;
 mod overlay;
-mod pages;
 mod permissions;
 mod prefetch;
 mod requests;
@@ -79,17 +77,16 @@ use crate::fs::Ino;
 use crate::volume::{Freshness, OnDrop, Volume};
 use adapter::Adapter;
 use cached_attributes::CachedAttributes;
-use cached_names::CachedNames;
 use call::Mounted;
 use fuser::{Config, Session, SessionACL};
 use handles::Handles;
+use kernel_inodes::KernelInodes;
 use lock_table::LockTable;
 use notifier::Notifier;
 use overlay::Overlay;
-use pages::Pages;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -160,10 +157,11 @@ impl Unserved {
         };
         let device = || requests.try_clone().map_err(session_error);
         let (overlay, notifier) = (Arc::new(Overlay::default()), Arc::new(Notifier { device: device()?, root }));
-        let handles = Handles::new(volume.clone(), overlay.clone(), self.options.memory_bytes);
+        let inodes = KernelInodes::new(root);
+        let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
         let mounted = Arc::new(Mounted {
-            cached_attributes: CachedAttributes::new(handles.clone(), notifier.clone()),
-            cached_names: CachedNames::new(handles.clone(), notifier.clone()),
+            cached_attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
+            inodes,
             handles,
             notifier,
             locks: Arc::new(LockTable::default()),
@@ -175,16 +173,13 @@ impl Unserved {
             write_back: Semaphore::new(contents::WRITE_BACK_BYTES_MAX),
             prefetch: Default::default(),
             activity: Arc::default(),
-            pages: OnceLock::new(),
+            warnings: Default::default(),
+            reads_pages: self.options.pages,
         });
         let adapter = Adapter::new(mounted.clone(), &self.options);
         // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
         let session = Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(session_error)?;
         let notifier = session.notifier();
-        if self.options.pages {
-            let device = device()?;
-            mounted.pages.get_or_init(|| Pages::new(session.notifier(), device));
-        }
         if self.options.freshness == Freshness::Linearizable {
             let _context = mounted.runtime.enter();
             mounted.volume.keep_answers(self.options.memory_bytes, invalidate_kernel(&mounted));
@@ -235,7 +230,6 @@ fn invalidate_kernel(mounted: &Arc<Mounted>) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {
         if let Some(mounted) = mounted.upgrade() {
-            mounted.cached_names.invalidate(objects);
             mounted.cached_attributes.invalidate(objects);
         }
     })

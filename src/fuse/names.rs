@@ -5,11 +5,10 @@
 //! as `Raced`; only then the name is looked up linearizably and the command sent again. A name that the nearest state does not
 //! have is looked up linearizably at once, because another mount may just have created it.
 
-use super::cached_names::CachedName;
 use super::call::{Call, attributes_of, changed_attributes};
 use super::errno::{Kind, of_failure};
 use super::handles::{LookupGuard, OpenGuard};
-use super::permissions::mode_permits_open;
+use super::permissions::{SEARCH, mode_permits_open, wanted_by_open};
 use super::translate::{self, CreateMode, RenameOptions};
 use crate::fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Place, Query, Refusal, RenameMode,
@@ -55,6 +54,7 @@ impl Call {
             b".." => (None, attributes_of(self.query(Query::Parent { ino: parent }).await?)?),
             bytes => {
                 let name = translate::name(name)?;
+                self.check_new_permissions(parent, SEARCH).await?;
                 self.mounted.handles.note_name(parent, bytes);
                 let query = Query::Lookup { parent, name };
                 let found = attributes_of(self.lookup_and_prefetch(parent, &query).await?)?;
@@ -62,11 +62,7 @@ impl Call {
             }
         };
         self.mounted.locks.indexes.record(found.ino, name.as_encoded_bytes());
-        let mut entry = Entry { query, ..self.entry(found)? };
-        if entry.attributes.ino == self.mounted.root {
-            entry.attributes.ino = Ino::ROOT;
-        }
-        Ok(entry)
+        Ok(Entry { query, ..self.entry(found).await? })
     }
 
     async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
@@ -81,18 +77,12 @@ impl Call {
         Ok(answer)
     }
 
-    /// The attributes for a request without a handle: the kernel may be about to use cached names, so it must have no outdated ones.
-    pub async fn attributes_before_lookup(&self, ino: Ino) -> Result<Attributes, Errno> {
-        self.mounted.cached_names.drop_outdated(ino).await;
-        self.attributes(ino).await
-    }
-
     /// Count a lookup of this inode. The volume opens the session that this needs in the background, so a lookup does not wait
     /// for it.
-    fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
+    async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.mounted.handles.count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
-        Ok(Entry { attributes, query: None, lookup })
+        Ok(Entry { attributes: self.for_kernel(attributes, false).await, query: None, lookup })
     }
 
     /// An inode by the number in an NFS file handle. An inode without a name is found only while this mount uses it.
@@ -104,7 +94,7 @@ impl Call {
 
     pub async fn make(&self, parent: Ino, name: &OsStr, node: NewNode, mode: CreateMode) -> Result<Entry, Errno> {
         let (name, CreateMode { mode, umask }) = (translate::name(name)?, mode);
-        self.entry(changed_attributes(self.submit(Command::Make { parent, name, node, mode, umask }).await?)?)
+        self.entry(changed_attributes(self.submit(Command::Make { parent, name, node, mode, umask }).await?)?).await
     }
 
     pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
@@ -116,7 +106,7 @@ impl Call {
         };
         let linked = changed_attributes(self.submit(command).await?)?;
         self.mounted.handles.set_named(ino);
-        self.entry(linked)
+        self.entry(linked).await
     }
 
     /// `O_TMPFILE`.
@@ -126,7 +116,7 @@ impl Call {
             let made = changed_attributes(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
             // This fails if the cluster has already asked whether this mount uses the inode, and the answer was no.
             if let Some(open) = self.mounted.handles.open_nameless(made.ino) {
-                return Ok(Created { entry: self.entry(made)?, open });
+                return Ok(Created { entry: self.entry(made).await?, open });
             }
         }
         Err(Errno::ETIMEDOUT)
@@ -138,16 +128,12 @@ impl Call {
         loop {
             let seen = self.find(&place, freshness).await?;
             self.check_remove(parent, &seen).await?;
-            self.note_removal(&seen);
-            match self.try_submit(remove_command(&place, seen.ino, removal)).await {
+            match self.unlinking(&seen, self.try_submit(remove_command(&place, seen.ino, removal))).await {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
-                Ok(_) => {
-                    self.mounted.cached_names.changed_here(&place);
-                    return Ok(());
-                }
+                Ok(_) => return Ok(()),
             }
         }
     }
@@ -160,9 +146,6 @@ impl Call {
             self.check_remove(from.parent, &moved).await?;
             if let Some(Some(replaced)) = &replaced {
                 self.check_remove(to.parent, replaced).await?;
-                if options.mode != RenameMode::Exchange {
-                    self.note_removal(replaced);
-                }
             }
             let command = Command::Rename {
                 from: from.clone(),
@@ -171,35 +154,17 @@ impl Call {
                 moved: Some(moved.ino),
                 replaced: replaced.map(|expected| expected.map(|found| found.ino)),
             };
-            match self.try_submit(command).await {
+            let renamed = match replaced.flatten().filter(|_| options.mode != RenameMode::Exchange) {
+                Some(replaced) => self.unlinking(&replaced, self.try_submit(command)).await,
+                None => self.try_submit(command).await,
+            };
+            match renamed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
-                Ok(_) => {
-                    self.note_rename(from, to, options.mode).await;
-                    return Ok(());
-                }
+                Ok(_) => return Ok(()),
             }
-        }
-    }
-
-    /// The kernel moves its cached names itself. Another mount may have changed their new places already.
-    async fn note_rename(&self, from: Place, to: Place, mode: RenameMode) {
-        let names = &self.mounted.cached_names;
-        let moved = names.changed_here(&from).map(|name| CachedName { place: to.clone(), ..name });
-        let replaced = names.changed_here(&to).map(|name| CachedName { place: from, ..name });
-        for name in [moved, replaced.filter(|_| mode == RenameMode::Exchange)].into_iter().flatten() {
-            let query = Query::Lookup { parent: name.place.parent, name: name.place.name.clone() };
-            let answer = self.volume().query(query.clone(), name.until).await;
-            let held = self.volume().hold_answers();
-            let is_current = match (&held, answer) {
-                (Some(held), Ok(Answer::Attributes(found))) => {
-                    found.ino == name.ino && held.validity(&query, &found).is_some()
-                }
-                _ => false,
-            };
-            names.moved_here(name, is_current);
         }
     }
 
@@ -217,7 +182,7 @@ impl Call {
                 self.mounted.locks.indexes.record(made.ino, place.name.as_bytes());
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
-                Ok(Created { entry: self.entry(made)?, open })
+                Ok(Created { entry: self.entry(made).await?, open })
             }
         }
     }
@@ -235,11 +200,19 @@ impl Call {
         }
         self.mounted.locks.indexes.record(found.ino, place.name.as_bytes());
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
-        Ok(Created { entry: self.entry(attributes)?, open })
+        Ok(Created { entry: self.entry(attributes).await?, open })
+    }
+
+    /// Open an inode whose permissions the kernel has checked.
+    pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
+        let opened = self.open(ino, flags).await?;
+        self.mounted.inodes.with(ino, |inode| inode.learn(&opened.attributes));
+        self.check_new_permissions(ino, wanted_by_open(flags)).await?;
+        Ok(opened)
     }
 
     /// Count an open, then check that the inode exists.
-    pub async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
+    async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let open = self.count_open(ino).await?;
         // A file that has lost its name since the kernel looked it up can still be opened. The kernel resolves a path at most
         // twice, so otherwise an open of a file that others keep replacing could fail with ESTALE.
@@ -261,12 +234,6 @@ impl Call {
             session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         }
         self.mounted.handles.open(ino).ok_or(Errno::ESTALE)
-    }
-
-    fn note_removal(&self, seen: &Attributes) {
-        if seen.kind == FileKind::Directory || seen.nlink == 1 {
-            self.mounted.handles.note_removal(seen.ino);
-        }
     }
 
     /// The inode at a name that a change is about to use. If the nearest state does not have the name, it is looked up

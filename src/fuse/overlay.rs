@@ -20,13 +20,10 @@
 //! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of the file
 //! since it was opened here, which is rare.
 //!
-//! Absent on purpose: asking the kernel to drop pages (FUSE_NOTIFY_INVAL_INODE). That notification waits for pages in flight, so
-//! it could be sent only after the reply to the write, and would take effect at any time later. Then the kernel would ignore the
-//! file size in the reply to a concurrent `fstat`. If this process were killed while the notification waits, the process would
-//! never end, and every user of the mount would hang. It would also not improve anything on kernels that drop the pages a second
-//! time themselves: Linux 6.18, and stable ones since late 2025. On older kernels, a page that is read at the very moment of a
-//! write may keep the old bytes. (Asynchronous `O_DIRECT` makes no difference: without FUSE_ASYNC_DIO, which is not requested,
-//! the kernel waits for the reply.)
+//! Absent on purpose: asking the kernel to drop the pages after each write. Linux 6.18, and stable kernels since late 2025, do that
+//! themselves. On older kernels, a page that is read at the very moment of a write may keep the old bytes until the next request
+//! for the file's attributes. (Asynchronous `O_DIRECT` makes no difference: without FUSE_ASYNC_DIO, which is not requested, the
+//! kernel waits for the reply.)
 
 use crate::fs::{Ino, LogIndex};
 use bytes::{Bytes, BytesMut};

@@ -1,6 +1,6 @@
 //! Permission checks that the kernel does not make, or makes with outdated attributes.
 //!
-//! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last received,
+//! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last accepted,
 //! and another mount may have changed them since.
 
 use super::call::{Call, attributes_of};
@@ -8,11 +8,50 @@ use super::caller;
 use super::errno::{Kind, of_failure};
 use crate::fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
 use fuser::Errno;
+use std::ffi::OsStr;
 
 /// The id that the kernel assigns to no user.
 pub const NOBODY: u32 = u32::MAX;
+/// The permission bits of one class of users.
+const READ: u32 = 0o4;
+const WRITE: u32 = 0o2;
+pub const SEARCH: u32 = 0o1;
+const EXECUTE: u32 = SEARCH;
+/// `__FMODE_EXEC` in linux/fs.h: `execve(2)` opens the file.
+const OPENS_TO_EXECUTE: i32 = 0x20;
 
 impl Call {
+    /// Check the mode again if somebody else has changed the permissions, because the kernel may have discarded the reply that
+    /// said so ([`coherence`](super::coherence)). It never uses an outdated access list.
+    pub async fn check_new_permissions(&self, ino: Ino, wanted: u32) -> Result<(), Errno> {
+        if self.credentials.uid == 0 {
+            return Ok(());
+        }
+        let changed = self.mounted.inodes.with(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
+        let Some(inode) = changed.flatten() else { return Ok(()) };
+        let [owner, group, others] = [6, 3, 0].map(|shift| (inode.mode >> shift) & wanted == wanted);
+        let is_granted = match () {
+            () if self.credentials.uid == inode.uid => owner,
+            () if group == others => others,
+            () => {
+                caller::is_in_group(self.tid, self.credentials, inode.gid).is_none_or(|is_in| is_in == group)
+                    || self.has_access_list(ino).await?
+            }
+        };
+        let only_reads = wanted & WRITE == 0 && (wanted == READ || inode.kind == FileKind::Directory);
+        match is_granted || caller::may_override_mode(self.tid, self.credentials, &inode, only_reads) {
+            true => Ok(()),
+            false => Err(Errno::EACCES),
+        }
+    }
+
+    async fn has_access_list(&self, ino: Ino) -> Result<bool, Errno> {
+        match self.xattr(ino, OsStr::new("system.posix_acl_access")).await {
+            Err(Errno::NO_XATTR) => Ok(false),
+            list => list.map(|_| true),
+        }
+    }
+
     /// Let the write clear setuid and setgid bits, or keep them. The kernel decides this by the capability `CAP_FSETID`; the
     /// state machine lets root alone keep the bits. So a root without the capability writes as [`NOBODY`].
     pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
@@ -99,14 +138,20 @@ fn is_restricted(directory: &Attributes, file: &Attributes, uid: u32) -> bool {
     directory.mode & libc::S_ISVTX != 0 && ![directory.uid, file.uid].contains(&uid)
 }
 
+/// The permission bits that an open with these flags needs.
+pub fn wanted_by_open(flags: i32) -> u32 {
+    let wanted = match flags & libc::O_ACCMODE {
+        _ if flags & OPENS_TO_EXECUTE != 0 => EXECUTE,
+        libc::O_RDONLY => READ,
+        libc::O_WRONLY => WRITE,
+        _ => READ | WRITE,
+    };
+    wanted | if flags & libc::O_TRUNC != 0 { WRITE } else { 0 }
+}
+
 /// Whether the mode permits the open, whatever supplementary groups the caller has.
 pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> bool {
-    let wanted = match flags & libc::O_ACCMODE {
-        libc::O_RDONLY => 0o4,
-        libc::O_WRONLY => 0o2,
-        _ => 0o6,
-    };
-    let wanted = wanted | if flags & libc::O_TRUNC != 0 { 0o2 } else { 0 };
+    let wanted = wanted_by_open(flags);
     let granted = |shift: u32| (file.mode >> shift) & wanted == wanted;
     match () {
         () if caller.uid == file.uid => granted(6),

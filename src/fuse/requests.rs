@@ -6,10 +6,9 @@
 use super::adapter::Adapter;
 use super::call::Call;
 use super::contents::{Position, Target};
-use super::directory::PlusReply;
 use super::locks::LockRequest;
 use super::names::Removal;
-use super::respond::{DirectoryReply, XattrReply};
+use super::respond::{DirectoryReply, Reported, XattrReply};
 use super::translate::{self, CreateMode};
 use super::wire::{self, ParsedLock};
 use crate::fs::{AttributeChanges, LockMode, LockOwner, NewNode};
@@ -17,8 +16,8 @@ use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo, IoctlFlags, KernelConfig,
     OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyBmap, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyDirectoryPlus, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
-    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask, TimeOrNow, WriteFlags,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
+    ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask, TimeOrNow, WriteFlags,
 };
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -155,11 +154,16 @@ impl Filesystem for Adapter {
     // --- open files and directories
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
-        self.run(request, 0, reply, move |call| async move { call.open(call.ino(inode), flags.0).await });
+        self.run(request, 0, reply, move |call| async move { call.open_checked(call.ino(inode), flags.0).await });
     }
 
     fn opendir(&self, request: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.run(request, 0, DirectoryReply(reply), move |call| async move { call.open(call.ino(inode), 0).await });
+        self.run(
+            request,
+            0,
+            DirectoryReply(reply),
+            move |call| async move { call.open_checked(call.ino(inode), 0).await },
+        );
     }
 
     fn flush(&self, r: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
@@ -203,11 +207,6 @@ impl Filesystem for Adapter {
         self.list(request, inode, handle.0, offset, reply);
     }
 
-    fn readdirplus(&self, r: &Request, inode: INodeNo, handle: FileHandle, offset: u64, reply: ReplyDirectoryPlus) {
-        let reply = PlusReply::new(reply, self.mounted.ino(inode), self.mounted.clone());
-        self.list(r, inode, handle.0, offset, reply);
-    }
-
     /// Completed writes are already durable.
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
         reply.ok();
@@ -234,7 +233,10 @@ impl Filesystem for Adapter {
         let is_page_read = caller.is_none();
         self.run(request, size as usize, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
-            let page_read = is_page_read.then(|| call.mounted.overlay.page_read_arrived(from.ino));
+            let page_read = is_page_read.then(|| {
+                call.mounted.inodes.with(from.ino, |inode| inode.note_page_read());
+                call.mounted.overlay.page_read_arrived(from.ino)
+            });
             async move { call.read(from, handle.0, size, page_read).await }
         });
     }
@@ -258,7 +260,7 @@ impl Filesystem for Adapter {
             let ino = call.ino(inode);
             let ticket = target.register(&call.mounted.overlay, ino, data.len());
             let (call, data) = (call.into_writer(keeps_setuid), Bytes::copy_from_slice(data));
-            async move { call.write(ino, handle.0, target, data, ticket).await }
+            async move { call.write(Position { ino, offset }, handle.0, target, data, ticket).await }
         };
         match is_write_back {
             true => self.run_write_back(request, reply, work),
@@ -313,17 +315,13 @@ impl Filesystem for Adapter {
     // --- attributes
 
     fn getattr(&self, request: &Request, inode: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
-        self.run(request, 0, reply, move |call| async move {
-            match handle {
-                Some(handle) => call.attributes_before_read(call.ino(inode), handle.0).await,
-                None => call.attributes_before_lookup(call.ino(inode)).await,
-            }
-        });
+        let handle = handle.map(|handle| handle.0);
+        self.run(request, 0, reply, move |call| async move { call.get_attributes(call.ino(inode), handle).await });
     }
 
     /// Like `getattr`, with the birth time.
     fn statx(&self, r: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
-        self.run(r, 0, reply, move |call| async move { call.attributes(call.ino(inode)).await });
+        self.run(r, 0, reply, move |call| async move { call.get_attributes(call.ino(inode), None).await });
     }
 
     fn setattr(
@@ -357,7 +355,8 @@ impl Filesystem for Adapter {
         // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run(request, 0, reply, move |call| async move {
-            call.into_writer(keeps_setuid).set_attributes(ino, handle, changes).await
+            let call = call.into_writer(keeps_setuid);
+            Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, arrived: call.arrived })
         });
     }
 

@@ -1,26 +1,23 @@
 //! One trait for all types of replies that fuser has.
-//!
-//! The kernel may keep names and attributes at most for as long as this mount may keep them itself. What an operation
-//! has just changed is not kept: the mount hears of its own changes like everybody else.
 
 use super::call::Mounted;
 use super::handles::OpenGuard;
 use super::names::{Created, Entry, Opened};
-use super::pages::READS_PAGES;
 use super::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
-use crate::fs::{Attributes, FileKind, LockHolder, Place, Query, Space};
+use crate::fs::{Attributes, Ino, LockHolder, Query, Space};
 use crate::limits::NAME_BYTES_MAX;
-use crate::volume::{Capacity, Held};
+use crate::volume::Capacity;
 use bytes::Bytes;
 use fuser::{
     Errno, FileHandle, FopenFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek,
     ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
 };
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-/// How files are opened, unless the mount option `pages` says otherwise. Direct IO: the kernel would revalidate cached pages by
-/// modification time and size only, and a remote writer can restore both. Parallel writes: the cluster orders them, so the kernel
-/// need not.
+/// This bit of a handle means that the kernel reads through its page cache.
+pub const READS_PAGES: u64 = 1 << 63;
+/// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not atomic.
+/// Parallel writes: the cluster orders them, so the kernel need not.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 /// The unit of `statfs(2)`, in bytes.
 const STATFS_BLOCK_BYTES: u32 = 4096;
@@ -38,55 +35,38 @@ pub trait Respond: Send + 'static {
     fn respond(self, outcome: Result<Self::With, Errno>, mounted: &Mounted);
 }
 
-/// How long the kernel may keep a name, and the attributes behind it.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Times {
-    pub name: Duration,
-    pub attributes: Duration,
+/// The reply to a request for attributes, or to a change of them.
+pub struct Reported {
+    pub attributes: Attributes,
+    /// When the request arrived.
+    pub arrived: Instant,
 }
 
 impl Mounted {
-    /// How long the kernel may keep these attributes as the answer to a query.
-    pub fn times(&self, held: Option<&Held<'_>>, query: &Query, attributes: &Attributes) -> Times {
-        let Some(validity) = held.and_then(|held| held.validity(query, attributes)) else { return Times::default() };
-        let mut times = Times::default();
-        if let Query::Lookup { parent, name } = query {
-            let place = Place { parent: *parent, name: name.clone() };
-            times.name = self.cached_names.grant(place, attributes, validity.time);
-        }
-        if !self.must_ask_before_use(attributes) {
-            times.attributes = self.cached_attributes.grant(attributes.ino, &validity);
-        }
-        times
-    }
-
-    /// Whether the kernel must ask again before it uses cached names of this directory, or cached pages of this file.
-    fn must_ask_before_use(&self, inode: &Attributes) -> bool {
-        if inode.kind == FileKind::Directory {
-            return self.cached_names.has_outdated(inode.ino);
-        }
-        // A handle that has lost its locks must not read.
-        self.pages.get().is_some() && (self.handles.has_outdated_pages(inode) || self.locks.is_locked(inode.ino))
+    /// Send a reply with attributes, and with the time for which the kernel may cache them as the answer to this query.
+    fn send_with_time(&self, query: &Query, Reported { attributes, arrived }: &Reported, send: impl FnOnce(Duration)) {
+        let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
+        let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *arrived)) == Some(true);
+        // A handle that has lost its locks must not read cached pages.
+        let may_cache = is_settled && !(self.reads_pages && self.locks.is_locked(ino));
+        // Held until the reply is sent, so that no notification comes first.
+        let held = may_cache.then(|| self.volume.hold_answers()).flatten();
+        let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
+        send(validity.map_or(Duration::ZERO, |validity| self.cached_attributes.grant(ino, &validity)));
     }
 
     /// The reply to a program that opens a file with these flags.
-    fn opened(&self, file: &Attributes, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
+    fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
         let handle = open.into_handle();
-        if self.pages.get().is_none() {
+        if !self.reads_pages {
             return (handle, FILE_FLAGS);
         }
-        let kept = match self.handles.pages_since(file.ino) {
-            Some(version) if version >= file.version => {
-                // The overlay has forgotten them if nobody had the file open.
-                drop(self.overlay.page_read_arrived(file.ino));
-                FopenFlags::FOPEN_KEEP_CACHE
-            }
-            Some(_) => FopenFlags::empty(),
-            None => {
-                self.handles.set_pages_since(file.ino, file.version);
-                FopenFlags::empty()
-            }
-        };
+        let mut kept = FopenFlags::empty();
+        if self.inodes.with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages()) == Some(true) {
+            // The overlay has forgotten them if nobody had the file open.
+            drop(self.overlay.page_read_arrived(ino));
+            kept = FopenFlags::FOPEN_KEEP_CACHE;
+        }
         match flags & (libc::O_ACCMODE | libc::O_DIRECT) {
             libc::O_RDONLY => (FileHandle(handle.0 | READS_PAGES), kept),
             _ => (handle, kept | FILE_FLAGS),
@@ -114,31 +94,33 @@ macro_rules! respond {
 
 respond!(ReplyEmpty, (), |reply, ()| reply.ok());
 respond!(ReplyData, Bytes, |reply, bytes| reply.data(&bytes));
-respond!(ReplyEntry, Entry, |reply, mounted, entry| {
-    let held = mounted.volume.hold_answers();
-    let times = entry.query.as_ref().map(|query| mounted.times(held.as_ref(), query, &entry.attributes));
-    let Times { name, attributes } = times.unwrap_or_default();
-    entry.lookup.sent();
-    reply.entry_with_ttls(&attributes, &name, &file_attr(&entry.attributes), GENERATION)
+respond!(ReplyEntry, Entry, |reply, mounted, Entry { attributes, query, lookup }| {
+    lookup.sent();
+    // A mount of a subdirectory finds its own root as `..`.
+    let ino = if attributes.ino == mounted.root { Ino::ROOT } else { attributes.ino };
+    let attr = file_attr(&Attributes { ino, ..attributes });
+    let send = |time| reply.entry_with_ttls(&time, &Duration::ZERO, &attr, GENERATION);
+    match query {
+        Some(query) => mounted.send_with_time(&query, &Reported { attributes, arrived: Instant::now() }, send),
+        None => send(Duration::ZERO),
+    }
 });
-respond!(ReplyAttr, Attributes, |reply, mounted, attributes| {
-    let held = mounted.volume.hold_answers();
-    let times = mounted.times(held.as_ref(), &Query::Attributes { ino: attributes.ino }, &attributes);
-    reply.attr(&times.attributes, &file_attr(&attributes))
+respond!(ReplyAttr, Reported, |reply, mounted, reported| {
+    let query = Query::Attributes { ino: reported.attributes.ino };
+    mounted.send_with_time(&query, &reported, |time| reply.attr(&time, &file_attr(&reported.attributes)))
 });
-respond!(ReplyStatx, Attributes, |reply, mounted, attributes| {
-    let held = mounted.volume.hold_answers();
-    let times = mounted.times(held.as_ref(), &Query::Attributes { ino: attributes.ino }, &attributes);
-    reply.statx(&times.attributes, &statx_attr(&attributes))
+respond!(ReplyStatx, Reported, |reply, mounted, reported| {
+    let query = Query::Attributes { ino: reported.attributes.ino };
+    mounted.send_with_time(&query, &reported, |time| reply.statx(&time, &statx_attr(&reported.attributes)))
 });
 respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open }| {
-    let (handle, flags) = mounted.opened(&attributes, flags, open);
+    let (handle, flags) = mounted.opened(attributes.ino, flags, open);
     reply.opened(handle, flags)
 });
 respond!(ReplyCreate, Created, |reply, mounted, created| {
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    let (handle, flags) = mounted.opened(&attributes, libc::O_RDWR, created.open);
+    let (handle, flags) = mounted.opened(attributes.ino, libc::O_RDWR, created.open);
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });
 respond!(ReplyWrite, u32, |reply, length| reply.written(length));

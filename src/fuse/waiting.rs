@@ -72,10 +72,7 @@ struct Signals {
 impl Signals {
     /// `None`: the thread has ended, belongs to the kernel, or is in another pid namespace.
     fn read(tid: u32) -> Option<Signals> {
-        if tid == 0 {
-            return None;
-        }
-        Signals::parse(&std::fs::read_to_string(format!("/proc/{tid}/status")).ok()?)
+        Signals::parse(&super::caller::status(tid)?)
     }
 
     fn parse(status: &str) -> Option<Signals> {

@@ -36,8 +36,8 @@ fn holder(port: u16) -> Option<String> {
     let wanted = format!("socket:[{inode}]");
     let pids = fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
     let pid = pids.into_iter().find(|pid| holds(*pid, &wanted))?;
-    let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
-    Some(format!("{} (pid {pid})", name.trim()))
+    let name = fs::read(format!("/proc/{pid}/comm")).ok()?;
+    Some(format!("{} (pid {pid})", String::from_utf8_lossy(&name).trim()))
 }
 
 fn holds(pid: u32, socket: &str) -> bool {
