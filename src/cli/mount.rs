@@ -4,6 +4,7 @@ mod background;
 pub mod helper;
 pub mod log;
 mod metrics;
+mod overlap;
 mod serving;
 
 use crate::cli::args::{MountArgs, TLS_OPTION, UmountArgs};

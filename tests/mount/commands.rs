@@ -197,7 +197,8 @@ fn a_directory_of_the_tree_can_be_mounted() {
     fs::create_dir_all(all.join("srv/web/old")).expect("directories");
     let (code, messages) = helper(&cluster, &[&format!("{tree}srv/none"), text(&part)]);
     assert!(code == Some(32) && messages.contains("/srv/none"), "{code:?} {messages}");
-    assert_eq!(helper(&cluster, &[&format!("{tree}srv/web"), text(&part)]).0, Some(0));
+    let (code, messages) = helper(&cluster, &[&format!("{tree}srv/web"), text(&part)]);
+    assert!(code == Some(0) && messages.contains(&format!("and {} show the same files", text(&all))), "{messages}");
 
     fs::write(part.join("page"), "hello").expect("a file");
     fs::rename(part.join("page"), part.join("old/page")).expect("a rename");
@@ -208,6 +209,11 @@ fn a_directory_of_the_tree_can_be_mounted() {
     let names: Vec<_> =
         fs::read_dir(&part).expect("the names").map(|entry| entry.expect("a name").file_name()).collect();
     assert_eq!(names, ["old"]);
+
+    // Directories beside each other do not overlap.
+    fs::create_dir(all.join("srv/mail")).expect("a directory");
+    succeeds(&mut keelfs(&["umount", text(&all)]));
+    assert_eq!(helper(&cluster, &[&format!("{tree}srv/mail"), text(&all)]), (Some(0), String::new()));
     succeeds(&mut keelfs(&["umount", text(&part)]));
     succeeds(&mut keelfs(&["umount", text(&all)]));
 }
@@ -215,7 +221,7 @@ fn a_directory_of_the_tree_can_be_mounted() {
 #[test]
 fn a_mount_can_be_made_in_another_mount_namespace() {
     if !rustix::process::geteuid().is_root() {
-        return println!("SKIPPED: only root can make a mount namespace");
+        return crate::skipping::skip("only root can make a mount namespace");
     }
     let mut cluster = Cluster::new();
     cluster.start();
@@ -266,7 +272,7 @@ const MOUNT_BY_NAME: &str = r#"
 #[test]
 fn host_names_are_resolved_at_each_attempt() {
     if !rustix::process::geteuid().is_root() {
-        return println!("SKIPPED: only root can make a mount namespace with its own host names");
+        return crate::skipping::skip("only root can make a mount namespace with its own host names");
     }
     let mut cluster = Cluster::new();
     cluster.start();
@@ -284,7 +290,7 @@ fn host_names_are_resolved_at_each_attempt() {
 #[test]
 fn a_mount_by_root_is_open_to_all_users_unless_restricted() {
     if !rustix::process::geteuid().is_root() {
-        return println!("SKIPPED: only root can become another user");
+        return crate::skipping::skip("only root can become another user");
     }
     let mut cluster = Cluster::new();
     cluster.start();

@@ -24,6 +24,8 @@ enum Progress {
     /// Not mounted yet, for this reason. The serving process continues to try, and the parent need not wait.
     Leaving(String),
     Failed(String),
+    /// Never sent to a node, which may be of a build that does not know it.
+    Warning(String),
 }
 
 /// The process that started this one, if it waits for progress reports.
@@ -39,6 +41,12 @@ impl Parent {
 
     pub fn waiting(&self, why: &str) -> CliResult {
         if self.waits { send(&Progress::Waiting(why.into())) } else { Ok(()) }
+    }
+
+    /// Log a warning, and show it to the user who waits for the mount.
+    pub fn warn(&self, text: String) -> CliResult {
+        tracing::warn!("{text}");
+        if self.waits { send(&Progress::Warning(text)) } else { Ok(()) }
     }
 
     /// Report that the mount is ready. From now on this process is independent.
@@ -89,6 +97,7 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Cli
         match serde_json::from_str(&line).context(what)? {
             Progress::Mounted => return show(args, dir, &child, &log, output),
             Progress::Waiting(why) => warn(&format!("{why}; trying again")),
+            Progress::Warning(text) => warn(&text),
             Progress::Leaving(why) => return still_trying(dir, &why, retry, &log),
             Progress::Failed(why) => return Err(ExitError::new(exit_of(&mut child)?, why)),
         }

@@ -2,6 +2,7 @@
 
 use super::background::Parent;
 use super::metrics;
+use super::overlap::Shown;
 use crate::cli::args::{Export, MountArgs};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::guard::MountPoint;
@@ -15,6 +16,7 @@ use crate::node::signals::Signals;
 use crate::volume::{Failure, Freshness, Volume};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use uuid::Uuid;
 
 /// The time limit of one attempt to reach the cluster. Each attempt looks up the names again.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -42,7 +44,7 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     let mount = async move |options| {
         tokio::task::spawn_blocking(move || Unserved::mount(&at, options, namespace)).await.context(what)?.context(what)
     };
-    let (unserved, (volume, root)) = if args.at_once {
+    let (unserved, Tree { volume, cluster, root }) = if args.at_once {
         let mounted = mount(options).await;
         // The directory was open until now, because users can mount only on directories that they can write to.
         if let Some(point) = point {
@@ -67,6 +69,11 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     let (mounting, runtime) = (volume.clone(), tokio::runtime::Handle::current());
     let mounted = tokio::task::spawn_blocking(move || unserved.serve(mounting, root, runtime)).await;
     let mounted = mounted.context(what)?.context(what)?;
+    let shown = Shown { cluster, root, at: mounted.path() };
+    let _announced = shown.announce();
+    if let Some(overlap) = shown.overlap(&volume).await {
+        parent.warn(overlap)?;
+    }
     parent.mounted()?;
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
@@ -125,9 +132,16 @@ struct Cluster<'a> {
     freshness: Freshness,
 }
 
+/// What a mount shows.
+struct Tree {
+    volume: Volume,
+    cluster: Uuid,
+    root: Ino,
+}
+
 impl Cluster<'_> {
     /// Wait until the cluster responds, and return its tree and the directory to mount. Each reason for waiting is reported once.
-    async fn wait_until_ready(&self, limits: Limits, parent: &mut Parent) -> CliResult<(Volume, Ino)> {
+    async fn wait_until_ready(&self, limits: Limits, parent: &mut Parent) -> CliResult<Tree> {
         let (started, mut delay, mut reported) = (Instant::now(), RETRY_DELAY_MIN, String::new());
         loop {
             let why = match self.connect().await {
@@ -152,7 +166,7 @@ impl Cluster<'_> {
     }
 
     /// One attempt. If another process waits for the mount, a majority must respond too, so that the mount is usable.
-    async fn connect(&self) -> CliResult<(Volume, Ino)> {
+    async fn connect(&self) -> CliResult<Tree> {
         let Export { nodes, path } = &self.args.export;
         let names = nodes.clone();
         let found = tokio::task::spawn_blocking(move || resolve_blocking(&names)).await;
@@ -160,9 +174,9 @@ impl Cluster<'_> {
         // Nil: any cluster that responds now, and from then on only that one.
         let cluster = self.args.cluster.unwrap_or_default();
         let remote = Remote::to(found, cluster, self.keys.clone(), ATTEMPT_TIMEOUT)?.pinned().await?;
-        let volume = remote.volume(&format!("mount {}", self.dir.display()));
+        let (volume, cluster) = (remote.volume(&format!("mount {}", self.dir.display())), remote.cluster().await?);
         if path == "/" && !self.args.tell && !self.args.at_once {
-            return Ok((volume, Ino::ROOT));
+            return Ok(Tree { volume, cluster, root: Ino::ROOT });
         }
         let (query, deadline) = (Query::Resolve { path: path.clone().into() }, Instant::now() + ATTEMPT_TIMEOUT);
         let answer = match self.freshness {
@@ -170,7 +184,9 @@ impl Cluster<'_> {
             Freshness::Nearest => volume.peek(query, deadline).await,
         };
         match answer {
-            Ok(Answer::Attributes(found)) if found.kind == FileKind::Directory => Ok((volume, found.ino)),
+            Ok(Answer::Attributes(found)) if found.kind == FileKind::Directory => {
+                Ok(Tree { volume, cluster, root: found.ino })
+            }
             Ok(_) => Err(ExitError::failed(format!("{path} in the tree at {nodes} is not a directory"))),
             Err(why @ Failure::Refused(_)) => {
                 Err(ExitError::call("mount", format!("{path} of the tree at {nodes}"), &why))
