@@ -11,6 +11,8 @@ mod commands;
 mod logs;
 #[path = "mount/pages.rs"]
 mod pages;
+#[path = "common/skipping.rs"]
+mod skipping;
 #[path = "mount/strangers.rs"]
 mod strangers;
 
@@ -201,7 +203,7 @@ fn unmounting_an_ended_mount_keeps_the_next_one(mounted: &mut Mounted) {
 /// `mount -o remount` without a line in fstab passes only the options that change.
 fn a_remount_changes_only_the_given_options(mounted: &mut Mounted) {
     if !rustix::process::geteuid().is_root() {
-        return println!("SKIPPED: only root can remount");
+        return crate::skipping::skip("only root can remount");
     }
     let mount = mounted.mount_with("c", &["allow_dev", "allow_suid"]);
     let flags = || fuse::flags_of(mount.path()).expect("a keelfs mount");

@@ -17,7 +17,7 @@ use super::command::AclKind;
 use super::inode::{Inode, InodeKind, SETGID};
 use super::reply::{Outcome, Refusal, Reply};
 use super::state::{Entry, State};
-use super::types::Ino;
+use super::types::{Attributes, Ino};
 use crate::limits::ACL_BYTES_MAX;
 use bytes::Bytes;
 
@@ -109,6 +109,27 @@ impl Acl {
         }
         self.others = class(0);
         self
+    }
+}
+
+impl Attributes {
+    /// Whether the mode and the access list grant the permission bits `wanted` to a user: the access check algorithm of acl(5).
+    pub fn grants(&self, list: Option<&[u8]>, uid: u32, is_in_group: impl Fn(u32) -> bool, wanted: u32) -> bool {
+        let has = |bits: u32| bits & wanted == wanted;
+        let (owner, group_class, others) = (has(self.mode >> 6), has(self.mode >> 3), has(self.mode));
+        if uid == self.uid {
+            return owner;
+        }
+        // Linux ignores a list whose mask is empty.
+        let Some(acl) = list.filter(|_| self.mode & 0o070 != 0).and_then(|list| Acl::parse(list).ok()) else {
+            return if is_in_group(self.gid) { group_class } else { others };
+        };
+        if let Some(user) = acl.users.iter().find(|user| user.id == uid) {
+            return group_class && has(user.permissions.into());
+        }
+        let groups = [Named { id: self.gid, permissions: acl.group }].into_iter().chain(acl.groups);
+        let matching = groups.filter(|group| is_in_group(group.id)).map(|group| has(group.permissions.into())).max();
+        matching.map_or(others, |is_granted| group_class && is_granted)
     }
 }
 

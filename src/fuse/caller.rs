@@ -6,7 +6,12 @@
 //! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose owner
 //! and group are mapped there. So root in a container may change the files of the container's users.
 
-use crate::fs::{Attributes, Credentials};
+use crate::fs::{Attributes, Credentials, FileKind};
+
+/// The permission bits of one class of users.
+pub const READ: u32 = 0o4;
+pub const WRITE: u32 = 0o2;
+pub const EXECUTE: u32 = 0o1;
 
 /// capabilities(7): change the owner and group of any file.
 const CAP_CHOWN: u64 = 1;
@@ -27,20 +32,18 @@ pub fn status(tid: u32) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Whether the caller is a member of this group. `None`: its groups are unknown.
-pub fn is_in_group(tid: u32, credentials: Credentials, gid: u32) -> Option<bool> {
-    if credentials.gid == gid {
-        return Some(true);
+/// Whether the mode, the access list or a capability grants the caller the permission bits `wanted`. A caller whose groups and
+/// capabilities are unknown is admitted: the kernel knows them, and has admitted it.
+pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, list: Option<&[u8]>, wanted: u32) -> bool {
+    // Reading the groups takes as long as the rest of a request, and mostly they do not matter.
+    if list.is_none() && [false, true].iter().all(|is_in| file.grants(None, credentials.uid, |_| *is_in, wanted)) {
+        return true;
     }
-    Thread::with_credentials(tid, credentials).map(|thread| thread.groups.contains(&gid))
-}
-
-/// Whether a capability lets the caller ignore the mode of this file. Unknown capabilities count as present: the kernel knows
-/// them, and has admitted the caller.
-pub fn may_override_mode(tid: u32, credentials: Credentials, file: &Attributes, only_reads: bool) -> bool {
+    let Some(thread) = Thread::with_credentials(tid, credentials) else { return true };
+    let only_reads = wanted == READ || (wanted & WRITE == 0 && file.kind == FileKind::Directory);
     let capabilities = CAP_DAC_OVERRIDE | if only_reads { CAP_DAC_READ_SEARCH } else { 0 };
-    Thread::with_credentials(tid, credentials)
-        .is_none_or(|thread| thread.has(capabilities, credentials, || Namespace::of(tid), |inside| inside.maps(file)))
+    file.grants(list, credentials.uid, |gid| gid == credentials.gid || thread.groups.contains(&gid), wanted)
+        || thread.has(capabilities, credentials, || Namespace::of(tid), |namespace| namespace.maps(file))
 }
 
 /// Whether the setgid bit of this file stays when the caller changes it: `in_group_or_capable` in the kernel.
@@ -212,6 +215,15 @@ mod tests {
         let thread = Thread { uid: 4, groups: vec![100, 4_294_967_294], capabilities: CAP_FSETID };
         assert_eq!(Thread::parse(status), Some(thread));
         assert_eq!(Thread::parse("Name:\tcat\n"), None);
+    }
+
+    #[test]
+    fn a_thread_whose_name_is_cut_within_a_character_is_known() {
+        let named = std::thread::spawn(|| {
+            rustix::thread::set_name(c"резервное-копирование").unwrap();
+            Thread::read(rustix::thread::gettid().as_raw_nonzero().get() as u32)
+        });
+        assert!(named.join().unwrap().is_some());
     }
 
     #[test]

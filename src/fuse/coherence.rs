@@ -3,7 +3,7 @@
 //! `stat` returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and `copy_file_range`
 //! use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since the request began: a write,
 //! an unlink, a notification, or another reply, even an older one. docs/kernel.md has the facts with their sources, and
-//! `tests/kernel_model.rs` searches a model of them. So the mount does not rely on replies alone:
+//! `tests/kernel/model.rs` searches a model of them. So the mount does not rely on replies alone:
 //!
 //! | what has changed | how the kernel learns it |
 //! |---|---|
@@ -34,7 +34,7 @@ const GIVE_WAY_TIME: Duration = PROCESS_TIME.saturating_mul(3);
 type Turn = OwnedMutexGuard<()>;
 
 impl Call {
-    fn asker(&self) -> Asker {
+    pub fn asker(&self) -> Asker {
         Asker { tid: self.tid, arrived: self.arrived }
     }
 

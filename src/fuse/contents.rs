@@ -100,7 +100,7 @@ impl Call {
             self.lock_session(ino, handle).await?;
         }
         let attributes = self.for_kernel(self.attributes(ino).await?, handle.is_some()).await;
-        Ok(Reported { attributes, arrived: self.arrived })
+        Ok(Reported { attributes, asker: self.asker() })
     }
 
     /// `at`: where the kernel takes the data to go. `ticket`: the result of [`Target::register`].

@@ -22,8 +22,11 @@ pub struct KernelInodes {
 pub struct KernelInode {
     /// The newest attributes that the mount has seen. It never replies with older ones.
     pub newest: Attributes,
-    /// When a reply first contained them.
+    /// When a reply with them was first sent that nothing can have overtaken.
     sent: Option<Instant>,
+    /// All replies with attributes, and those with older ones.
+    replies: Unprocessed,
+    outdated: Unprocessed,
     /// The kernel has them, and no older access list.
     is_settled: bool,
     /// The kernel may cache them. This is the end of the lease under which it got them.
@@ -106,6 +109,8 @@ impl KernelInode {
         KernelInode {
             newest: *found,
             sent: None,
+            replies: Unprocessed::default(),
+            outdated: Unprocessed::default(),
             is_settled: false,
             granted: None,
             accepted: Accepted::of(found),
@@ -121,17 +126,23 @@ impl KernelInode {
     pub fn learn(&mut self, found: &Attributes) {
         if found.change >= self.newest.change && *found != self.newest {
             (self.newest, self.sent, self.is_settled) = (*found, None, false);
+            self.outdated = self.replies;
         }
     }
 
     /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel dropped its
     /// access lists before the request, which it does not always do for a lookup.
-    pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, arrived: Instant) -> bool {
+    pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, asker: Asker) -> bool {
+        let now = Instant::now();
+        self.replies.add(asker.tid, now);
         if *replied != self.newest {
+            self.outdated.add(asker.tid, now);
             return false;
         }
-        let sent = *self.sent.get_or_insert_with(Instant::now);
-        self.is_settled |= drops_acls && arrived >= sent + SETTLE_TIME && !self.needs_reply();
+        if self.outdated.until(asker).or(self.overtaking.until(asker)).is_none() && !self.needs_reply() {
+            let sent = *self.sent.get_or_insert(now);
+            self.is_settled |= drops_acls && asker.arrived >= sent + SETTLE_TIME;
+        }
         self.is_settled && !self.has_outdated_pages()
     }
 

@@ -6,9 +6,11 @@
 //! have is looked up linearizably at once, because another mount may just have created it.
 
 use super::call::{Call, attributes_of, changed_attributes};
+use super::caller::EXECUTE;
 use super::errno::{Kind, of_failure};
 use super::handles::{LookupGuard, OpenGuard};
-use super::permissions::{SEARCH, mode_permits_open, wanted_by_open};
+use super::kernel_inodes::Asker;
+use super::permissions::{mode_permits_open, wanted_by_open};
 use super::translate::{self, CreateMode, RenameOptions};
 use crate::fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Place, Query, Refusal, RenameMode,
@@ -30,6 +32,7 @@ pub struct Entry {
     /// The question that it answers. `None`: it was just changed.
     pub query: Option<Query>,
     pub lookup: LookupGuard,
+    pub asker: Asker,
 }
 
 /// An open file or directory.
@@ -54,7 +57,7 @@ impl Call {
             b".." => (None, attributes_of(self.query(Query::Parent { ino: parent }).await?)?),
             bytes => {
                 let name = translate::name(name)?;
-                self.check_new_permissions(parent, SEARCH).await?;
+                self.check_new_permissions(parent, EXECUTE).await?;
                 self.mounted.handles.note_name(parent, bytes);
                 let query = Query::Lookup { parent, name };
                 let found = attributes_of(self.lookup_and_prefetch(parent, &query).await?)?;
@@ -82,7 +85,7 @@ impl Call {
     async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.mounted.handles.count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
-        Ok(Entry { attributes: self.for_kernel(attributes, false).await, query: None, lookup })
+        Ok(Entry { attributes: self.for_kernel(attributes, false).await, query: None, lookup, asker: self.asker() })
     }
 
     /// An inode by the number in an NFS file handle. An inode without a name is found only while this mount uses it.

@@ -4,7 +4,7 @@
 //! and another mount may have changed them since.
 
 use super::call::{Call, attributes_of};
-use super::caller;
+use super::caller::{self, EXECUTE, READ, WRITE};
 use super::errno::{Kind, of_failure};
 use crate::fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
 use fuser::Errno;
@@ -12,43 +12,25 @@ use std::ffi::OsStr;
 
 /// The id that the kernel assigns to no user.
 pub const NOBODY: u32 = u32::MAX;
-/// The permission bits of one class of users.
-const READ: u32 = 0o4;
-const WRITE: u32 = 0o2;
-pub const SEARCH: u32 = 0o1;
-const EXECUTE: u32 = SEARCH;
 /// `__FMODE_EXEC` in linux/fs.h: `execve(2)` opens the file.
 const OPENS_TO_EXECUTE: i32 = 0x20;
 
 impl Call {
-    /// Check the mode again if somebody else has changed the permissions, because the kernel may have discarded the reply that
-    /// said so ([`coherence`](super::coherence)). It never uses an outdated access list.
+    /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply that said so
+    /// ([`coherence`](super::coherence)).
     pub async fn check_new_permissions(&self, ino: Ino, wanted: u32) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
         }
         let changed = self.mounted.inodes.with(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
         let Some(inode) = changed.flatten() else { return Ok(()) };
-        let [owner, group, others] = [6, 3, 0].map(|shift| (inode.mode >> shift) & wanted == wanted);
-        let is_granted = match () {
-            () if self.credentials.uid == inode.uid => owner,
-            () if group == others => others,
-            () => {
-                caller::is_in_group(self.tid, self.credentials, inode.gid).is_none_or(|is_in| is_in == group)
-                    || self.has_access_list(ino).await?
-            }
+        let list = match self.xattr(ino, OsStr::new("system.posix_acl_access")).await {
+            Err(Errno::NO_XATTR) => None,
+            list => Some(list?),
         };
-        let only_reads = wanted & WRITE == 0 && (wanted == READ || inode.kind == FileKind::Directory);
-        match is_granted || caller::may_override_mode(self.tid, self.credentials, &inode, only_reads) {
+        match caller::may_access(self.tid, self.credentials, &inode, list.as_deref(), wanted) {
             true => Ok(()),
             false => Err(Errno::EACCES),
-        }
-    }
-
-    async fn has_access_list(&self, ino: Ino) -> Result<bool, Errno> {
-        match self.xattr(ino, OsStr::new("system.posix_acl_access")).await {
-            Err(Errno::NO_XATTR) => Ok(false),
-            list => list.map(|_| true),
         }
     }
 

@@ -356,7 +356,7 @@ impl Filesystem for Adapter {
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run(request, 0, reply, move |call| async move {
             let call = call.into_writer(keeps_setuid);
-            Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, arrived: call.arrived })
+            Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, asker: call.asker() })
         });
     }
 

@@ -2,6 +2,7 @@
 
 use super::call::Mounted;
 use super::handles::OpenGuard;
+use super::kernel_inodes::Asker;
 use super::names::{Created, Entry, Opened};
 use super::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use crate::fs::{Attributes, Ino, LockHolder, Query, Space};
@@ -12,7 +13,7 @@ use fuser::{
     Errno, FileHandle, FopenFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek,
     ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// This bit of a handle means that the kernel reads through its page cache.
 pub const READS_PAGES: u64 = 1 << 63;
@@ -38,15 +39,14 @@ pub trait Respond: Send + 'static {
 /// The reply to a request for attributes, or to a change of them.
 pub struct Reported {
     pub attributes: Attributes,
-    /// When the request arrived.
-    pub arrived: Instant,
+    pub asker: Asker,
 }
 
 impl Mounted {
     /// Send a reply with attributes, and with the time for which the kernel may cache them as the answer to this query.
-    fn send_with_time(&self, query: &Query, Reported { attributes, arrived }: &Reported, send: impl FnOnce(Duration)) {
+    fn send_with_time(&self, query: &Query, Reported { attributes, asker }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
-        let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *arrived)) == Some(true);
+        let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *asker)) == Some(true);
         // A handle that has lost its locks must not read cached pages.
         let may_cache = is_settled && !(self.reads_pages && self.locks.is_locked(ino));
         // Held until the reply is sent, so that no notification comes first.
@@ -94,14 +94,14 @@ macro_rules! respond {
 
 respond!(ReplyEmpty, (), |reply, ()| reply.ok());
 respond!(ReplyData, Bytes, |reply, bytes| reply.data(&bytes));
-respond!(ReplyEntry, Entry, |reply, mounted, Entry { attributes, query, lookup }| {
+respond!(ReplyEntry, Entry, |reply, mounted, Entry { attributes, query, lookup, asker }| {
     lookup.sent();
     // A mount of a subdirectory finds its own root as `..`.
     let ino = if attributes.ino == mounted.root { Ino::ROOT } else { attributes.ino };
     let attr = file_attr(&Attributes { ino, ..attributes });
     let send = |time| reply.entry_with_ttls(&time, &Duration::ZERO, &attr, GENERATION);
     match query {
-        Some(query) => mounted.send_with_time(&query, &Reported { attributes, arrived: Instant::now() }, send),
+        Some(query) => mounted.send_with_time(&query, &Reported { attributes, asker }, send),
         None => send(Duration::ZERO),
     }
 });

@@ -30,6 +30,7 @@ mod logcheck;
 mod nemesis;
 #[path = "../history/register.rs"]
 mod register;
+#[path = "../common/rng.rs"]
 mod rng;
 mod run;
 mod selftest;

@@ -123,7 +123,7 @@ impl Machines {
     /// `None`: this user cannot create namespaces.
     pub fn start(count: u8) -> Option<Machines> {
         if !rustix::process::geteuid().is_root() {
-            println!("SKIPPED: only root can create network namespaces");
+            crate::common::skip("only root can create network namespaces");
             return None;
         }
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");

@@ -72,7 +72,7 @@ fn shape(output: &str) -> Vec<String> {
 #[test]
 fn the_first_five_minutes_print_what_the_readme_shows() {
     if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: only root can create namespaces");
+        crate::common::skip("only root can create namespaces");
         return;
     }
     let home = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");

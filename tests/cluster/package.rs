@@ -42,7 +42,7 @@ fn static_program() -> Option<String> {
     let built = process::run(script.args(["--no-install", "--static"]), None, BUILD_LIMIT);
     match built.stderr.lines().last() {
         Some(why) if !built.succeeded() && why.starts_with("package: ") => {
-            println!("SKIPPED: {why}");
+            crate::common::skip(why);
             None
         }
         _ => Some(built.expect_success().stdout.trim_end().to_owned()),

@@ -7,6 +7,8 @@ use rustix::io::Errno;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::Write;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 #[test]
 fn a_quota_holds_on_all_mounts() {
     if !rustix::process::geteuid().is_root() {
-        println!("SKIPPED: only root can set quotas");
+        crate::common::skip("only root can set quotas");
         return;
     }
     let cluster = Cluster::start(3, [1, 2]);
@@ -83,9 +85,31 @@ fn a_quota_holds_on_all_mounts() {
     let refused = run(user.current_dir(&there), None, LIMIT);
     assert!(refused.stderr.contains("not permitted"), "{}", refused.stderr);
 
+    lost_stores_are_logged(&cluster, &there.join("mapped"));
+
     xattr::remove(&there, "quota").expect("a removal");
     fs::write(here.join("big"), vec![1; 5 << 20]).expect("no limit any more");
     cluster.expect_agreement();
+}
+
+/// A hole needs no room, but a store in it does. Holds [D5].
+fn lost_stores_are_logged(cluster: &Cluster, path: &std::path::Path) {
+    let (file, length) = (fs::File::create_new(path).expect("a file"), 8 * MIB as usize);
+    file.set_len(length as u64).expect("a hole");
+    let (access, number) = (libc::PROT_READ | libc::PROT_WRITE, file.metadata().expect("its number").ino());
+    // SAFETY: the whole file is mapped, written within, and unmapped.
+    unsafe {
+        let start = libc::mmap(std::ptr::null_mut(), length, access, libc::MAP_SHARED, file.as_raw_fd(), 0);
+        assert_ne!(start, libc::MAP_FAILED, "a shared mapping");
+        drop(file);
+        start.cast::<u8>().write_bytes(1, length);
+        libc::munmap(start, length);
+    }
+    let expected = format!("stores through a mapping of inode {number} are lost: Disk quota exceeded");
+    wait_for("a warning", || {
+        let files = fs::read_dir(cluster.directory()).expect("the logs").flatten();
+        files.filter_map(|log| fs::read_to_string(log.path()).ok()).find(|log| log.contains(&expected))
+    });
 }
 
 fn command(program: &str, paths: &[&std::path::Path]) -> Finished {

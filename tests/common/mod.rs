@@ -1,11 +1,14 @@
 //! A real cluster for tests: processes of the finished binary in a temporary directory, mounted through the kernel.
 //! When a test ends, also by a panic, all its processes are stopped and all its mounts unmounted.
 //!
-//! Tests fail with a message if the machine lacks something that they need; they skip nothing.
+//! Tests fail with a message if the machine lacks something that they need. Those that need root [`skip`] for other users.
 
 pub mod cs733;
 pub mod process;
+mod skipping;
 pub mod xattr;
+
+pub use skipping::skip;
 
 use process::{Finished, run};
 use rustix::process::Signal;
@@ -329,8 +332,9 @@ pub fn rounds(variable: &str, default: usize) -> usize {
     }
 }
 
+/// `KEELFS_PROGRAM` names another program to test, such as that of a release.
 pub fn keelfs() -> std::process::Command {
-    std::process::Command::new(env!("CARGO_BIN_EXE_keelfs"))
+    std::process::Command::new(std::env::var_os("KEELFS_PROGRAM").unwrap_or(env!("CARGO_BIN_EXE_keelfs").into()))
 }
 
 fn cluster_command(directory: &Path, arguments: impl IntoIterator<Item = OsString>) -> Finished {

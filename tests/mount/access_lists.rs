@@ -31,7 +31,7 @@ pub fn all(mounted: &Mounted) {
         a_race_does_not_open_a_file_that_a_list_protects(mounted);
         a_former_owner_cannot_change_a_file(mounted);
     } else {
-        println!("SKIPPED: only root can test access by other users");
+        crate::skipping::skip("only root can test access by other users");
     }
 }
 

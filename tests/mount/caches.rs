@@ -1,4 +1,4 @@
-//! The kernel caches names and attributes, and still never shows what was there before a completed change.
+//! The kernel caches attributes, and still never shows what was there before a completed change.
 
 use super::{Mounted, open};
 use keelfs::fuse::Mount;
@@ -69,7 +69,7 @@ fn an_expired_name_is_gone(mounted: &Mounted) {
     assert_eq!(inode(there.join("file")), None);
 }
 
-/// The kernel cannot drop the name of an open file, or of a directory above it. Holds [V12].
+/// The kernel keeps the name of an open file, and of the directories above it.
 fn names_in_use_change_too(mounted: &Mounted) {
     let (here, there) = directory(mounted, "in-use");
     fs::create_dir_all(here.join("from/used")).expect("a directory");
@@ -78,7 +78,7 @@ fn names_in_use_change_too(mounted: &Mounted) {
     let _open = File::open(there.join("from/used/file")).expect("an open file");
     fs::remove_file(here.join("from/used/file")).expect("an unlink");
     assert_eq!(inode(there.join("from/used/file")), None);
-    // The kernel moves its cached name without a lookup of the new one.
+    // The kernel moves its name without a lookup of the new one.
     fs::rename(there.join("from/used"), there.join("to/used")).expect("a rename");
     fs::rename(here.join("to/used"), here.join("to/other")).expect("a rename");
     assert_eq!(inode(there.join("to/used")), None);

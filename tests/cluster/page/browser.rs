@@ -24,7 +24,7 @@ impl Browser {
     pub fn start() -> Option<Browser> {
         let found = Command::new("sh").args(["-c", "command -v chromium"]).stdout(Stdio::null()).status();
         if !found.is_ok_and(|status| status.success()) {
-            println!("SKIPPED: the status page was not opened in a browser; install the package chromium");
+            crate::common::skip("the status page was not opened in a browser; install the package chromium");
             return None;
         }
         let profile = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");

@@ -1,0 +1,57 @@
+//! Every change against every way to observe it, on real mounts: what the kernel shows must be current. Holds [V1], [V10], [V13].
+//!
+//! | part | method |
+//! |---|---|
+//! | [`sequences`] | a local directory gets the same [changes](change) and [observations](observe), and is the oracle |
+//! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
+//! | [`model`] | a search through a model of the kernel and of the mount's rules, without any mount |
+//!
+//! The observing mount is a default one, one with `pages`, one of a subdirectory, or one with a limited key. `scripts/kernels` runs
+//! this test on older kernels. It needs root, to be another user.
+//!
+//! | variable | meaning |
+//! |---|---|
+//! | `KEELFS_SEED` | the first seed (1) |
+//! | `KEELFS_KERNEL_MINUTES` | continue with further seeds for so long (0) |
+//! | `KEELFS_KERNEL_SCENES` | the directories of each sequence, for each kind of mount (48) |
+//! | `KEELFS_PROGRAM` | the program to test |
+
+#[allow(dead_code, reason = "this test uses only a part")]
+#[path = "../common/mod.rs"]
+mod common;
+#[allow(dead_code, reason = "this test uses only a part")]
+#[path = "../common/rng.rs"]
+mod rng;
+
+mod change;
+mod findings;
+mod model;
+mod mounts;
+mod observe;
+mod races;
+mod sequences;
+
+use common::rounds;
+use findings::Findings;
+use mounts::Mounts;
+use std::time::{Duration, Instant};
+
+#[test]
+fn the_kernel_shows_every_completed_change() {
+    if !rustix::process::geteuid().is_root() {
+        return common::skip("only root can become another user");
+    }
+    let end = Instant::now() + Duration::from_secs(60 * rounds("KEELFS_KERNEL_MINUTES", 0) as u64);
+    let findings = Findings::default();
+    for seed in rounds("KEELFS_SEED", 1) as u64.. {
+        let mounts = Mounts::start();
+        sequences::run(&mounts, seed, &findings);
+        races::run(&mounts, seed, &findings);
+        mounts.cluster.expect_agreement();
+        println!("seed {seed}: {findings}");
+        if Instant::now() >= end {
+            break;
+        }
+    }
+    assert!(findings.is_acceptable(), "{findings}");
+}

@@ -1,0 +1,198 @@
+//! Programs that use one inode at the same time. No oracle can follow them, so each race has a witness that cannot go back.
+
+use crate::change::{Change, Kind, OF_PERMISSIONS, make_scene};
+use crate::findings::Findings;
+use crate::mounts::{Mounts, Observer};
+use crate::observe::{Seen, View, Way};
+use crate::rng::Rng;
+use crate::sequences::{beside, exception, with_own_directory};
+use std::fs::{self, File};
+use std::io::{Seek, SeekFrom, Write};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::time::{Duration, Instant};
+
+/// The changes of each race.
+const CHANGES: u64 = 150;
+/// The size of `d/f` in a new scene.
+const FIRST_SIZE: u64 = 5000;
+const OF_CONTENT: [Way; 10] = {
+    use Way::*;
+    [Stat, Statx, ReadByPath, Fstat, SeekEnd, Read, NewMapping, OldMapping, Sendfile, CopyRange]
+};
+const OF_STRANGERS: [Way; 6] =
+    [Way::Access, Way::OpenToRead, Way::OpenToWrite, Way::Execute, Way::OpenInDirectory, Way::Reopen];
+
+struct Race<'a> {
+    mounts: &'a Mounts,
+    findings: &'a Findings,
+    observer: &'a Observer,
+    rng: Rng,
+    /// The scene, on the observer's mount and on the other one.
+    here: PathBuf,
+    there: PathBuf,
+}
+
+pub fn run(mounts: &Mounts, seed: u64, findings: &Findings) {
+    let races: [fn(&mut Race); 8] = [
+        |race| race.a_file_grows(false),
+        |race| race.a_file_grows(true),
+        |race| race.permissions_change_under_writers(false),
+        |race| race.permissions_change_under_writers(true),
+        |race| race.writers_take_turns(),
+        |race| race.links_come_and_go(),
+        |race| race.a_name_moves_on(),
+        |race| race.no_path_waits(),
+    ];
+    let mut rng = with_own_directory(Rng::new(seed));
+    for observer in &mounts.observers {
+        for (number, race) in races.iter().enumerate() {
+            let name = format!("{}-race-{number}", observer.kind);
+            let (here, there) = (observer.top.join(&name), mounts.other().join(&name));
+            make_scene(&there, 1).expect("a scene");
+            race(&mut Race { mounts, findings, observer, rng: Rng::new(rng.next()), here, there });
+        }
+    }
+}
+
+/// Each call appends some bytes, none of them NUL, and adds their number to `size`.
+fn appender<'a>(scene: &Path, size: &'a AtomicU64, calls: &'a AtomicU64) -> impl FnMut() + Send + use<'a> {
+    let mut file = File::options().append(true).open(scene.join("d/f")).expect("d/f");
+    move || {
+        // The file stays small enough to be read at once.
+        let length = if size.load(SeqCst) < 100_000 { 1 + calls.load(SeqCst) * 37 % 200 } else { 1 };
+        file.write_all(&vec![b'x'; length as usize]).expect("an append");
+        size.fetch_add(length, SeqCst);
+        calls.fetch_add(1, SeqCst);
+    }
+}
+
+impl Race<'_> {
+    fn check(&self, what: impl std::fmt::Display, row: Option<&str>, difference: Option<String>) {
+        self.findings.check(format_args!("{what}, {}", self.observer.kind), row, difference);
+    }
+
+    /// Whoever looks sees at least the appends that have completed, and no byte that nobody wrote.
+    fn a_file_grows(&mut self, also_here: bool) {
+        let (size, calls) = (AtomicU64::new(FIRST_SIZE), AtomicU64::new(0));
+        let seeds = [self.rng.next(), self.rng.next()];
+        let observer = |seed| {
+            let (race, size, view, mut rng) = (&*self, &size, View::holding(&self.here), Rng::new(seed));
+            move || {
+                let (way, least) = (*rng.pick(&OF_CONTENT), size.load(SeqCst));
+                let seen = view.observe(way).expect("a view that holds everything");
+                let is_right = match &seen {
+                    Seen::Bytes(bytes) => bytes.len() as u64 >= least && !bytes.contains(&0),
+                    Seen::Sized(size, _) => *size >= least,
+                    _ => false,
+                };
+                let difference = (!is_right).then(|| format!("{seen:?}, after {least} were written"));
+                race.check(format_args!("{way:?} of a growing file"), None, difference);
+            }
+        };
+        let mut append = appender(&self.there, &size, &calls);
+        let mut grow = || (0..2 * CHANGES).for_each(|_| append());
+        let write = || if also_here { beside(appender(&self.here, &size, &calls), grow) } else { grow() };
+        beside(observer(seeds[0]), || beside(observer(seeds[1]), write));
+    }
+
+    /// The permissions that were set last decide, however busy the file is.
+    fn permissions_change_under_writers(&mut self, is_here: bool) {
+        let local = self.mounts.oracle().join(self.here.file_name().expect("a name"));
+        make_scene(&local, 1).expect("a scene");
+        let (view, oracle, third) = (View::holding(&self.here), View::holding(&local), View::holding(&self.here));
+        let (size, calls) = (AtomicU64::new(0), AtomicU64::new(0));
+        let writer = || appender(if is_here { &self.here } else { &self.there }, &size, &calls);
+        let mut rng = Rng::new(self.rng.next());
+        let round = |_| {
+            let change = Change::random(&OF_PERMISSIONS, &mut rng);
+            change.apply(&local, true).and(change.apply(&self.there, false)).expect("a change");
+            let way = *rng.pick(&OF_STRANGERS);
+            let (Some(seen), Some(expected)) = (view.observe(way), oracle.observe(way)) else { return };
+            let difference = (seen != expected).then(|| format!("{seen:?} after {:?}", change.kind));
+            self.check(format_args!("{way:?} of a busy file"), exception(way, &expected, &seen), difference);
+        };
+        let look = || drop(third.observe(Way::Fstat));
+        beside(writer(), || beside(writer(), || beside(look, || (0..CHANGES).for_each(round))));
+    }
+
+    /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.
+    fn writers_take_turns(&mut self) {
+        let lines = AtomicU64::new(0);
+        let writer = |scene: &Path| {
+            let (mut file, lines) = (File::options().write(true).open(scene.join("d/f")).expect("d/f"), &lines);
+            move || {
+                file.lock().and_then(|()| file.seek(SeekFrom::End(0))).expect("the end");
+                file.write_all(b"line\n").and_then(|()| file.unlock()).expect("a line");
+                lines.fetch_add(1, SeqCst);
+            }
+        };
+        let (view, mut rng, mut here) = (View::holding(&self.here), Rng::new(self.rng.next()), writer(&self.here));
+        let third = || drop(view.observe(*rng.pick(&OF_CONTENT)));
+        beside(third, || beside(writer(&self.there), || (0..CHANGES / 2).for_each(|_| here())));
+        let found = fs::read_to_string(self.there.join("d/f")).expect("the lines").matches("line\n").count() as u64;
+        let lines = lines.into_inner();
+        self.check("lines under a lock", None, (found != lines).then(|| format!("{found} of {lines}")));
+    }
+
+    /// A file that keeps one name can always get another.
+    fn links_come_and_go(&mut self) {
+        let view = View::new(&self.here);
+        let link = || {
+            let seen = view.observe(Way::Link).filter(|seen| *seen != Seen::Permitted);
+            self.check("a link to an existing file", None, seen.map(|seen| format!("{seen:?}")));
+        };
+        let look = || drop(view.observe(Way::Access));
+        beside(look, || (0..CHANGES).for_each(|_| link()));
+        beside(look, || beside(link, || (0..CHANGES / 5).for_each(|_| link())));
+    }
+
+    /// This mount renames a file, and another one renames it again as soon as it can. Then the name between is gone.
+    fn a_name_moves_on(&mut self) {
+        let (first, between) = (self.here.join("d/f"), self.here.join("d/between"));
+        let moves = AtomicU64::new(0);
+        let move_on = || {
+            if fs::rename(self.there.join("d/between"), self.there.join("d/f")).is_ok() {
+                moves.fetch_add(1, SeqCst);
+            }
+        };
+        let round = |round| {
+            let renamed = fs::metadata(&first).and_then(|_| fs::rename(&first, &between));
+            self.check("a rename of an existing name", None, renamed.as_ref().err().map(|error| error.to_string()));
+            renamed.ok()?;
+            let end = Instant::now() + crate::common::PATIENCE;
+            while moves.load(SeqCst) <= round && Instant::now() < end {
+                std::thread::yield_now();
+            }
+            self.check("a name that has moved on", None, between.exists().then(|| format!("round {round}")));
+            Some(())
+        };
+        let look = || drop(fs::metadata(self.here.join("d/g")));
+        beside(look, || beside(move_on, || (0..CHANGES).try_for_each(round)));
+    }
+
+    /// No path waits for a cache. The first `stat` after a change is compared with a write, so the machine's speed does not matter.
+    fn no_path_waits(&mut self) {
+        let timed = |call: &dyn Fn()| {
+            let begun = Instant::now();
+            call();
+            begun.elapsed()
+        };
+        for (kind, is_here) in
+            [(Kind::RemoveFullDirectory, true), (Kind::Replace, false), (Kind::RenameDirectory, false)]
+        {
+            let mut round = |round| {
+                let name = format!("{kind:?}-{round}");
+                let (here, there) = (self.here.join(&name), self.there.join(&name));
+                make_scene(&there, 0).expect("a scene");
+                let (view, control) = (View::holding(&here), File::create(there.join("control")).expect("a file"));
+                let _ = Change::random(&[kind], &mut self.rng).apply(if is_here { &here } else { &there }, false);
+                let stat = timed(&|| drop(view.observe(Way::Stat)));
+                stat > Duration::from_millis(100) + 20 * timed(&|| control.write_all_at(b"x", 0).expect("a write"))
+            };
+            let waits = (0..7).filter(|number| round(*number)).count();
+            self.check(format_args!("a path waits after {kind:?}"), None, (waits > 3).then(|| format!("{waits} of 7")));
+        }
+    }
+}
