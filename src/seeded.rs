@@ -51,10 +51,12 @@ pub enum Bug {
     KeptFromEarlierLease,
     /// Leases continue after the machine has slept.
     LeaseOutlastsSleep,
+    /// A node that is the only voter elects itself at once, although a leader may still be trusted.
+    SoleVoterAtOnce,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 22] = [
+    pub const ALL: [Bug; 23] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -77,6 +79,7 @@ impl Bug {
         Bug::WriterNotInvalidated,
         Bug::KeptFromEarlierLease,
         Bug::LeaseOutlastsSleep,
+        Bug::SoleVoterAtOnce,
     ];
 }
 

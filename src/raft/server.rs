@@ -79,7 +79,8 @@ impl Replica {
                 answer(kind, &Transferred::Accepted)
             }
             messages::SNAPSHOT_BEGIN => {
-                let begin = messages::header(&message)?;
+                let begin: messages::SnapshotBegin = messages::header(&message)?;
+                leases.trust.hear(Vote::from(begin.vote).leader_id);
                 answer(kind, &self.installer.begin(raft, &self.parts, node, begin).await?)
             }
             messages::SNAPSHOT_ITEMS | messages::SNAPSHOT_END | messages::SNAPSHOT_PROGRESS => {
@@ -114,6 +115,7 @@ impl Replica {
             Ok(request) => request,
             Err(e) => return ready(Err(e.into())).boxed(),
         };
+        self.parts.leases.trust.hear(request.vote.leader_id);
         let bytes = match request.entries.len() {
             0 => 0,
             entries => message.header.len() + message.body.len() + entries * RECORD_BYTES,

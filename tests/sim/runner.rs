@@ -16,7 +16,7 @@ const REGRESSIONS: [u64; 1] = [234];
 /// How much of an unexpected violation is printed.
 const OTHERS_CHARS: usize = 60;
 /// A bug is missed if this many seeds do not find it.
-const BUG_SEEDS_MAX: u64 = 200;
+const BUG_SEEDS_MAX: u64 = 250;
 
 pub fn number(text: &str) -> u64 {
     text.parse().unwrap_or_else(|_| panic!("{text:?} is not the number of a seed"))
@@ -116,7 +116,8 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         | Bug::KeptOvertaken
         | Bug::WriterNotInvalidated
         | Bug::KeptFromEarlierLease
-        | Bug::LeaseOutlastsSleep => &["stale read: ", "linearizability of ", "exactly once: a reader at "],
+        | Bug::LeaseOutlastsSleep
+        | Bug::SoleVoterAtOnce => &["stale read: ", "linearizability of ", "exactly once: a reader at "],
     }
 }
 

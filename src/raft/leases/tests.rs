@@ -42,3 +42,20 @@ fn an_announcement_never_names_an_entry_of_another_term() {
     leases.state.lock().clients.drop_through(9, 9, now);
     assert_eq!(leases.announced_id(Some(id(5, 10))), Some(id(5, 10)));
 }
+
+/// The only voter asks nobody for a vote, so nothing else delays its election.
+#[tokio::test]
+async fn a_node_does_not_elect_itself_while_a_leader_may_be_trusted() {
+    let waits = |trust: &Trust| futures_util::FutureExt::now_or_never(trust.wait_for_own_vote()).is_none();
+    let (earlier, leader) = (id(4, 0).leader_id, id(5, 0).leader_id);
+    assert!(waits(&Trust::new(LEASE_TIME, Some(LEASE_TIME), Default::default())), "it has restarted");
+
+    let trust = Trust::new(LEASE_TIME, None, Default::default());
+    assert!(!waits(&trust), "a new cluster");
+    trust.hear(leader);
+    trust.hear(earlier);
+    trust.hand_over(earlier);
+    assert!(waits(&trust), "late messages of an earlier leader change nothing");
+    trust.hand_over(leader);
+    assert!(!waits(&trust));
+}

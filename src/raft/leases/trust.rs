@@ -4,12 +4,15 @@
 //! has responded, no other leader can be elected for that time: the leader is *trusted*, and may answer reads and give leases
 //! without asking anybody. The time counts from when the round was sent.
 //!
-//! openraft keeps the voter lease of a follower. It forgets three things that this module remembers:
+//! openraft keeps the voter lease of a follower. It forgets four things that this module remembers:
 //!
 //! * A leader that steps down is still bound by its own promises. It neither votes nor campaigns before they have ended.
 //! * A restarted voter does not know when it last heard a leader. It waits for one voter lease.
 //! * A successor's request for votes may ignore the voter leases, because the leader has asked for it. Such a request can arrive
 //!   late, and would depose a newer leader. It counts only if this voter knows that its current leader has handed over.
+//! * The only voter elects itself at once, without a request that anybody could refuse (`handle_tick_election`). But it may just
+//!   have become the only one, or have restarted. So a node's vote for itself waits like its vote for any other. Cost: when the
+//!   only node is replaced, changes wait for one voter lease.
 
 use super::awake::Awake;
 use crate::raft::types::{LeaderId, Reports, Types};
@@ -36,6 +39,8 @@ struct Promised {
     ending: Option<LeaderId>,
     /// This leader has handed over.
     handed_over: Option<LeaderId>,
+    /// The newest leader that has sent this node a request, and when its last one arrived.
+    heard: Option<(LeaderId, Instant)>,
 }
 
 /// This node leads, and nobody else can be elected before `until`.
@@ -82,6 +87,27 @@ impl Trust {
     pub fn may_vote(&self) -> bool {
         let silent_until = self.promised.lock().silent_until;
         silent_until.is_none_or(|until| Instant::now() >= until)
+    }
+
+    /// A request of this leader has arrived. Must be called before openraft responds, because a response extends the trust.
+    pub fn hear(&self, leader: LeaderId) {
+        // openraft rejects an earlier leader, whose requests must not delay elections.
+        if leader >= self.reports.read(|report| report.vote.leader_id) {
+            let mut promised = self.promised.lock();
+            promised.heard = promised.heard.max(Some((leader, Instant::now())));
+        }
+    }
+
+    /// Wait until no leader is trusted because of this node. openraft must not respond to a leader meanwhile.
+    pub async fn wait_for_own_vote(&self) {
+        let until = {
+            let promised = self.promised.lock();
+            let heard = promised.heard.filter(|(leader, _)| promised.handed_over != Some(*leader));
+            promised.silent_until.max(heard.map(|(_, at)| at + self.voter_lease))
+        };
+        if let Some(until) = until.filter(|until| *until > Instant::now() && !planted(Bug::SoleVoterAtOnce)) {
+            tokio::time::sleep_until(until.into()).await;
+        }
     }
 
     /// This leader is about to hand over, and gives no promises for the rest of its term.

@@ -200,6 +200,10 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
+        // Every election begins here, and openraft's core does nothing else until this call returns.
+        if !vote.committed && vote.leader_id.node_id == self.parts.own {
+            self.parts.leases.trust.wait_for_own_vote().await;
+        }
         let bytes = payload::encode_formatted("vote", &StoredVote::from(*vote)).map_err(io_error)?;
         durable(|done| self.parts.log.save_vote(bytes, done)).await
     }
