@@ -66,6 +66,10 @@ pub enum Fault {
     AddMember,
     ReplaceMember,
     RemoveMember,
+    /// A node is added, replaced or removed, so that one to three voters remain. Only in small clusters.
+    Resize,
+    /// A node that has just become the only voter is cut off from the former ones, or restarts. Never planned: it follows `Resize`.
+    HastySoleVoter,
     /// The leader is cut off and the others restart. One of them campaigns at once, while the leader may still be trusted.
     HastyElection,
     /// A follower is cut off, and the leader transfers its leadership to another one while the follower may still answer.
@@ -126,6 +130,28 @@ const ALL: [Fault; 33] = [
     Fault::HastyElection,
     Fault::HastyTransfer,
 ];
+
+/// What a cluster of one or two nodes must survive. It has no minority that may lose its data or have wrong clocks.
+const OF_SMALL_CLUSTERS: [Fault; 16] = [
+    Fault::KillOne,
+    Fault::KillLeader,
+    Fault::KillAll,
+    Fault::PowerOne,
+    Fault::PowerMidWrite,
+    Fault::PowerAll,
+    Fault::Pause,
+    Fault::Sleep,
+    Fault::PauseMount,
+    Fault::OneWay,
+    Fault::IsolateLeader,
+    Fault::Lossy,
+    Fault::SlowNetwork,
+    Fault::SlowDisk,
+    Fault::FsyncFails,
+    Fault::WriteFails,
+];
+/// The time between two changes of a small cluster's members, from and to.
+const RESIZE_EVERY_MS: (u64, u64) = (1_000, 5_000);
 
 /// What has to be undone later.
 enum Undo {
@@ -202,15 +228,18 @@ pub struct Nemesis {
     armed: Vec<Armed>,
     pub happened: BTreeMap<Fault, u64>,
     hosts: Vec<Host>,
+    /// In a small cluster: the nodes that knew another voter when they were last seen.
+    accompanied: Option<BTreeSet<NodeId>>,
     faults: u64,
 }
 
 impl Nemesis {
     pub fn new(seed: u64, until_ms: u64, hosts: Vec<Host>, long_fault: LongFault) -> Nemesis {
-        let mut rng = Rng::new(seed, 2);
+        let (mut rng, is_small) = (Rng::new(seed, 2), node::founder_count(seed) < node::NODES);
         let mut plan = match long_fault {
             LongFault::Splintered | LongFault::Blackout => Vec::new(),
-            _ => Nemesis::plan(&mut rng, until_ms),
+            _ if is_small => Nemesis::plan_small(&mut rng, until_ms),
+            _ => Nemesis::plan(&mut rng, &ALL, until_ms),
         };
         let (from, to) = (2 * QUIET_MS, 4 * QUIET_MS);
         match long_fault {
@@ -222,15 +251,27 @@ impl Nemesis {
         }
         plan.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
         let (undo, armed) = (Vec::new(), Vec::new());
-        Nemesis { rng, plan, undo, armed, happened: BTreeMap::new(), hosts, faults: 0 }
+        let accompanied = is_small.then(BTreeSet::new);
+        Nemesis { rng, plan, undo, armed, happened: BTreeMap::new(), hosts, accompanied, faults: 0 }
     }
 
-    fn plan(rng: &mut Rng, until_ms: u64) -> Vec<(u64, Fault)> {
+    fn plan_small(rng: &mut Rng, until_ms: u64) -> Vec<(u64, Fault)> {
+        let (mut plan, mut at) = (Nemesis::plan(rng, &OF_SMALL_CLUSTERS, until_ms), QUIET_MS);
+        // Most faults stop such a cluster, and the run would test little else.
+        plan.retain(|_| rng.chance(50));
+        while at < until_ms {
+            plan.push((at, Fault::Resize));
+            at += rng.between(RESIZE_EVERY_MS.0, RESIZE_EVERY_MS.1);
+        }
+        plan
+    }
+
+    fn plan(rng: &mut Rng, possible: &[Fault], until_ms: u64) -> Vec<(u64, Fault)> {
         let odds = *rng.pick(&[15, 30, 60]);
         let chosen = |fault: &Fault| rng.chance(if *fault == Fault::Corruption { 40 } else { odds });
-        let mut kinds: Vec<Fault> = ALL.into_iter().filter(chosen).collect();
+        let mut kinds: Vec<Fault> = possible.iter().copied().filter(chosen).collect();
         if kinds.is_empty() {
-            kinds.push(*rng.pick(&ALL));
+            kinds.push(*rng.pick(possible));
         }
         let every = *rng.pick(&[900, 1800, 4000]);
         let (mut plan, mut at) = (Vec::<(u64, Fault)>::new(), QUIET_MS);
@@ -248,6 +289,9 @@ impl Nemesis {
     pub fn step(&mut self, on: &mut Targets) {
         let now = os::now_ms();
         self.check_armed(on);
+        if let Some(node) = self.new_sole_voter(on.nodes) {
+            self.disturb_sole_voter(on, node);
+        }
         let due: Vec<Undo> = self.undo.extract_if(.., |(at, _)| *at <= now).map(|(_, undo)| undo).collect();
         due.into_iter().for_each(|undo| self.undo(undo, on));
         while let Some((_, fault)) = self.plan.pop_if(|(at, _)| *at <= now) {
@@ -391,6 +435,7 @@ impl Nemesis {
                 Attempt::Done
             }
             (Fault::AddMember | Fault::ReplaceMember | Fault::RemoveMember, _) => self.order(fault, on),
+            (Fault::Resize, _) => self.resize(on),
             (Fault::HastyElection, Some(leader)) if up.len() >= 3 => self.elect_hastily(on, leader),
             (Fault::HastyTransfer, Some(leader)) if up.len() >= 3 => self.transfer_hastily(on, leader, &up),
             (Fault::ClientsAway, _) => self.isolate_clients(on),
@@ -488,11 +533,48 @@ impl Nemesis {
             Fault::RemoveMember => Order::Remove(refused.unwrap_or(any)),
             _ => Order::Add,
         };
-        let before = on.orders.done();
-        match on.orders.order(order) {
-            true => Attempt::Armed(Evidence::Ordered(before), NEVER),
-            false => Attempt::Impossible,
+        give(on.orders, order)
+    }
+
+    fn resize(&mut self, on: &Targets) -> Attempt {
+        if on.orders.is_busy() {
+            return Attempt::Impossible;
         }
+        let staying: Vec<NodeId> =
+            on.nodes.iter().map(|node| node.id).filter(|id| !on.orders.is_leaving(*id)).collect();
+        let Some(any) = (!staying.is_empty()).then(|| *self.rng.pick(&staying)) else { return Attempt::Impossible };
+        let order = match staying.len() {
+            1 => *self.rng.pick(&[Order::Replace(any), Order::Add]),
+            2 => *self.rng.pick(&[Order::Replace(any), Order::Add, Order::Remove(any), Order::Remove(any)]),
+            _ => Order::Remove(any),
+        };
+        give(on.orders, order)
+    }
+
+    fn new_sole_voter(&mut self, nodes: &[Node]) -> Option<NodeId> {
+        let accompanied = self.accompanied.as_mut()?;
+        for (node, replica) in nodes.iter().filter_map(|node| Some((node.id, node.replica()?))) {
+            if replica.roster().nodes.iter().any(|(other, entry)| *other != node && entry.voter) {
+                accompanied.insert(node);
+            } else if accompanied.remove(&node) {
+                return Some(node);
+            }
+        }
+        None
+    }
+
+    /// A former leader that is cut off does not learn that its term is over. A restart forgets all leases.
+    fn disturb_sole_voter(&mut self, on: &mut Targets, node: NodeId) {
+        let (now, sole) = (os::now_ms(), node::of_mut(on.nodes, node));
+        match self.rng.below(4) {
+            0 => return,
+            1 => sole.crash(on.network, None, now + TICK_MS),
+            _ => {
+                let host = sole.host;
+                self.isolate(on, &[host], (true, true), now + HASTY_MS);
+            }
+        }
+        self.has_happened(Fault::HastySoleVoter);
     }
 
     /// Pause or cut off a client machine for longer than its session lives.
@@ -648,6 +730,14 @@ impl Nemesis {
             node.crash(network, None, os::now_ms() + 100);
         }
         Attempt::Done
+    }
+}
+
+fn give(orders: &Orders, order: Order) -> Attempt {
+    let before = orders.done();
+    match orders.order(order) {
+        true => Attempt::Armed(Evidence::Ordered(before), NEVER),
+        false => Attempt::Impossible,
     }
 }
 

@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
 
-/// Nodes that found the cluster: numbers 1 to 5, on the hosts with these numbers.
+/// The most nodes that found a cluster: numbers 1 to 5, on the hosts with these numbers.
 pub const NODES: u64 = 5;
 /// Machines that run only clients. Their hosts follow.
 pub const CLIENT_MACHINES: u64 = 2;
@@ -54,9 +54,25 @@ pub fn is_client_machine(host: Host) -> bool {
     (NODES + 1..FIRST_NEWCOMER).contains(&host)
 }
 
+/// How many nodes found the cluster. Every fifth seed has one or two, because a single voter is a majority without any message.
+pub fn founder_count(seed: u64) -> u64 {
+    match seed % 10 {
+        5 => 1,
+        0 => 2,
+        _ => NODES,
+    }
+}
+
 /// The initial members.
-pub fn founders() -> BTreeMap<NodeId, SocketAddr> {
-    (1..=NODES).map(|node| (node, network::address(node))).collect()
+pub fn founders(seed: u64) -> BTreeMap<NodeId, SocketAddr> {
+    (1..=founder_count(seed)).map(|node| (node, network::address(node))).collect()
+}
+
+/// The addresses that clients are started with. A small cluster may lose all its founders before a client learns of their
+/// successors, so its clients also know the machines for new nodes.
+pub fn known_addresses(seed: u64) -> Vec<SocketAddr> {
+    let newcomers = (FIRST_NEWCOMER..FIRST_NEWCOMER + NEWCOMERS_MAX).filter(|_| founder_count(seed) < NODES);
+    founders(seed).into_values().chain(newcomers.map(network::address)).collect()
 }
 
 /// The node with this id.
@@ -322,6 +338,7 @@ impl Node {
         let found = self.id == 1 && !environment.founded;
         environment.founded |= found;
         let start = Start {
+            seed: environment.seed,
             host: self.host,
             members: self.members.clone(),
             own: Identity { cluster: cluster_id(), node: Some(self.id), start: self.process_start(&log), keys: None },
@@ -400,6 +417,7 @@ impl Node {
 }
 
 struct Start {
+    seed: u64,
     host: Host,
     members: BTreeMap<NodeId, SocketAddr>,
     own: Identity,
@@ -436,7 +454,7 @@ impl Start {
         tokio::spawn(Server::run(self.network.listen(self.host), self.own.clone(), dispatch, stop.clone()));
         if self.found {
             // There is no retry, because no fault happens while the cluster is founded.
-            let _ = replica.initialize(founders()).await;
+            let _ = replica.initialize(founders(self.seed)).await;
         }
         if self.campaigns {
             tokio::spawn(campaign(replica.clone()));
@@ -449,7 +467,8 @@ impl Start {
         let volume = match self.host % 2 {
             0 => Client::within(server).volume(&format!("node {node}")),
             _ => {
-                let others = founders().into_values().filter(|address| *address != network::address(self.host));
+                let others =
+                    known_addresses(self.seed).into_iter().filter(|address| *address != network::address(self.host));
                 let addresses = [network::address(self.host)].into_iter().chain(others).collect();
                 let client = Client::new(addresses, cluster_id()).unwrap_or_else(|e| panic!("{e}"));
                 let volume = client.volume(&format!("mount on node {node}"));

@@ -8,7 +8,7 @@ use crate::clients::{self, History};
 use crate::history::Answered;
 use crate::invariants::{Check, Invariants, expiry, locks};
 use crate::nemesis::{LongFault, Nemesis, Targets};
-use crate::network::{self, Host, Network, TICK_MS};
+use crate::network::{Host, Network, TICK_MS};
 use crate::node::{self, CLIENT_MACHINES, Environment, FIRST_NEWCOMER, Machine, NEWCOMERS_MAX, NODES, Node, NodeState};
 use crate::operator::{self, Orders};
 use crate::os::{self, Rng};
@@ -98,7 +98,9 @@ impl World {
         let network = Network::new(seed, trace.clone());
         keelfs::net::dial_through(Rc::new(network.clone()));
         let history = History::new(trace);
+        let founders = node::founders(seed);
         let long_fault = match Rng::new(seed, 5).below(100) {
+            _ if node::founder_count(seed) < NODES => LongFault::None,
             rare if rare < SPLINTERED_PERCENT => LongFault::Splintered,
             rare if rare < CLIENTS_AWAY_PERCENT => LongFault::ClientsAway,
             rare if rare < BLACKOUT_PERCENT => LongFault::Blackout,
@@ -119,7 +121,7 @@ impl World {
             programs: PROGRAMS,
         };
         let mut world = World {
-            nodes: (1..=NODES).map(|id| Node::new(id, id, node::founders(), seed)).collect(),
+            nodes: founders.keys().map(|id| Node::new(*id, *id, founders.clone(), seed)).collect(),
             client_machines: Vec::new(),
             volumes: Vec::new(),
             orders: Orders::default(),
@@ -140,8 +142,9 @@ impl World {
 
     /// A client that knows all founding nodes, in random order.
     fn client(&mut self) -> Client {
-        let first = self.rng.below(NODES);
-        let addresses = (0..NODES).map(|node| network::address(1 + (first + node) % NODES)).collect();
+        let mut addresses = node::known_addresses(self.environment.seed);
+        let founders = node::founder_count(self.environment.seed);
+        addresses[..founders as usize].rotate_left(self.rng.below(founders) as usize);
         Client::new(addresses, node::cluster_id()).unwrap_or_else(|e| panic!("{e}"))
     }
 
@@ -231,6 +234,9 @@ impl World {
             self.tick(false)?;
             let ending = os::now_ms() > healed + SETTLE_MS;
             self.environment.history.with(|records| records.ending |= ending);
+            if ending && os::now_ms() % CHECK_EVERY_MS < TICK_MS {
+                self.switch_off_stranded()?;
+            }
             if ending && self.unfinished().is_none() {
                 return self.invariants.in_the_end(&self.environment.history, &self.replicas());
             }
@@ -242,6 +248,20 @@ impl World {
             LIVENESS_MS / 1000,
             self.unfinished().unwrap_or_default()
         ))
+    }
+
+    /// A removed node cannot learn of its removal if all members that it knows are gone too. Its operator switches it off.
+    fn switch_off_stranded(&mut self) -> Check {
+        let is_gone =
+            |id: NodeId| self.nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Removed));
+        let is_stranded = |node: &Node| {
+            let is_removed = self.orders.is_leaving(node.id) && !self.orders.is_busy();
+            is_removed && node.process().is_some() && node.members.keys().all(|id| *id == node.id || is_gone(*id))
+        };
+        match self.nodes.iter().position(is_stranded) {
+            Some(number) => self.rejected(number, None),
+            None => Ok(()),
+        }
     }
 
     fn replicas(&self) -> Vec<(NodeId, Replica)> {
