@@ -6,6 +6,7 @@
 //! of outstanding requests is refused as well, but this refusal is not kept: it may be executed when it arrives again.
 
 use super::command::{Command, Request};
+use super::locks::TOKENS_FORMAT;
 use super::reply::{Outcome, Refusal, Reply};
 use super::state::{Entry, State};
 use super::types::{NANOS_PER_SECOND, SessionId, Stamp, Timestamp};
@@ -45,6 +46,9 @@ impl State {
         let nanos = stamp.wall.nanos.min(NANOS_PER_SECOND.saturating_sub(1));
         self.clock = Timestamp { seconds: stamp.wall.seconds, nanos };
         self.wall = self.clock.max(next_nanosecond(self.wall));
+        if self.format >= TOKENS_FORMAT {
+            self.locks.raise_tokens(stamp.index);
+        }
     }
 
     fn apply_outside_session(&mut self, entry: &Entry, command: &Command, body_length: u64) -> Outcome {

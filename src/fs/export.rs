@@ -1,7 +1,7 @@
 //! Export of the whole state as a sequence of bounded items, and import.
 //!
 //! ```text
-//! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, End
+//! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on demand.
@@ -44,6 +44,8 @@ pub enum Item {
     End,
     /// Since format 5.
     Quotas(Vec<(Ino, Quota)>),
+    /// The fencing token of the next exclusive lock. Since format 6.
+    NextToken(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +73,7 @@ impl State {
         let nodes = self.nodes.iter().map(|(node, record)| (*node, record.clone()));
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
+        let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
         once(Item::Header(self.header()))
             .chain(batches(inodes, |(_, inode)| inode.target_bytes()).map(Item::Inodes))
             .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
@@ -83,6 +86,7 @@ impl State {
             .chain(batches(nodes, |_| 0).map(Item::Nodes))
             .chain(batches(locks, |(_, locks)| locks_bytes(locks)).map(Item::Locks))
             .chain(batches(quotas, |_| 0).map(Item::Quotas))
+            .chain(next_token.map(Item::NextToken))
             .chain(once(Item::End))
     }
 
@@ -207,6 +211,7 @@ impl State {
             Item::Holds(items) => self.holds.extend(items.into_iter().map(|key| (key, ()))),
             Item::Nodes(items) => self.nodes.extend(items.into_iter()),
             Item::Quotas(items) => self.quotas.extend(items.into_iter()),
+            Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {
                     self.locks.import(ino, locks)?;

@@ -16,7 +16,7 @@ pub enum Reply {
     Attributes(Attributes),
     /// Number of bytes that `CopyRange` copied.
     Copied(u64),
-    /// The lock is held. `generation` is the fencing token: it rises with every exclusive grant on the inode.
+    /// The lock is held. `generation` is the fencing token: it rises with every exclusive grant.
     Locked {
         generation: u64,
     },

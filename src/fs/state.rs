@@ -170,7 +170,8 @@ impl State {
         match self.format {
             FORMAT_MIN => self.hash_of_items(),
             format @ 3..=4 => hash_of(&(self.hash_of_items(), format)),
-            format => hash_of(&(self.hash_of_items(), format, self.quotas.digest())),
+            format @ 5 => hash_of(&(self.hash_of_items(), format, self.quotas.digest())),
+            format => hash_of(&(self.hash_of_items(), format, self.quotas.digest(), self.locks.next_token())),
         }
     }
 

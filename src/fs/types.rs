@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines the items of an export and the rules by which
 /// entries are applied.
-pub const FORMAT: u32 = 5;
+pub const FORMAT: u32 = 6;
 /// The format of a new state, and the oldest that this build supports.
 pub(super) const FORMAT_MIN: u32 = 2;
 

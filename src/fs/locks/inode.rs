@@ -43,7 +43,7 @@ pub struct InodeLocks {
     held: Vec<Held>,
     /// In the order of arrival.
     waiting: Vec<LockHolder>,
-    /// Number of exclusive grants.
+    /// The fencing token of the last exclusive grant. 0: there was none.
     generation: u64,
 }
 
@@ -79,14 +79,6 @@ impl InodeLocks {
         self.weight() >= LOCKS_PER_INODE_MAX && self.held.iter().any(|held| inside(&held))
     }
 
-    /// Grant a lock. It replaces the locks of its owner in the range, which may unblock waiters. Returns the generation of the
-    /// grant.
-    pub fn grant(&mut self, request: &LockHolder) -> u64 {
-        let generation = self.add_held(request);
-        self.grant_waiters();
-        generation
-    }
-
     /// Append a request to the queue. The owner of a flock loses it while it waits for another mode.
     pub fn queue(&mut self, request: &LockHolder) {
         if matches!(request.owner, LockOwner::Flock(_)) {
@@ -95,19 +87,16 @@ impl InodeLocks {
         if !self.waiting.contains(request) {
             self.waiting.push(*request);
         }
-        self.grant_waiters();
     }
 
     /// Release the range of this request, whatever its mode.
     pub fn unlock(&mut self, request: &LockHolder) {
         self.clear(request);
-        self.grant_waiters();
     }
 
     /// Cancel all requests of this owner for exactly this range.
     pub fn cancel(&mut self, holder: Holder, range: LockRange) {
         self.waiting.retain(|w| Holder::of(w) != holder || w.range != range);
-        self.grant_waiters();
     }
 
     /// Release all locks of an owner. This also cancels the requests of a flock owner, because its last descriptor was closed.
@@ -117,14 +106,12 @@ impl InodeLocks {
         if matches!(holder.owner, LockOwner::Flock(_)) {
             self.waiting.retain(|w| Holder::of(w) != holder);
         }
-        self.grant_waiters();
     }
 
     /// Remove all locks and requests of a session.
     pub fn end_session(&mut self, session: SessionId) {
         self.held.retain(|held| held.lock.session != session);
         self.waiting.retain(|w| w.session != session);
-        self.grant_waiters();
     }
 
     /// Whether this owner waits for exactly this range.
@@ -180,8 +167,8 @@ impl InodeLocks {
 
     /// Grant all requests that are not blocked, in order. A grant that turns an exclusive range of its owner into a shared one
     /// may unblock earlier waiters, so the search restarts at the first of them. All other effects of a grant can only block
-    /// more.
-    fn grant_waiters(&mut self) {
+    /// more. Every change must end with this, to restore L4.
+    pub fn grant_waiters(&mut self, next_token: u64) {
         let mut place = 0;
         while let Some(waiter) = self.waiting.get(place).copied() {
             if self.is_blocked(place, &waiter) {
@@ -194,7 +181,7 @@ impl InodeLocks {
                 let freed = |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &was);
                 place = self.waiting.iter().take(place).position(freed).unwrap_or(place);
             }
-            self.add_held(&waiter);
+            self.grant(&waiter, next_token);
         }
     }
 
@@ -209,9 +196,10 @@ impl InodeLocks {
     }
 
     /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same mode.
-    fn add_held(&mut self, request: &LockHolder) -> u64 {
+    /// Returns the generation of the grant, which is at least `next_token` for an exclusive one.
+    pub fn grant(&mut self, request: &LockHolder, next_token: u64) -> u64 {
         if request.mode == LockMode::Exclusive {
-            self.generation = self.generation.saturating_add(1);
+            self.generation = self.generation.saturating_add(1).max(next_token);
         }
         self.clear(request);
         let mut merged = *request;

@@ -17,8 +17,10 @@
 //!   is a process, so its threads are not distinguished, as on Linux. Earlier waiters block like holders, because the queue keeps
 //!   its order. A request is therefore refused if it would queue behind one that waits for the same process. Linux lets it wait:
 //!   there, the first waiter to wake up gets the lock, so only holders count.
-//! * `generation`, the fencing token, counts the exclusive grants on an inode. It is kept until the inode is deleted. When ranges
-//!   are merged, the highest generation applies.
+//! * `generation`, the fencing token of an exclusive grant, is the index of its entry, or the successor of the last token if that
+//!   is larger: one entry can grant many locks. The last token is that of the whole file system, so that tokens also rise when
+//!   another inode takes the name of a lock file. Before [`TOKENS_FORMAT`], each inode counts its own grants. When ranges are
+//!   merged, the highest generation applies.
 //! * The locks of an inode are one small vector, copied on change. Cost: with thousands of locks on an inode, every change copies
 //!   all of them; [`LOCKS_PER_INODE_MAX`](crate::limits::LOCKS_PER_INODE_MAX) limits that.
 
@@ -33,11 +35,15 @@ use super::canon::hash_of;
 use super::command::{LockMode, LockOwner, LockRange};
 use super::query::{LockHolder, LockStanding};
 use super::reply::{Outcome, Refusal, Reply};
-use super::types::{Broken, Ino, SessionId, ensure};
+use super::types::{Broken, Ino, LogIndex, SessionId, ensure};
 use imbl::{OrdMap, OrdSet};
 use inode::Holder;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// From this format of the state on, fencing tokens rise over all inodes. They begin above all earlier counts, because each
+/// grant was requested by an entry of its own.
+pub const TOKENS_FORMAT: u32 = 6;
 
 /// All locks of the file system. Cloning copies a few references.
 ///
@@ -51,9 +57,20 @@ pub struct Locks {
     sessions: OrdSet<(SessionId, Ino)>,
     waits: OrdSet<(Holder, Ino)>,
     hash: u128,
+    /// The fencing token of the next exclusive grant. 0 before [`TOKENS_FORMAT`].
+    next_token: u64,
 }
 
 impl Locks {
+    pub fn next_token(&self) -> u64 {
+        self.next_token
+    }
+
+    /// Later exclusive grants get at least this index as their token.
+    pub fn raise_tokens(&mut self, index: LogIndex) {
+        self.next_token = self.next_token.max(index.0);
+    }
+
     /// [`Command::Lock`](super::Command::Lock) on an existing inode. Returns `Locked`, `Waiting`, or `Done` for an unlock.
     pub fn lock(&mut self, ino: Ino, request: LockHolder, wait: bool) -> Outcome {
         let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
@@ -70,12 +87,13 @@ impl Locks {
         if self.get(ino).is_some_and(|locks| !locks.has_room()) {
             return Err(Refusal::TooManyLocks);
         }
+        let next_token = self.next_token;
         Ok(self.change(ino, |locks| match blocked {
             true => {
                 locks.queue(&request);
                 Reply::Waiting
             }
-            false => Reply::Locked { generation: locks.grant(&request) },
+            false => Reply::Locked { generation: locks.grant(&request, next_token) },
         }))
     }
 
@@ -148,7 +166,7 @@ impl Locks {
         locks.covered(holder, range).map_or(LockStanding::Gone, |generation| LockStanding::Held { generation })
     }
 
-    /// Number of exclusive grants on the inode.
+    /// The fencing token of the last exclusive grant on the inode. 0: there was none.
     pub fn generation(&self, ino: Ino) -> u64 {
         self.get(ino).map_or(0, InodeLocks::generation)
     }
@@ -210,11 +228,15 @@ impl Locks {
         self.inodes.get(&ino).map(|locks| &**locks)
     }
 
-    /// All changes of an inode's locks go through here, which updates the indexes and the hash.
+    /// All changes of an inode's locks go through here, which grants unblocked requests, and updates the indexes and the hash.
     fn change<R>(&mut self, ino: Ino, edit: impl FnOnce(&mut InodeLocks) -> R) -> R {
         let before = self.inodes.get(&ino).cloned().unwrap_or_default();
         let mut after = InodeLocks::clone(&before);
         let result = edit(&mut after);
+        after.grant_waiters(self.next_token);
+        if self.next_token > 0 {
+            self.next_token = self.next_token.max(after.generation().saturating_add(1));
+        }
         self.reindex(ino, &before, &after);
         self.hash = self.hash.wrapping_sub(hash_of_inode(ino, &before)).wrapping_add(hash_of_inode(ino, &after));
         match after == InodeLocks::default() {

@@ -399,7 +399,7 @@ fn locks_beyond_the_limit_and_reversed_ranges_are_refused() {
     let crowd = (0..limit - 1).map(|n| (n * 4, n * 4 + 2)).collect::<Vec<_>>();
     let mut full = InodeLocks::default();
     crowd.iter().for_each(|(start, end)| {
-        full.grant(&posix(1, *start, *end, Shared));
+        full.grant(&posix(1, *start, *end, Shared), 0);
     });
     locks.change(FILE, |empty| *empty = full);
     assert_eq!(locks.lock(FILE, posix(2, 0, 0, Shared), WAIT), Err(Refusal::TooManyLocks));

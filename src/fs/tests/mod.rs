@@ -19,6 +19,7 @@ mod formats;
 mod listings;
 mod nodes;
 mod subtree;
+mod tokens;
 mod tree;
 mod versions;
 mod virtuals;
