@@ -1,4 +1,5 @@
-//! Every change against every way to observe it, on real mounts: what the kernel shows must be current. Holds [V1], [V10], [V13].
+//! Every change against every way to observe it, on real mounts: what the kernel shows must be current. Holds [V1], [V7], [V10],
+//! [V12], [V13], [N7].
 //!
 //! | part | method |
 //! |---|---|

@@ -188,6 +188,7 @@ fn the_helper_of_mount8_follows_its_manual() {
     succeeds(&mut keelfs(&["umount", at]));
 }
 
+/// Holds [V16].
 #[test]
 fn a_directory_of_the_tree_can_be_mounted() {
     let mut cluster = Cluster::new();
