@@ -56,9 +56,17 @@ pub const QUOTAS_ANSWER_MAX: usize = 256;
 /// Longest path in an answer, in bytes (`PATH_MAX` without its NUL). Of a directory further below, the inode is named.
 pub const PATH_BYTES_MAX: usize = 4095;
 /// Largest total of the names in two directories whose entries are exchanged, in bytes; each name counts for
-/// [`EXCHANGED_NAME_BYTES`] more. All mounts hear of each name, and one log entry moves all of them.
+/// [`EXCHANGED_NAME_BYTES`] more. One log entry moves all of them.
 pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
 pub const EXCHANGED_NAME_BYTES: usize = 16;
+/// Highest number of inodes and names that are listed as touched by entries, or as the dependencies of an answer. Beyond it,
+/// mounts drop all that they keep, or do not keep the answer.
+pub const OBJECTS_MAX: usize = 8192;
+/// An answer about a file depends on at most so many of its names, and on the directories of the others. Not below 16: mounts of
+/// earlier releases pass an answer with fewer dependencies to the kernel, and then expect no directories among them.
+pub const DEPENDENT_NAMES_MAX: usize = 16;
+/// Highest number of these directories. Mounts keep no answers about a file with names in more.
+pub const DEPENDENT_DIRECTORIES_MAX: usize = 500;
 /// Highest number of locks held and waited for on one inode.
 pub const LOCKS_PER_INODE_MAX: usize = 10_000;
 /// Highest number of entries in one answer to `Sessions`.
@@ -139,8 +147,11 @@ const _: () = assert!(COMMAND_BYTES_MAX > XATTR_VALUE_BYTES_MAX + XATTR_NAME_BYT
 const _: () = assert!(XATTR_VALUE_BYTES_MAX <= XATTRS_BYTES_MAX);
 // All inherited attributes fit into a new inode, so creating one cannot fail because of them.
 const _: () = assert!(2 * (ACL_BYTES_MAX + XATTR_NAME_BYTES_MAX) <= XATTRS_BYTES_MAX);
-// Each exchanged name is touched in both directories.
-const _: () = assert!(3 * EXCHANGED_BYTES_MAX < FRAME_HEADER_BYTES_MAX);
+// The longest listing fits into a frame with its dependencies. Attributes take less than 160 bytes, the rest of an object 16.
+const _: () = assert!(
+    DIRECTORY_ANSWER_ENTRIES_MAX * (NAME_BYTES_MAX + 160) + OBJECTS_MAX * (NAME_BYTES_MAX + 16)
+        < FRAME_HEADER_BYTES_MAX
+);
 const _: () = assert!(FUSE_REQUESTS_MAX > BODY_BYTES_MAX / FUSE_REQUEST_DATA_BYTES + 1);
 const _: () = assert!(APPEND_BYTES_MAX + BODY_BYTES_MAX <= FRAME_BODY_BYTES_MAX);
 const _: () = assert!((BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64 * 8 < SEGMENT_BYTES);

@@ -138,9 +138,12 @@ impl State {
 
     /// The end of the file counts as a hole.
     fn next_hole(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Refusal> {
-        let (_, size) = self.readable(ino)?;
+        let (inode, size) = self.readable(ino)?;
         if offset >= size {
             return Ok(None);
+        }
+        if inode.allocated() == size {
+            return Ok(Some(size));
         }
         let mut at = offset;
         for (start, extent) in self.extents_within(ino, offset, size) {

@@ -117,7 +117,8 @@ impl State {
                     }
                 };
             }
-            reachable.append(&mut path);
+            // `append` would rebuild the whole set for each directory.
+            reachable.extend(path);
         }
         Ok(())
     }

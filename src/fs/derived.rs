@@ -9,7 +9,14 @@ use super::records::{Dentry, Extent, Session};
 use super::totals::{Total, Totals};
 use super::types::{ClusterTime, Ino, LogIndex, Name, SessionId};
 use imbl::{OrdMap, OrdSet};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
+
+#[cfg(test)]
+thread_local! {
+    /// How many links were followed. Tests measure work in this unit, because times vary.
+    pub(super) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Derived {
@@ -38,10 +45,8 @@ impl Derived {
             self.add_inode(ino, new);
         }
         if self.totals.is_some() && old.allocated() != new.allocated() {
-            for (directory, names) in self.parents(ino) {
-                let bytes = |inode: &Inode| Total { files: 0, bytes: inode.allocated().wrapping_mul(names) };
-                self.recount(directory, bytes(old), bytes(new));
-            }
+            let bytes = |inode: &Inode| Total { files: 0, bytes: inode.allocated() };
+            self.recount_names(&self.names_below(ino), bytes(old), bytes(new));
         }
     }
 
@@ -87,20 +92,55 @@ impl Derived {
         self.totals = Some(totals);
     }
 
-    /// The directories in which an inode has names, each with the number of these names.
-    pub(super) fn parents(&self, ino: Ino) -> BTreeMap<Ino, u64> {
-        let mut parents = BTreeMap::<Ino, u64>::new();
-        for (_, parent, _) in self.links.range((ino, Ino(0), 0)..=(ino, Ino(u64::MAX), u64::MAX)) {
-            let names = parents.entry(*parent).or_default();
-            *names = names.saturating_add(1);
+    /// Each name of an inode counts for `new` instead of `old`. `names` is from [`Derived::names_below`].
+    pub(super) fn recount_names(&mut self, names: &BTreeMap<Ino, u64>, old: Total, new: Total) {
+        let Some(totals) = &mut self.totals else { return };
+        for (directory, names) in names {
+            totals.set(*directory, totals.get(*directory).minus(old.times(*names)).plus(new.times(*names)));
         }
-        parents
+    }
+
+    /// The directory and the cookie of each name of an inode, from this directory on.
+    pub(super) fn links_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = (Ino, u64)> + '_ {
+        self.links.range((ino, directory, 0)..=(ino, Ino(u64::MAX), u64::MAX)).map(|(_, parent, cookie)| {
+            #[cfg(test)]
+            STEPS.set(STEPS.get().saturating_add(1));
+            (*parent, *cookie)
+        })
+    }
+
+    /// The directories in which an inode has names, from this one on. One step each, however many names it has there.
+    pub(super) fn parents_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
+        let first = move |from| self.links_from(ino, from).next().map(|(parent, _)| parent);
+        std::iter::successors(first(directory), move |parent| first(Ino(parent.0.checked_add(1)?)))
+    }
+
+    /// All directories above the names of an inode, each with the number of these names below it. A directory is visited once,
+    /// and not once for each name.
+    pub(super) fn names_below(&self, ino: Ino) -> BTreeMap<Ino, u64> {
+        let mut names = BTreeMap::<Ino, u64>::new();
+        // Each directory with its parent, which comes earlier in this list.
+        let mut downwards = Vec::new();
+        for (directory, _) in self.links_from(ino, Ino(0)) {
+            let (mut at, mut new) = (Some(directory), Vec::new());
+            while let Some(unknown) = at.filter(|at| !names.contains_key(at)) {
+                names.insert(unknown, 0);
+                at = self.parent(unknown);
+                new.extend(at.map(|parent| (unknown, parent)));
+            }
+            downwards.extend(new.into_iter().rev());
+            names.entry(directory).and_modify(|names| *names = names.saturating_add(1));
+        }
+        for (directory, parent) in downwards.into_iter().rev() {
+            let below = names.get(&directory).copied().unwrap_or(0);
+            names.entry(parent).and_modify(|names| *names = names.saturating_add(below));
+        }
+        names
     }
 
     /// The directory above a directory. `None` for the root, and for a directory without a name.
     pub(super) fn parent(&self, directory: Ino) -> Option<Ino> {
-        let link = self.links.range((directory, Ino(0), 0)..).next()?;
-        if link.0 == directory { Some(link.1) } else { None }
+        self.links_from(directory, Ino(0)).next().map(|(parent, _)| parent)
     }
 
     /// This directory and all above it.
@@ -128,6 +168,30 @@ impl Derived {
 
     pub(super) fn drop_session(&mut self, id: SessionId, session: &Session) {
         self.sessions_by_last_seen.remove(&(session.last_seen, id));
+    }
+}
+
+/// The directories at and below one directory. All questions together visit each directory of the tree at most once.
+pub(super) struct Branch<'a> {
+    derived: &'a Derived,
+    known: RefCell<BTreeMap<Ino, bool>>,
+}
+
+impl Branch<'_> {
+    pub(super) fn new(derived: &Derived, top: Ino) -> Branch<'_> {
+        Branch { derived, known: RefCell::new(BTreeMap::from([(top, true)])) }
+    }
+
+    pub(super) fn contains(&self, directory: Ino) -> bool {
+        let (mut known, mut unknown) = (self.known.borrow_mut(), Vec::new());
+        let mut at = Some(directory);
+        while let Some(next) = at.filter(|at| !known.contains_key(at)) {
+            unknown.push(next);
+            at = self.derived.parent(next);
+        }
+        let is_within = at.is_some_and(|at| known.get(&at) == Some(&true));
+        known.extend(unknown.into_iter().map(|directory| (directory, is_within)));
+        is_within
     }
 }
 

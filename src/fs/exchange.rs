@@ -20,24 +20,28 @@ use bytes::Bytes;
 impl State {
     pub(super) fn exchange_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) -> Outcome {
         self.check_exchange(outer, name, inner)?;
-        self.remove_name(entry, outer, name);
-        let (from_outer, from_inner) = (self.take_entries(outer), self.take_entries(inner));
-        self.exchange_xattrs(outer, inner);
-        self.exchange_attributes(entry, outer, inner);
-        from_outer.iter().for_each(|(name, dentry)| self.put_dentry(inner, name, *dentry));
-        from_inner.iter().for_each(|(name, dentry)| self.put_dentry(outer, name, *dentry));
-        self.add_name(entry, outer, name, inner);
+        let beside = self.derived.total(outer).minus(self.weight(inner));
+        self.without_totals(|state| {
+            state.remove_name(entry, outer, name);
+            let (from_outer, from_inner) = (state.take_entries(outer), state.take_entries(inner));
+            state.exchange_xattrs(outer, inner);
+            state.exchange_attributes(entry, outer, inner);
+            from_outer.iter().for_each(|(name, dentry)| state.put_dentry(inner, name, *dentry));
+            from_inner.iter().for_each(|(name, dentry)| state.put_dentry(outer, name, *dentry));
+            state.add_name(entry, outer, name, inner);
+        });
+        // What is below `outer` stays the same as a whole.
+        if let Some(totals) = &mut self.derived.totals {
+            totals.set(inner, beside);
+        }
         Ok(Reply::Done)
     }
 
-    /// What an exchange touches: each name in one of the directories may appear in the other one.
-    pub(super) fn touched_by_exchange(&self, outer: Ino, name: &Name, inner: Ino) -> Vec<Object> {
-        if self.check_exchange(outer, name, inner).is_err() {
-            return Vec::new();
-        }
+    /// What an exchange may touch: each name in one of the directories may appear in the other one.
+    pub(super) fn touched_by_exchange(&self, outer: Ino, inner: Ino) -> impl Iterator<Item = Object> + '_ {
         let names = self.entries_of(outer).chain(self.entries_of(inner));
-        let names = names.flat_map(|(name, _)| [outer, inner].map(|directory| Object::Name(directory, name.clone())));
-        [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names).collect()
+        let both = move |(name, _): (Name, Dentry)| [Object::Name(outer, name.clone()), Object::Name(inner, name)];
+        [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names.flat_map(both))
     }
 
     fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino) -> Result<(), Refusal> {

@@ -198,18 +198,17 @@ impl State {
     /// Remove all names of an inode.
     pub(super) fn remove_all_names(&mut self, entry: &Entry, ino: Ino) {
         let links: Vec<_> = self.links_of(ino).collect();
-        for (parent, name) in &links {
-            self.remove_name(entry, *parent, name);
-            self.drop_link(entry, ino);
+        if self.has_quotas() {
+            self.derived.recount_names(&self.derived.names_below(ino), self.weight(ino), Total::ZERO);
         }
+        self.without_totals(|state| links.iter().for_each(|(parent, name)| state.remove_name(entry, *parent, name)));
+        links.iter().for_each(|_| self.drop_link(entry, ino));
     }
 
-    /// All names of an inode, with their directories, in a fixed order.
+    /// All names of an inode, with their directories, in the order of the directories' numbers.
     pub(super) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
-        let links = self.derived.links.range((ino, Ino(0), 0)..=(ino, Ino(u64::MAX), u64::MAX));
-        links.filter_map(|(_, parent, cookie)| {
-            self.derived.cookies.get(&(*parent, *cookie)).map(|name| (*parent, name.clone()))
-        })
+        let links = self.derived.links_from(ino, Ino(0));
+        links.filter_map(|link| self.derived.cookies.get(&link).map(|name| (link.0, name.clone())))
     }
 
     /// The parent of a directory. The root is its own parent. `None` for a directory without a name.

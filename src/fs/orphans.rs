@@ -18,7 +18,7 @@ impl State {
         self.holds_of(session, Ino(after.0.saturating_add(1))).take(limit).collect()
     }
 
-    fn holds_of(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
+    pub(super) fn holds_of(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
         self.holds.range((session, from)..=(session, Ino(u64::MAX))).map(|((_, ino), ())| *ino)
     }
 

@@ -2,6 +2,7 @@
 
 use super::state::State;
 use super::types::{Ino, LogIndex, Name};
+use crate::limits::PATH_BYTES_MAX;
 use std::collections::BTreeSet;
 
 impl State {
@@ -13,17 +14,17 @@ impl State {
         inodes.into_iter().take(count).map(|ino| self.path_of(ino)).collect()
     }
 
-    /// One path of an inode; `<inode N>` if it has no name.
+    /// One path of an inode; `<inode N>` if it has no name, or the path is too long.
     pub(super) fn path_of(&self, ino: Ino) -> Vec<u8> {
-        let mut names = Vec::new();
+        let (mut names, mut bytes) = (Vec::new(), 0);
         let mut at = ino;
-        // Bounded, in case the tree is damaged and has a loop.
-        for _ in 0..=self.inodes.len() {
+        while bytes <= PATH_BYTES_MAX {
             if at == Ino::ROOT {
                 let joined = names.iter().rev().flat_map(|name: &Name| [b"/", name.as_bytes()].concat());
                 return if names.is_empty() { b"/".into() } else { joined.collect() };
             }
             let Some((parent, name)) = self.links_of(at).next() else { break };
+            bytes = bytes.saturating_add(name.as_bytes().len()).saturating_add(1);
             names.push(name);
             at = parent;
         }

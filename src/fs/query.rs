@@ -2,6 +2,7 @@
 
 use super::command::{LockMode, LockOwner, LockRange, Quota};
 use super::types::{Attributes, Ino, LogIndex, Name, SessionId};
+use crate::limits::PATH_BYTES_MAX;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -52,6 +53,31 @@ pub enum Query {
 }
 
 impl Query {
+    /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the number of
+    /// extents, sessions, locks or quotas.
+    pub fn may_take_long(&self) -> bool {
+        match self {
+            Query::Resolve { path } => path.len() > PATH_BYTES_MAX,
+            Query::Seek { hole, .. } => *hole,
+            Query::Content { .. }
+            | Query::Sessions { .. }
+            | Query::Locks { .. }
+            | Query::Space { .. }
+            | Query::Quotas { .. } => true,
+            Query::Lookup { .. }
+            | Query::Attributes { .. }
+            | Query::Parent { .. }
+            | Query::ReadLink { .. }
+            | Query::ReadDirectory { .. }
+            | Query::Xattr { .. }
+            | Query::ListXattrs { .. }
+            | Query::TestLock { .. }
+            | Query::LockStanding { .. }
+            | Query::Usage
+            | Query::Details { .. } => false,
+        }
+    }
+
     /// Whether some supported builds cannot decode this query.
     pub fn is_newer_than_some_builds(&self) -> bool {
         matches!(

@@ -51,13 +51,17 @@ impl State {
                 (*added, *removed) = (added.plus(change.added), removed.plus(change.removed));
             }
         }
-        let holds = |(directory, (added, removed)): (&Ino, &(Total, Total))| {
-            let (used, quota) =
-                (self.derived.total(*directory), self.quotas.get(directory).copied().unwrap_or_default());
+        let holds = limited.into_iter().all(|(directory, (added, removed))| self.has_room(directory, added, removed));
+        if holds { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+    }
+
+    /// Whether this change below a directory keeps the directory's own quota.
+    fn has_room(&self, directory: Ino, added: Total, removed: Total) -> bool {
+        self.quotas.get(&directory).is_none_or(|quota| {
+            let used = self.derived.total(directory);
             fits(quota.bytes, used.bytes, added.bytes, removed.bytes)
                 && fits(quota.files, used.files, added.files, removed.files)
-        };
-        if limited.iter().all(holds) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+        })
     }
 
     /// Check a new name in a directory.
@@ -70,11 +74,11 @@ impl State {
         if !self.has_quotas() || added <= removed {
             return Ok(());
         }
-        let change = |(directory, names): (Ino, u64)| {
-            let total = |bytes: u64| Total { files: 0, bytes: bytes.wrapping_mul(names) };
-            Change { directory, added: total(added), removed: total(removed) }
+        let holds = |(directory, names)| {
+            let total = |bytes| Total { files: 0, bytes }.times(names);
+            self.has_room(directory, total(added), total(removed))
         };
-        self.check_quotas(&self.derived.parents(ino).into_iter().map(change).collect::<Vec<_>>())
+        if self.derived.names_below(ino).into_iter().all(holds) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
     }
 
     /// Check a rename: which inode moves from and to which directory, and which one is at the new name.

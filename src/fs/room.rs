@@ -1,12 +1,13 @@
 //! What quotas leave: for `statfs(2)`, and for the list of all quotas.
 
 use super::command::Quota;
+use super::derived::Branch;
 use super::query::{QuotaUse, Room, Space, Usage};
 use super::reply::Refusal;
 use super::state::State;
 use super::totals::Total;
 use super::types::Ino;
-use crate::limits::{PATH_BYTES_MAX, QUOTAS_ANSWER_MAX};
+use crate::limits::QUOTAS_ANSWER_MAX;
 
 impl State {
     pub(super) fn usage(&self) -> Usage {
@@ -27,13 +28,13 @@ impl State {
     pub(super) fn quotas_below(&self, below: Ino, after: Ino, limit: u32) -> Result<Vec<QuotaUse>, Refusal> {
         self.inode(below)?;
         let later = self.quotas.range(Ino(after.0.saturating_add(1))..);
-        let found = later.filter(|(ino, _)| self.derived.upwards(**ino).any(|at| at == below));
+        let branch = Branch::new(&self.derived, below);
+        let found = later.filter(|(ino, _)| branch.contains(**ino));
         Ok(found.take(QUOTAS_ANSWER_MAX.min(limit as usize)).map(|(ino, quota)| self.quota_use(*ino, *quota)).collect())
     }
 
     fn quota_use(&self, ino: Ino, quota: Quota) -> QuotaUse {
         let (path, Total { files, bytes }) = (self.path_of(ino), self.derived.total(ino));
-        let path = if path.len() > PATH_BYTES_MAX { format!("<inode {}>", ino.0).into() } else { path };
         QuotaUse { ino, path: path.into(), quota, bytes, files }
     }
 }

@@ -335,6 +335,13 @@ impl State {
         }
     }
 
+    /// Change many names without a walk to the root for each one. The caller updates the totals.
+    pub(super) fn without_totals(&mut self, change: impl FnOnce(&mut State)) {
+        let totals = self.derived.totals.take();
+        change(self);
+        self.derived.totals = totals;
+    }
+
     /// Set the quota of a directory, or remove it with `None`.
     pub(super) fn put_quota(&mut self, ino: Ino, quota: Option<Quota>) {
         match quota {

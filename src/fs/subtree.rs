@@ -14,12 +14,16 @@
 //! * Whoever opens, creates or locks something remains unknown, also within the directory: sessions name machines.
 
 use super::command::{Command, LockMode, Request};
+use super::derived::Branch;
 use super::query::{Answer, LockHolder, Query, Space, Usage};
 use super::reply::Refusal;
 use super::state::State;
-use super::touched::Object;
+use super::touched::{Object, at_most};
 use super::types::{Attributes, FileKind, Ino, LogIndex, Name, SessionId};
 use super::words::{self, Virtual};
+use crate::limits::OBJECTS_MAX;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// Whether a client has used this inode while it had a name within the directory, with this version of its content.
 pub type Orphans<'a> = &'a dyn Fn(Ino, LogIndex) -> bool;
@@ -31,6 +35,9 @@ pub struct Subtree<'a> {
     /// The names that lead to the directory.
     above: Vec<Object>,
     orphans: Orphans<'a>,
+    branch: Branch<'a>,
+    /// How many names lie within the directory, of each file with several that was shown. A listing may show one file many times.
+    links: RefCell<BTreeMap<Ino, u32>>,
 }
 
 /// A result, and what it depends on. `None`: on too much. (As [`State::dependencies`].)
@@ -63,7 +70,8 @@ impl State {
             root = found;
         }
         self.directory(root)?;
-        Ok(Subtree { state: self, root, above, orphans })
+        let branch = Branch::new(&self.derived, root);
+        Ok(Subtree { state: self, root, above, orphans, branch, links: RefCell::default() })
     }
 
     /// The command of a client that may use only the directory at this path, as the cluster is to execute it. Fails if it names
@@ -93,21 +101,20 @@ impl Subtree<'_> {
         if ino == self.root {
             return Some(Vec::new());
         }
-        self.state.links_of(ino).find_map(|(parent, name)| {
-            let mut names = vec![Object::Name(parent, name)];
-            let mut at = parent;
-            while at != self.root {
-                // A directory has one name. The root of the tree has none.
-                let (parent, name) = self.state.links_of(at).next()?;
-                names.push(Object::Name(parent, name));
-                at = parent;
-            }
-            Some(names)
-        })
+        let (mut at, name) = self.state.links_of(ino).find(|(parent, _)| self.branch.contains(*parent))?;
+        let mut names = vec![Object::Name(at, name)];
+        while at != self.root {
+            // A directory has one name.
+            let (parent, name) = self.state.links_of(at).next()?;
+            names.push(Object::Name(parent, name));
+            at = parent;
+        }
+        Some(names)
     }
 
-    fn contains(&self, ino: Ino) -> bool {
-        self.names_to(ino).is_some()
+    fn count_links(&self, ino: Ino) -> u32 {
+        let links = self.state.derived.links_from(ino, Ino(0));
+        u32::try_from(links.filter(|(parent, _)| self.branch.contains(*parent)).count()).unwrap_or(u32::MAX)
     }
 
     /// Translate the number of an inode that the client has sent. Adds what its place depends on to `found`.
@@ -134,10 +141,7 @@ impl Subtree<'_> {
         let nlink = match attributes.kind {
             FileKind::Directory => attributes.nlink,
             _ if attributes.nlink <= 1 || self.shows_all() => attributes.nlink,
-            _ => {
-                let inside = self.state.links_of(attributes.ino).filter(|(parent, _)| self.contains(*parent));
-                u32::try_from(inside.count()).unwrap_or(u32::MAX)
-            }
+            _ => *self.links.borrow_mut().entry(attributes.ino).or_insert_with(|| self.count_links(attributes.ino)),
         };
         Attributes { ino: if is_root { Ino::ROOT } else { attributes.ino }, nlink, ..attributes }
     }
@@ -152,8 +156,11 @@ impl Subtree<'_> {
             return Dependent::refused(refusal);
         }
         let answer = self.answer_inside(&query);
-        let dependencies = self.state.dependencies(&query, &answer).map(|more| [found, more].concat());
-        Dependent { value: answer.map(|answer| self.shown_answer(&query, answer)), dependencies }
+        let more = self.state.dependencies(&query, &answer);
+        let value = answer.map(|answer| self.shown_answer(&query, answer));
+        // A count of links depends on the place of every directory above every name.
+        let more = more.filter(|_| self.links.borrow().is_empty());
+        Dependent { value, dependencies: more.and_then(|more| at_most(OBJECTS_MAX, found.into_iter().chain(more))) }
     }
 
     /// The inode in the query lies within the directory.
@@ -163,7 +170,7 @@ impl Subtree<'_> {
             Query::Resolve { path } => self.resolve_inside(path).map(Answer::Attributes),
             Query::Parent { ino } if *ino == self.root => self.state.attributes(*ino).map(Answer::Attributes),
             Query::Parent { .. } => match self.state.answer(query)? {
-                Answer::Attributes(parent) if !self.contains(parent.ino) => Err(Refusal::NoSuchName),
+                Answer::Attributes(parent) if !self.branch.contains(parent.ino) => Err(Refusal::NoSuchName),
                 parent => Ok(parent),
             },
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
@@ -250,7 +257,7 @@ impl Subtree<'_> {
                 return Dependent::refused(refusal);
             }
         }
-        Dependent { value: Ok(command), dependencies: Some(found) }
+        Dependent { value: Ok(command), dependencies: at_most(OBJECTS_MAX, found.into_iter()) }
     }
 }
 

@@ -28,6 +28,10 @@ impl Total {
         Total { files: self.files.wrapping_add(other.files), bytes: self.bytes.wrapping_add(other.bytes) }
     }
 
+    pub(super) fn times(self, factor: u64) -> Total {
+        Total { files: self.files.wrapping_mul(factor), bytes: self.bytes.wrapping_mul(factor) }
+    }
+
     pub(super) fn minus(self, other: Total) -> Total {
         Total { files: self.files.wrapping_sub(other.files), bytes: self.bytes.wrapping_sub(other.bytes) }
     }

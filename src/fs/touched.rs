@@ -4,15 +4,18 @@
 //! depends. A command may touch more than it changes, but never less.
 //!
 //! An answer about an inode also depends on the inode's names. So a command that knows only a name, such as `Put`, touches that
-//! name, and the number of the inode behind it need not be known.
+//! name, and the number of the inode behind it need not be known. Whatever touches a name also touches its directory. So for a
+//! file with many names, the directories stand for most of them.
 
 use super::command::{Command, Request};
 use super::query::{Answer, Query};
 use super::reply::Refusal;
 use super::state::State;
-use super::types::{Attributes, FileKind, Ino, Name};
+use super::types::{Attributes, FileKind, Ino, Name, SessionId};
 use super::words::{self, Virtual};
+use crate::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, OBJECTS_MAX};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// A part of the state that entries touch and answers depend on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -69,18 +72,25 @@ impl Command {
 impl State {
     /// What this request touches if it is the next one that is applied to this state.
     pub fn touched(&self, request: &Request) -> Vec<Object> {
-        let session = match &request.command {
-            Command::Expire { ino, .. } => return self.around(*ino).collect(),
-            Command::ExchangeEntries { directory, name, inner } => {
-                return self.touched_by_exchange(*directory, name, *inner);
+        self.touched_up_to(request, usize::MAX).unwrap_or_default()
+    }
+
+    /// The same, with bounded work. `None`: more than `limit` objects.
+    pub fn touched_up_to(&self, request: &Request, limit: usize) -> Option<Vec<Object>> {
+        match &request.command {
+            Command::Expire { ino, .. } => at_most(limit, self.around(*ino)),
+            Command::ExchangeEntries { directory, inner, .. } => {
+                at_most(limit, self.touched_by_exchange(*directory, *inner))
             }
-            Command::CloseSession => request.session,
-            Command::EndSession { session, .. } => *session,
-            other => return other.touched().unwrap_or_default(),
-        };
+            Command::CloseSession => at_most(limit, self.touched_by_end(request.session)),
+            Command::EndSession { session, .. } => at_most(limit, self.touched_by_end(*session)),
+            other => at_most(limit, other.touched().into_iter().flatten()),
+        }
+    }
+
+    fn touched_by_end(&self, session: SessionId) -> impl Iterator<Item = Object> + '_ {
         let ephemerals = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
-        let orphans = self.orphans_of(session, Ino(0), usize::MAX);
-        ephemerals.flat_map(|(_, ino)| self.around(*ino)).chain(orphans.into_iter().map(Object::Inode)).collect()
+        ephemerals.flat_map(|(_, ino)| self.around(*ino)).chain(self.holds_of(session, Ino(0)).map(Object::Inode))
     }
 
     /// An inode, its names, and their directories.
@@ -97,15 +107,16 @@ impl State {
                 found.push(Object::Name(*parent, name.clone()));
             }
             (Query::Lookup { .. } | Query::Attributes { .. }, Ok(Answer::Attributes(attributes))) => {
-                self.add_inode(attributes.ino, &mut found);
+                self.add_inode(attributes.ino, &mut found)?;
             }
             (Query::Parent { ino }, Ok(Answer::Attributes(parent))) => {
-                self.add_inode(*ino, &mut found);
-                self.add_inode(parent.ino, &mut found);
+                self.add_inode(*ino, &mut found)?;
+                self.add_inode(parent.ino, &mut found)?;
             }
             (Query::ReadDirectory { ino, .. }, Ok(Answer::Directory { entries, .. })) => {
-                self.add_inode(*ino, &mut found);
-                entries.iter().for_each(|entry| self.add_inode(entry.attributes.ino, &mut found));
+                self.add_inode(*ino, &mut found)?;
+                let inodes: BTreeSet<Ino> = entries.iter().map(|entry| entry.attributes.ino).collect();
+                inodes.into_iter().try_for_each(|ino| self.add_inode(ino, &mut found))?;
             }
             (Query::Xattr { name, .. }, _) if is_volatile(name, answer) => return None,
             (Query::Xattr { ino, .. }, Ok(_) | Err(Refusal::NoSuchXattr))
@@ -115,21 +126,33 @@ impl State {
                 | Query::Content { ino, .. }
                 | Query::Seek { ino, .. },
                 Ok(_),
-            ) => self.add_inode(*ino, &mut found),
+            ) => self.add_inode(*ino, &mut found)?,
             _ => return None,
         }
         Some(found)
     }
 
-    fn add_inode(&self, ino: Ino, found: &mut Vec<Object>) {
+    /// `None`: that is too much.
+    fn add_inode(&self, ino: Ino, found: &mut Vec<Object>) -> Option<()> {
         found.push(Object::Inode(ino));
-        found.extend(self.links_of(ino).map(|(parent, name)| Object::Name(parent, name)));
+        let mut names = self.links_of(ino);
+        found.extend(names.by_ref().take(DEPENDENT_NAMES_MAX).map(|(parent, name)| Object::Name(parent, name)));
+        if let Some((next, _)) = names.next() {
+            found.extend(at_most(DEPENDENT_DIRECTORIES_MAX, self.derived.parents_from(ino, next).map(Object::Inode))?);
+        }
+        (found.len() <= OBJECTS_MAX).then_some(())
     }
 
     /// Whether this inode has neither extended attributes nor access lists.
     pub fn has_no_xattrs(&self, ino: Ino) -> bool {
         self.inodes.get(&ino).is_some_and(|inode| inode.xattr_bytes == 0)
     }
+}
+
+/// `None`: there are more than `limit` objects.
+pub(super) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -> Option<Vec<Object>> {
+    let found = objects.by_ref().take(limit).collect();
+    objects.next().is_none().then_some(found)
 }
 
 /// Whether this answer about an extended attribute may change although its inode is not touched: with the time, or with a lock.

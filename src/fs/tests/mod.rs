@@ -18,6 +18,7 @@ mod exchange;
 mod formats;
 mod listings;
 mod nodes;
+mod scale;
 mod subtree;
 mod tree;
 mod versions;
