@@ -1,4 +1,4 @@
-//! How async code waits for the disk.
+//! How async code waits for the disk, and for long computations.
 
 use super::errors::storage_error;
 use crate::log::{Done, StorageError};
@@ -30,8 +30,8 @@ pub async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + 
     }
 }
 
-/// The same at low priority, for long work that no request waits for. It runs on a thread of its own, whose IO priority follows
-/// from its niceness.
+/// As [`blocking`] at low priority, for long work that no request waits for. It runs on a thread of its own, whose IO priority
+/// follows from its niceness.
 pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return call();
@@ -53,6 +53,15 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
     }
 }
 
+/// Run a computation that may take long, on this thread. Meanwhile another thread takes over the other tasks, so that heartbeats
+/// are sent and answered. Futures of the same task wait.
+pub fn compute<T>(call: impl FnOnce() -> T) -> T {
+    match Handle::current().runtime_flavor() {
+        RuntimeFlavor::CurrentThread => call(),
+        _ => tokio::task::block_in_place(call),
+    }
+}
+
 /// Begin a change of the log. The future resolves when it is durable.
 pub fn durable(change: impl FnOnce(Done)) -> impl Future<Output = io::Result<()>> {
     let (sender, durable) = oneshot::channel();
@@ -63,5 +72,22 @@ pub fn durable(change: impl FnOnce(Done)) -> impl Future<Output = io::Result<()>
             Ok(result) => result.map_err(io_error),
             Err(_) => Err(io::Error::other("the log has stopped")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::mpsc::channel;
+    use std::time::Duration;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn other_tasks_run_during_a_computation() {
+        let (beat, heard) = channel();
+        let long = tokio::spawn(async move {
+            tokio::spawn(async move { beat.send(()) });
+            compute(|| heard.recv_timeout(Duration::from_secs(60)))
+        });
+        assert_eq!(long.await.unwrap(), Ok(()));
     }
 }

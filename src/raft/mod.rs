@@ -51,6 +51,7 @@ mod views;
 
 /// The error of [`Replica::read_body`].
 pub use crate::log::StorageError;
+pub use blocking::compute;
 pub use errors::{Ending, TryError};
 pub use gauges::Gauges;
 pub use leases::{Awake, Invalidation, LeaseHolders, Local};

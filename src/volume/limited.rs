@@ -9,6 +9,8 @@
 //!   between may still be changed.
 //! * No leases. A client with a lease hears of every change in the whole tree, and each change waits for it. Cost: mounts with
 //!   a limited key ask a node for each read.
+//! * Each check follows the names of a file up to the directory, however many and however deep they are. So it is a long
+//!   computation ([`compute`]).
 //! * A session belongs to the key that has opened it. Its label shows which one, so all nodes know.
 //! * A deleted file that is still open has no place in the tree. The node remembers which files a key has used, and which
 //!   content it has seen. Cost: the mount loses such a file when it changes to another node.
@@ -22,7 +24,7 @@ use crate::fs::{
 };
 use crate::limits::SESSION_LABEL_BYTES_MAX;
 use crate::net::{Limit, Message};
-use crate::raft::{MemberChanged, ReplicaStatus, Roster, RosterEntry, TryError};
+use crate::raft::{MemberChanged, ReplicaStatus, Roster, RosterEntry, TryError, compute};
 use bytes::Bytes;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
@@ -168,7 +170,7 @@ impl View<'_> {
     async fn query(&self, query: &Query, freshness: Freshness, until: Instant) -> Tried<Answer> {
         let orphans = |ino, version| self.has_used(ino, version);
         let answer = |state: &Arc<State>| match state.subtree(&self.limit.path, &orphans) {
-            Ok(subtree) => subtree.answer(query).into_parts(),
+            Ok(subtree) => compute(|| subtree.answer(query).into_parts()),
             Err(refusal) => (Err(refusal), None),
         };
         let answer = self.limited.server.look(freshness, until, answer).await?;
@@ -229,7 +231,7 @@ impl View<'_> {
 
     async fn admit(&self, command: &Command, until: Instant) -> Tried<Command> {
         let orphans = |ino, version| self.has_used(ino, version);
-        let admit = |state: &Arc<State>| state.admit(command, &self.limit.path, &orphans).into_parts();
+        let admit = |state: &Arc<State>| compute(|| state.admit(command, &self.limit.path, &orphans).into_parts());
         self.limited.server.look(Freshness::Linearizable, until, admit).await
     }
 
@@ -242,7 +244,8 @@ impl View<'_> {
             replica.wait_applied(attributes.change, until).await;
         }
         let state = replica.state();
-        state.subtree(&self.limit.path, &|_, _| false).map_or(attributes, |subtree| subtree.shown(attributes))
+        let subtree = state.subtree(&self.limit.path, &|_, _| false);
+        subtree.map_or(attributes, |subtree| compute(|| subtree.shown(attributes)))
     }
 
     // --- sessions

@@ -10,7 +10,7 @@ use super::links::{Lane, To};
 use super::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX};
 use super::results::{Capacity, Tried};
 use crate::fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
-use crate::raft::{Local, Replica, StorageError, TryError};
+use crate::raft::{Local, Replica, StorageError, TryError, compute};
 use crate::seeded::{Bug, planted};
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, stream};
@@ -85,7 +85,7 @@ impl Reader {
     pub(super) async fn query(&self, query: &Query, freshness: Freshness, deadline: Instant) -> Tried<Answer> {
         match freshness {
             Freshness::Linearizable => Ok(self.leased_answer(query, deadline).await?.answer),
-            _ => Ok(self.state(freshness, deadline).await?.answer(query)),
+            _ => Ok(answer(&*self.state(freshness, deadline).await?, query)),
         }
     }
 
@@ -97,7 +97,7 @@ impl Reader {
 
     pub(super) fn query_view(&self, at: LogIndex, query: &Query) -> Tried<Answer> {
         self.replica.going_on()?;
-        Ok(self.kept_state(at).and_then(|state| state.answer(query)))
+        Ok(self.kept_state(at).and_then(|state| answer(&state, query)))
     }
 
     /// At most [`READ_BYTES_MAX`] bytes.
@@ -116,7 +116,7 @@ impl Reader {
     pub(super) async fn leased_answer(&self, query: &Query, deadline: Instant) -> Result<LeasedAnswer, TryError> {
         self.replica.going_on()?;
         let leased_answer = |state: &Arc<State>| {
-            let answer = state.answer(query);
+            let answer = answer(state, query);
             let dependencies = state.dependencies(query, &answer);
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
             (LeasedAnswer { answer, dependencies: None, without_xattrs }, dependencies)
@@ -130,18 +130,15 @@ impl Reader {
     /// At most [`READ_BYTES_MAX`] bytes of a file, linearizable, for a client that may keep them.
     pub(super) async fn read_kept(&self, range: FileRange, deadline: Instant) -> Tried<(LeasedHead, Bytes)> {
         self.replica.going_on()?;
-        let query = content_query(range);
-        let find = |state: &Arc<State>| {
-            let answer = state.answer(&query);
-            let dependencies = state.dependencies(&query, &answer);
-            (state.clone(), dependencies)
-        };
+        // An empty range has the same version and dependencies, and no extents to list.
+        let empty = content_query(FileRange { length: 0, ..range });
+        let find = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
         let (state, dependencies) = match self.replica.leases().answer(deadline, find).await {
             Some(Local { value, dependencies }) => (value, dependencies),
             None => (self.state(Freshness::Linearizable, deadline).await?, None),
         };
-        let version = content(&state, &query).map(|content| content.version);
-        let read = self.read_from(state, &query, deadline).await?;
+        let version = content(&state, &empty).map(|content| content.version);
+        let read = self.read_from(state, &content_query(range), deadline).await?;
         Ok(read.map(|(head, bytes)| {
             // If the content was replaced while it was read, the bytes are newer than the state.
             let dependencies = dependencies.filter(|_| version == Ok(head.version));
@@ -249,6 +246,10 @@ impl Reader {
         };
         Capacity { total_bytes: free_bytes.saturating_add(self.replica.status().log_bytes), free_bytes }
     }
+}
+
+fn answer(state: &State, query: &Query) -> Result<Answer, Refusal> {
+    if query.may_take_long() { compute(|| state.answer(query)) } else { state.answer(query) }
 }
 
 fn content_query(FileRange { ino, offset, length }: FileRange) -> Query {

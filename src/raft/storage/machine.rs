@@ -11,14 +11,14 @@
 use super::snapshot::{self, Received, SnapshotData};
 use crate::fs::{FORMAT, LogIndex, Stamp, State};
 use crate::log::{Log, StorageError};
-use crate::raft::blocking::{blocking, durable, in_background, io_error, is_full};
+use crate::raft::blocking::{blocking, compute, durable, in_background, io_error, is_full};
 use crate::raft::errors::storage_error;
 use crate::raft::parts::Parts;
 use crate::raft::payload::StoredMeta;
 use crate::raft::published;
 use crate::raft::types::*;
 use futures_util::{Stream, StreamExt};
-use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use std::collections::VecDeque;
 use std::io;
@@ -27,6 +27,8 @@ use std::time::Instant;
 
 /// openraft with this state machine.
 pub type Raft = openraft::Raft<Types, Machine>;
+
+type Reply = (ApplyResponder<Types>, Applied);
 
 /// The most entries that are applied between two publications.
 const BATCH_ENTRIES_MAX: usize = 256;
@@ -85,7 +87,8 @@ impl Machine {
         }
     }
 
-    fn apply_batch(&mut self, batch: impl Iterator<Item = EntryResponder<Types>>) -> io::Result<()> {
+    /// Apply and publish. Returns the replies.
+    fn apply_batch(&mut self, batch: impl Iterator<Item = EntryResponder<Types>>) -> io::Result<Vec<Reply>> {
         let (mut answers, mut hashes) = (Vec::new(), Vec::new());
         for (entry, responder) in batch {
             let applied = self.apply_entry(&entry);
@@ -100,11 +103,7 @@ impl Machine {
             answers.extend(responder.map(|responder| (responder, applied)));
         }
         self.parts.published.publish(&self.state, &hashes);
-        self.parts.leases.apply();
-        for (responder, applied) in answers {
-            responder.send(applied);
-        }
-        Ok(())
+        Ok(answers)
     }
 
     /// The state, with the metadata that a snapshot of it has. `None`: no entry is applied.
@@ -141,7 +140,10 @@ impl RaftStateMachine<Types> for Machine {
             while let (Some((first, _)), Some((last, _))) = (batch.front(), batch.back()) {
                 let upto = self.parts.leases.wait_announced(first.log_id.index, last.log_id.index).await;
                 let count = batch.partition_point(|(entry, _)| entry.log_id.index <= upto);
-                self.apply_batch(batch.drain(..count))?;
+                // One entry may free a million extents, or end a session with as many files.
+                let replies = compute(|| self.apply_batch(batch.drain(..count)))?;
+                self.parts.leases.apply();
+                replies.into_iter().for_each(|(responder, applied)| responder.send(applied));
             }
         }
         Ok(())
