@@ -101,6 +101,7 @@ impl Replica {
         spawn(&raft, &parts, |_, parts| async move { parts.downtime.run(&parts.reports).await });
         spawn(&raft, &parts, |_, parts| async move { parts.leases.send_announcements(&parts.peers, parts.own).await });
         spawn(&raft, &parts, move |_, parts| async move { parts.leases.hold(&parts.peers, node, start.run).await });
+        spawn(&raft, &parts, |_, parts| async move { parts.leases.look_ahead().await });
         tokio::spawn(watch_raft(raft.metrics(), report_leader, parts.clone()));
         let inner = Inner {
             start,

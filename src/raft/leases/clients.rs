@@ -4,6 +4,7 @@
 //! heard. It is told about all of them, whatever it keeps: then the node need not remember what that is.
 
 use crate::fs::Object;
+use crate::limits::OBJECTS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -90,7 +91,7 @@ impl Clients {
         let (dropped, through) = (lease.dropped, lease.sent);
         let objects = self.after(dropped).try_fold(Vec::new(), |mut all, (_, objects)| {
             all.extend_from_slice(objects.as_ref()?);
-            Some(all)
+            (all.len() <= OBJECTS_MAX).then_some(all)
         });
         Invalidation { through, objects }
     }

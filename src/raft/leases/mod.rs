@@ -28,6 +28,7 @@ pub use awake::Awake;
 pub use clients::Invalidation;
 pub use trust::Trust;
 
+use super::blocking::compute;
 use super::peers::messages::{LeaseAnswer, LeaseRequest};
 use super::published::Published;
 use super::types::{Entry, LogId};
@@ -38,6 +39,7 @@ use crate::seeded::{Bug, planted};
 use clients::Clients;
 use holders::Holders;
 use parking_lot::Mutex;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -63,6 +65,8 @@ pub struct Leases {
     changed: watch::Sender<()>,
     /// This node has readers and no lease.
     wanted: Notify,
+    /// Clients cannot hear of an entry before the state that precedes it is known.
+    waiting: Notify,
 }
 
 #[derive(Default)]
@@ -109,7 +113,8 @@ pub struct Local<T> {
 impl Leases {
     pub fn new(trust: Trust, published: Arc<Published>, last: Option<EntryId>) -> Leases {
         let state = Mutex::new(State { touches: Touches::after(last), ..State::default() });
-        Leases { trust, published, state, changed: watch::Sender::new(()), wanted: Notify::new() }
+        let (wanted, waiting) = (Notify::new(), Notify::new());
+        Leases { trust, published, state, changed: watch::Sender::new(()), wanted, waiting }
     }
 
     // --- entries
@@ -147,11 +152,33 @@ impl Leases {
 
     fn examine(&self) {
         {
-            let mut state = self.state.lock();
+            let (mut state, now) = (self.state.lock(), Instant::now());
             let found = state.touches.examine(&self.published.root());
-            state.clients.add(found, Instant::now());
+            state.clients.add(found, now);
+            // Without clients, an entry is heard as soon as it arrives.
+            if state.touches.is_waiting() && state.clients.any(now) {
+                self.waiting.notify_one();
+            }
         }
         self.changed.send_replace(());
+    }
+
+    /// Compute the states that entries wait for ([`touches`]). A task of its own, because entries arrive in the task that also
+    /// sends heartbeats.
+    pub async fn look_ahead(&self) -> Infallible {
+        loop {
+            self.waiting.notified().await;
+            compute(|| self.preview());
+        }
+    }
+
+    fn preview(&self) {
+        loop {
+            let Some(mut preview) = self.state.lock().touches.preview(&self.published.root()) else { return };
+            preview.apply();
+            self.state.lock().touches.advance(preview);
+            self.examine();
+        }
     }
 
     // --- the leader

@@ -1,5 +1,12 @@
 use super::*;
-use crate::raft::types::LeaderId;
+use crate::fs::{
+    ClusterTime, Command, ExpiryChange, Ino, Name, NewNode, Request, Sequence, SessionId, Stamp, Timestamp,
+};
+use crate::limits::OBJECTS_MAX;
+use crate::log::Body;
+use crate::raft::types::{LeaderId, Proposal, Stamped, entry_id};
+use bytes::Bytes;
+use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 
 const LEASE_TIME: Duration = Duration::from_secs(3600);
@@ -41,4 +48,156 @@ fn an_announcement_never_names_an_entry_of_another_term() {
     leases.state.lock().clients.extend(9, 10, now + LEASE_TIME, now);
     leases.state.lock().clients.drop_through(9, 9, now);
     assert_eq!(leases.announced_id(Some(id(5, 10))), Some(id(5, 10)));
+}
+
+const CLIENT: u64 = 9;
+const SESSION: SessionId = SessionId(1);
+
+/// A node whose client has a lease, and a leader that has applied every entry that it sends.
+struct Follower {
+    leases: Leases,
+    leader: Tree,
+    term: u64,
+}
+
+impl Follower {
+    fn new() -> Follower {
+        let mut node = Follower { leases: leases(), leader: Tree::new(), term: 1 };
+        node.receive(SessionId(0), Command::OpenSession { label: "test".into() });
+        node.apply();
+        node
+    }
+
+    fn last(&self) -> u64 {
+        self.leader.applied().0
+    }
+
+    fn receive(&mut self, session: SessionId, command: Command) {
+        let (index, cluster, wall) = (self.last() + 1, ClusterTime(0), Timestamp::default());
+        let sequence = Sequence(index);
+        let request = Request { session, sequence, first_outstanding: sequence, ..Request::sessionless(command) };
+        self.leader.apply(Stamp { index: LogIndex(index), cluster, wall }, &request, 0).unwrap();
+        let stamped = Arc::new(Stamped { cluster, wall, request });
+        let proposal = Proposal { command: Bytes::new(), stamped, body: Body::Absent(0) };
+        self.leases.receive(&[Entry::new(id(self.term, index), EntryPayload::Normal(proposal))]);
+    }
+
+    /// Apply all entries. The client begins again, with nothing to drop.
+    fn apply(&mut self) {
+        self.leases.published.publish(&self.leader, &[]);
+        self.leases.apply();
+        let (mut state, now) = (self.leases.state.lock(), Instant::now());
+        state.clients.remove(CLIENT);
+        state.clients.extend(CLIENT, self.last(), now + LEASE_TIME, now);
+    }
+
+    /// One round trip to the client.
+    fn invalidation(&self) -> Invalidation {
+        self.leases.preview();
+        let now = Instant::now();
+        self.leases.state.lock().clients.extend(CLIENT, self.last(), now + LEASE_TIME, now)
+    }
+
+    /// Files that are due to expire. The first one is inode 2.
+    fn make_files(&mut self, count: u64) {
+        for ino in (2..2 + count).map(Ino) {
+            let (parent, name, node) = (Ino::ROOT, name(ino.0), NewNode::File);
+            self.receive(SESSION, Command::Make { parent, name, node, mode: 0, umask: 0 });
+            self.receive(SESSION, Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: 0 } });
+        }
+    }
+
+    fn expire(&mut self, ino: u64) {
+        self.receive(SessionId(0), Command::Expire { ino: Ino(ino), deadline: ClusterTime(0) });
+    }
+
+    fn link(&mut self, ino: u64, at: u64) {
+        self.receive(SESSION, Command::Link { ino: Ino(ino), parent: Ino::ROOT, name: name(at) });
+    }
+
+    /// The last entry that an answer with this dependency lacks.
+    fn missing(&self, object: Object) -> Option<u64> {
+        self.leases.state.lock().touches.missing(self.leases.published.applied().0, &[object]).unwrap()
+    }
+}
+
+fn name(number: u64) -> Name {
+    Name::new(number.to_string().as_bytes()).unwrap()
+}
+
+fn named(number: u64) -> Object {
+    Object::Name(Ino::ROOT, name(number))
+}
+
+#[test]
+fn a_thousand_expiries_are_heard_in_one_round_trip() {
+    let mut node = Follower::new();
+    node.make_files(1000);
+    node.apply();
+    (2..1002).for_each(|ino| node.expire(ino));
+    let Invalidation { through, objects } = node.invalidation();
+    assert_eq!(through, node.last());
+    assert!(objects.is_some_and(|objects| (2..1002).all(|ino| objects.contains(&named(ino)))));
+    let mut state = node.leases.state.lock();
+    assert!(state.heard(Instant::now()) < through, "not before the client has dropped them");
+    state.clients.drop_through(CLIENT, through, Instant::now());
+    assert_eq!(state.heard(Instant::now()), through);
+}
+
+#[test]
+fn an_entry_touches_what_the_entries_before_it_have_made() {
+    let mut node = Follower::new();
+    node.make_files(2);
+    node.link(2, 70);
+    node.receive(SESSION, Command::SetEphemeral { ino: Ino(3), ephemeral: true });
+    node.receive(SessionId(0), Command::OpenSession { label: "other".into() });
+    let other = SessionId(node.last());
+    node.expire(2);
+    let expiry = node.last();
+    node.receive(SESSION, Command::CloseSession);
+    node.receive(other, Command::CloseSession);
+    assert_eq!(node.invalidation().through, node.last());
+    assert_eq!(node.missing(named(70)), Some(expiry));
+    assert_eq!(node.missing(named(3)), Some(expiry + 1));
+    assert_eq!(node.missing(Object::Inode(Ino(3))), Some(expiry + 2), "the last holder deletes the orphan");
+    assert_eq!(node.missing(named(71)), None);
+    assert_eq!(node.leases.published.applied(), LogIndex(1), "readers see nothing of it");
+}
+
+#[test]
+fn a_state_after_truncated_entries_is_not_used() {
+    for is_in_progress in [false, true] {
+        let mut node = Follower::new();
+        node.make_files(1);
+        node.apply();
+        let common = node.leader.clone();
+        node.link(2, 70);
+        node.expire(2);
+        let mut preview = node.leases.state.lock().touches.preview(&node.leases.published.root()).unwrap();
+        preview.apply();
+        if !is_in_progress {
+            node.leases.preview();
+        }
+        (node.leader, node.term) = (common, 2);
+        node.leases.truncate(Some(entry_id(id(1, node.last()))));
+        node.link(2, 71);
+        node.expire(2);
+        node.leases.state.lock().touches.advance(preview);
+        node.leases.preview();
+        assert_eq!((node.missing(named(70)), node.missing(named(71))), (None, Some(node.last())));
+    }
+}
+
+#[test]
+fn too_much_to_list_counts_as_everything() {
+    let mut node = Follower::new();
+    node.make_files(1);
+    (100..).take(OBJECTS_MAX).for_each(|at| node.link(2, at));
+    assert_eq!(node.invalidation(), Invalidation { through: node.last(), objects: None }, "many small entries");
+    node.apply();
+    node.expire(2);
+    assert_eq!(node.invalidation(), Invalidation { through: node.last(), objects: None }, "one large entry");
+    assert_eq!(node.missing(named(100)), Some(node.last()));
+    node.apply();
+    assert_eq!(node.missing(named(100)), None);
 }
