@@ -189,3 +189,19 @@ fn the_doctor_finds_what_is_wrong_and_begins_with_the_worst() {
     // These keys are of another cluster, too: the connections are not checked with them.
     assert_eq!(found(&examine(&["--tls", &client]), "keys"), [true]);
 }
+
+#[test]
+fn a_deep_and_wide_tree_is_removed() {
+    use rustix::fs::{Mode, OFlags, mkdirat, open, openat};
+    let cluster = Cluster::start(1, [1]);
+    let mut directory = open(cluster.at(1), OFlags::DIRECTORY, Mode::empty()).expect("the mount");
+    for _ in 0..500 {
+        mkdirat(&directory, "d", Mode::RWXU).expect("a directory");
+        directory = openat(&directory, "d", OFlags::DIRECTORY, Mode::empty()).expect("the new directory");
+    }
+    drop(directory);
+    // More than one page of a listing.
+    (0..1100).for_each(|name| fs::create_dir(cluster.at(1).join(format!("d/d/{name}"))).expect("a directory"));
+    cluster.tool(&["rm", "--recursive", "/d"]).expect_success();
+    assert_eq!(fs::read_dir(cluster.at(1)).expect("a listing").count(), 0);
+}
