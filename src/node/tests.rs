@@ -199,7 +199,8 @@ async fn files_that_expire_together_are_removed_together() {
     assert_eq!(left().await, FILES, "none has expired before all are written");
     let (first, last) = (until(FILES - 1).await, until(0).await);
     let looks = FILES.div_ceil(upkeep::BATCH_MAX) as u32;
-    assert!(last - first < upkeep::POLL_INTERVAL * looks / 2, "{:?}", last - first);
+    // With pauses, there would be one between any two of the batches.
+    assert!(last - first < upkeep::POLL_INTERVAL * (looks - 2), "{:?}", last - first);
     node.stop().await;
 }
 

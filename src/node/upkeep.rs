@@ -34,7 +34,7 @@ const BREAK: Duration = Duration::from_secs(5);
 /// of a session.
 const LISTENED_FOR: Duration = Duration::from_nanos(SESSION_TTL_NS / 2 + BREAK.as_nanos() as u64);
 /// The most proposals in flight. If a full batch was applied, the next check follows without a pause.
-pub(super) const BATCH_MAX: usize = 64;
+pub(super) const BATCH_MAX: usize = 256;
 /// The time limit of a batch.
 const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
