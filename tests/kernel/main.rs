@@ -14,7 +14,7 @@
 //! |---|---|
 //! | `KEELFS_SEED` | the first seed (1) |
 //! | `KEELFS_KERNEL_MINUTES` | continue with further seeds for so long (0) |
-//! | `KEELFS_KERNEL_SCENES` | the directories of each sequence, for each kind of mount (48) |
+//! | `KEELFS_KERNEL_SIZE` | the sequences for each kind of mount; the length of the races is in proportion (48) |
 //! | `KEELFS_PROGRAM` | the program to test |
 
 #[allow(dead_code, reason = "this test uses only a part")]
@@ -43,11 +43,12 @@ fn the_kernel_shows_every_completed_change() {
         return common::skip("only root can become another user");
     }
     let end = Instant::now() + Duration::from_secs(60 * rounds("KEELFS_KERNEL_MINUTES", 0) as u64);
-    let findings = Findings::default();
+    let (findings, size) = (Findings::default(), rounds("KEELFS_KERNEL_SIZE", 48) as u64);
     for seed in rounds("KEELFS_SEED", 1) as u64.. {
         let mounts = Mounts::start();
-        sequences::run(&mounts, seed, &findings);
-        races::run(&mounts, seed, &findings);
+        sequences::run(&mounts, seed, size, &findings);
+        println!("seed {seed}: the sequences have ended");
+        races::run(&mounts, seed, size, &findings);
         mounts.cluster.expect_agreement();
         println!("seed {seed}: {findings}");
         if Instant::now() >= end {

@@ -13,8 +13,6 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-/// The changes of each race.
-const CHANGES: u64 = 150;
 /// The size of `d/f` in a new scene.
 const FIRST_SIZE: u64 = 5000;
 const OF_CONTENT: [Way; 10] = {
@@ -29,12 +27,14 @@ struct Race<'a> {
     findings: &'a Findings,
     observer: &'a Observer,
     rng: Rng,
+    /// About how many changes it makes.
+    changes: u64,
     /// The scene, on the observer's mount and on the other one.
     here: PathBuf,
     there: PathBuf,
 }
 
-pub fn run(mounts: &Mounts, seed: u64, findings: &Findings) {
+pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
     let races: [fn(&mut Race); 8] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
@@ -51,7 +51,7 @@ pub fn run(mounts: &Mounts, seed: u64, findings: &Findings) {
             let name = format!("{}-race-{number}", observer.kind);
             let (here, there) = (observer.top.join(&name), mounts.other().join(&name));
             make_scene(&there, 1).expect("a scene");
-            race(&mut Race { mounts, findings, observer, rng: Rng::new(rng.next()), here, there });
+            race(&mut Race { mounts, findings, observer, rng: Rng::new(rng.next()), changes: 3 * size, here, there });
         }
     }
 }
@@ -92,7 +92,7 @@ impl Race<'_> {
             }
         };
         let mut append = appender(&self.there, &size, &calls);
-        let mut grow = || (0..2 * CHANGES).for_each(|_| append());
+        let mut grow = || (0..2 * self.changes).for_each(|_| append());
         let write = || if also_here { beside(appender(&self.here, &size, &calls), grow) } else { grow() };
         beside(observer(seeds[0]), || beside(observer(seeds[1]), write));
     }
@@ -114,7 +114,7 @@ impl Race<'_> {
             self.check(format_args!("{way:?} of a busy file"), exception(way, &expected, &seen), difference);
         };
         let look = || drop(third.observe(Way::Fstat));
-        beside(writer(), || beside(writer(), || beside(look, || (0..CHANGES).for_each(round))));
+        beside(writer(), || beside(writer(), || beside(look, || (0..self.changes).for_each(round))));
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.
@@ -130,7 +130,7 @@ impl Race<'_> {
         };
         let (view, mut rng, mut here) = (View::holding(&self.here), Rng::new(self.rng.next()), writer(&self.here));
         let third = || drop(view.observe(*rng.pick(&OF_CONTENT)));
-        beside(third, || beside(writer(&self.there), || (0..CHANGES / 2).for_each(|_| here())));
+        beside(third, || beside(writer(&self.there), || (0..self.changes / 2).for_each(|_| here())));
         let found = fs::read_to_string(self.there.join("d/f")).expect("the lines").matches("line\n").count() as u64;
         let lines = lines.into_inner();
         self.check("lines under a lock", None, (found != lines).then(|| format!("{found} of {lines}")));
@@ -144,8 +144,8 @@ impl Race<'_> {
             self.check("a link to an existing file", None, seen.map(|seen| format!("{seen:?}")));
         };
         let look = || drop(view.observe(Way::Access));
-        beside(look, || (0..CHANGES).for_each(|_| link()));
-        beside(look, || beside(link, || (0..CHANGES / 5).for_each(|_| link())));
+        beside(look, || (0..self.changes).for_each(|_| link()));
+        beside(look, || beside(link, || (0..self.changes / 5).for_each(|_| link())));
     }
 
     /// This mount renames a file, and another one renames it again as soon as it can. Then the name between is gone.
@@ -169,7 +169,7 @@ impl Race<'_> {
             Some(())
         };
         let look = || drop(fs::metadata(self.here.join("d/g")));
-        beside(look, || beside(move_on, || (0..CHANGES).try_for_each(round)));
+        beside(look, || beside(move_on, || (0..self.changes).try_for_each(round)));
     }
 
     /// No path waits for a cache. The first `stat` after a change is compared with a write, so the machine's speed does not matter.

@@ -4,7 +4,6 @@
 //! old copy.
 
 use crate::change::{Change, KINDS, OF_COMMANDS, make_scene};
-use crate::common::rounds;
 use crate::findings::Findings;
 use crate::mounts::{Mounts, Observer, TOP};
 use crate::observe::{Seen, View, WAYS, Way};
@@ -52,8 +51,7 @@ struct Scene<'a> {
     story: String,
 }
 
-pub fn run(mounts: &Mounts, seed: u64, findings: &Findings) {
-    let count = rounds("KEELFS_KERNEL_SCENES", 48);
+pub fn run(mounts: &Mounts, seed: u64, count: u64, findings: &Findings) {
     let mut rng = Rng::new(seed);
     let mut scenes = |observer, purpose: &str, count| -> Vec<_> {
         (0..count).map(|n| Scene::new(mounts, findings, observer, format!("{purpose}-{n}"), rng.next())).collect()
