@@ -3,6 +3,7 @@
 use super::activity::Activity;
 use super::cached_attributes::CachedAttributes;
 use super::errno::{Kind, of_failure};
+use super::expiring::Expiring;
 use super::handles::Handles;
 use super::kernel_inodes::KernelInodes;
 use super::lock_table::LockTable;
@@ -14,6 +15,7 @@ use crate::repeated::Repeated;
 use crate::volume::{Failure, Freshness, Volume};
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
@@ -27,6 +29,8 @@ pub struct Mounted {
     pub notifier: Arc<Notifier>,
     pub cached_attributes: CachedAttributes,
     pub inodes: Arc<KernelInodes>,
+    /// Directory, thread and user: the kernel may have checked this search with old permissions.
+    pub doubts: Mutex<Expiring<(Ino, u32, u32), ()>>,
     pub prefetch: Prefetch,
     pub locks: Arc<LockTable>,
     pub overlay: Arc<Overlay>,

@@ -23,10 +23,13 @@ use super::kernel_inodes::{Asker, PROCESS_TIME, Update};
 use crate::fs::{Attributes, FileKind, Ino};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::{sleep_until, timeout};
+use tokio::time::{sleep, sleep_until, timeout};
 
 /// How long reads into pages are awaited before a notification is sent nevertheless.
 const PAGE_READS_TIME: Duration = Duration::from_millis(100);
+/// How long a truncation waits for a notification that raises the size. One that takes longer has done so, and waits for a page.
+const EXTEND_TIME: Duration = Duration::from_millis(200);
+const EXTEND_POLL: Duration = Duration::from_millis(1);
 /// How long a reply or a notification gives way to protected replies.
 const GIVE_WAY_TIME: Duration = PROCESS_TIME.saturating_mul(3);
 
@@ -76,10 +79,14 @@ impl Call {
     /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns those to reply with.
     pub async fn after_set_attributes(&self, changed: Attributes, is_truncation: bool) -> Attributes {
         let inodes = &self.mounted.inodes;
-        let mut replied = changed;
-        // During a truncation the kernel writes no pages back, so it could not drop them.
-        if !is_truncation {
-            replied = inodes.learn(&changed, |inode| inode.newest);
+        let (newest, end) = (inodes.learn(&changed, |inode| inode.newest), Instant::now() + EXTEND_TIME);
+        let replied = if is_truncation { changed } else { newest };
+        if is_truncation {
+            // Not the turn: its holder may wait for pages, and the kernel writes none back during a truncation.
+            while inodes.learn(&changed, |inode| inode.is_extending) && Instant::now() < end {
+                sleep(EXTEND_POLL).await;
+            }
+        } else {
             self.after_change(changed.ino, None, replied.size).await;
         }
         inodes.learn(&changed, |inode| inode.accept(&replied));
@@ -129,9 +136,16 @@ impl Call {
         let (overlay, mounted, asker) = (self.mounted.overlay.clone(), self.mounted.clone(), self.asker());
         let send = move || {
             drop_from.inspect(|offset| mounted.notifier.drop_pages(ino, *offset));
-            extend_to.inspect(|size| mounted.notifier.extend(ino, *size));
-            // Again: it may have taken long, and a truncation may have come between.
-            mounted.inodes.with(ino, |inode| inode.note_change(extend_to.unwrap_or(0), asker));
+            // The file may have been truncated meanwhile.
+            let size = mounted.inodes.with(ino, |inode| {
+                inode.is_extending = extend_to.is_some();
+                extend_to.unwrap_or(0).min(inode.newest.size)
+            });
+            size.filter(|size| *size > 0).inspect(|size| mounted.notifier.extend(ino, *size));
+            mounted.inodes.with(ino, |inode| {
+                inode.is_extending = false;
+                inode.note_change(size.unwrap_or(0), asker);
+            });
             drop(turn);
         };
         let sent = self.mounted.runtime.spawn(async move {

@@ -100,6 +100,7 @@ impl Call {
             self.lock_session(ino, handle).await?;
         }
         let attributes = self.for_kernel(self.attributes(ino).await?, handle.is_some()).await;
+        self.note_doubt(&attributes);
         Ok(Reported { attributes, asker: self.asker() })
     }
 
@@ -120,8 +121,8 @@ impl Call {
             Target::End => Command::Append { ino, length },
             Target::Pages(offset) => {
                 let pages = ticket.with_newer_writes(offset, data);
-                let written = self.write_back(Command::Write { ino, offset, length }, pages).await;
-                return written.inspect_err(|errno| self.log_lost_pages(ino, *errno)).map(|_| length);
+                let written = self.write_back(Position { ino, offset }, pages).await;
+                return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
             }
         };
         let written = changed_attributes(self.change(ino, Some(handle), command, data.clone()).await?)?;
@@ -133,13 +134,12 @@ impl Call {
 
     /// Write back pages of a mapping, with retries until it succeeds. The kernel sends them with any handle of the file, so the
     /// handle does not matter.
-    async fn write_back(&self, command: Command, pages: Bytes) -> Result<Reply, Errno> {
+    async fn write_back(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
         // Acquired only after the turn has come. Otherwise pages that wait for their turn could block those that they wait for.
         let permit = self.mounted.write_back.acquire_many(pages.len() as u32).await;
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
-            let written = self.volume().submit(self.credentials, command.clone(), pages.clone(), self.deadline).await;
-            match written {
+            match self.write_within(at, &pages).await {
                 // The pages may have been written, but writing them again is harmless: the mapping still shows these bytes.
                 Err(Failure::NoMajority | Failure::Unknown) if !self.is_past_deadline() => {
                     tokio::time::sleep(WRITE_BACK_PAUSE).await;
@@ -149,8 +149,24 @@ impl Call {
         }
     }
 
+    /// A store never extends a file. But the kernel cuts pages at the size that it knows, and another mount may have truncated the
+    /// file since.
+    async fn write_within(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), Failure> {
+        let size = match self.volume().query(Query::Attributes { ino }, self.deadline).await? {
+            Answer::Attributes(file) => file.size,
+            _ => u64::MAX,
+        };
+        let length = size.saturating_sub(offset).min(pages.len() as u64) as u32;
+        if length > 0 {
+            let (command, body) = (Command::Write { ino, offset, length }, pages.slice(..length as usize));
+            self.volume().submit(self.credentials, command, body, self.deadline).await?;
+        }
+        Ok(())
+    }
+
     /// The program that stored in these pages may have closed the file, and then never learns of the error.
-    fn log_lost_pages(&self, ino: Ino, errno: Errno) {
+    fn note_lost_pages(&self, ino: Ino, errno: Errno) {
+        self.mounted.inodes.with(ino, |inode| inode.note_lost_pages());
         let (why, number) = (std::io::Error::from_raw_os_error(errno.code()).to_string(), ino.0);
         let message = format!(
             "stores through a mapping of inode {number} are lost: {why}; `find -inum {number}` finds the file, and msync reports \

@@ -34,6 +34,8 @@ pub struct KernelInode {
     accepted: Accepted,
     /// Somebody else has changed the mode or the owner since the kernel first got the inode.
     pub has_new_permissions: bool,
+    /// A notification that raises the size is being sent.
+    pub is_extending: bool,
     /// No cached page is older than this version. `None`: there are no pages.
     pages: Option<LogIndex>,
     /// Replies and notifications that make the kernel discard the replies in flight.
@@ -115,6 +117,7 @@ impl KernelInode {
             granted: None,
             accepted: Accepted::of(found),
             has_new_permissions: false,
+            is_extending: false,
             pages: None,
             overtaking: Unprocessed::default(),
             protected: Unprocessed::default(),
@@ -148,6 +151,16 @@ impl KernelInode {
 
     pub fn note_page_read(&mut self) {
         self.pages.get_or_insert(self.newest.version);
+    }
+
+    /// The kernel has pages with bytes that the file does not have.
+    pub fn note_lost_pages(&mut self) {
+        self.pages = Some(LogIndex(0));
+    }
+
+    /// Whether the kernel may still have older permissions than the newest ones.
+    pub fn is_in_doubt(&self) -> bool {
+        self.has_new_permissions && !self.is_settled
     }
 
     pub fn has_pages(&self) -> bool {

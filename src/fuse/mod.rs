@@ -171,6 +171,7 @@ impl Unserved {
             root,
             runtime,
             write_back: Semaphore::new(contents::WRITE_BACK_BYTES_MAX),
+            doubts: Default::default(),
             prefetch: Default::default(),
             activity: Arc::default(),
             warnings: Default::default(),

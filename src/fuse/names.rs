@@ -6,7 +6,6 @@
 //! have is looked up linearizably at once, because another mount may just have created it.
 
 use super::call::{Call, attributes_of, changed_attributes};
-use super::caller::EXECUTE;
 use super::errno::{Kind, of_failure};
 use super::handles::{LookupGuard, OpenGuard};
 use super::kernel_inodes::Asker;
@@ -57,7 +56,7 @@ impl Call {
             b".." => (None, attributes_of(self.query(Query::Parent { ino: parent }).await?)?),
             bytes => {
                 let name = translate::name(name)?;
-                self.check_new_permissions(parent, EXECUTE).await?;
+                self.check_lookup(parent).await?;
                 self.mounted.handles.note_name(parent, bytes);
                 let query = Query::Lookup { parent, name };
                 let found = attributes_of(self.lookup_and_prefetch(parent, &query).await?)?;

@@ -97,12 +97,15 @@ fn lost_stores_are_logged(cluster: &Cluster, path: &std::path::Path) {
     let (file, length) = (fs::File::create_new(path).expect("a file"), 8 * MIB as usize);
     file.set_len(length as u64).expect("a hole");
     let (access, number) = (libc::PROT_READ | libc::PROT_WRITE, file.metadata().expect("its number").ino());
-    // SAFETY: the whole file is mapped, written within, and unmapped.
+    // SAFETY: the whole file is mapped, used within, and unmapped.
     unsafe {
         let start = libc::mmap(std::ptr::null_mut(), length, access, libc::MAP_SHARED, file.as_raw_fd(), 0);
         assert_ne!(start, libc::MAP_FAILED, "a shared mapping");
-        drop(file);
         start.cast::<u8>().write_bytes(1, length);
+        assert_ne!(libc::msync(start, length, libc::MS_SYNC), 0);
+        let allocated = file.metadata().expect("its attributes").blocks() as usize * 512;
+        let stored = std::slice::from_raw_parts(start.cast::<u8>(), length).iter().filter(|byte| **byte == 1).count();
+        assert_eq!(stored, allocated, "the mapping shows no lost store");
         libc::munmap(start, length);
     }
     let expected = format!("stores through a mapping of inode {number} are lost: Disk quota exceeded");

@@ -1,6 +1,6 @@
 //! Permissions are those of a local disk: user namespaces, attributes of other programs, and locks that only one mount may have.
 
-use crate::common::process::{Finished, run, wait};
+use crate::common::process::{Finished, run, shell, wait};
 use crate::common::{Cluster, PATIENCE, wait_for, xattr};
 use crate::locks::agent::Agent;
 use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};
@@ -27,12 +27,29 @@ fn rights_are_those_of_a_local_disk() {
         fs::set_permissions(cluster.at(node), Permissions::from_mode(0o777)).expect("a chmod");
     }
     root_of_a_container_controls_its_users(&cluster);
+    an_overlay_shows_a_layer_that_another_mount_has_closed(&cluster);
     attributes_of_other_programs_are_kept(&cluster);
     commands_accept_any_file_name(&cluster);
     locks_on_a_directory_are_local_to_its_mount(&cluster);
     an_index_in_shared_memory_is_locked_by_one_mount(&cluster);
     a_database_in_wal_mode_is_used_on_one_mount(&cluster);
     cluster.expect_agreement();
+}
+
+/// overlayfs checks the permissions of a layer as the user who mounted it, but repeats lookups there as the caller.
+fn an_overlay_shows_a_layer_that_another_mount_has_closed(cluster: &Cluster) {
+    let script = r#"
+        mkdir "$THERE/lower" "$THERE/empty" "$HERE/overlay"
+        echo content > "$THERE/lower/file"
+        ls -lR "$HERE/lower"
+        chmod 700 "$THERE/lower"
+        unshare -m sh -eux -c '
+            mount -t overlay overlay -o "lowerdir=$HERE/empty:$HERE/lower" "$HERE/overlay"
+            cd "$HERE/overlay"
+            setpriv --reuid 1002 --regid 1002 --clear-groups cat file file file'
+    "#;
+    let read = shell(script, &[("HERE", cluster.at(1)), ("THERE", cluster.at(2))], SHORT).expect_success();
+    assert!(read.stdout.ends_with(&"content\n".repeat(3)), "{}", read.stdout);
 }
 
 /// A user namespace in which the users and groups from [`Container::FIRST`] on are 0 and up.

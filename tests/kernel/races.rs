@@ -3,7 +3,7 @@
 use crate::change::{Change, Kind, OF_PERMISSIONS, make_scene};
 use crate::findings::Findings;
 use crate::mounts::{Mounts, Observer};
-use crate::observe::{Seen, View, Way};
+use crate::observe::{Mapping, Seen, View, Way};
 use crate::rng::Rng;
 use crate::sequences::{beside, exception, with_own_directory};
 use std::fs::{self, File};
@@ -35,11 +35,12 @@ struct Race<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
-    let races: [fn(&mut Race); 8] = [
+    let races: [fn(&mut Race); 9] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
         |race| race.permissions_change_under_writers(false),
         |race| race.permissions_change_under_writers(true),
+        |race| race.a_mapped_file_is_truncated(),
         |race| race.writers_take_turns(),
         |race| race.links_come_and_go(),
         |race| race.a_name_moves_on(),
@@ -115,6 +116,28 @@ impl Race<'_> {
         };
         let look = || drop(third.observe(Way::Fstat));
         beside(writer(), || beside(writer(), || beside(look, || (0..self.changes).for_each(round))));
+    }
+
+    /// Writing a dirty page back never undoes a truncation.
+    fn a_mapped_file_is_truncated(&mut self) {
+        let open = |scene: &Path| File::options().read(true).write(true).open(scene.join("d/f")).expect("d/f");
+        let (here, there) = (open(&self.here), open(&self.there));
+        here.set_len(100).expect("a truncation");
+        let Some(mapping) = Mapping::to_write(&here, 1) else { return };
+        let round = |file: &File, meanwhile: &dyn Fn()| {
+            file.write_all_at(b"more", 100).expect("a write");
+            meanwhile();
+            file.set_len(100).and_then(|()| here.sync_all()).expect("a truncation");
+            let size = there.metadata().expect("its size").len();
+            self.check("the size after a truncation", None, (size != 100).then(|| format!("{size}")));
+        };
+        let (look, store) = (|| drop(here.metadata()), || mapping.fill(b's'));
+        (0..3).for_each(|_| round(&there, &|| [&look as &dyn Fn(), &store].iter().for_each(|step| step())));
+        let store_often = || {
+            store();
+            std::thread::sleep(Duration::from_millis(1));
+        };
+        beside(store_often, || beside(look, || (0..self.changes / 5).for_each(|_| round(&here, &|| ()))));
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.

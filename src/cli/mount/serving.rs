@@ -38,6 +38,8 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
     let may_write = keys.as_ref().and_then(Keys::limit).is_none_or(|limit| !limit.read_only);
     let options = MountOptions { read_only: options.read_only || !may_write, ..options };
+    let above = keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).unwrap_or_default();
+    let path = [&above[..], args.export.path.as_bytes()].concat();
     let cluster = Cluster { args, keys, dir, freshness: options.freshness };
     let what = || format!("cannot mount at {}", dir.display());
     let (at, metrics) = (dir.to_owned(), metrics::options(&options)?);
@@ -69,9 +71,9 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     let (mounting, runtime) = (volume.clone(), tokio::runtime::Handle::current());
     let mounted = tokio::task::spawn_blocking(move || unserved.serve(mounting, root, runtime)).await;
     let mounted = mounted.context(what)?.context(what)?;
-    let shown = Shown { cluster, root, at: mounted.path() };
+    let shown = Shown::new(cluster, &path, mounted.path());
     let _announced = shown.announce();
-    if let Some(overlap) = shown.overlap(&volume).await {
+    if let Some(overlap) = shown.warning() {
         parent.warn(overlap)?;
     }
     parent.mounted()?;
