@@ -170,6 +170,7 @@ fn content_command() -> BoxedStrategy<Command> {
     let expected = prop_oneof![Just(Expected::Anything), version().prop_map(Expected::Version)];
     prop_oneof![
         5 => (file(), at(), 0..30u32).prop_map(|(ino, offset, length)| Command::Write { ino, offset, length }),
+        2 => (file(), at(), 0..30u32).prop_map(|(ino, offset, length)| Command::Overwrite { ino, offset, length }),
         2 => (file(), 0..30u32).prop_map(|(ino, length)| Command::Append { ino, length }),
         2 => (file(), version(), expiry(), 0..30u32)
             .prop_map(|(ino, expected, expiry, length)| Command::Replace { ino, expected, expiry, length }),
@@ -341,6 +342,7 @@ impl Pair {
 fn body_of(command: &Command, index: u64) -> Bytes {
     let length = match command {
         Command::Write { length, .. }
+        | Command::Overwrite { length, .. }
         | Command::Append { length, .. }
         | Command::Replace { length, .. }
         | Command::Put { length, .. } => *length,

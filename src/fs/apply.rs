@@ -113,6 +113,7 @@ impl State {
                 self.exchange_entries(entry, *directory, name, *inner)
             }
             Command::Write { ino, offset, length } => self.write(entry, *ino, *offset, *length),
+            Command::Overwrite { ino, offset, length } => self.overwrite(entry, *ino, *offset, *length),
             Command::Append { ino, length } => self.append(entry, *ino, *length),
             Command::Replace { ino, expected, expiry, length } => {
                 self.replace(entry, *ino, *expected, *expiry, *length)

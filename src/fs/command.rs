@@ -238,6 +238,14 @@ pub enum Command {
         name: Name,
         inner: Ino,
     },
+
+    // --- since format 6
+    /// As `Write`, but what lies after the end of the file is left out. For pages of a mapping, which must not undo a truncation.
+    Overwrite {
+        ino: Ino,
+        offset: u64,
+        length: u32,
+    },
 }
 
 /// How much may be below a directory. `None`: any amount.
@@ -295,6 +303,7 @@ impl Command {
         match self {
             Command::MakeNameless { .. } | Command::LinkNameless { .. } => 3,
             Command::SetQuota { .. } | Command::ExchangeEntries { .. } => 5,
+            Command::Overwrite { .. } => 6,
             _ => FORMAT_MIN,
         }
     }
@@ -308,6 +317,7 @@ impl Command {
     pub fn body_length(&self) -> u64 {
         match self {
             Command::Write { length, .. }
+            | Command::Overwrite { length, .. }
             | Command::Append { length, .. }
             | Command::Replace { length, .. }
             | Command::Put { length, .. } => u64::from(*length),
@@ -322,7 +332,7 @@ impl Command {
             Command::Make { .. } | Command::Link { .. } | Command::CopyRange { .. } | Command::SetXattr { .. } => true,
             Command::MakeNameless { .. } | Command::LinkNameless { .. } => true,
             Command::Write { length, .. } | Command::Append { length, .. } => *length > 0,
-            Command::Replace { length, .. } => *length > 0,
+            Command::Overwrite { length, .. } | Command::Replace { length, .. } => *length > 0,
             // Even without content it may create the file.
             Command::Put { .. } => true,
             Command::Allocate { mode, .. } => !matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse),

@@ -28,6 +28,11 @@ impl State {
         self.attributes_reply(ino)
     }
 
+    pub(super) fn overwrite(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
+        let within = self.file(ino)?.size().saturating_sub(offset);
+        self.write(entry, ino, offset, u32::try_from(within).map_or(length, |within| within.min(length)))
+    }
+
     pub(super) fn append(&mut self, entry: &Entry, ino: Ino, length: u32) -> Outcome {
         let end_of_file = self.file(ino)?.size();
         self.write(entry, ino, end_of_file, length)

@@ -280,6 +280,7 @@ pub fn only_reads(request: &Request) -> bool {
         | Command::RemoveDirectory { .. }
         | Command::Rename { .. }
         | Command::Write { .. }
+        | Command::Overwrite { .. }
         | Command::Append { .. }
         | Command::Replace { .. }
         | Command::Put { .. }
@@ -345,6 +346,7 @@ fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::CopyRange { from, to, .. } => vec![from, to],
         Command::ExchangeEntries { directory, inner, .. } => vec![directory, inner],
         Command::Write { ino, .. }
+        | Command::Overwrite { ino, .. }
         | Command::Append { ino, .. }
         | Command::Replace { ino, .. }
         | Command::Allocate { ino, .. }

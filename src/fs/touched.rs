@@ -53,6 +53,7 @@ impl Command {
             Command::Rename { from, to, .. } => [named(&from.parent, &from.name), named(&to.parent, &to.name)].concat(),
             Command::CopyRange { from, to, .. } => vec![Object::Inode(*from), Object::Inode(*to)],
             Command::Write { ino, .. }
+            | Command::Overwrite { ino, .. }
             | Command::Append { ino, .. }
             | Command::Replace { ino, .. }
             | Command::Allocate { ino, .. }

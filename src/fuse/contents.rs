@@ -30,6 +30,9 @@ const AFTER_END_TIME: Duration = Duration::from_millis(20);
 /// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in flight, so
 /// that other requests can proceed.
 pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
+/// How long one try to write pages back may take. It needs an end: after a request with an unknown outcome, the client does not take
+/// it for an answer that a node does not know the command.
+const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
 
@@ -139,7 +142,7 @@ impl Call {
         let permit = self.mounted.write_back.acquire_many(pages.len() as u32).await;
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
-            match self.write_within(at, &pages).await {
+            match self.overwrite(at, &pages).await {
                 // The pages may have been written, but writing them again is harmless: the mapping still shows these bytes.
                 Err(Failure::NoMajority | Failure::Unknown) if !self.is_past_deadline() => {
                     tokio::time::sleep(WRITE_BACK_PAUSE).await;
@@ -151,17 +154,20 @@ impl Call {
 
     /// A store never extends a file. But the kernel cuts pages at the size that it knows, and another mount may have truncated the
     /// file since.
-    async fn write_within(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), Failure> {
-        let size = match self.volume().query(Query::Attributes { ino }, self.deadline).await? {
+    async fn overwrite(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), Failure> {
+        let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
+        let submit = |command, body| self.volume().submit(self.credentials, command, body, deadline);
+        match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
+            Err(Failure::Refused(Refusal::Unsupported)) => {}
+            written => return written.map(drop),
+        }
+        // With nodes of earlier releases it takes two steps, between which a truncation can still come.
+        let size = match self.volume().query(Query::Attributes { ino }, deadline).await? {
             Answer::Attributes(file) => file.size,
             _ => u64::MAX,
         };
-        let length = size.saturating_sub(offset).min(pages.len() as u64) as u32;
-        if length > 0 {
-            let (command, body) = (Command::Write { ino, offset, length }, pages.slice(..length as usize));
-            self.volume().submit(self.credentials, command, body, self.deadline).await?;
-        }
-        Ok(())
+        let within = pages.slice(..size.saturating_sub(offset).min(pages.len() as u64) as usize);
+        submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await.map(drop)
     }
 
     /// The program that stored in these pages may have closed the file, and then never learns of the error.

@@ -451,6 +451,7 @@ impl From<TryError> for Response {
 pub(super) fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal> {
     let length = match command {
         Command::Write { length, .. }
+        | Command::Overwrite { length, .. }
         | Command::Append { length, .. }
         | Command::Replace { length, .. }
         | Command::Put { length, .. } => *length as usize,

@@ -137,7 +137,8 @@ impl Race<'_> {
             store();
             std::thread::sleep(Duration::from_millis(1));
         };
-        beside(store_often, || beside(look, || (0..self.changes / 5).for_each(|_| round(&here, &|| ()))));
+        let rounds = || (0..self.changes / 5).for_each(|_| [&here, &there].iter().for_each(|file| round(file, &|| ())));
+        beside(store_often, || beside(look, rounds));
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.

@@ -206,6 +206,10 @@ impl Naive {
                 self.file(ino)?;
                 self.write(ino, offset, body)
             }
+            Command::Overwrite { ino, offset, .. } => {
+                let within = self.file(ino)?.bytes.len().saturating_sub(offset as usize);
+                self.write(ino, offset, &body.slice(..within.min(body.len())))
+            }
             Command::Append { ino, .. } => {
                 let end = self.file(ino)?.bytes.len() as u64;
                 self.write(ino, end, body)

@@ -64,6 +64,7 @@ impl Naive {
             Command::CopyRange { from, to, .. } => [from, to].into_iter().for_each(|ino| self.resolve_ino(ino)),
             Command::KeepAlive { closed } => closed.iter_mut().for_each(|ino| self.resolve_ino(ino)),
             Command::Write { ino, .. }
+            | Command::Overwrite { ino, .. }
             | Command::Append { ino, .. }
             | Command::Allocate { ino, .. }
             | Command::SetAttributes { ino, .. }

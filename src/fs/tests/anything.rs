@@ -134,6 +134,9 @@ fn contents() -> Vec<BoxedStrategy<Command>> {
     let length = || prop_oneof![9 => 0..12_u32, 1 => any::<u32>()];
     vec![
         (ino(), number(), length()).prop_map(|(ino, offset, length)| Command::Write { ino, offset, length }).boxed(),
+        (ino(), number(), length())
+            .prop_map(|(ino, offset, length)| Command::Overwrite { ino, offset, length })
+            .boxed(),
         (ino(), length()).prop_map(|(ino, length)| Command::Append { ino, length }).boxed(),
         (ino(), number(), expiry(), length())
             .prop_map(|(ino, version, expiry, length)| Command::Replace {

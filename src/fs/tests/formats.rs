@@ -152,6 +152,10 @@ fn since_format_5() -> Vec<Command> {
     vec![quota(Some(1 << 40), Some(5)), quota(None, None), exchange]
 }
 
+fn since_format_6() -> Vec<Command> {
+    vec![Command::Overwrite { ino: Ino(2), offset: 7, length: 5 }]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -163,6 +167,7 @@ fn requests_in_old_logs_can_be_read() {
         about_nodes(),
         since_format_3(),
         since_format_5(),
+        since_format_6(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
