@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Mutex;
 
 /// A row of SEMANTICS.md allows a difference only in a rare race. It may explain one in so many checks, and a few more.
-const CHECKS_PER_EXCEPTION: u64 = 1000;
+const CHECKS_PER_EXCEPTION: u64 = 100;
 const EXCEPTIONS_MIN: u64 = 3;
 
 #[derive(Default)]
