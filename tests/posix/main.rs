@@ -16,7 +16,7 @@
 //! main function: the standard harness cannot skip tests with a reason.
 
 #[path = "../common/mod.rs"]
-#[allow(dead_code, reason = "these checks use only a part")]
+#[allow(dead_code, unused_imports, reason = "these checks use only a part")]
 mod common;
 
 mod attributes;
