@@ -334,7 +334,12 @@ async fn a_node_without_its_snapshot_gets_the_state_from_the_others() {
     cluster.own_body(2, written, &kept).await.unwrap();
     // While the node runs: the scrub finds it, and replaces it.
     remove(&cluster);
-    let found = cluster.scrub(2, true).await;
+    let mut found = cluster.scrub(2, true).await;
+    // The node may just have written its next snapshot.
+    if found.damaged == 0 {
+        remove(&cluster);
+        found = cluster.scrub(2, true).await;
+    }
     assert_eq!((found.damaged, found.mended), (1, 1), "{found:?}");
     cluster.replays_alone(2).await;
 }
