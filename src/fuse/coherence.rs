@@ -19,7 +19,7 @@
 //! `umount -f`. So they are sent when no page is being read, if possible.
 
 use super::call::Call;
-use super::kernel_inodes::{Asker, PROCESS_TIME, Update};
+use super::kernel_inodes::{Asker, PROCESS_TIME, Purpose, Update};
 use crate::fs::{Attributes, FileKind, Ino};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
@@ -41,18 +41,17 @@ impl Call {
         Asker { tid: self.tid, arrived: self.arrived }
     }
 
-    /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones. `wants_content`: the
-    /// request has a handle, so the kernel is about to use the size or the pages.
-    pub async fn for_kernel(&self, found: Attributes, wants_content: bool) -> Attributes {
+    /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones.
+    pub async fn for_kernel(&self, found: Attributes, purpose: Purpose) -> Attributes {
         let (inodes, asker) = (&self.mounted.inodes, self.asker());
         let is_open = found.kind == FileKind::File && self.mounted.handles.is_open(found.ino);
-        let (turn, update) = inodes.learn(&found, |it| (it.turn.clone(), it.update(asker, is_open, wants_content)));
+        let (turn, update) = inodes.learn(&found, |it| (it.turn.clone(), it.update(asker, is_open, purpose)));
         if update.is_some() {
             self.give_way(found.ino).await;
         }
         let turn = turn.lock_owned().await;
         let (newest, update, until) = inodes.learn(&found, |inode| {
-            let update = inode.update(asker, is_open, wants_content);
+            let update = inode.update(asker, is_open, purpose);
             update.inspect(|update| inode.note_update(*update, asker));
             (inode.newest, update, inode.note_reply(asker, update.is_some()).max(inode.unlinking.until(asker)))
         });
@@ -112,7 +111,7 @@ impl Call {
         }
         let _turn = self.turn(seen.ino).await;
         let changed = change.await?;
-        self.mounted.inodes.with(seen.ino, |inode| inode.unlinking.add(self.tid, Instant::now()));
+        self.mounted.inodes.with(seen.ino, |inode| inode.unlinking.add(self.tid, Instant::now() + PROCESS_TIME));
         Ok(changed)
     }
 

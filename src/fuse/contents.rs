@@ -6,6 +6,7 @@
 
 use super::call::{Call, changed_attributes, unexpected};
 use super::errno::{Kind, of_failure};
+use super::kernel_inodes::Purpose;
 use super::overlay::{Overlay, PageRead, Ticket};
 use super::respond::{READS_PAGES, Reported};
 use super::translate;
@@ -98,11 +99,16 @@ impl Call {
 
     /// `handle`: the kernel is about to use the size or the pages of this open file.
     pub async fn get_attributes(&self, ino: Ino, handle: Option<u64>) -> Result<Reported, Errno> {
-        // A handle that has lost its locks must not read cached pages either.
-        if let Some(handle) = handle.filter(|handle| handle & READS_PAGES != 0) {
-            self.lock_session(ino, handle).await?;
-        }
-        let attributes = self.for_kernel(self.attributes(ino).await?, handle.is_some()).await;
+        let purpose = match handle {
+            None => Purpose::Unknown,
+            Some(handle) if handle & READS_PAGES == 0 => Purpose::SeekEnd,
+            Some(handle) => {
+                // A handle that has lost its locks must not read cached pages either.
+                self.lock_session(ino, handle).await?;
+                Purpose::ReadPages
+            }
+        };
+        let attributes = self.for_kernel(self.attributes(ino).await?, purpose).await;
         self.note_doubt(&attributes);
         Ok(Reported { attributes, asker: self.asker() })
     }

@@ -9,6 +9,8 @@ use std::time::{Duration, Instant};
 
 /// How long a thread is given to process a reply, where a mistake costs one answer of `access(2)`.
 pub const PROCESS_TIME: Duration = Duration::from_millis(20);
+/// The same, where a mistake would leave old pages.
+const LATE_TIME: Duration = Duration::from_secs(1);
 /// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier replies.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 const PAGE_BYTES: u64 = 4096;
@@ -24,7 +26,7 @@ pub struct KernelInode {
     pub newest: Attributes,
     /// When a reply with them was first sent that nothing can have overtaken.
     sent: Option<Instant>,
-    /// All replies with attributes, and those with older ones.
+    /// All replies that update the kernel's copy, and those from before the newest attributes.
     replies: Unprocessed,
     outdated: Unprocessed,
     /// The kernel has them, and no older access list.
@@ -62,6 +64,16 @@ pub struct Asker {
     /// 0: unknown.
     pub tid: u32,
     pub arrived: Instant,
+}
+
+/// What the kernel is about to do with the attributes that it asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// `stat`, a lookup, or a check of permissions.
+    Unknown,
+    SeekEnd,
+    /// Read cached pages, or seek to the end.
+    ReadPages,
 }
 
 /// Replies that their threads may not have processed yet.
@@ -136,14 +148,11 @@ impl KernelInode {
     /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel dropped its
     /// access lists before the request, which it does not always do for a lookup.
     pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, asker: Asker) -> bool {
-        let now = Instant::now();
-        self.replies.add(asker.tid, now);
         if *replied != self.newest {
-            self.outdated.add(asker.tid, now);
             return false;
         }
         if self.outdated.until(asker).or(self.overtaking.until(asker)).is_none() && !self.needs_reply() {
-            let sent = *self.sent.get_or_insert(now);
+            let sent = *self.sent.get_or_insert_with(Instant::now);
             self.is_settled |= drops_acls && asker.arrived >= sent + SETTLE_TIME;
         }
         self.is_settled && !self.has_outdated_pages()
@@ -177,14 +186,17 @@ impl KernelInode {
         old.permissions != new.permissions || old.nlink != new.nlink || old.size > new.size
     }
 
-    /// The notification that must precede a reply with the newest attributes. `wants_content`: the asker is about to use the size
-    /// or the pages, and not the permissions.
-    pub fn update(&self, asker: Asker, is_open: bool, wants_content: bool) -> Option<Update> {
+    /// The notification that must precede a reply with the newest attributes.
+    pub fn update(&self, asker: Asker, is_open: bool, purpose: Purpose) -> Option<Update> {
         let size = Accepted::of(&self.newest).size;
-        // A notification would make the kernel discard the reply. With a new size, the reply drops the pages too.
-        let is_reply_enough = match wants_content {
-            true => size < self.accepted.size,
-            false => self.needs_reply() && (size != self.accepted.size || !self.has_outdated_pages()),
+        // A reply with a new size drops the pages too, unless a reply to another thread makes the kernel discard it.
+        let leaves_no_old_pages =
+            !self.has_outdated_pages() || (size != self.accepted.size && self.replies.until(asker).is_none());
+        // A notification would make the kernel discard the reply.
+        let is_reply_enough = match purpose {
+            Purpose::Unknown => self.needs_reply() && leaves_no_old_pages,
+            Purpose::SeekEnd => size < self.accepted.size,
+            Purpose::ReadPages => size < self.accepted.size && leaves_no_old_pages,
         };
         if is_reply_enough && self.overtaking.until(asker).is_none() {
             return None;
@@ -213,7 +225,8 @@ impl KernelInode {
     /// The kernel is about to discard the replies in flight, and to take the file to have at least this size.
     pub fn note_change(&mut self, size: u64, asker: Asker) {
         self.accepted.size = self.accepted.size.max(size);
-        self.overtaking.add(asker.tid, Instant::now());
+        self.overtaking.add(asker.tid, Instant::now() + PROCESS_TIME);
+        self.replies.add(asker.tid, Instant::now() + LATE_TIME);
     }
 
     /// The kernel is about to get these attributes in a reply that it never discards.
@@ -224,6 +237,7 @@ impl KernelInode {
     /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the time after
     /// which it will accept the reply to the asker's next request.
     pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
+        self.replies.add(asker.tid, Instant::now() + LATE_TIME);
         let new = Accepted::of(&self.newest);
         if !self.needs_reply() {
             self.accepted = new;
@@ -231,7 +245,7 @@ impl KernelInode {
         }
         self.has_new_permissions |= self.accepted.permissions != new.permissions;
         let quiet = self.overtaking.until(asker);
-        self.protected.add(asker.tid, Instant::now().max(quiet.unwrap_or(asker.arrived)));
+        self.protected.add(asker.tid, Instant::now().max(quiet.unwrap_or(asker.arrived)) + PROCESS_TIME);
         if quiet.is_none() && !is_discarded {
             self.accepted = new;
         }
@@ -249,11 +263,11 @@ impl Accepted {
 }
 
 impl Unprocessed {
-    /// This thread gets a reply at this time.
-    pub fn add(&mut self, tid: u32, sent: Instant) {
+    /// This thread gets a reply, and will have processed it by this time.
+    pub fn add(&mut self, tid: u32, processed: Instant) {
         let is_alone = self.tid == tid || self.until.is_none_or(|until| until <= Instant::now());
         self.tid = if is_alone { tid } else { 0 };
-        self.until = self.until.max(Some(sent + PROCESS_TIME));
+        self.until = self.until.max(Some(processed));
     }
 
     /// `None`: all replies were processed when the asker's request arrived. A thread that asks has processed its own ones.

@@ -8,7 +8,7 @@
 use super::call::{Call, attributes_of, changed_attributes};
 use super::errno::{Kind, of_failure};
 use super::handles::{LookupGuard, OpenGuard};
-use super::kernel_inodes::Asker;
+use super::kernel_inodes::{Asker, Purpose};
 use super::permissions::{mode_permits_open, wanted_by_open};
 use super::translate::{self, CreateMode, RenameOptions};
 use crate::fs::{
@@ -84,7 +84,12 @@ impl Call {
     async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.mounted.handles.count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
-        Ok(Entry { attributes: self.for_kernel(attributes, false).await, query: None, lookup, asker: self.asker() })
+        Ok(Entry {
+            attributes: self.for_kernel(attributes, Purpose::Unknown).await,
+            query: None,
+            lookup,
+            asker: self.asker(),
+        })
     }
 
     /// An inode by the number in an NFS file handle. An inode without a name is found only while this mount uses it.

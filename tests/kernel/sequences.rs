@@ -194,7 +194,10 @@ impl<'a> Scene<'a> {
         let others = self.rng.sample(&WAYS, WAYS.len()).into_iter().filter(|way| way.is_passive());
         for way in [first].into_iter().chain(others) {
             let (Some(seen), Some(expected)) = (self.view.observe(way), self.oracle.observe(way)) else { continue };
-            let row = exception(way, &expected, &seen).filter(|_| state == State::Busy);
+            let row = match exception(way, &expected, &seen) {
+                Some(_) if way == Way::SeekEnd && self.observer.kind == "pages" => Some("V11"),
+                row => row.filter(|_| state == State::Busy),
+            };
             let difference = (seen != expected).then(|| format!("{}: {seen:?}, not {expected:?}", self.story));
             self.findings.check(format_args!("{way:?}, {state:?}, {}", self.observer.kind), row, difference);
         }

@@ -31,6 +31,7 @@ fn changes_are_read_at_once(other: &Path, cached: &Path) {
     let source = open(&other.join("source"));
     source.write_all_at(&random.bytes(BYTES_MAX), 0).expect("a write");
     let (expected, turn, done) = (Mutex::new(Vec::new()), Barrier::new(READERS + 1), AtomicBool::new(false));
+    let has_failed = AtomicBool::new(false);
     let reader = || File::open(cached.join("changing")).expect("an open file");
     std::thread::scope(|scope| {
         for _ in 0..READERS {
@@ -39,10 +40,14 @@ fn changes_are_read_at_once(other: &Path, cached: &Path) {
                 for round in 0..ROUNDS {
                     turn.wait();
                     let expected = expected.lock().expect("the content").clone();
-                    expect_content(&file, &expected, round);
-                    if round % 16 == 0 {
-                        expect_content(&reader(), &expected, round);
-                    }
+                    // The other threads would wait for ever after a panic.
+                    let checked = std::panic::catch_unwind(|| {
+                        expect_content(&file, &expected, round);
+                        if round % 16 == 0 {
+                            expect_content(&reader(), &expected, round);
+                        }
+                    });
+                    has_failed.fetch_or(checked.is_err(), Ordering::Relaxed);
                     turn.wait();
                 }
             });
@@ -68,6 +73,7 @@ fn changes_are_read_at_once(other: &Path, cached: &Path) {
             }
         }
     });
+    assert!(!has_failed.into_inner(), "a reader saw a wrong content");
 }
 
 /// Change the file and the expected content.
