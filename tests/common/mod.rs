@@ -27,8 +27,8 @@ const COMMAND_LIMIT: Duration = Duration::from_secs(90);
 /// For anything that the cluster should reach by itself.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// After this time the nodes are killed, so that a system call that hangs in a mount returns and the test fails. It is long,
-/// because a busy machine is slow.
-const TEST_LIMIT: Duration = Duration::from_secs(1200);
+/// because a busy machine is slow. `KEELFS_TEST_SECONDS` changes it.
+const TEST_SECONDS: usize = 1200;
 
 /// A running cluster. Dropping it destroys it and checks that nothing is left.
 pub struct Cluster {
@@ -372,8 +372,9 @@ pub fn free_ports() -> u16 {
 fn watchdog(directory: PathBuf) -> Sender<()> {
     let (call_off, called_off) = channel::<()>();
     std::thread::spawn(move || {
-        if called_off.recv_timeout(TEST_LIMIT) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
-            println!("the test has run for {TEST_LIMIT:?}; killing its nodes");
+        let limit = Duration::from_secs(rounds("KEELFS_TEST_SECONDS", TEST_SECONDS) as u64);
+        if called_off.recv_timeout(limit) == Err(std::sync::mpsc::RecvTimeoutError::Timeout) {
+            println!("the test has run for {limit:?}; killing its nodes");
             cluster_command(&directory, words(&["kill", "all"]));
         }
     });

@@ -47,7 +47,7 @@ fn the_kernel_shows_every_completed_change() {
     for seed in rounds("KEELFS_SEED", 1) as u64.. {
         let mounts = Mounts::start();
         sequences::run(&mounts, seed, size, &findings);
-        println!("seed {seed}: the sequences have ended");
+        println!("seed {seed}, after the sequences: {findings}");
         races::run(&mounts, seed, size, &findings);
         mounts.cluster.expect_agreement();
         println!("seed {seed}: {findings}");

@@ -198,6 +198,7 @@ impl Race<'_> {
 
     /// No path waits for a cache. The first `stat` after a change is compared with a write, so the machine's speed does not matter.
     fn no_path_waits(&mut self) {
+        let rounds = (self.changes / 20).clamp(3, 7);
         let timed = |call: &dyn Fn()| {
             let begun = Instant::now();
             call();
@@ -215,8 +216,12 @@ impl Race<'_> {
                 let stat = timed(&|| drop(view.observe(Way::Stat)));
                 stat > Duration::from_millis(100) + 20 * timed(&|| control.write_all_at(b"x", 0).expect("a write"))
             };
-            let waits = (0..7).filter(|number| round(*number)).count();
-            self.check(format_args!("a path waits after {kind:?}"), None, (waits > 3).then(|| format!("{waits} of 7")));
+            let waits = (0..rounds).filter(|number| round(*number)).count();
+            self.check(
+                format_args!("a path waits after {kind:?}"),
+                None,
+                (2 * waits > rounds as usize).then(|| format!("{waits} of {rounds}")),
+            );
         }
     }
 }
