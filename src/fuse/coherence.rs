@@ -94,13 +94,16 @@ impl Call {
 
     /// Have the kernel write back what programs have stored through mappings of this file.
     pub async fn write_back_pages(&self, ino: Ino) {
-        if self.mounted.inodes.with(ino, |inode| inode.has_pages()) == Some(true)
-            && let Some(turn) = self.turn(ino).await
-        {
-            let update = Update { drop_from: Some(0), extend_to: None };
-            self.mounted.inodes.with(ino, |inode| inode.note_update(update, self.asker()));
-            self.notify(ino, Some(update), turn).await;
-        }
+        // First the turn: its holder may be writing them back.
+        let Some(turn) = self.turn(ino).await else { return };
+        let update = self.mounted.inodes.with(ino, |inode| {
+            let update = inode.has_pages().then_some(Update { drop_from: Some(0), extend_to: None });
+            update.inspect(|update| inode.note_update(*update, self.asker()))
+        });
+        self.notify(ino, update.flatten(), turn).await;
+        // Older kernels write copies of pages back, and do not wait for those that were on their way already.
+        let ticket = self.mounted.overlay.write_arrived(ino, None);
+        ticket.wait_turn().await;
     }
 
     /// Run a change that removes a name of this inode.

@@ -2,8 +2,8 @@
 
 use std::fs;
 
-/// The oldest Linux on which everything works. Earlier ones refuse shared mappings of files that are opened for direct IO.
-const COMPLETE_SINCE: (u32, u32) = (6, 6);
+/// The oldest Linux that allows shared mappings of files that are opened for direct IO.
+const MAPS_SINCE: (u32, u32) = (6, 6);
 /// Sysctls of Linux 6.15 and later: if a request takes longer than this number of seconds, the kernel ends the whole mount. 0
 /// means no limit.
 const REQUEST_TIMEOUTS: [&str; 2] = ["default_request_timeout", "max_request_timeout"];
@@ -18,7 +18,7 @@ pub fn warnings() -> Vec<String> {
 fn old_kernel(release: &str) -> Option<String> {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(str::parse::<u32>);
     let version = (numbers.next()?.ok()?, numbers.next()?.ok()?);
-    (version < COMPLETE_SINCE).then(|| {
+    (version < MAPS_SINCE).then(|| {
         format!(
             "Linux {release} does not support shared memory mappings of files on this mount: programs that need them (SQLite in \
              WAL mode, LMDB) fail with \"No such device\"; upgrade to Linux 6.6 or later"
