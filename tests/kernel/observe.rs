@@ -174,7 +174,8 @@ impl View {
             Way::Sendfile => after_fstat(file?, |file, _| sendfile(file)),
             Way::CopyRange => after_fstat(file?, |file, _| copy(file, &self.unique("copy"))),
             Way::AttributeOfOpen => file.map(|file| value(|buffer| calls::fgetxattr(file, ATTRIBUTE, buffer)))?,
-            Way::AccessListOfOpen => file.map(|file| value(|buffer| calls::fgetxattr(file, ACCESS_LIST, buffer)))?,
+            // Current as of the last `fstat` too (N2).
+            Way::AccessListOfOpen => after_fstat(file?, |file, _| value(|to| calls::fgetxattr(file, ACCESS_LIST, to))),
             Way::Reopen => {
                 let path = format!("/proc/self/fd/{}", file?.as_raw_fd());
                 as_stranger(|| calls::open(path, OFlags::CLOEXEC, Mode::empty()))

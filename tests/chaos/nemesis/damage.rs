@@ -105,6 +105,8 @@ fn flip_one(context: &mut Context, aim: Aim) -> Episode {
     };
     let records: Vec<Record> = records_of(&segment)?.into_iter().filter(|record| record.bytes >= smallest).collect();
     if records.is_empty() {
+        context.cluster.start_node(node)?;
+        context.cluster.wait_until_healthy()?;
         return Ok(false);
     }
     let Record { at, bytes } = *context.rng.pick(&records);
