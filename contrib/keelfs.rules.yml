@@ -92,6 +92,25 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} and {{ $value }} other nodes have different contents"
 
+      - alert: KeelfsKeysDiffer
+        expr: |
+          max by (job) (keelfs_keys_revoked_hash) != min by (job) (keelfs_keys_revoked_hash)
+          or max by (job) (keelfs_keys_authorities_hash) != min by (job) (keelfs_keys_authorities_hash)
+          or max by (job) (keelfs_keys_reload_failed) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The nodes of {{ $labels.job }} accept different keys, or one has refused its new ones"
+
+      - alert: KeelfsQuotaFillsUp
+        expr: max by (job) (keelfs_quota_fullest_ratio) > 0.9
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A directory of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota"
+
       - alert: KeelfsMountFails
         expr: sum by (job, instance, error) (rate(keelfs_fuse_failures_total[5m])) > 0
         for: 5m

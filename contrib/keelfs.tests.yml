@@ -174,3 +174,26 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs, instance: a}
             exp_annotations: {summary: a of keelfs has restarted 10 times in an hour}
+
+  - name: one node lacks a revocation, and a quota is nearly full
+    interval: 1m
+    input_series:
+      - series: keelfs_keys_revoked_hash{job="keelfs", instance="a"}
+        values: 0x5 281474976710655x55
+      - series: keelfs_keys_revoked_hash{job="keelfs", instance="b"}
+        values: 0x30 281474976710655x30
+      - series: keelfs_quota_fullest_ratio{job="keelfs", instance="a"}
+        values: 0.5x10 0.95x50
+    alert_rule_test:
+      - alertname: KeelfsKeysDiffer
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs}
+            exp_annotations: {summary: "The nodes of keelfs accept different keys, or one has refused its new ones"}
+      - {alertname: KeelfsKeysDiffer, eval_time: 40m}
+      - {alertname: KeelfsQuotaFillsUp, eval_time: 10m}
+      - alertname: KeelfsQuotaFillsUp
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs}
+            exp_annotations: {summary: A directory of keelfs uses 95% of its quota}

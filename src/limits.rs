@@ -59,6 +59,8 @@ pub const PATH_BYTES_MAX: usize = 4095;
 /// [`EXCHANGED_NAME_BYTES`] more. One log entry moves all of them.
 pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
 pub const EXCHANGED_NAME_BYTES: usize = 16;
+/// The same limit for a restore, since format 6.
+pub const RESTORED_BYTES_MAX: usize = 8 << 20;
 /// Highest number of inodes and names that are listed as touched by entries, or as the dependencies of an answer. Beyond it,
 /// mounts drop all that they keep, or do not keep the answer.
 pub const OBJECTS_MAX: usize = 8192;

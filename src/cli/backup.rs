@@ -1,4 +1,4 @@
-//! `keelfs backup`: a tree as of one log entry, as an archive that GNU tar extracts.
+//! `keelfs backup`: a tree as of one log entry, as an archive that any tar extracts.
 //!
 //! One node keeps the state of that entry ([`View`]) while clients continue to write. If that node fails, the backup fails: no other
 //! node has the state.
@@ -6,23 +6,21 @@
 //! An incomplete archive never looks complete. A file appears under its name only at the end, and the archive itself ends with a
 //! checksum, which `keelfs restore` demands.
 
-pub mod archive;
-pub mod record;
+mod destination;
+mod increment;
 mod walk;
 
+use crate::cli::archive::{Compression, FORMAT, Start, Writer};
 use crate::cli::args::BackupArgs;
-use crate::cli::error::{CliResult, Context, Exit, ExitError, plain};
+use crate::cli::error::{CliResult, Exit, ExitError, plain};
 use crate::cli::output::{self, Output};
 use crate::cli::remote::Remote;
 use crate::cli::tree::Tree;
 use crate::fs::{LogIndex, Refusal};
 use crate::volume::{Failure, View};
-use archive::{FORMAT, Start, Writer};
-use rustix::fs::{FlockOperation, flock};
+use destination::Destination;
 use serde_json::json;
-use std::fs::File;
-use std::io::{BufWriter, IsTerminal, Write, stderr, stdout};
-use std::path::{Path, PathBuf};
+use std::io::{BufWriter, Write, stderr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use walk::Walk;
@@ -33,44 +31,50 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 /// What the backup contains.
 struct Saved {
-    entry: LogIndex,
+    start: Start,
     members: u64,
     bytes: u64,
     sockets: u64,
 }
 
 pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
-    if args.to.is_none() && stdout().is_terminal() {
-        return Err(ExitError::usage("the archive is not text: redirect the output, or name a file with --to"));
-    }
+    let compression = args.to.as_deref().map_or(Ok(Compression::None), Compression::of_name).map_err(|program| {
+        ExitError::usage(format!(
+            "cannot compress with {program}: end the name of the archive in .gz, .zst, .xz or .tar"
+        ))
+    })?;
+    let destination = Destination::open(args.to.as_deref())?;
     let remote = Remote::new(&args.remote)?;
-    let target = Target::create(args.to.as_deref())?;
     let cluster = remote.cluster().await?;
     let tree = Arc::new(Tree::connect(&remote).await?);
     let view = Arc::new(keep_view(&tree, &args).await?);
-    let path = args.path.as_bytes().escape_ascii().to_string();
-    let start = Start { format: FORMAT, cluster, path, entry: view.at().0, since: args.since };
     let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
-    let saved = save(&args, &view, &start, target, remote.timeout).await;
+    let saved = async {
+        let mut start =
+            Start { format: FORMAT, cluster, path: remote.whole_path(&args.path), entry: view.at().0, since: None };
+        start.since = args.since.as_ref().map(|since| increment::entry(since, &start)).transpose()?;
+        if let (Some(file), Some(since)) = (destination.file(), &args.since) {
+            increment::check_replaced(file, since, &start)?;
+        }
+        save(&args, &view, start, (destination.writer(), compression), remote.timeout).await
+    };
+    let saved = saved.await;
     renewing.abort();
     view.end().await;
-    report(&args, &saved?, output)
+    let (saved, is_on_stdout) = (saved?, matches!(destination, Destination::StandardOutput));
+    destination.keep()?;
+    report(&args, &saved, is_on_stdout, output)
 }
 
 async fn keep_view(tree: &Tree, args: &BackupArgs) -> CliResult<View> {
     let path = &args.path;
     match tree.volume.view(tree.deadline()).await {
-        Ok(Some(view)) if args.since.is_some_and(|since| since > view.at().0) => Err(ExitError::usage(format!(
-            "cannot back up {path} since entry {}: the last log entry is {}; was that a backup of another cluster?",
-            args.since.unwrap_or_default(),
-            view.at().0
-        ))),
         Ok(Some(view)) => Ok(view),
         Ok(None) => Err(ExitError::failed(format!(
             "cannot back up {path}: the node serves too many backups; wait for one of them, or name another node with --node"
         ))),
         Err(Failure::Refused(Refusal::Unsupported)) => Err(ExitError::failed(format!(
-            "cannot back up {path}: the node runs an earlier release, which has no backups; upgrade it, or name an upgraded \
+            "cannot back up {path}: the node runs a release without backups; upgrade it, or name an upgraded \
              node with --node"
         ))),
         Err(failure) => Err(ExitError::call("back up", path, &failure)),
@@ -86,7 +90,13 @@ async fn renew(view: Arc<View>, timeout: Duration) {
     }
 }
 
-async fn save(args: &BackupArgs, view: &View, start: &Start, target: Target, timeout: Duration) -> CliResult<Saved> {
+async fn save(
+    args: &BackupArgs,
+    view: &View,
+    start: Start,
+    (out, compression): (impl Write, Compression),
+    timeout: Duration,
+) -> CliResult<Saved> {
     let unwritten = |error: std::io::Error| ExitError::failed(format!("cannot write the archive: {}", plain(&error)));
     let failed = |error: walk::Error| match error {
         walk::Error::Archive(error) => unwritten(error),
@@ -108,79 +118,25 @@ async fn save(args: &BackupArgs, view: &View, start: &Start, target: Target, tim
         walk::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
         walk::Error::NotDirectory => ExitError::failed(format!("cannot back up {}: it is not a directory", args.path)),
     };
-    let Target { out, file } = target;
-    let writer = Writer::new(BufWriter::with_capacity(BUFFER_BYTES, out), start).map_err(unwritten)?;
-    let mut walk = Walk::new(view, writer, args.since.map(LogIndex), timeout);
+    let out = BufWriter::with_capacity(BUFFER_BYTES, compression.encoder(out).map_err(unwritten)?);
+    let mut walk = Walk::new(view, Writer::new(out, &start).map_err(unwritten)?, start.since.map(LogIndex), timeout);
     walk.run(&args.path).await.map_err(failed)?;
-    let (sockets, writer) = (walk.sockets, walk.writer);
-    let saved = Saved { entry: view.at(), members: writer.members, bytes: writer.bytes, sockets };
-    drop(writer.finish().map_err(unwritten)?);
-    if let Some(file) = file {
-        file.keep()?;
-    }
-    Ok(saved)
+    let (sockets, members, bytes) = (walk.sockets, walk.writer.members, walk.writer.bytes);
+    let finished = walk.writer.finish().and_then(|out| out.into_inner()?.finish()?.flush());
+    finished.map_err(unwritten)?;
+    Ok(Saved { start, members, bytes, sockets })
 }
 
-fn report(args: &BackupArgs, saved: &Saved, output: Output) -> CliResult {
-    let Saved { entry: LogIndex(entry), members, bytes, sockets } = *saved;
+fn report(args: &BackupArgs, saved: &Saved, is_on_stdout: bool, output: Output) -> CliResult {
+    let Saved { start: Start { entry, since, .. }, members, bytes, sockets } = *saved;
     if sockets > 0 {
         output::warn(&format!("{sockets} sockets were left out, because tar archives cannot contain them"));
     }
-    let value = args.path.with(json!({ "entry": entry, "since": args.since, "members": members, "bytes": bytes }));
-    if args.to.is_some() {
+    let value = args.path.with(json!({ "entry": entry, "since": since, "members": members, "bytes": bytes }));
+    if !is_on_stdout {
         return output.show(&value, || entry.to_string());
     }
     let text = format!("keelfs: saved {} as of entry {entry}: {members} names, {bytes} bytes", args.path);
-    // Standard output has the archive.
     let _ = writeln!(stderr(), "{}", if output.json { value.to_string() } else { text });
     Ok(())
-}
-
-/// Where the archive is written.
-struct Target {
-    out: Box<dyn Write + Send>,
-    file: Option<Unfinished>,
-}
-
-/// A file under a temporary name. It is deleted unless it is kept.
-struct Unfinished {
-    temporary: PathBuf,
-    path: PathBuf,
-    is_kept: bool,
-}
-
-impl Target {
-    fn create(path: Option<&Path>) -> CliResult<Target> {
-        let Some(path) = path else { return Ok(Target { out: Box::new(stdout()), file: None }) };
-        let mut name = path.as_os_str().to_owned();
-        name.push(".part");
-        let temporary = PathBuf::from(name);
-        let failed = || format!("cannot create {}", temporary.display());
-        // An interrupted backup may have left it.
-        let out = File::options().write(true).create(true).truncate(false).open(&temporary).context(failed)?;
-        if flock(&out, FlockOperation::NonBlockingLockExclusive).is_err() {
-            return Err(ExitError::failed(format!("{}: another backup writes it", failed())));
-        }
-        out.set_len(0).context(failed)?;
-        let file = Unfinished { temporary, path: path.into(), is_kept: false };
-        Ok(Target { out: Box::new(out), file: Some(file) })
-    }
-}
-
-impl Unfinished {
-    fn keep(mut self) -> CliResult {
-        let synced = File::open(&self.temporary).and_then(|file| file.sync_all());
-        let named = synced.and_then(|()| std::fs::rename(&self.temporary, &self.path));
-        named.context(|| format!("cannot create {}", self.path.display()))?;
-        self.is_kept = true;
-        Ok(())
-    }
-}
-
-impl Drop for Unfinished {
-    fn drop(&mut self) {
-        if !self.is_kept {
-            let _ = std::fs::remove_file(&self.temporary);
-        }
-    }
 }

@@ -11,6 +11,7 @@ use crate::cli::args::CheckArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, Progress};
 use crate::cli::remote::Remote;
+use crate::cli::tree_path::TreePath;
 use crate::fs::LogIndex;
 use crate::monitor::health::{NodeReport, gather};
 use crate::net::NodeId;
@@ -51,6 +52,11 @@ struct Comparison {
 /// `keelfs check`
 pub async fn check(args: CheckArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
+    if remote.whole_path(&TreePath::root()) != "/" {
+        return Err(ExitError::failed(
+            "cannot compare the replicas: this key is limited to a directory; use another one",
+        ));
+    }
     let members = remote.members().await?;
     let reports = gather(remote.client(), members).await;
     let index = reports.iter().filter_map(|report| report.applied).max();

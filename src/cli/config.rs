@@ -3,7 +3,7 @@
 //! Each flag of `serve` has a key with its name. The file is translated into flags, and these are parsed like all others. So both
 //! have the same syntax and the same errors, and a new flag has a key at once. A flag on the command line wins over the file.
 //!
-//! Deliberately absent: a default file. Without `--config`, no file is read.
+//! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 
 use crate::cli::args::{CommandLine, ServeArgs, Verb};
 use crate::cli::error::{CliResult, ExitError, plain};
@@ -39,7 +39,18 @@ struct Setting {
 
 /// The arguments of `serve` with those of its file, if it has one. `words` is the whole command line.
 pub fn complete(args: ServeArgs, words: Vec<OsString>) -> CliResult<ServeArgs> {
-    let Some(file) = &args.config else { return Ok(args) };
+    match &args.config {
+        Some(file) => with_file(file, words),
+        None => Ok(args),
+    }
+}
+
+/// The arguments of `serve` that this file gives.
+pub fn load(file: &Path) -> CliResult<ServeArgs> {
+    with_file(file, vec!["keelfs".into(), SERVE.into()])
+}
+
+fn with_file(file: &Path, words: Vec<OsString>) -> CliResult<ServeArgs> {
     let text =
         read(file).map_err(|why| ExitError::setup(format!("cannot read {}: {}", file.display(), plain(&why))))?;
     let settings = settings(&text).map_err(|Wrong { at, why }| {
@@ -48,7 +59,12 @@ pub fn complete(args: ServeArgs, words: Vec<OsString>) -> CliResult<ServeArgs> {
     })?;
     with_settings(words, settings).map_err(|why| {
         let why = why.to_string();
-        let why = why.lines().next().unwrap_or_default().trim_start_matches("error: ");
+        let first_paragraph: Vec<&str> = why.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+        let why = first_paragraph
+            .join(" ")
+            .trim_start_matches("error: ")
+            .replace("required arguments", "settings")
+            .replace("--", "");
         ExitError::setup(format!("cannot use {}: {why}", file.display()))
     })
 }
@@ -221,7 +237,7 @@ mod tests {
 
     #[test]
     fn every_flag_of_serve_can_be_set_in_the_file_and_wins_over_it() {
-        let file = "data = \"/d\"\ntls = \"/k\"\nlisten = \"127.0.0.1:1\"\ncs733-listen = \"127.0.0.1:2\"\nscrub-rate = \"4M\"\n\
+        let file = "data = \"/d\"\ntls = \"/k\"\nlisten = \"127.0.0.1:1\"\ncs733-listen = \"localhost:2\"\nscrub-rate = \"4M\"\n\
                     mount = \"/m\"\noptions = [\"ro\", \"timeout=5s\"]\ninsecure-no-tls = true";
         let args = parse(file, "keelfs --json serve").unwrap();
         assert_eq!((args.data.as_path(), args.tls.as_deref()), (Path::new("/d"), Some(Path::new("/k"))));
@@ -249,6 +265,8 @@ mod tests {
             ("mount = \"/a\"\nmount = \"/b\"", ["line 2", "duplicate key"]),
             ("[serve]\nmount = \"/a\"", ["line 1", "no setting \"serve\""]),
             ("mount = /a", ["line 1", ""]),
+            ("metrics-password = \"/p\"", ["not provided", ": metrics <"]),
+            ("metrics = \"localhost\"", ["line 1", "has no port"]),
             ("own-session = true", ["line 1", "no setting"]),
         ] {
             let error = parse(text, "keelfs serve").unwrap_err();

@@ -4,6 +4,7 @@
 use crate::cli::args::CommandLine;
 use crate::cli::config;
 use crate::cli::error::{CliResult, Context};
+use crate::cli::output::warn;
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man;
@@ -14,10 +15,16 @@ const NAME: &str = "keelfs";
 
 pub fn generate(dir: &Path) -> CliResult {
     let what = || format!("cannot write to {}", dir.display());
+    std::fs::create_dir_all(dir).context(what)?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         clap_complete::generate_to(shell, &mut CommandLine::command(), NAME, dir).context(what)?;
     }
-    std::fs::write(dir.join("keelfs.toml"), config::template()).context(what)?;
+    let (mut settings, template) = (dir.join("keelfs.toml"), config::template());
+    if std::fs::read(&settings).is_ok_and(|old| old != template.as_bytes()) {
+        warn(&format!("{} has other settings, and stays: the default ones are in keelfs.toml.new", settings.display()));
+        settings.add_extension("new");
+    }
+    std::fs::write(settings, template).context(what)?;
     let mut command = CommandLine::command().disable_help_subcommand(true);
     command.build();
     write_pages(&command, dir).context(what)

@@ -3,18 +3,16 @@
 //! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns the id of
 //! a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the new one.
 
-use crate::cli::args::{
-    AddArgs, JoinArgs, LeaveArgs, MemberVerb, MoveArgs, NewNodeArgs, OneMemberArgs, RemoteArgs, ReplaceArgs,
-};
+use crate::cli::args::{AddArgs, JoinArgs, LeaveArgs, MemberVerb, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
 use crate::cli::error::{CliResult, Exit, ExitError, plain};
 use crate::cli::keys;
+use crate::cli::local::Local;
 use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
 use crate::cli::remote::{Remote, resolve_blocking};
 use crate::cli::runtime::block_on;
-use crate::cli::serve::{own_address, start_command};
 use crate::cli::words::NodeList;
 use crate::fs::Refusal;
-use crate::net::{NodeAddress, NodeId, answer_at};
+use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
 use crate::node::{DataDirectory, InitOptions};
 use crate::raft::{Becomes, FailureTolerance, MemberChange, MemberChanged, Roster, RosterEntry};
 use crate::volume::Failure;
@@ -22,7 +20,7 @@ use futures_util::future::join_all;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -188,7 +186,8 @@ async fn remove_member(remote: &Remote, node: NodeId) -> CliResult {
 
 /// `keelfs member replace`
 async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+    let local = Local::of(&args.local)?;
+    let remote = Remote::with_own_keys(&args.remote, &local)?;
     let roster = remote.roster().await?;
     let old = args.member;
     let entry = roster.nodes.get(&old).ok_or_else(|| no_member(&roster, old))?;
@@ -202,7 +201,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
     }
     let place = match args.address {
         Some(place) => {
-            check_address(&remote, &place, Some(old), &later(&place)).await?;
+            check_new_address(&remote, &place, Some(old)).await?;
             place
         }
         // The members have already used this address.
@@ -210,10 +209,9 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
             ExitError::usage(format!("node {old} has no address that the new node could use: give one with --address"))
         })?,
     };
-    let node = NewNodeArgs { data: args.data, name: args.name };
     let what = format!("replace node {old}");
-    let id = new_node(&remote, &node, &place, Becomes::Instead(old), &what).await?;
-    show_new_node(&remote, &node.data, id, output, &format!("it replaces node {old} when it has caught up")).await
+    let id = new_node(&remote, (&local.data, args.name), &place, Becomes::Instead(old), &what).await?;
+    show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
 }
 
 /// `keelfs member move`
@@ -263,7 +261,8 @@ async fn responds_at(remote: &Remote, node: NodeId, place: &NodeAddress) -> Opti
 
 /// `keelfs join`
 pub async fn join(args: JoinArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+    let local = Local::of(&args.new.local)?;
+    let remote = Remote::with_own_keys(&args.remote, &local)?;
     let JoinArgs { new, address, as_node, learner, .. } = args;
     let (becomes, then) = match learner {
         true => (Becomes::Learner, "it stays a learner until `keelfs member promote`"),
@@ -271,30 +270,30 @@ pub async fn join(args: JoinArgs, output: Output) -> CliResult {
     };
     let id = match (as_node, address) {
         (Some(node), _) => {
-            init_reserved(&remote, &new.data, node).await?;
+            init_reserved(&remote, &local.data, node).await?;
             node
         }
         (None, address) => {
-            let place = address.map_or_else(own_address, Ok)?;
-            check_address(&remote, &place, None, &later(&place)).await?;
-            new_node(&remote, &new, &place, becomes, &format!("join as {place}")).await?
+            let place = address.map_or_else(|| local.address(), Ok)?;
+            check_new_address(&remote, &place, None).await?;
+            new_node(&remote, (&local.data, new.name), &place, becomes, &format!("join as {place}")).await?
         }
     };
-    show_new_node(&remote, &new.data, id, output, then).await
+    show_new_node(&remote, &local, id, output, then).await
 }
 
 /// Add a member, and initialise the data directory of its node.
 async fn new_node(
     remote: &Remote,
-    new: &NewNodeArgs,
+    (data, name): (&Path, Option<String>),
     place: &NodeAddress,
     becomes: Becomes,
     what: &str,
 ) -> CliResult<NodeId> {
     // Check first: otherwise the new member might have to be removed again.
-    DataDirectory::check_unused(&new.data)?;
-    let node = add_member(remote, place, new.name.clone().unwrap_or_default(), becomes, what).await?;
-    init_new(remote, &new.data, node).await.map_err(|error| {
+    DataDirectory::check_unused(data)?;
+    let node = add_member(remote, place, name.unwrap_or_default(), becomes, what).await?;
+    init_new(remote, data, node).await.map_err(|error| {
         let next = format!(
             "node {node} is a member now: solve this and continue with `keelfs join --as {node}`, or remove the node with \
              `keelfs member remove {node}`"
@@ -328,9 +327,54 @@ async fn add_member(
     }
 }
 
-/// How to add a node whose machine can be reached only while the node runs.
-fn later(place: &NodeAddress) -> String {
-    format!("`keelfs member add {place}`, then `keelfs join --as`")
+/// Check the address of a new node. Its data directory may be prepared here for another machine, where nothing listens yet.
+async fn check_new_address(remote: &Remote, place: &NodeAddress, replaced: Option<NodeId>) -> CliResult {
+    let address = place.looked_up().await.ok();
+    if place.port() == 0
+        || address.is_some_and(|address| address.ip().is_multicast() || address.ip() == Ipv4Addr::BROADCAST)
+    {
+        return Err(ExitError::usage(format!(
+            "no node can listen at {place}: give the address of its machine, and a port"
+        )));
+    }
+    if address.is_some_and(|address| UdpSocket::bind((address.ip(), 0)).is_ok()) {
+        return check_address(
+            remote,
+            place,
+            replaced,
+            &format!("`keelfs member add {place}`, then `keelfs join --as`"),
+        )
+        .await;
+    }
+    let token = Uuid::new_v4();
+    // With network address translation, the members reach this machine there.
+    let _listening = answer_at(place, token).await;
+    let (failed, asked) = unreached(remote, place, replaced, token).await?;
+    let why = format!("members cannot reach a new node at {place} ({})", failed.join("; "));
+    if !failed.is_empty() && failed.iter().filter(|why| is_hopeless(why)).count() * 2 >= asked {
+        return Err(ExitError::failed(format!("{why}. Give the address that other machines use for the new one")));
+    }
+    if !failed.is_empty() {
+        warn(&format!(
+            "{why}, and this machine does not have that address. Move the data directory to the machine that has, and start the node \
+             there. If the address is wrong, use `keelfs member remove`"
+        ));
+    }
+    Ok(())
+}
+
+/// Have each member connect to this address. Returns why some could not, and how many have tried.
+async fn unreached(
+    remote: &Remote,
+    place: &NodeAddress,
+    replaced: Option<NodeId>,
+    token: Uuid,
+) -> CliResult<(Vec<String>, usize)> {
+    let members = remote.members().await?.into_iter().filter(|(node, _)| Some(*node) != replaced);
+    let attempts = members.map(async |(node, address)| Some((node, remote.reaches(address, place, token).await?)));
+    let results: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
+    let failed = results.iter().filter_map(|(node, result)| Some(format!("node {node}: {}", result.as_ref().err()?)));
+    Ok((failed.collect(), results.len()))
 }
 
 /// Check that the members can connect to the new node: this process listens at its address, and each member tries to connect.
@@ -343,16 +387,12 @@ async fn check_address(remote: &Remote, place: &NodeAddress, replaced: Option<No
             plain(&why)
         ))
     })?;
-    let members = remote.members().await?.into_iter().filter(|(node, _)| Some(*node) != replaced);
-    let attempts = members.map(async |(node, address)| Some((node, remote.reaches(address, place, token).await?)));
-    let results: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
-    let failed = results.iter().filter_map(|(node, result)| Some(format!("node {node}: {}", result.as_ref().err()?)));
-    let failed: Vec<String> = failed.collect();
+    let (failed, asked) = unreached(remote, place, replaced, token).await?;
     if failed.is_empty() {
         return Ok(());
     }
     let why = format!("members cannot reach this machine at {place} ({})", failed.join("; "));
-    if failed.len() * 2 < results.len() {
+    if failed.len() * 2 < asked {
         warn(&why);
         return Ok(());
     }
@@ -386,10 +426,10 @@ async fn init_new(remote: &Remote, data: &Path, node: NodeId) -> CliResult {
     DataDirectory::init(options).map(drop)
 }
 
-async fn show_new_node(remote: &Remote, data: &Path, node: NodeId, output: Output, then: &str) -> CliResult {
-    let (cluster, shown) = (remote.cluster().await?, data.display());
-    let start = start_command(data);
-    let keys = if remote.has_keys() && start.contains("serve") { " --tls DIR (of its own keys)" } else { "" };
+async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output: Output, then: &str) -> CliResult {
+    let (cluster, data, start) = (remote.cluster().await?, &local.data, local.start_command());
+    let shown = data.display();
+    let keys = if remote.has_keys() && start.contains("serve --data") { " --tls DIR (of its own keys)" } else { "" };
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "id": node }), || {
         format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {then}")
     })
@@ -397,17 +437,22 @@ async fn show_new_node(remote: &Remote, data: &Path, node: NodeId, output: Outpu
 
 /// `keelfs leave`
 pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
-    let directory = DataDirectory::open(&args.data)?;
+    let local = Local::of(&args.local)?;
+    let directory = DataDirectory::open(&local.data)?;
     let node = directory.node;
     let json = json!({ "left": node, "cluster": directory.cluster });
-    let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, args.data.display());
+    let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
     if directory.removed {
         return show_removal(output, json, &text, None);
     }
     let others = directory.members.iter().filter(|(member, _)| **member != node).map(|(_, place)| place);
     let nodes = NodeList(directory.address().into_iter().chain(others).cloned().collect());
-    let remote =
-        Remote::to(resolve_blocking(&nodes)?, directory.cluster, keys::of_client(args.tls.as_deref())?, args.timeout)?;
+    let remote = Remote::to(
+        resolve_blocking(&nodes)?,
+        directory.cluster,
+        keys::of_client(local.keys(args.tls.as_deref()).as_deref())?,
+        args.timeout,
+    )?;
     remove_member(&remote, node).await?;
     let remaining = remaining(&remote).await;
     wait_until_ended(&remote, directory.address().and_then(|own| own.resolve_blocking().ok()), node).await;

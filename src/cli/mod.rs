@@ -6,11 +6,13 @@
 //!
 //! Deliberately absent: any knowledge of Raft or of the log. The command line shows what the nodes report.
 
+mod archive;
 mod args;
 mod backup;
 mod bench;
 mod check;
 mod cluster;
+mod clusters;
 mod config;
 mod copy_path;
 mod cp;
@@ -20,6 +22,7 @@ mod files;
 mod generate;
 mod guard;
 mod keys;
+mod local;
 mod locks;
 mod log;
 mod member;
@@ -112,6 +115,7 @@ fn run(verb: Verb, output: Output) -> CliResult {
         Verb::Restore(args) => block_on(restore::restore(args, output)),
         Verb::Ttl(args) => block_on(files::ttl(args, output)),
         Verb::Quota(args) => block_on(quota::quota(args, output)),
+        Verb::Reload(args) => local::reload(args, output),
         Verb::Generate { dir } => generate::generate(&dir),
     }
 }

@@ -78,10 +78,22 @@ pub async fn mv(args: MvArgs, output: Output) -> CliResult {
 /// As mv(1): into the target, if that is a directory. Returns the new path.
 async fn rename(tree: &Tree, args: &MvArgs) -> CliResult<TreePath> {
     let failed = |failure: Failure| ExitError::call("move", &args.from, &failure);
-    let to = match (tree.resolve(args.to.as_bytes()).await, args.from.split()) {
-        (Ok(Attributes { kind: FileKind::Directory, .. }), Some((_, name))) => TreePath::of_entry(&args.to, name),
-        (Ok(_) | Err(Failure::Refused(Refusal::NoSuchName)), _) => args.to.clone(),
-        (Err(failure), _) => return Err(ExitError::call("find", &args.to, &failure)),
+    let named = &args.to.path;
+    let to = match (tree.resolve(named.as_bytes()).await, args.from.split()) {
+        (Ok(Attributes { kind: FileKind::Directory, .. }), Some((_, name))) => TreePath::of_entry(named, name),
+        (Ok(_) | Err(Failure::Refused(Refusal::NoSuchName)), _) => {
+            // Otherwise each file of a loop would replace the one before.
+            if args.to.is_directory
+                && tree.resolve(args.from.as_bytes()).await.map_err(failed)?.kind != FileKind::Directory
+            {
+                return Err(ExitError::failed(format!(
+                    "cannot move {} into {named}: that is no directory; create it, or leave out the slash to give the file that name",
+                    args.from
+                )));
+            }
+            named.clone()
+        }
+        (Err(failure), _) => return Err(ExitError::call("find", named, &failure)),
     };
     let (from, target) = (place(tree, &args.from, "move").await?, place(tree, &to, "create").await?);
     let rename = Command::Rename { from, to: target, mode: RenameMode::Replace, moved: None, replaced: None };

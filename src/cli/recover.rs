@@ -3,24 +3,32 @@
 use crate::cli::args::RecoverArgs;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::keys;
+use crate::cli::local::Local;
 use crate::cli::log::open;
-use crate::cli::output::{Output, confirm};
+use crate::cli::output::{Output, confirm, warn};
 use crate::cli::remote::Remote;
 use crate::cli::words::NodeList;
 use crate::log::{DirectoryLock, Log};
+use crate::net::{Keys, lineage};
 use crate::node::DataDirectory;
 use crate::raft::{Remains, lead_alone, remains};
+use crate::volume::NodeStatus;
+use futures_util::future::join_all;
 use serde_json::json;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use uuid::Uuid;
 
 /// How long the old cluster may take to show that it still has a majority. This is longer than an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long another node may take to show that it runs.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
-    let mut directory = DataDirectory::open(&args.data)?;
+    let local = Local::of(&args.local)?;
+    let mut directory = DataDirectory::open(&local.data)?;
     directory.check_member()?;
     let _locked = DirectoryLock::acquire(&directory.path)?;
-    let data = args.data.display();
+    let data = local.data.display();
     let remains = remains(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
     let Some(remains) = remains else {
         return Err(ExitError::failed(format!("cannot recover from {data}: it contains no data")));
@@ -28,11 +36,11 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     if args.dry_run {
         return report(&directory, &remains, output);
     }
-    check_lost(&directory, &args).await?;
+    check_others(&directory, &remains, keys::of_client(local.keys(args.tls.as_deref()).as_deref())?).await?;
     if !args.yes {
         output.print_text(&text(&directory, &remains))?;
-        let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and no node of the old \
-                        cluster can return";
+        let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \
+                        cluster stop when they reach this one";
         match confirm(question)? {
             Some(true) => {}
             Some(false) => return Err(ExitError::failed(format!("{data} was not changed"))),
@@ -44,7 +52,7 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     let address = directory.address().cloned().ok_or_else(|| ExitError::failed("the node has no address"))?;
     let log = Log::open(&directory.log())?;
     // The id comes first: under the old one, this node could contradict a majority that comes back.
-    directory.begin_new_cluster()?;
+    directory.begin_successor(remains.last.index)?;
     lead_alone(&log, directory.node, &address, remains.last)
         .await
         .context(|| format!("cannot write to {data}; try again with the same command"))?;
@@ -57,8 +65,8 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     })
 }
 
-/// Fails if a majority of the old cluster still responds: then it needs no recovery.
-async fn check_lost(directory: &DataDirectory, args: &RecoverArgs) -> CliResult {
+/// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
+async fn check_others(directory: &DataDirectory, remains: &Remains, keys: Option<Keys>) -> CliResult {
     let others = directory.members.iter().filter(|(node, _)| **node != directory.node);
     let others = NodeList(others.map(|(_, place)| place.clone()).collect());
     // The names of lost machines may no longer exist.
@@ -66,8 +74,24 @@ async fn check_lost(directory: &DataDirectory, args: &RecoverArgs) -> CliResult 
     if addresses.is_empty() {
         return Ok(());
     }
-    let keys = keys::of_client(args.tls.as_deref())?;
-    let remote = Remote::to(addresses, directory.cluster, keys, 2 * ELECTION_TIMEOUT)?;
+    let any = Remote::to(addresses.clone(), Uuid::nil(), keys.clone(), RESPONSE_TIMEOUT)?;
+    let statuses = addresses.iter().map(|address| any.status_of(*address, Instant::now() + RESPONSE_TIMEOUT));
+    let running: Vec<NodeStatus> = join_all(statuses).await.into_iter().flatten().collect();
+    if let Some(new) = running.iter().find(|other| lineage::supersedes(other.cluster, directory.cluster)) {
+        return Err(ExitError::failed(format!(
+            "this cluster was recovered already, as cluster {} at {}: move this data directory away, and use `keelfs join`",
+            new.cluster, new.address
+        )));
+    }
+    check_lost(directory, Remote::to(addresses, directory.cluster, keys, 2 * ELECTION_TIMEOUT)?).await?;
+    running
+        .iter()
+        .filter(|other| other.cluster == directory.cluster)
+        .try_for_each(|other| check_survivor(other, remains))
+}
+
+/// Fails if a majority of the old cluster still responds.
+async fn check_lost(directory: &DataDirectory, remote: Remote) -> CliResult {
     match remote.check_access().await {
         Err(why) if why.exit == Exit::NoMajority => return Ok(()),
         checked => checked?,
@@ -80,6 +104,21 @@ async fn check_lost(directory: &DataDirectory, args: &RecoverArgs) -> CliResult 
             directory.cluster, directory.node
         ))),
     }
+}
+
+/// A running node does not tell the term of its last entry, so only its dry run can decide.
+fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, remains: &Remains) -> CliResult {
+    let (own, other) = (remains.last.index, replica.last_log.max(replica.applied));
+    let advice = "stop it, compare both with `keelfs recover --dry-run`, and recover from the one with the newer data";
+    if other > own {
+        return Err(ExitError::failed(format!(
+            "node {node} at {address} is running and has newer data: entry {other}, and this node only {own}; {advice}"
+        )));
+    }
+    warn(&format!(
+        "node {node} at {address} is still running, with entry {other}; it will stop when it reaches the new cluster"
+    ));
+    Ok(())
 }
 
 fn report(directory: &DataDirectory, remains: &Remains, output: Output) -> CliResult {

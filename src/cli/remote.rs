@@ -2,16 +2,21 @@
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::cluster::config::ClusterDir;
+use crate::cli::clusters::Survey;
 use crate::cli::error::{CliResult, Context, Exit, ExitError, plain};
 use crate::cli::keys;
+use crate::cli::local::Local;
+use crate::cli::output::warn;
+use crate::cli::tree_path::TreePath;
 use crate::cli::words::NodeList;
-use crate::fs::{LogIndex, Query};
-use crate::net::{Keys, NetError, NodeAddress, NodeId};
+use crate::fs::{LogIndex, Query, Refusal};
+use crate::net::{Keys, NodeAddress, NodeId};
 use crate::raft::{CHANGE_IN_PROGRESS, MemberChange, MemberChanged, Roster};
 use crate::volume::{Client, Failure, NodeStatus, Volume};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
@@ -36,6 +41,8 @@ pub struct Remote {
     client: Client,
     keys: Option<Keys>,
     cluster: Uuid,
+    /// If any cluster would do: the one that has responded first, and a client of only that one.
+    found: OnceLock<(Uuid, Client)>,
     nodes: Vec<SocketAddr>,
     pub timeout: Duration,
     started: Instant,
@@ -70,6 +77,13 @@ impl Remote {
         }
     }
 
+    /// The same for a verb of this machine's node. Named nodes are reached with its keys, unless there are others.
+    pub fn with_own_keys(args: &RemoteArgs, local: &Local) -> CliResult<Remote> {
+        let are_named = args.node.is_some() || (args.dir.is_none() && nodes_of_environment()?.is_some());
+        let tls = if are_named { local.keys(args.tls.as_deref()) } else { args.tls.clone() };
+        Remote::new(&RemoteArgs { tls, ..args.clone() })
+    }
+
     pub fn of_cluster(cluster: &ClusterDir, timeout: Duration) -> CliResult<Remote> {
         let nodes = cluster.config.nodes.iter().map(|node| node.address).collect();
         Remote::to(nodes, cluster.config.cluster, cluster.client_keys()?, timeout)
@@ -78,16 +92,29 @@ impl Remote {
     pub fn to(nodes: Vec<SocketAddr>, cluster: Uuid, keys: Option<Keys>, timeout: Duration) -> CliResult<Remote> {
         let client = Client::with_keys(nodes.clone(), cluster, keys.clone());
         let client = client.context(|| "cannot reach a cluster".into())?;
-        Ok(Remote { client, keys, cluster, nodes, timeout, started: Instant::now() })
+        Ok(Remote { client, keys, cluster, found: OnceLock::new(), nodes, timeout, started: Instant::now() })
     }
 
     pub fn client(&self) -> &Client {
-        &self.client
+        self.found.get().map_or(&self.client, |(_, client)| client)
     }
 
     /// Whether this client uses keys. Then the nodes have keys, too.
     pub fn has_keys(&self) -> bool {
         self.keys.is_some()
+    }
+
+    /// Whether the key of this client is limited to a directory, or to reading.
+    pub fn is_limited(&self) -> bool {
+        self.keys.as_ref().and_then(Keys::limit).is_some()
+    }
+
+    /// A path of this client from the root of the whole tree, as a backup records it.
+    pub fn whole_path(&self, path: &TreePath) -> String {
+        let above =
+            self.keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).filter(|above| above != b"/");
+        let below = if above.is_some() && path.split().is_none() { &[][..] } else { path.as_bytes() };
+        [&above.unwrap_or_default()[..], below].concat().escape_ascii().to_string()
     }
 
     /// The time limit of the verb.
@@ -98,57 +125,72 @@ impl Remote {
     /// The tree. Its session is named after this process and the purpose.
     pub fn volume(&self, purpose: &str) -> Volume {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        self.client.volume(&format!("{}, process {}, {purpose}", host.trim(), std::process::id()))
+        self.client().volume(&format!("{}, process {}, {purpose}", host.trim(), std::process::id()))
     }
 
-    /// Fails early if waiting does not help: if a node refuses this client, or none is running.
+    /// Fails early if waiting does not help: if a node refuses this client, none is running, or they belong to unrelated clusters.
+    /// From then on, only the cluster that has responded is used.
     pub async fn check_access(&self) -> CliResult {
         let restarted = self.deadline().min(Instant::now() + RESTART_TIMEOUT);
-        loop {
-            let mut refusal = None;
-            for address in &self.nodes {
-                let deadline = self.deadline().min(Instant::now() + ACCESS_TIMEOUT);
-                match self.client.status_of(*address, deadline).await {
-                    Err(why @ NetError::Handshake { .. }) => refusal = Some(why),
-                    Err(why) if why.nothing_listens() => {}
-                    _ => return Ok(()),
+        while self.found.get().is_none() {
+            let survey =
+                Survey::of(&self.client, &self.nodes, self.deadline().min(Instant::now() + ACCESS_TIMEOUT)).await;
+            match (survey.choose()?, &survey.refusal) {
+                (Some((cluster, warning)), _) => {
+                    warning.inspect(|warning| warn(warning));
+                    let is_of_other = |node: &SocketAddr| {
+                        survey.clusters.iter().any(|(id, nodes)| *id != cluster && nodes.contains(node))
+                    };
+                    let nodes = self.nodes.iter().copied().filter(|node| !is_of_other(node)).collect();
+                    let client = Client::with_keys(nodes, cluster, self.keys.clone())
+                        .context(|| "cannot reach a cluster".into())?;
+                    let _ = self.found.set((cluster, client));
                 }
-            }
-            match refusal {
-                Some(why) => return Err(ExitError::failed(why.to_string())),
+                _ if survey.has_silent => break,
+                (None, Some(why)) => return Err(ExitError::failed(why.to_string())),
                 // The last attempt needs time for a response.
-                None if Instant::now() + 2 * RETRY_INTERVAL >= restarted => return Err(self.no_response()),
-                None => tokio::time::sleep(RETRY_INTERVAL).await,
+                _ if Instant::now() + 2 * RETRY_INTERVAL >= restarted => return Err(self.no_response()),
+                _ => tokio::time::sleep(RETRY_INTERVAL).await,
             }
         }
+        Ok(())
     }
 
     /// The id of the cluster that responds.
     pub async fn cluster(&self) -> CliResult<Uuid> {
         self.check_access().await?;
-        match self.cluster.is_nil() {
-            true => Ok(self.client.status(self.deadline()).await.map_err(|_| self.no_response())?.cluster),
-            false => Ok(self.cluster),
+        match self.known_cluster() {
+            cluster if cluster.is_nil() => {
+                Ok(self.client.status(self.deadline()).await.map_err(|_| self.no_response())?.cluster)
+            }
+            cluster => Ok(cluster),
         }
+    }
+
+    /// Nil: none has responded yet.
+    fn known_cluster(&self) -> Uuid {
+        self.found.get().map_or(self.cluster, |(cluster, _)| *cluster)
     }
 
     /// The same, but restricted to the cluster that responds now, even if later another one responds at these addresses.
     pub async fn pinned(self) -> CliResult<Remote> {
         self.check_access().await?;
-        let cluster = self.client.status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
+        let cluster = self.client().status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
         Remote::to(self.nodes, cluster, self.keys, self.timeout)
     }
 
     /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
     pub async fn has_majority(&self, limit: Duration) -> bool {
         let deadline = self.deadline().min(Instant::now() + limit);
-        self.volume("status").confirmed_query(Query::Usage, deadline).await.is_ok()
+        let answer = self.volume("status").confirmed_query(Query::Usage, deadline).await;
+        // The directory of a limited key may be missing.
+        matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
     }
 
     /// The membership according to the leader; without one, according to the first node that responds.
     pub async fn roster(&self) -> CliResult<Roster> {
         self.check_access().await?;
-        let roster = self.client.roster(self.deadline()).await.map_err(|_| self.no_response())?;
+        let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
         let leader =
             roster.leader.and_then(|leader| roster.nodes.get(&leader)?.member.address.parse::<NodeAddress>().ok());
         let Some(leader) = leader else { return Ok(roster) };
@@ -164,7 +206,7 @@ impl Remote {
     /// inner `Err` is the leader's refusal.
     pub async fn change_members(&self, change: MemberChange) -> Result<Result<MemberChanged, String>, Failure> {
         loop {
-            let changed = self.client.change_members(change.clone(), self.deadline()).await;
+            let changed = self.client().change_members(change.clone(), self.deadline()).await;
             let must_wait = matches!(&changed, Ok(Err(why)) if why == CHANGE_IN_PROGRESS);
             if !must_wait || Instant::now() + RETRY_INTERVAL >= self.deadline() {
                 return changed;
@@ -176,14 +218,14 @@ impl Remote {
     /// All members, according to the first node that responds.
     pub async fn members(&self) -> CliResult<BTreeMap<NodeId, SocketAddr>> {
         self.check_access().await?;
-        let members = self.client.members(self.deadline()).await;
+        let members = self.client().members(self.deadline()).await;
         members.map_err(|_| self.no_response())
     }
 
     /// The metrics of the first node that responds.
     pub async fn metrics(&self) -> CliResult<Result<String, Failure>> {
         self.check_access().await?;
-        Ok(self.client.metrics(self.deadline()).await)
+        Ok(self.client().metrics(self.deadline()).await)
     }
 
     fn no_response(&self) -> ExitError {
@@ -248,7 +290,7 @@ impl Remote {
 
     /// A client that contacts only this node.
     fn only(&self, address: SocketAddr) -> Result<Client, String> {
-        Client::with_keys(vec![address], self.cluster, self.keys.clone()).map_err(|why| why.to_string())
+        Client::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
     }
 }
 

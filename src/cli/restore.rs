@@ -1,206 +1,110 @@
-//! `keelfs restore`: load an archive of `keelfs backup` into the tree.
+//! `keelfs restore`: load a backup, or any other tar archive, into the tree.
 //!
 //! Everything is first created below a hidden directory ([`target`]). One log entry makes it visible, after the archive has proved to be
 //! complete and intact. Whatever fails before, nothing has changed.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `sources` | the archives, and a thread that reads each |
+//! | `steps` | the commands that create one inode |
+//! | `tasks`, `upload` | many of them at a time, and their order |
+//! | `guard` | calls that would delete more than their user can mean |
+//! | `target` | the hidden directory, and how it becomes visible |
 
-mod reader;
+mod guard;
+mod sources;
+mod steps;
 mod target;
+mod tasks;
 mod upload;
 
+use crate::cli::archive::Item;
 use crate::cli::args::RestoreArgs;
-use crate::cli::backup::archive::{Content, Kind, Start};
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, Progress};
 use crate::cli::remote::Remote;
 use crate::cli::tree::Tree;
 use crate::cli::tree_path::TreePath;
-use crate::cli::upload::Content as Input;
-use crate::limits::{BODY_BYTES_MAX, PUT_BYTES_MAX};
 use crate::node::signals::Signals;
-use reader::Reader;
 use serde_json::json;
-use std::path::Path;
+use sources::Source;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use target::Target;
-use upload::{Failed, Upload};
+use target::{Plan, Target};
+use tasks::Failed;
+use upload::Upload;
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
-/// An opened archive, and its name for messages.
-struct Source {
-    name: String,
-    reader: Reader,
-}
-
-/// What the archives contain.
-struct Loaded {
-    entry: u64,
-    members: u64,
-}
-
 pub async fn restore(args: RestoreArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
-    let sources = open_all(&args)?;
+    let sources = sources::open_all(&args)?;
+    let path = args.path.clone().unwrap_or_else(TreePath::root);
+    let entry = sources.last().and_then(|last| Some(last.start.as_ref()?.entry));
     let tree = Arc::new(Tree::connect(&remote).await?);
-    let restored = load(&tree, &args, sources).await;
+    let restored = run(&remote, &tree, (&args, &path), sources).await;
     tree.close().await;
-    let Loaded { entry, members } = restored?;
-    let value = args.path.with(json!({ "entry": entry, "members": members }));
-    output.show(&value, || {
-        format!("{} is restored as of entry {entry}: {members} names", output::for_stdout(args.path.as_bytes()))
+    let members = restored?;
+    output.show(&path.with(json!({ "entry": entry, "members": members })), || {
+        let as_of = entry.map(|entry| format!(" as of entry {entry}")).unwrap_or_default();
+        format!("{} is restored{as_of}: {members} names", output::for_stdout(path.as_bytes()))
     })
 }
 
-/// Open the archives, and check that each increment continues the one before.
-fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
-    let mut sources: Vec<Source> = Vec::new();
-    for path in [&args.archive].into_iter().chain(&args.then) {
-        let source = open(path)?;
-        let last = sources.last().map(|last| &last.reader.start);
-        if let Some(why) = misplaced(last, &source.reader.start) {
-            return Err(ExitError::failed(format!("cannot restore {}: {why}", source.name)));
-        }
-        sources.push(source);
-    }
-    Ok(sources)
-}
-
-fn open(path: &Path) -> CliResult<Source> {
-    let Input { source, name } = Input::open(path)?;
-    match Reader::open(source) {
-        Ok(reader) => Ok(Source { name, reader }),
-        Err(why) => Err(ExitError::failed(format!("cannot restore {name}: {why}"))),
-    }
-}
-
-/// Why this archive cannot follow the one before.
-fn misplaced(last: Option<&Start>, next: &Start) -> Option<String> {
-    match (last, next.since) {
-        (None, None) => None,
-        (None, Some(since)) => Some(format!(
-            "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
-        )),
-        (Some(_), None) => Some("it is a complete backup, and --then needs one that was made with --since".into()),
-        (Some(last), _) if last.cluster != next.cluster || last.path != next.path => Some(format!(
-            "it is a backup of {} in cluster {}, and the one before is of {} in cluster {}",
-            next.path, next.cluster, last.path, last.cluster
-        )),
-        (Some(last), Some(since)) if since > last.entry || next.entry < last.entry => Some(format!(
-            "it has the changes from entry {since} to {}, and the archive before ends at entry {}",
-            next.entry, last.entry
-        )),
-        _ => None,
-    }
-}
-
-async fn load(tree: &Arc<Tree>, args: &RestoreArgs, sources: Vec<Source>) -> CliResult<Loaded> {
-    let target = Target::create(tree, &args.path, args.replace).await?;
-    let is_interrupted = watch_signals(target.hidden_path())?;
-    let mut upload = Upload::new(tree.clone(), target.ino());
-    let loaded = load_hidden(&mut upload, sources, &is_interrupted).await;
-    upload.stop().await;
-    let deadlines = match loaded {
-        Ok(loaded) => upload
-            .set_deadlines()
-            .await
-            .map(|()| loaded)
-            .map_err(|failure| ExitError::call("restore", &args.path, &failure)),
-        Err(error) => Err(error),
+/// Returns the number of members. The first signal ends the upload, and a second one the deletion of what was uploaded.
+async fn run(
+    remote: &Remote,
+    tree: &Arc<Tree>,
+    (args, path): (&RestoreArgs, &TreePath),
+    sources: Vec<Source>,
+) -> CliResult<u64> {
+    let start = sources.first().and_then(|first| first.start.clone());
+    let plan = Plan::new(tree, path, start.is_some(), remote.is_limited()).await?;
+    guard::check(remote, args, (path, &plan.old_names), start.as_ref()).await?;
+    let mut signals = Signals::listen()?;
+    let target = Target::create(tree, plan, args.replace).await?;
+    // An increment may delete what exceeds a limit.
+    let budget = (sources.len() == 1).then(|| target.budget());
+    let upload = Upload::new(target.steps(), target.ino(), target.top(), budget);
+    let loaded = tokio::select! {
+        loaded = load(upload, sources) => loaded,
+        () = signals.next() => Err(ExitError::failed(format!("cannot restore {path}: interrupted"))),
     };
-    match deadlines {
-        Ok(loaded) => target.publish(tree).await.map(|()| loaded),
-        Err(error) => Err(target.abandon(tree, error).await),
+    let published = match loaded {
+        Ok((members, top)) => target.publish(&top).await.map(|()| (members, top)),
+        Err(error) => Err(target.refused(error)),
+    };
+    match published {
+        Ok((members, top)) => {
+            target.finish(&top, signals.next()).await;
+            Ok(members)
+        }
+        Err(unpublished) => Err(target.abandon(unpublished, signals.next()).await),
     }
 }
 
 /// Create everything in the hidden directory, and verify the archives.
-async fn load_hidden(upload: &mut Upload, sources: Vec<Source>, is_interrupted: &AtomicBool) -> CliResult<Loaded> {
-    let mut loaded = Loaded { entry: 0, members: 0 };
+async fn load(mut upload: Upload, sources: Vec<Source>) -> CliResult<(u64, upload::Top)> {
+    let (mut members, mut bytes, mut last) = (0, 0, String::new());
     let (mut progress, mut shown) = (Progress::new(), Instant::now());
-    for Source { name, mut reader } in sources {
-        let refused = |why: String| ExitError::failed(format!("cannot restore {name}: {why}"));
-        let failed = |Failed { path, failure }: Failed| {
-            let path = output::for_stderr(&path);
-            ExitError::call("restore", format_args!("{name}: ./{path}"), &failure)
-        };
-        while load_member(upload, &mut reader).await.map_err(|error| match error {
-            Error::Archive(why) => refused(why),
-            Error::Upload(error) => failed(error),
-        })? {
-            if is_interrupted.load(Ordering::Relaxed) {
-                return Err(refused("interrupted".into()));
+    for source in sources {
+        last.clone_from(&source.name);
+        let failed = |failed: Failed| failed.into_exit_error(&last);
+        let mut items = source.read();
+        while let Some(item) = items.next().await? {
+            match &item {
+                Item::Member(_, data) => {
+                    (members, bytes) = (members + 1, bytes + data.as_ref().map_or(0, |data| data.len()))
+                }
+                Item::Data { bytes: data, .. } => bytes += data.len(),
             }
-            loaded.members += 1;
+            upload.add(item).await.map_err(failed)?;
             if shown.elapsed() >= PROGRESS_EVERY {
                 shown = Instant::now();
-                progress.show(&format!("restoring: {} names, {} MiB", loaded.members, reader.bytes >> 20));
+                progress.show(&format!("restoring: {members} names, {} MiB", bytes >> 20));
             }
         }
         upload.end_archive().await.map_err(failed)?;
-        loaded.entry = reader.start.entry;
     }
-    Ok(loaded)
-}
-
-enum Error {
-    Archive(String),
-    Upload(Failed),
-}
-
-impl From<String> for Error {
-    fn from(why: String) -> Error {
-        Error::Archive(why)
-    }
-}
-
-impl From<Failed> for Error {
-    fn from(failed: Failed) -> Error {
-        Error::Upload(failed)
-    }
-}
-
-/// Load the next member. `false`: the archive has ended, and was intact.
-async fn load_member(upload: &mut Upload, reader: &mut Reader) -> Result<bool, Error> {
-    let Some(member) = reader.next_member()? else { return Ok(false) };
-    upload.check()?;
-    let Kind::File(content) = &member.kind else {
-        upload.add(member).await?;
-        return Ok(true);
-    };
-    if content.segments.is_none() && content.size <= PUT_BYTES_MAX as u64 {
-        let data = reader.data(PUT_BYTES_MAX)?;
-        upload.add_file(member, data).await?;
-        return Ok(true);
-    }
-    let (file, Content { size, .. }) = (upload.begin_file(&member).await?, content.clone());
-    for part in content.parts() {
-        let (mut at, end) = (part.offset, part.offset + part.length);
-        while at < end {
-            let data = reader.data((end - at).min(BODY_BYTES_MAX as u64) as usize)?;
-            let length = data.len() as u64;
-            upload.write(&file, at, data).await;
-            at += length;
-        }
-    }
-    upload.end_file(file, member, size).await;
-    Ok(true)
-}
-
-/// The first signal ends the restore in order. The second one ends the process at once.
-fn watch_signals(hidden: &TreePath) -> CliResult<Arc<AtomicBool>> {
-    let (mut signals, hidden) = (Signals::listen()?, hidden.clone());
-    let is_interrupted = Arc::new(AtomicBool::new(false));
-    let interrupted = is_interrupted.clone();
-    tokio::spawn(async move {
-        signals.next().await;
-        interrupted.store(true, Ordering::Relaxed);
-        signals.next().await;
-        output::warn(&format!(
-            "interrupted: nothing has changed; remove the unfinished copy with `keelfs rm --recursive {hidden}`"
-        ));
-        std::process::exit(1);
-    });
-    Ok(is_interrupted)
+    Ok((members, upload.finish().await.map_err(|failed| failed.into_exit_error(&last))?))
 }

@@ -3,9 +3,10 @@
 //! A service manager learns that the node is ready when the tree is usable: a majority answers through this node, and the mount,
 //! if there is one, works. Services that are started after it need not wait any more.
 
-use crate::cli::args::{DATA_DIRECTORY, InitArgs, ServeArgs};
+use crate::cli::args::{InitArgs, ServeArgs};
 use crate::cli::cluster::process::leave_session;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
+use crate::cli::local::Local;
 use crate::cli::mount::mount_options;
 use crate::cli::mounts::{self, Found, Health};
 use crate::cli::node_mount::{self, NodeMount};
@@ -13,7 +14,7 @@ use crate::cli::output::{Output, is_journal};
 use crate::cli::runtime::block_on;
 use crate::fs::Query;
 use crate::monitor;
-use crate::net::{Keys, NodeAddress, keys};
+use crate::net::{Keys, keys};
 use crate::node::{Claim, DataDirectory, InitOptions, NodeOptions, notify};
 use crate::raft::Timing;
 use crate::volume::Volume;
@@ -40,9 +41,6 @@ const USABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay until the next question.
 const USABLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The service of the package.
-const SERVICE: &str = "/usr/lib/systemd/system/keelfs.service";
-
 /// `keelfs init`
 pub fn init(args: InitArgs, output: Output) -> CliResult {
     let mut members = BTreeMap::new();
@@ -51,39 +49,17 @@ pub fn init(args: InitArgs, output: Output) -> CliResult {
             return Err(ExitError::usage(format!("--member names node {} twice", member.node)));
         }
     }
-    let InitArgs { data, address, cluster, node, .. } = args;
-    let node = node.unwrap_or(1);
+    let InitArgs { local, address, cluster, node, .. } = args;
+    let (local, node) = (Local::of(&local)?, node.unwrap_or(1));
+    let data = &local.data;
     if members.is_empty() {
-        members.insert(node, address.map_or_else(own_address, Ok)?);
+        members.insert(node, address.map_or_else(|| local.address(), Ok)?);
     }
     let cluster = cluster.unwrap_or_else(Uuid::new_v4);
     DataDirectory::init(InitOptions { data: data.clone(), cluster, node, members, joins: false })?;
     output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "node": node }), || {
-        format!("{} is node {node} of cluster {cluster}. Start it with: {}", data.display(), start_command(&data))
+        format!("{} is node {node} of cluster {cluster}. Start it with: {}", data.display(), local.start_command())
     })
-}
-
-/// The name of this machine, by which the others reach its node.
-pub fn own_address() -> CliResult<NodeAddress> {
-    let name =
-        std::fs::read_to_string("/proc/sys/kernel/hostname").context(|| "cannot read this machine's name".into())?;
-    let unusable = |why: String| {
-        ExitError::failed(format!("{why}. Give an address at which other machines reach this one: --address"))
-    };
-    let place: NodeAddress = name.trim().parse().map_err(unusable)?;
-    match place.resolve_blocking() {
-        Ok(_) if name.trim() == "localhost" => Err(unusable("this machine has no name but localhost".into())),
-        Ok(_) => Ok(place),
-        Err(why) => Err(unusable(why.to_string())),
-    }
-}
-
-/// How to start the node with this data directory.
-pub fn start_command(data: &Path) -> String {
-    match data == Path::new(DATA_DIRECTORY) && Path::new(SERVICE).exists() {
-        true => "systemctl enable --now keelfs".into(),
-        false => format!("keelfs serve --data {}", data.display()),
-    }
 }
 
 /// `keelfs serve`: returns when the node has ended. Its mount continues.
@@ -145,9 +121,10 @@ fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> CliResult 
             if is_ready {
                 notify::reloading();
             }
-            keys::reload(keys.clone()).await;
-            if is_ready {
-                notify::ready();
+            match keys::reload_or_explain(keys.clone()).await {
+                Some(why) if is_ready => notify::ready_despite(&why),
+                None if is_ready => notify::ready(),
+                _ => {}
             }
         }
     });

@@ -109,7 +109,7 @@ fn report(overview: &Overview) -> Vec<Line> {
 fn work(Overview { rates, storage, .. }: &Overview) -> String {
     let rate = |what, rate: Rate| {
         let time = rate.milliseconds.map(|time| format!(", {time:.1} ms each"));
-        format!("{:.0} {what}/s{}", rate.per_second, time.unwrap_or_default())
+        format!("{:.0} {what}/s{}, {:.1} MB/s", rate.per_second, time.unwrap_or_default(), rate.bytes_per_second / 1e6)
     };
     let rates = rates.map(|rates| [rate("changes", rates.changes), rate("reads", rates.reads)]);
     let stored =
@@ -118,11 +118,11 @@ fn work(Overview { rates, storage, .. }: &Overview) -> String {
 }
 
 fn table(Overview { nodes, .. }: &Overview) -> String {
-    let heads = ["NODE", "ADDRESS", "NAME", "ROLE", "LAG", "USED", "FREE", "CHANGES/S", "READS/S"];
+    let heads = ["NODE", "ADDRESS", "NAME", "ROLE", "LAG", "USED", "FREE", "CHANGES/S", "READS/S", "MB/S"];
     columns(heads, nodes.iter().map(row).collect())
 }
 
-fn row(Member { report, name, rates, .. }: &Member) -> [String; 9] {
+fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
     let or_dash = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or("-".into());
     let rate = |rate: Option<Rate>| or_dash(rate.map(|rate| format!("{:.0}", rate.per_second)));
     let free = match report.storage_full {
@@ -133,12 +133,18 @@ fn row(Member { report, name, rates, .. }: &Member) -> [String; 9] {
         report.id.to_string(),
         report.address.to_string(),
         or_dash(Some(for_stdout(name.as_bytes()))),
-        report.role.clone(),
+        match report.down_seconds {
+            Some(seconds) => format!("down for {}", humantime::format_duration(Duration::from_secs(seconds))),
+            None => report.role.clone(),
+        },
         or_dash(report.lag.map(|lag| lag.to_string())),
         or_dash(report.log_bytes.map(gigabytes)),
         or_dash(free),
         rate(rates.map(|rates| rates.changes)),
         rate(rates.map(|rates| rates.reads)),
+        or_dash(
+            rates.map(|rates| format!("{:.1}", (rates.changes.bytes_per_second + rates.reads.bytes_per_second) / 1e6)),
+        ),
     ]
 }
 

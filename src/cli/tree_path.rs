@@ -25,6 +25,10 @@ impl TreePath {
         }
     }
 
+    pub fn root() -> TreePath {
+        TreePath(b"/".into())
+    }
+
     /// The path of an entry in this directory.
     pub fn of_entry(directory: &TreePath, name: &[u8]) -> TreePath {
         let slash: &[u8] = if directory.0.ends_with(b"/") { b"" } else { b"/" };

@@ -53,7 +53,10 @@ pub struct NodeList(pub Vec<NodeAddress>);
 impl FromStr for NodeList {
     type Err = String;
     fn from_str(text: &str) -> Result<NodeList, String> {
-        text.split(',').map(str::parse).collect::<Result<_, _>>().map(NodeList)
+        let mut words: Vec<&str> =
+            text.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty()).collect();
+        words.extend(words.is_empty().then_some(""));
+        words.into_iter().map(str::parse).collect::<Result<_, _>>().map(NodeList)
     }
 }
 
@@ -86,6 +89,14 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
     place.resolve_blocking().map_err(|why| why.to_string())
 }
 
+/// The same for a service without a usual port: `HOST:PORT`.
+pub fn address_with_port(text: &str) -> Result<SocketAddr, String> {
+    match text.parse::<NodeAddress>()?.to_string().rsplit(':').next() == text.trim().rsplit(':').next() {
+        true => address(text),
+        false => Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700")),
+    }
+}
+
 /// A time to live, in nanoseconds; 0 clears it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ttl {
@@ -105,13 +116,13 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 fn duration_ns(text: &str) -> Result<u64, String> {
-    words::parse_duration_ns(text.trim().as_bytes())
+    words::parse_duration_ns(text.as_bytes())
         .map_err(|_| format!("{text:?} is not a duration: use 30 (seconds), 30s, 5m, 1h30m, 7d or 2w"))
 }
 
 /// A number of bytes.
 pub fn size(text: &str) -> Result<u64, String> {
-    words::parse_size(text.trim().as_bytes())
+    words::parse_size(text.as_bytes())
         .map_err(|_| format!("{text:?} is not a number of bytes: use 4096, 64K, 4M or 1G"))
 }
 
@@ -187,7 +198,7 @@ mod tests {
 
     #[test]
     fn a_node_list_accepts_addresses_and_names() {
-        let list: NodeList = "127.0.0.1,[::1]:2,localhost:3".parse().unwrap();
+        let list: NodeList = " 127.0.0.1, [::1]:2 localhost:3,\n".parse().unwrap();
         let addresses = ["127.0.0.1:7700", "[::1]:2", "127.0.0.1:3"].map(|address| address.parse().unwrap());
         assert_eq!(list.resolve_blocking(), Ok(addresses.to_vec()));
         assert!("127.0.0.1:x".parse::<NodeList>().unwrap_err().contains("HOST:PORT"));

@@ -136,6 +136,7 @@ impl State {
             Command::SetDefaultTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, *ttl_ns),
             Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
             Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
+            Command::Restore(step) => self.restore(entry, step),
             Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {
                 self.apply_lock_command(entry, command)
             }

@@ -10,9 +10,7 @@ use super::types::{Ino, NANOS_PER_SECOND, Timestamp};
 impl State {
     pub(super) fn set_attributes(&mut self, entry: &Entry, ino: Ino, changes: &AttributeChanges) -> Outcome {
         self.inode(ino)?;
-        if !is_valid(changes.atime) || !is_valid(changes.mtime) {
-            return Err(Refusal::Invalid);
-        }
+        changes.check_times()?;
         if let Some(size) = changes.size {
             self.file(ino)?;
             checked_end(size, 0)?;
@@ -28,6 +26,18 @@ impl State {
             self.apply_mode_to_acl(ino);
         }
         self.attributes_reply(ino)
+    }
+}
+
+impl AttributeChanges {
+    /// Whether a file can get these attributes.
+    pub(super) fn check(&self) -> Result<(), Refusal> {
+        self.check_times()?;
+        checked_end(self.size.unwrap_or(0), 0).map(drop)
+    }
+
+    fn check_times(&self) -> Result<(), Refusal> {
+        if is_valid(self.atime) && is_valid(self.mtime) { Ok(()) } else { Err(Refusal::Invalid) }
     }
 }
 

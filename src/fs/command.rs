@@ -246,6 +246,45 @@ pub enum Command {
         offset: u64,
         length: u32,
     },
+    /// Only for root.
+    Restore(RestoreStep),
+}
+
+/// A step of a restore. Quotas judge only the last one, which makes the tree visible (see `restore`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreStep {
+    /// Create an inode with these attributes. A file gets the body.
+    Make {
+        parent: Ino,
+        name: Name,
+        node: NewNode,
+        changes: AttributeChanges,
+        length: u32,
+    },
+    Write {
+        ino: Ino,
+        offset: u64,
+        length: u32,
+    },
+    Link {
+        ino: Ino,
+        parent: Ino,
+        name: Name,
+    },
+    /// Give the subdirectory `inner` the free name `to`.
+    Rename {
+        directory: Ino,
+        name: Name,
+        inner: Ino,
+        to: Name,
+    },
+    /// As [`Command::ExchangeEntries`]. The directory gets this quota; with `None` it keeps its own, which must hold.
+    Exchange {
+        directory: Ino,
+        name: Name,
+        inner: Ino,
+        quota: Option<Quota>,
+    },
 }
 
 /// How much may be below a directory. `None`: any amount.
@@ -303,7 +342,7 @@ impl Command {
         match self {
             Command::MakeNameless { .. } | Command::LinkNameless { .. } => 3,
             Command::SetQuota { .. } | Command::ExchangeEntries { .. } => 5,
-            Command::Overwrite { .. } => 6,
+            Command::Overwrite { .. } | Command::Restore(_) => 6,
             _ => FORMAT_MIN,
         }
     }
@@ -320,7 +359,10 @@ impl Command {
             | Command::Overwrite { length, .. }
             | Command::Append { length, .. }
             | Command::Replace { length, .. }
-            | Command::Put { length, .. } => u64::from(*length),
+            | Command::Put { length, .. }
+            | Command::Restore(RestoreStep::Make { length, .. } | RestoreStep::Write { length, .. }) => {
+                u64::from(*length)
+            }
             _ => 0,
         }
     }
@@ -338,6 +380,7 @@ impl Command {
             Command::Allocate { mode, .. } => !matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse),
             Command::Rename { mode, .. } => matches!(mode, RenameMode::Whiteout),
             Command::SetAcl { acl, .. } => acl.is_some(),
+            Command::Restore(step) => !matches!(step, RestoreStep::Rename { .. } | RestoreStep::Exchange { .. }),
             Command::OpenSession { .. }
             | Command::KeepAlive { .. }
             | Command::CloseSession

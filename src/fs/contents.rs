@@ -17,15 +17,20 @@ impl State {
     pub(super) fn write(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
         self.file(ino)?;
         let end = checked_end(offset, u64::from(length))?;
+        self.check_range(ino, (offset, end), length.into())?;
+        self.put_data(entry, ino, (offset, end), length);
+        self.attributes_reply(ino)
+    }
+
+    /// Put the first `length` bytes of the entry's body into this range of a file.
+    pub(super) fn put_data(&mut self, entry: &Entry, ino: Ino, (offset, end): (u64, u64), length: u32) {
         if length > 0 {
-            self.check_range(ino, (offset, end), length.into())?;
             self.update_content(entry, ino, |state, size| {
                 state.punch_hole(ino, offset, end);
                 state.put_extent(ino, offset, Extent { length, index: entry.index, offset: 0 });
                 size.max(end)
             });
         }
-        self.attributes_reply(ino)
     }
 
     pub(super) fn overwrite(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {

@@ -19,7 +19,13 @@ use bytes::Bytes;
 
 impl State {
     pub(super) fn exchange_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) -> Outcome {
-        self.check_exchange(outer, name, inner)?;
+        self.check_exchange(outer, name, inner, EXCHANGED_BYTES_MAX)?;
+        self.check_exchanged_totals(outer, inner)?;
+        self.swap_entries(entry, outer, name, inner);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn swap_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) {
         let beside = self.derived.total(outer).minus(self.weight(inner));
         self.without_totals(|state| {
             state.remove_name(entry, outer, name);
@@ -34,7 +40,6 @@ impl State {
         if let Some(totals) = &mut self.derived.totals {
             totals.set(inner, beside);
         }
-        Ok(Reply::Done)
     }
 
     /// What an exchange may touch: each name in one of the directories may appear in the other one.
@@ -44,7 +49,8 @@ impl State {
         [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names.flat_map(both))
     }
 
-    fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino) -> Result<(), Refusal> {
+    /// `bytes_max`: the limit of the names in both directories.
+    pub(super) fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino, bytes_max: usize) -> Result<(), Refusal> {
         self.linked_directory(outer)?;
         self.lookup_expected(outer, name, Some(inner))?;
         self.directory(inner)?;
@@ -52,11 +58,11 @@ impl State {
             return Err(Refusal::NameTaken);
         }
         let bytes = |(name, _): (Name, Dentry)| name.as_bytes().len().saturating_add(EXCHANGED_NAME_BYTES);
-        let mut left = EXCHANGED_BYTES_MAX;
+        let mut left = bytes_max;
         for entry in self.entries_of(outer).chain(self.entries_of(inner)) {
             left = left.checked_sub(bytes(entry)).ok_or(Refusal::TooManyLinks)?;
         }
-        self.check_exchanged_totals(outer, inner)
+        Ok(())
     }
 
     /// What is below `outer` stays the same as a whole; only a quota of `inner` may be exceeded.

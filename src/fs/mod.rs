@@ -9,10 +9,10 @@
 //! |---|---|
 //! | `types`, `command`, `reply`, `query`, `words` | the interface: basic types, commands, results, queries, virtual attributes |
 //! | `canon`, `summed` | canonical bytes and their hash; a map that maintains the hash of its contents |
-//! | `inode`, `records`, `locks`, `totals`, `derived`, `state` | the data, its numbered invariants, and changes of single items |
+//! | `inode`, `records`, `locks`, `totals`, `derived`, `last_places`, `state` | the data, its numbered invariants, and changes of single items |
 //! | `quotas` | limits on what is below a directory |
 //! | `xattrs`, `acl`, `contents`, `ranges`, `attributes` | changes of one inode |
-//! | `orphans`, `names`, `rename`, `exchange`, `expiry`, `cas` | changes of the tree |
+//! | `orphans`, `names`, `rename`, `exchange`, `expiry`, `cas`, `restore` | changes of the tree |
 //! | `locking`, `sessions`, `nodes`, `apply` | lock commands, client sessions, nodes of the cluster; applying a log entry |
 //! | `virtuals`, `paths`, `listings`, `room`, `answers` | reads |
 //! | `subtree` | a directory as the whole tree, for clients that may use nothing else |
@@ -45,6 +45,7 @@ mod exchange;
 mod expiry;
 mod export;
 mod inode;
+mod last_places;
 mod listings;
 mod locking;
 mod locks;
@@ -58,6 +59,7 @@ mod ranges;
 mod records;
 mod rename;
 mod reply;
+mod restore;
 mod room;
 mod sessions;
 mod state;

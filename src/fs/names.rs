@@ -84,16 +84,24 @@ impl State {
     /// `nameless`: also accept an inode without a name.
     pub(super) fn link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name), nameless: bool) -> Outcome {
         let inode = self.inode(ino)?;
-        match inode {
-            _ if inode.is_directory() => return Err(Refusal::NotPermitted),
-            _ if !inode.is_linked() && !nameless => return Err(Refusal::NoSuchName),
-            _ if inode.nlink >= self.links_max() => return Err(Refusal::TooManyLinks),
+        if !inode.is_linked() && !inode.is_directory() && !nameless {
+            return Err(Refusal::NoSuchName);
+        }
+        self.check_link(ino, (parent, name), self.links_max())?;
+        self.check_new_name(parent, Total::file(inode.allocated()))?;
+        self.add_link(entry, ino, (parent, name))
+    }
+
+    pub(super) fn check_link(&self, ino: Ino, (parent, name): (Ino, &Name), links_max: u32) -> Result<(), Refusal> {
+        match self.inode(ino)? {
+            inode if inode.is_directory() => return Err(Refusal::NotPermitted),
+            inode if inode.nlink >= links_max => return Err(Refusal::TooManyLinks),
             _ => self.linked_directory(parent)?,
         };
-        if self.dentry(parent, name).is_some() {
-            return Err(Refusal::NameTaken);
-        }
-        self.check_new_name(parent, Total::file(inode.allocated()))?;
+        self.dentry(parent, name).map_or(Ok(()), |_| Err(Refusal::NameTaken))
+    }
+
+    pub(super) fn add_link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name)) -> Outcome {
         self.remove_holders(ino);
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
@@ -106,7 +114,7 @@ impl State {
             return Err(Refusal::IsDirectory);
         }
         self.remove_name(entry, parent, name);
-        self.drop_link(entry, ino);
+        self.drop_link(entry, parent, ino);
         Ok(Reply::Done)
     }
 
@@ -125,7 +133,7 @@ impl State {
             return Err(Refusal::NotEmpty);
         }
         self.remove_name(entry, parent, name);
-        self.drop_link(entry, ino);
+        self.drop_link(entry, parent, ino);
         Ok(Reply::Done)
     }
 
@@ -187,12 +195,12 @@ impl State {
         });
     }
 
-    /// Update an inode after one of its names was removed. A directory has only one.
-    pub(super) fn drop_link(&mut self, entry: &Entry, ino: Ino) {
+    /// Update an inode after one of its names was removed from `parent`. A directory has only one.
+    pub(super) fn drop_link(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
-        self.orphan_if_unlinked(ino);
+        self.orphan_if_unlinked(parent, ino);
     }
 
     /// Remove all names of an inode.
@@ -202,7 +210,7 @@ impl State {
             self.derived.recount_names(&self.derived.names_below(ino), self.weight(ino), Total::ZERO);
         }
         self.without_totals(|state| links.iter().for_each(|(parent, name)| state.remove_name(entry, *parent, name)));
-        links.iter().for_each(|_| self.drop_link(entry, ino));
+        links.iter().for_each(|(parent, _)| self.drop_link(entry, *parent, ino));
     }
 
     /// All names of an inode, with their directories, in the order of the directories' numbers.
@@ -257,7 +265,7 @@ fn inherited_deadline(entry: &Entry, directory: &Inode) -> Option<ClusterTime> {
     }
 }
 
-fn inode_kind(node: &NewNode) -> Result<InodeKind, Refusal> {
+pub(super) fn inode_kind(node: &NewNode) -> Result<InodeKind, Refusal> {
     Ok(match node {
         NewNode::File => InodeKind::EMPTY_FILE,
         NewNode::Directory => InodeKind::EMPTY_DIRECTORY,

@@ -22,11 +22,12 @@ impl State {
         self.holds.range((session, from)..=(session, Ino(u64::MAX))).map(|((_, ino), ())| *ino)
     }
 
-    /// Called after a name of this inode was removed.
-    pub(super) fn orphan_if_unlinked(&mut self, ino: Ino) {
+    /// Called after a name of this inode was removed from `parent`.
+    pub(super) fn orphan_if_unlinked(&mut self, parent: Ino, ino: Ino) {
         if self.inodes.get(&ino).is_none_or(|inode| inode.is_linked()) {
             return;
         }
+        self.last_places.insert(ino, parent);
         let holders: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
         if holders.is_empty() {
             return self.delete_inode(ino);
@@ -48,6 +49,7 @@ impl State {
         if self.orphans.remove(&ino).is_none() {
             return;
         }
+        self.last_places.remove(ino, |directory| self.inodes.contains(&directory));
         let sessions: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
         for session in sessions {
             self.holds.remove(&(session, ino));
@@ -81,5 +83,6 @@ impl State {
         self.locks.forget(ino);
         self.put_quota(ino, None);
         self.remove_inode(ino);
+        self.last_places.remove(ino, |directory| self.inodes.contains(&directory));
     }
 }

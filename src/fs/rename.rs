@@ -100,7 +100,7 @@ impl State {
         match replaced {
             Some(other) => {
                 self.replace_dentry(entry, to.parent, &to.name, moved);
-                self.drop_link(entry, other);
+                self.drop_link(entry, to.parent, other);
             }
             None => self.add_name(entry, to.parent, &to.name, moved),
         }

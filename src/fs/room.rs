@@ -33,6 +33,18 @@ impl State {
         Ok(found.take(QUOTAS_ANSWER_MAX.min(limit as usize)).map(|(ino, quota)| self.quota_use(*ino, *quota)).collect())
     }
 
+    /// For each quota, the share of it that is used: of the bytes or of the files, whichever is larger. In thousandths.
+    pub fn quota_shares(&self) -> impl Iterator<Item = u64> + '_ {
+        let share = |used: u64, limit: Option<u64>| {
+            let share = u128::from(used).saturating_mul(1000).checked_div(limit?.into())?;
+            Some(u64::try_from(share).unwrap_or(u64::MAX))
+        };
+        self.quotas.iter().filter(|(ino, _)| self.linked_directory(**ino).is_ok()).map(move |(ino, quota)| {
+            let used = self.derived.total(*ino);
+            share(used.bytes, quota.bytes).max(share(used.files, quota.files)).unwrap_or(0)
+        })
+    }
+
     fn quota_use(&self, ino: Ino, quota: Quota) -> QuotaUse {
         let (path, Total { files, bytes }) = (self.path_of(ino), self.derived.total(ino));
         QuotaUse { ino, path: path.into(), quota, bytes, files }

@@ -12,6 +12,7 @@ use super::canon::hash_of;
 use super::command::Quota;
 use super::derived::Derived;
 use super::inode::{Inode, InodeKind};
+use super::last_places::LastPlaces;
 use super::locks::Locks;
 use super::records::{Dentry, Extent, NodeRecord, Session};
 use super::reply::{Outcome, Refusal, Reply};
@@ -74,6 +75,7 @@ pub struct State {
     /// Since format 5.
     pub(super) quotas: Summed<Ino, Quota>,
     pub(super) derived: Derived,
+    pub(super) last_places: LastPlaces,
 }
 
 /// The log entry that is being applied: its position, its times, and who sent the request.
@@ -142,12 +144,18 @@ impl State {
             locks: Locks::default(),
             quotas: Summed::default(),
             derived: Derived::default(),
+            last_places: LastPlaces::default(),
         }
     }
 
     /// The format whose rules apply. If it is above [`FORMAT`](super::FORMAT), this build must not apply further entries.
     pub fn format(&self) -> u32 {
         self.format
+    }
+
+    /// Whether no file was ever created, and no client is connected.
+    pub fn is_unused(&self) -> bool {
+        self.next_ino == Ino::ROOT.0.saturating_add(1) && self.sessions.len() == 0
     }
 
     /// Index of the last entry applied.

@@ -9,19 +9,22 @@
 //! * The directory is what its path refers to at the time of each request. If it is renamed, the client finds nothing until the
 //!   path exists again.
 //! * An inode with several names lies within the directory if one of them does. The others are not counted as links.
-//! * An inode without a name has no place. The caller knows whether this client has used it before, see [`Orphans`].
+//! * An inode without a name lies within the directory if the client has used it before ([`Orphans`]), and its last name was there.
+//!   If that is not known, the client must have seen its present content: it may have been moved out, and then written to.
+//! * Quotas do not judge the steps of a restore. But with such a client, they end at twice the quota.
 //! * Numbers of inodes and versions are those of the whole tree, so they show how much happens elsewhere, and nothing else.
 //! * Whoever opens, creates or locks something remains unknown, also within the directory: sessions name machines.
 
-use super::command::{Command, LockMode, Request};
+use super::command::{Command, LockMode, Request, RestoreStep};
 use super::derived::Branch;
-use super::query::{Answer, LockHolder, Query, Space, Usage};
+use super::query::{Answer, Details, LockHolder, Query, QuotaUse, Space, Usage};
 use super::reply::Refusal;
 use super::state::State;
 use super::touched::{Object, at_most};
 use super::types::{Attributes, FileKind, Ino, LogIndex, Name, SessionId};
 use super::words::{self, Virtual};
 use crate::limits::OBJECTS_MAX;
+use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -125,10 +128,15 @@ impl Subtree<'_> {
         let inode = self.state.inode(*ino)?;
         match self.names_to(*ino) {
             Some(names) => found.extend(names),
-            None if !inode.is_linked() && (self.shows_all() || (self.orphans)(*ino, inode.version)) => {}
+            None if !inode.is_linked() && (self.shows_all() || self.shows_orphan(*ino, inode.version)) => {}
             None => return Err(Refusal::NoSuchInode),
         }
         Ok(())
+    }
+
+    fn shows_orphan(&self, ino: Ino, version: LogIndex) -> bool {
+        let was_within = self.state.last_places.above(ino).any(|directory| self.branch.contains(directory));
+        (self.orphans)(ino, if was_within { LogIndex(0) } else { version })
     }
 
     fn shows_all(&self) -> bool {
@@ -176,7 +184,12 @@ impl Subtree<'_> {
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
             Query::Usage => Ok(Answer::Usage(Usage::default())),
             // They name other clients, and files by their full paths.
-            Query::Sessions { .. } | Query::Locks { .. } | Query::Quotas { .. } => Err(Refusal::NotPermitted),
+            Query::Sessions { .. } | Query::Locks { .. } => Err(Refusal::NotPermitted),
+            Query::Quotas { below, after, limit } => {
+                let quotas = self.state.quotas_below(*below, *after, *limit)?;
+                Ok(Answer::Quotas(quotas.into_iter().map(|quota| self.shown_quota(quota)).collect()))
+            }
+            Query::Details { ino } if *ino == self.root => self.root_details().map(Answer::Details),
             Query::Space { .. } => match self.state.answer(query)? {
                 Answer::Space(space) => Ok(Answer::Space(Space { usage: Usage::default(), ..space })),
                 other => Ok(other),
@@ -193,6 +206,24 @@ impl Subtree<'_> {
             | Query::LockStanding { .. }
             | Query::Details { .. } => self.state.answer(query),
         }
+    }
+
+    /// The number of the inode stays, because the client continues its list after it.
+    fn shown_quota(&self, quota: QuotaUse) -> QuotaUse {
+        let path = match quota.path.strip_prefix(self.state.path_of(self.root).as_slice()) {
+            Some(b"") => Bytes::from_static(b"/"),
+            Some(inside) => Bytes::copy_from_slice(inside),
+            None => quota.path,
+        };
+        QuotaUse { path, ..quota }
+    }
+
+    /// The client cannot ask whether a directory above its own was moved.
+    fn root_details(&self) -> Result<Details, Refusal> {
+        let details = self.state.details(self.root)?;
+        let above = self.state.derived.upwards(self.root).filter_map(|ino| self.state.inodes.get(&ino));
+        let moved = above.map(|directory| directory.moved()).fold(details.moved, LogIndex::max);
+        Ok(Details { moved, ..details })
     }
 
     /// As in POSIX paths; the parent of the directory is the directory.
@@ -241,11 +272,21 @@ impl Subtree<'_> {
     fn admit(&self, command: &Command) -> Dependent<Result<Command, Refusal>> {
         let (mut command, mut found) = (command.clone(), self.above.clone());
         // As for the root of the tree.
+        for ino in inodes_of(&mut command).into_iter().filter(|ino| **ino == self.root) {
+            *ino = Ino::ROOT;
+        }
         if let Command::SetExpiry { ino: Ino::ROOT, .. }
         | Command::SetEphemeral { ino: Ino::ROOT, .. }
-        | Command::SetQuota { ino: Ino::ROOT, .. } = command
+        | Command::SetQuota { ino: Ino::ROOT, .. }
+        | Command::Restore(RestoreStep::Exchange { directory: Ino::ROOT, quota: Some(_), .. }) = command
         {
             return Dependent::refused(Refusal::NotPermitted);
+        }
+        if matches!(command, Command::Restore(_))
+            && command.grows()
+            && !self.state.is_within_twice_the_quotas(self.root)
+        {
+            return Dependent::refused(Refusal::QuotaExceeded);
         }
         let releases = releases_locks(&command);
         for ino in inodes_of(&mut command) {
@@ -298,7 +339,8 @@ pub fn only_reads(request: &Request) -> bool {
         | Command::Node(_)
         | Command::MakeNameless { .. }
         | Command::LinkNameless { .. }
-        | Command::ExchangeEntries { .. } => false,
+        | Command::ExchangeEntries { .. }
+        | Command::Restore(_) => false,
     }
 }
 
@@ -345,6 +387,13 @@ fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::Rename { from, to, .. } => vec![&mut from.parent, &mut to.parent],
         Command::CopyRange { from, to, .. } => vec![from, to],
         Command::ExchangeEntries { directory, inner, .. } => vec![directory, inner],
+        Command::Restore(step) => match step {
+            RestoreStep::Make { parent: ino, .. } | RestoreStep::Write { ino, .. } => vec![ino],
+            RestoreStep::Link { ino, parent, .. } => vec![ino, parent],
+            RestoreStep::Rename { directory, inner, .. } | RestoreStep::Exchange { directory, inner, .. } => {
+                vec![directory, inner]
+            }
+        },
         Command::Write { ino, .. }
         | Command::Overwrite { ino, .. }
         | Command::Append { ino, .. }

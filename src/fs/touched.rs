@@ -7,7 +7,7 @@
 //! name, and the number of the inode behind it need not be known. Whatever touches a name also touches its directory. So for a
 //! file with many names, the directories stand for most of them.
 
-use super::command::{Command, Request};
+use super::command::{Command, Request, RestoreStep};
 use super::query::{Answer, Query};
 use super::reply::Refusal;
 use super::state::State;
@@ -34,7 +34,8 @@ impl Command {
             Command::CloseSession
             | Command::EndSession { .. }
             | Command::Expire { .. }
-            | Command::ExchangeEntries { .. } => return None,
+            | Command::ExchangeEntries { .. }
+            | Command::Restore(RestoreStep::Exchange { .. }) => return None,
             Command::OpenSession { .. }
             | Command::Tick
             | Command::Node(_)
@@ -46,11 +47,17 @@ impl Command {
             Command::Make { parent, name, .. }
             | Command::Unlink { parent, name, .. }
             | Command::RemoveDirectory { parent, name, .. }
-            | Command::Put { parent, name, .. } => named(parent, name).into(),
-            Command::Link { ino, parent, name } | Command::LinkNameless { ino, parent, name } => {
+            | Command::Put { parent, name, .. }
+            | Command::Restore(RestoreStep::Make { parent, name, .. }) => named(parent, name).into(),
+            Command::Link { ino, parent, name }
+            | Command::LinkNameless { ino, parent, name }
+            | Command::Restore(RestoreStep::Link { ino, parent, name }) => {
                 [&named(parent, name)[..], &[Object::Inode(*ino)]].concat()
             }
             Command::Rename { from, to, .. } => [named(&from.parent, &from.name), named(&to.parent, &to.name)].concat(),
+            Command::Restore(RestoreStep::Rename { directory, name, to, .. }) => {
+                [named(directory, name), named(directory, to)].concat()
+            }
             Command::CopyRange { from, to, .. } => vec![Object::Inode(*from), Object::Inode(*to)],
             Command::Write { ino, .. }
             | Command::Overwrite { ino, .. }
@@ -65,7 +72,8 @@ impl Command {
             | Command::SetExpiry { ino, .. }
             | Command::SetDefaultTtl { ino, .. }
             | Command::SetEphemeral { ino, .. }
-            | Command::SetQuota { ino, .. } => vec![Object::Inode(*ino)],
+            | Command::SetQuota { ino, .. }
+            | Command::Restore(RestoreStep::Write { ino, .. }) => vec![Object::Inode(*ino)],
         })
     }
 }
@@ -80,7 +88,8 @@ impl State {
     pub fn touched_up_to(&self, request: &Request, limit: usize) -> Option<Vec<Object>> {
         match &request.command {
             Command::Expire { ino, .. } => at_most(limit, self.around(*ino)),
-            Command::ExchangeEntries { directory, inner, .. } => {
+            Command::ExchangeEntries { directory, inner, .. }
+            | Command::Restore(RestoreStep::Exchange { directory, inner, .. }) => {
                 at_most(limit, self.touched_by_exchange(*directory, *inner))
             }
             Command::CloseSession => at_most(limit, self.touched_by_end(request.session)),

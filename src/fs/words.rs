@@ -6,8 +6,8 @@
 //! Deliberately absent: clocks. A `ttl` remains a duration and `expires` a wall time until apply converts them to cluster time.
 //!
 //! Decisions:
-//! * Values are neither trimmed nor guessed. An almost valid value is refused, because a lenient parser could make a file expire
-//!   at the wrong time.
+//! * Every usual spelling that has one meaning is accepted: any letter case, white space, any order. Nothing is guessed, because a
+//!   wrong guess could delete a file: a time without a zone is refused, and so is a number that is no likely Unix time.
 //! * Durations and sizes have the same syntax everywhere, also on the command line and in mount options.
 //! * `0` as `ttl`, `default-ttl` or `expires` clears the value, so that a script that means "never" does not delete its file.
 //!   Cost: no file can expire at the epoch. `0` in a quota means that there is no limit, as for all quota tools.
@@ -22,6 +22,10 @@ use bytes::Bytes;
 use std::time::UNIX_EPOCH;
 
 const SECOND_NS: u64 = 1_000_000_000;
+/// Numbers that can be meant as a Unix time: the years 2001 to 5138. Others are durations, years, dates, or milliseconds.
+const UNIX_TIMES: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
+/// The last second of the year 9999, which scripts use for "never".
+const UNIX_TIME_LAST: u64 = 253_402_300_799;
 
 /// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,6 +67,23 @@ impl Virtual {
     }
 }
 
+/// What to write into an attribute, for a user whose value was refused. `name` has the prefix.
+pub fn advice(name: &[u8]) -> &'static str {
+    match virtual_name(name).and_then(Virtual::named) {
+        Some(Virtual::Cas) => "use a version, optionally ttl=DURATION, a newline, and the content",
+        Some(Virtual::ReplaceIf) => "use a version, such as 912",
+        Some(Virtual::Ttl | Virtual::DefaultTtl) => "use a duration, such as 30 (seconds), 5min, 1h30m or 7d",
+        Some(Virtual::Expires) => {
+            "use a future date (2027-12-25), a time with its zone (2027-12-25T18:00:00+01:00), or seconds since 1970 \
+             (date +%s); for a duration, use user.keelfs.ttl"
+        }
+        Some(Virtual::Ephemeral) => "use the word session",
+        Some(Virtual::Quota) => "use a size, a number of files, or both, such as 10G files=100000",
+        Some(_) => "it can only be read",
+        None => "the attributes that can be set are cas, replace-if, ttl, expires, default-ttl, ephemeral and quota",
+    }
+}
+
 /// The name without the prefix `user.keelfs.` or its alias `keelfs.`. `None` for a name without either.
 pub fn virtual_name(name: &[u8]) -> Option<&[u8]> {
     name.strip_prefix(b"user.keelfs.").or_else(|| name.strip_prefix(b"keelfs."))
@@ -87,7 +108,9 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         Virtual::DefaultTtl => {
             Command::SetDefaultTtl { ino, ttl_ns: Some(parse_duration_ns(value)?).filter(|ns| *ns > 0) }
         }
-        Virtual::Ephemeral if value == b"session" => Command::SetEphemeral { ino, ephemeral: true },
+        Virtual::Ephemeral if value.trim_ascii().eq_ignore_ascii_case(b"session") => {
+            Command::SetEphemeral { ino, ephemeral: true }
+        }
         Virtual::Ephemeral => return Err(Refusal::Invalid),
         Virtual::Quota => Command::SetQuota { ino, quota: parse_quota(value)? },
         Virtual::Version | Virtual::Change | Virtual::Owner | Virtual::LockGen | Virtual::Locks | Virtual::Info => {
@@ -122,53 +145,54 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
 /// Parse a duration to nanoseconds, rounded up; at most 584 years. Examples: `30` (seconds), `500ms`, `5m`, `2h`, `7d`, `2w`,
 /// `1.5h`, `1h30m`. The units are those of the crate `humantime`, whose own parser panics if the sum overflows.
 pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
+    let text = text.trim_ascii();
     if let Some(seconds) = quantity(text, SECOND_NS) {
         return Ok(seconds);
     }
     let (mut total, mut rest) = (0u64, text);
+    let (mut has_months, mut has_capitals) = (false, false);
     loop {
         let (number, remainder) = split_where(rest, |b| !is_numeric(b));
-        let (unit, remainder) =
-            split_where(remainder.trim_ascii_start(), |b| b.is_ascii_digit() || b.is_ascii_whitespace());
+        let (unit, remainder) = split_where(remainder.trim_ascii_start(), |b| b.is_ascii_digit() || is_separator(b));
+        has_months |= unit == b"M";
+        has_capitals |= unit != b"M" && unit.iter().any(u8::is_ascii_uppercase);
         let part = time_unit_ns(unit).and_then(|unit_ns| quantity(number, unit_ns));
         total = part.and_then(|ns| total.checked_add(ns)).ok_or(Refusal::Invalid)?;
-        if remainder.is_empty() {
-            return Ok(total);
+        rest = split_where(remainder, |b| !is_separator(b)).1;
+        if rest.is_empty() {
+            // Who writes `1H30M` hardly means months.
+            return if has_months && has_capitals { Err(Refusal::Invalid) } else { Ok(total) };
         }
-        rest = remainder.trim_ascii_start();
     }
 }
 
-/// Parse a size to bytes. Examples: `4096`, `64K`, `4M` or `4MiB` (multiples of 1024), `4MB` (of 1000).
+/// Parse a size to bytes. Examples: `4096`, `64K`, `4M` or `4 MiB` (multiples of 1024), `4MB` (of 1000).
 pub fn parse_size(text: &[u8]) -> Result<u64, Refusal> {
-    let (number, unit) = split_where(text, |b| !is_numeric(b));
-    let unit_bytes = match unit {
-        b"" | b"B" => 1,
-        b"k" | b"K" | b"KiB" => 1 << 10,
-        b"m" | b"M" | b"MiB" => 1 << 20,
-        b"g" | b"G" | b"GiB" => 1 << 30,
-        b"t" | b"T" | b"TiB" => 1 << 40,
-        b"kB" | b"KB" => 1_000,
-        b"MB" => 1_000_000,
-        b"GB" => 1_000_000_000,
-        b"TB" => 1_000_000_000_000,
+    let (number, unit) = split_where(text.trim_ascii(), |b| !is_numeric(b));
+    let unit = unit.trim_ascii_start().to_ascii_lowercase();
+    let (power, base) = match unit.as_slice() {
+        b"" | b"b" | b"byte" | b"bytes" => (b'b', 1_u64),
+        [power] | [power, b'i'] | [power, b'i', b'b'] if *power != b'b' => (*power, 1024),
+        [power, b'b'] if *power != b'b' => (*power, 1000),
         _ => return Err(Refusal::Invalid),
     };
-    quantity(number, unit_bytes).ok_or(Refusal::Invalid)
+    let power = (0..).zip(b"bkmgtp").find(|(_, letter)| **letter == power);
+    power.and_then(|(power, _)| quantity(number, base.checked_pow(power)?)).ok_or(Refusal::Invalid)
 }
 
-/// As in systemd, `m` is a minute and `M` a month.
+/// As in systemd, `m` is a minute and `M` a month. All other units may have any letter case.
 fn time_unit_ns(unit: &[u8]) -> Option<u64> {
-    Some(match unit {
+    let unit = if unit == b"M" { b"month".into() } else { unit.to_ascii_lowercase() };
+    Some(match unit.as_slice() {
         b"ns" | b"nsec" | b"nanos" => 1,
         b"us" | b"usec" | b"\xc2\xb5s" => 1_000,
-        b"ms" | b"msec" | b"millis" => 1_000_000,
+        b"ms" | b"msec" | b"millis" | b"millisecond" | b"milliseconds" => 1_000_000,
         b"s" | b"sec" | b"secs" | b"second" | b"seconds" => SECOND_NS,
         b"m" | b"min" | b"mins" | b"minute" | b"minutes" => 60 * SECOND_NS,
         b"h" | b"hr" | b"hrs" | b"hour" | b"hours" => 3_600 * SECOND_NS,
         b"d" | b"day" | b"days" => 86_400 * SECOND_NS,
         b"w" | b"wk" | b"wks" | b"week" | b"weeks" => 604_800 * SECOND_NS,
-        b"M" | b"month" | b"months" => 2_630_016 * SECOND_NS,
+        b"month" | b"months" => 2_630_016 * SECOND_NS,
         b"y" | b"yr" | b"yrs" | b"year" | b"years" => 31_557_600 * SECOND_NS,
         _ => return None,
     })
@@ -188,6 +212,10 @@ fn is_numeric(b: u8) -> bool {
     b.is_ascii_digit() || b == b'.'
 }
 
+fn is_separator(b: u8) -> bool {
+    b.is_ascii_whitespace() || b == b','
+}
+
 /// Split before the first byte for which `found` returns true.
 fn split_where(text: &[u8], found: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|b| found(*b)).unwrap_or(text.len()))
@@ -201,27 +229,57 @@ pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     })
 }
 
-/// Parse the value of `user.keelfs.expires`: Unix seconds, or RFC 3339 as printed by `date -Is` and `date --rfc-3339=seconds`.
+/// Parse the value of `user.keelfs.expires`: Unix seconds, a date (it begins at 00:00 UTC), or a date and a time with its zone.
 /// Fractions of a second are rounded up, so that nothing expires early.
 pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
-    let unix_seconds = match parse_decimal(text) {
+    let text = text.trim_ascii();
+    let unix_seconds = match parse_decimal(text.strip_prefix(b"@").unwrap_or(text)) {
         Ok(0) => return Ok(ExpiryChange::Clear),
-        Ok(seconds) => i64::try_from(seconds).map_err(|_| Refusal::Invalid)?,
-        Err(_) => parse_rfc3339(text).ok_or(Refusal::Invalid)?,
+        Ok(seconds) if UNIX_TIMES.contains(&seconds) || seconds == UNIX_TIME_LAST => i64::try_from(seconds).ok(),
+        Ok(_) => None,
+        Err(_) => parse_date(text).or_else(|| parse_time(text)),
     };
-    Ok(ExpiryChange::At { unix_seconds })
+    Ok(ExpiryChange::At { unix_seconds: unix_seconds.ok_or(Refusal::Invalid)? })
 }
 
-/// Parse `SIZE`, `files=COUNT`, or both with a space between them.
-fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
-    let (size, files) = match text.iter().position(|b| *b == b' ') {
-        _ if text.starts_with(b"files=") => (None, Some(text)),
-        None => (Some(text), None),
-        Some(space) => (text.get(..space), text.get(space.saturating_add(1)..)),
+/// Parse `SIZE`, `files=COUNT`, or both.
+pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
+    const FILES: &[u8] = b"files";
+    let text = text.to_ascii_lowercase();
+    let (size, files) = match text.windows(FILES.len()).position(|word| word == FILES) {
+        None => (text.clone(), None),
+        Some(at) => {
+            let (before, setting) = text.split_at(at);
+            let count = value_of(FILES, setting).ok_or(Refusal::Invalid)?;
+            let (count, after) = split_where(count, |b| !b.is_ascii_digit());
+            let size = match (without_separators(before), without_separators(after)) {
+                (size, b"") => size,
+                // Not `files=10k`, and not `files=100,000`.
+                (b"", size)
+                    if after.first().is_some_and(|b| is_separator(*b)) && !size.iter().all(u8::is_ascii_digit) =>
+                {
+                    size
+                }
+                (b"", size) if after.starts_with(b" ") && !size.starts_with(b"0") && size.len() > 3 => size,
+                _ => return Err(Refusal::Invalid),
+            };
+            (size.to_vec(), Some(parse_decimal(count)?))
+        }
     };
-    let count = |text: &[u8]| text.strip_prefix(b"files=").ok_or(Refusal::Invalid).and_then(parse_decimal);
-    let (bytes, files) = (size.map(parse_size).transpose()?, files.map(count).transpose()?);
+    let bytes = (!size.is_empty() || files.is_none()).then(|| parse_size(&size)).transpose()?;
     Ok(Quota { bytes: bytes.filter(|limit| *limit > 0), files: files.filter(|limit| *limit > 0) })
+}
+
+/// What follows `KEY=`.
+fn value_of<'a>(key: &[u8], setting: &'a [u8]) -> Option<&'a [u8]> {
+    let (start, rest) = setting.trim_ascii_start().split_at_checked(key.len())?;
+    let value = rest.trim_ascii_start().strip_prefix(b"=")?;
+    start.eq_ignore_ascii_case(key).then(|| value.trim_ascii_start())
+}
+
+fn without_separators(text: &[u8]) -> &[u8] {
+    let text = text.trim_ascii();
+    text.strip_prefix(b",").or_else(|| text.strip_suffix(b",")).unwrap_or(text).trim_ascii()
 }
 
 /// A quota as [`set_attribute`] accepts it.
@@ -241,13 +299,10 @@ fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal>
     let newline = value.iter().position(|b| *b == b'\n').ok_or(Refusal::Invalid)?;
     let (line, rest) = value.split_at(newline);
     let content = rest.get(1..).unwrap_or_default();
-    let (version, expiry) = match line.iter().position(|b| *b == b' ') {
-        None => (line, ExpiryChange::Keep),
-        Some(space) => {
-            let (version, option) = line.split_at(space);
-            let duration = option.strip_prefix(b" ttl=").ok_or(Refusal::Invalid)?;
-            (version, parse_ttl(duration)?)
-        }
+    let (version, option) = split_where(line.trim_ascii(), |b| b.is_ascii_whitespace());
+    let expiry = match option {
+        b"" => ExpiryChange::Keep,
+        _ => parse_ttl(value_of(b"ttl", option).ok_or(Refusal::Invalid)?)?,
     };
     let expected = parse_version(version)?;
     let length = u32::try_from(content.len()).map_err(|_| Refusal::XattrTooLarge)?;
@@ -255,7 +310,7 @@ fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal>
 }
 
 fn parse_version(text: &[u8]) -> Result<LogIndex, Refusal> {
-    parse_decimal(text).map(LogIndex)
+    parse_decimal(text.trim_ascii()).map(LogIndex)
 }
 
 /// Parse decimal digits. Unlike `str::parse`, this accepts no sign.
@@ -266,26 +321,35 @@ fn parse_decimal(digits: &[u8]) -> Result<u64, Refusal> {
     std::str::from_utf8(digits).ok().and_then(|text| text.parse().ok()).ok_or(Refusal::Invalid)
 }
 
-/// Parse a date and time that ends with `Z` or an offset, to Unix seconds. Years 1970 to 9999.
-fn parse_rfc3339(text: &[u8]) -> Option<i64> {
-    let text = std::str::from_utf8(text).ok()?;
-    let (local, offset_seconds) = match text.strip_suffix('Z') {
-        Some(local) => (local, 0),
-        None => split_offset(text)?,
-    };
-    if local.ends_with('Z') {
-        return None;
-    }
-    let since = humantime::parse_rfc3339_weak(local).ok()?.duration_since(UNIX_EPOCH).ok()?;
-    let seconds = i64::try_from(since.as_secs()).ok()?.checked_add(i64::from(since.subsec_nanos() > 0))?;
-    seconds.checked_sub(offset_seconds)
+/// Parse `2027-12-25` to the Unix seconds of its beginning in UTC.
+pub fn parse_date(text: &[u8]) -> Option<i64> {
+    parse_utc(&[text.trim_ascii(), b"T00:00:00"].concat())
 }
 
-/// Split `2026-11-22T13:00:00+01:30` into the part before the offset, and the offset in seconds (east is positive).
-fn split_offset(text: &str) -> Option<(&str, i64)> {
-    let (local, offset) = text.split_at_checked(text.len().checked_sub(6)?)?;
-    let (sign, hours, minutes) = match offset.as_bytes() {
-        [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => (*sign, [*h1, *h2], [*m1, *m2]),
+/// Parse a date and a time with its zone, as `date -Is`, `date --rfc-3339=ns` and `date '+%F %T %Z'` print them, to Unix seconds.
+fn parse_time(text: &[u8]) -> Option<i64> {
+    let (date, rest) = text.split_at_checked("2027-12-25".len())?;
+    let rest = rest.strip_prefix(b"T").or_else(|| rest.strip_prefix(b"t")).or_else(|| rest.strip_prefix(b" "))?;
+    let (time, zone) = split_where(rest.trim_ascii_start(), |b| !is_numeric(b) && b != b':' && b != b',');
+    let time: Vec<u8> = time.iter().map(|b| if *b == b',' { b'.' } else { *b }).collect();
+    let seconds: &[u8] = if time.len() == "18:00".len() { b":00" } else { b"" };
+    parse_utc(&[date, b"T", &time, seconds].concat())?.checked_sub(parse_zone(zone.trim_ascii())?)
+}
+
+/// Years 1970 to 9999.
+fn parse_utc(text: &[u8]) -> Option<i64> {
+    let since = humantime::parse_rfc3339_weak(std::str::from_utf8(text).ok()?).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    i64::try_from(since.as_secs()).ok()?.checked_add(i64::from(since.subsec_nanos() > 0))
+}
+
+/// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones have several meanings.
+fn parse_zone(zone: &[u8]) -> Option<i64> {
+    let (sign, hours, minutes) = match *zone.to_ascii_uppercase() {
+        [b'Z'] | [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => return Some(0),
+        [sign @ (b'+' | b'-'), h1, h2] => (sign, [h1, h2], *b"00"),
+        [sign @ (b'+' | b'-'), h1, h2, m1, m2] | [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
+            (sign, [h1, h2], [m1, m2])
+        }
         _ => return None,
     };
     let (hours, minutes) = (parse_decimal(&hours).ok()?, parse_decimal(&minutes).ok()?);
@@ -293,7 +357,7 @@ fn split_offset(text: &str) -> Option<(&str, i64)> {
         return None;
     }
     let seconds = i64::try_from(hours.saturating_mul(60).saturating_add(minutes).saturating_mul(60)).ok()?;
-    Some((local, if sign == b'-' { seconds.saturating_neg() } else { seconds }))
+    Some(if sign == b'-' { seconds.saturating_neg() } else { seconds })
 }
 
 #[cfg(test)]
@@ -337,6 +401,12 @@ mod tests {
             ("1M", 2_630_016),
             ("1.5h", 5_400),
             ("2000ms", 2),
+            (" 30\n", 30),
+            ("30 S ", 30),
+            ("5 Min", 300),
+            ("30min 1H", 5_400),
+            ("1 hour, 30 minutes", 5_400),
+            ("1h30M", 3_600 + 30 * 2_630_016),
         ];
         for (text, seconds) in good {
             assert_eq!(parse_duration_ns(text.as_bytes()), Ok(seconds * SECOND_NS), "{text}");
@@ -355,12 +425,9 @@ mod tests {
             "1.",
             "1h30",
             "30 40s",
-            " 30",
-            "30 ",
-            "30s ",
+            "1H30M",
+            "1,5h",
             "18446744073s 1000000000ns",
-            "30\n",
-            "30S",
             "0x10",
             "٣",
             "18446744074",
@@ -384,12 +451,16 @@ mod tests {
             ("4m", 4 << 20),
             ("4MB", 4_000_000),
             ("1.5G", 3 << 29),
+            (" 4 M\n", 4 << 20),
+            ("4mi", 4 << 20),
+            ("4 gb", 4_000_000_000),
+            ("7 Bytes", 7),
             ("18446744073709551615", u64::MAX),
         ];
         for (text, bytes) in good {
             assert_eq!(parse_size(text.as_bytes()), Ok(bytes), "{text}");
         }
-        for text in ["", "M", "-1", "4 M", "4M/s", "4Mi", "4X", "4M4K", "18446744073709551616", "99999999T"] {
+        for text in ["", "M", "-1", "4 4", "4M/s", "4bb", "1,5G", "4X", "4M4K", "18446744073709551616", "99999999T"] {
             assert_eq!(parse_size(text.as_bytes()), Err(BAD), "{text:?}");
         }
     }
@@ -402,9 +473,14 @@ mod tests {
             ("ttl", "0", ExpiryChange::Clear),
             ("ttl", "0d", ExpiryChange::Clear),
             ("expires", "0", ExpiryChange::Clear),
-            ("expires", "1", at(1)),
+            ("expires", "@1795353252\n", at(1_795_353_252)),
+            ("expires", "2026-11-22", at(1_795_305_600)),
+            ("expires", "2026-11-22 13:14 utc", at(1_795_353_240)),
+            ("expires", "2026-11-22t13:14:12z", at(1_795_353_252)),
+            ("expires", "2026-11-22 14:14:12 +0100", at(1_795_353_252)),
+            ("expires", "2026-11-22T14:14:11,5+01", at(1_795_353_252)),
             ("expires", "1795353252", at(1_795_353_252)),
-            ("expires", "9223372036854775807", at(i64::MAX)),
+            ("expires", "253402300799", at(253_402_300_799)),
             ("expires", "2026-11-22T13:14:12Z", at(1_795_353_252)),
             ("expires", "2026-11-22T13:14:12.000000001Z", at(1_795_353_253)),
             ("expires", "2026-11-22 13:14:12+00:00", at(1_795_353_252)),
@@ -419,11 +495,15 @@ mod tests {
             "-1",
             "9223372036854775808",
             "tomorrow",
-            "2026-11-22",
+            "2027",
+            "3600",
+            "20271225",
+            "202712251800",
+            "1795353252000",
+            "2026-11-22 13:14:12 CST",
             "2026-13-22T13:14:12Z",
             "2026-11-22T13:14:12",
             "2026-11-22T13:14:12+24:00",
-            "2026-11-22T13:14:12+0100",
             "2026-11-22T13:14:12ZZ",
             "30s",
             " 1",
@@ -441,6 +521,7 @@ mod tests {
             ("5\nhello\n", 5, ExpiryChange::Keep, "hello\n"),
             ("5\n", 5, ExpiryChange::Keep, ""),
             ("18446744073709551615 ttl=30s\na b\nc", u64::MAX, after, "a b\nc"),
+            (" 5  TTL = 30 s\r\n ", 5, after, " "),
             ("0 ttl=0\n\n", 0, ExpiryChange::Clear, "\n"),
         ];
         for (value, version, expiry, content) in table {
@@ -448,24 +529,8 @@ mod tests {
             let replace = Command::Replace { ino: INO, expected, expiry, length: content.len() as u32 };
             assert_eq!(set("user.keelfs.cas", value), Ok((replace, Bytes::from(content))), "{value:?}");
         }
-        let bad = [
-            "",
-            "\n",
-            "5",
-            "5 hello",
-            "-5\n",
-            "+5\n",
-            "5 \n",
-            "5  ttl=1\n",
-            "5 ttl=\n",
-            "5 ttl=1 \n",
-            "5 TTL=1\n",
-            "5 ttl=1 ttl=2\n",
-            " 5\n",
-            "5\r\n",
-            "18446744073709551616\n",
-            "v5\n",
-        ];
+        let bad =
+            ["", "\n", "5", "5 hello", "-5\n", "+5\n", "5 ttl=\n", "5 ttl=1 ttl=2\n", "18446744073709551616\n", "v5\n"];
         for value in bad {
             assert_eq!(set("user.keelfs.cas", value), Err(BAD), "{value:?}");
         }
@@ -475,13 +540,13 @@ mod tests {
     fn the_other_attributes_accept_only_valid_values() {
         let version = Some(LogIndex(12));
         assert_eq!(command("replace-if", "12"), Ok(Command::SetReplaceIf { ino: INO, version }));
-        assert_eq!(command("replace-if", "12\n"), Err(BAD));
+        assert_eq!(command("replace-if", "12\n"), command("replace-if", "12"));
         assert_eq!(command("replace-if", ""), Err(BAD));
         let ttl_ns = Some(300 * SECOND_NS);
         assert_eq!(command("default-ttl", "5m"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns }));
         assert_eq!(command("default-ttl", "0"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns: None }));
-        assert_eq!(command("ephemeral", "session"), Ok(Command::SetEphemeral { ino: INO, ephemeral: true }));
-        for value in ["", "1", "Session", "session "] {
+        assert_eq!(command("ephemeral", "Session\n"), Ok(Command::SetEphemeral { ino: INO, ephemeral: true }));
+        for value in ["", "1", "sessions"] {
             assert_eq!(command("ephemeral", value), Err(BAD), "{value:?}");
         }
         for name in ["version", "change", "owner", "lock-gen", "locks", "info"] {
@@ -489,6 +554,20 @@ mod tests {
         }
         for name in ["", "x", "Version", "ttl ", "ttl.x"] {
             assert_eq!(command(name, "1"), Err(BAD), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn the_parts_of_a_quota_have_any_order() {
+        let quota = |bytes, files| Ok(Command::SetQuota { ino: INO, quota: Quota { bytes, files } });
+        for value in ["1K files=5", "files=5 1K", "1 kib, Files = 5\n", "FILES=5,1k", "1024 files=5", "files=5 1024"] {
+            assert_eq!(command("quota", value), quota(Some(1024), Some(5)), "{value:?}");
+        }
+        assert_eq!((command("quota", "files=5\n"), command("quota", "0")), (quota(None, Some(5)), quota(None, None)));
+        for value in
+            ["", "files", "files=", "files=10k", "files=100,000", "files=1 500", "1K files=5 2K", "files=1 files=2"]
+        {
+            assert_eq!(command("quota", value), Err(BAD), "{value:?}");
         }
     }
 

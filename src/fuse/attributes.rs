@@ -14,12 +14,15 @@ use super::call::{Call, bytes_of};
 use super::caller;
 use super::errno::of_refusal;
 use super::translate;
-use crate::fs::{AclKind, Command, Ino, Query, words};
+use crate::fs::{AclKind, Command, Ino, Query, Refusal, words};
 use bytes::Bytes;
 use fuser::Errno;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::time::UNIX_EPOCH;
 
+/// The log shows at most so much of a value that was refused, in bytes.
+const SHOWN_BYTES_MAX: usize = 60;
 const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 
@@ -36,11 +39,26 @@ impl Call {
             return self.set_acl(ino, kind, value).await;
         }
         let mode = translate::xattr_mode(flags)?;
-        let set = words::set_attribute(ino, name.as_bytes(), &value, mode);
+        let set = match words::set_attribute(ino, name.as_bytes(), &value, mode) {
+            Ok((Command::SetExpiry { .. }, _)) if is_past_date(&value) => Err(Refusal::Invalid),
+            set => set,
+        };
+        if set == Err(Refusal::Invalid) {
+            self.log_invalid(name, &value);
+        }
         let (command, body) = set.map_err(|refusal| of_refusal(&refusal))?;
         self.check_quota_change(&command)?;
         self.check_xattr_change(ino, name).await?;
         self.submit_with(command, body).await.map(drop)
+    }
+
+    /// The caller gets only an error number.
+    fn log_invalid(&self, name: &OsStr, value: &[u8]) {
+        // The rest of a `cas` is the content of a file.
+        let line = value.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let (shown, advice) = (line[..line.len().min(SHOWN_BYTES_MAX)].escape_ascii(), words::advice(name.as_bytes()));
+        let message = format!("cannot set {} to \"{shown}\": {advice}", name.as_bytes().escape_ascii());
+        self.mounted.warnings.warn(&message, &message);
     }
 
     pub async fn remove_xattr(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
@@ -90,6 +108,12 @@ impl Call {
     pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {
         bytes_of(self.query(Query::ReadLink { ino }).await?)
     }
+}
+
+/// A date begins at 00:00, so that of today would delete the file at once.
+fn is_past_date(value: &[u8]) -> bool {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    words::parse_date(value).is_some_and(|begins| begins.unsigned_abs() <= now)
 }
 
 /// The stored form of a name: an alias `keelfs.*` becomes `user.keelfs.*`, other names stay.

@@ -10,7 +10,8 @@ use super::lock_table::LockTable;
 use super::notifier::Notifier;
 use super::overlay::Overlay;
 use super::prefetch::Prefetch;
-use crate::fs::{Answer, Attributes, Command, Credentials, Ino, Query, Reply, SessionId};
+use super::root::Root;
+use crate::fs::{Answer, Attributes, Command, Credentials, FileKind, Ino, Query, Reply, SessionId};
 use crate::repeated::Repeated;
 use crate::volume::{Failure, Freshness, Volume};
 use bytes::Bytes;
@@ -23,8 +24,7 @@ use tokio::sync::Semaphore;
 /// What all requests of one mount share.
 pub struct Mounted {
     pub volume: Volume,
-    /// The directory of the tree that is mounted.
-    pub root: Ino,
+    pub root: Arc<Root>,
     pub handles: Arc<Handles>,
     pub notifier: Arc<Notifier>,
     pub cached_attributes: CachedAttributes,
@@ -48,7 +48,7 @@ pub struct Mounted {
 impl Mounted {
     /// The inode of a number that the kernel sent. The kernel gives the root of every mount the same number.
     pub fn ino(&self, number: INodeNo) -> Ino {
-        if number == INodeNo::ROOT { self.root } else { Ino(number.0) }
+        if number == INodeNo::ROOT { self.root.ino() } else { Ino(number.0) }
     }
 }
 
@@ -66,6 +66,33 @@ pub struct Call {
 impl Call {
     pub fn ino(&self, number: INodeNo) -> Ino {
         self.mounted.ino(number)
+    }
+
+    /// The same. If this is the root of a mount of a subdirectory, it is [looked up](super::root) again.
+    pub async fn current_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
+        let (root, mut at) = (&self.mounted.root, Ino::ROOT);
+        if number != INodeNo::ROOT || root.path.is_empty() {
+            return Ok(self.ino(number));
+        }
+        let path = || root.path.iter().map(|name| format!("/{}", name.as_bytes().escape_ascii())).collect::<String>();
+        for name in &root.path {
+            match self.query(Query::Lookup { parent: at, name: name.clone() }).await.and_then(attributes_of) {
+                Ok(found) if found.kind == FileKind::Directory => at = found.ino,
+                Err(errno) if ![Errno::ENOENT, Errno::ESTALE].contains(&errno) => return Err(errno),
+                _ => {
+                    let message = format!(
+                        "the mounted directory {} was moved or deleted; if it is created again, the mount shows the new one",
+                        path()
+                    );
+                    self.mounted.warnings.warn("root", message);
+                    return Ok(root.ino());
+                }
+            }
+        }
+        if root.set(at) {
+            tracing::warn!("the mounted directory {} was replaced: the mount shows the new one", path());
+        }
+        Ok(at)
     }
 
     pub fn volume(&self) -> &Volume {

@@ -89,7 +89,7 @@ impl Call {
             return Ok(false);
         }
         // The parent of a removed directory may be deleted, and the parent of the mount's root is outside the mount.
-        let parent = match ino == self.mounted.root {
+        let parent = match ino == self.mounted.root.ino() {
             true => None,
             false => self.query(Query::Parent { ino }).await.and_then(attributes_of).ok(),
         };

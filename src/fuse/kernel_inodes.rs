@@ -1,6 +1,7 @@
 //! What the kernel has of each inode, as far as the mount can tell. [`coherence`](super::coherence) explains why that matters,
 //! and acts on it.
 
+use super::root::Root;
 use crate::fs::{Attributes, FileKind, Ino, LogIndex};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -17,7 +18,7 @@ const PAGE_BYTES: u64 = 4096;
 
 pub struct KernelInodes {
     /// The kernel never forgets it.
-    root: Ino,
+    root: Arc<Root>,
     inodes: Mutex<HashMap<Ino, Box<KernelInode>>>,
 }
 
@@ -94,7 +95,7 @@ pub struct Update {
 }
 
 impl KernelInodes {
-    pub fn new(root: Ino) -> Arc<KernelInodes> {
+    pub fn new(root: Arc<Root>) -> Arc<KernelInodes> {
         Arc::new(KernelInodes { root, inodes: Mutex::default() })
     }
 
@@ -112,7 +113,7 @@ impl KernelInodes {
     }
 
     pub fn forget(&self, ino: Ino) {
-        if ino != self.root {
+        if ino != self.root.ino() {
             self.inodes.lock().remove(&ino);
         }
     }

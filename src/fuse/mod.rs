@@ -13,6 +13,7 @@
 //! | [`coherence`], [`kernel_inodes`] | how the kernel's copy of an inode stays current; what the mount knows of that copy |
 //! | [`cached_attributes`] | what the kernel may cache, and how it loses what has changed |
 //! | [`expiring`], [`notifier`] | the records and the notifications for that |
+//! | [`root`] | a mount of a subdirectory follows its path |
 //! | [`prefetch`] | when a listing is read ahead of lookups |
 //! | [`lock_table`], [`claims`] | the locks of this mount; files that only one mount at a time may lock |
 //! | [`activity`] | what the mount does, counted for monitoring |
@@ -60,6 +61,7 @@ mod permissions;
 mod prefetch;
 mod requests;
 mod respond;
+mod root;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -84,6 +86,7 @@ use kernel_inodes::KernelInodes;
 use lock_table::LockTable;
 use notifier::Notifier;
 use overlay::Overlay;
+use root::Root;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -150,14 +153,26 @@ impl Unserved {
 
     /// Start to serve requests. `root` is the directory of the tree that becomes the root of the mount. Blocks until the FUSE
     /// handshake is done.
-    pub fn serve(mut self, volume: Volume, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
+    pub fn serve(self, volume: Volume, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
+        self.serve_path(volume, (root, b""), runtime)
+    }
+
+    /// The same for the directory that is at this path now. Whenever another one is there, the mount shows that.
+    pub fn serve_path(
+        mut self,
+        volume: Volume,
+        (root, path): (Ino, &[u8]),
+        runtime: tokio::runtime::Handle,
+    ) -> Result<Mount, MountError> {
+        let root = Arc::new(Root::new(root, root::names(path)));
         let session_error = |error: std::io::Error| MountError::Session { why: error.to_string() };
         let Some(requests) = &self.requests else {
             return Err(MountError::Session { why: "it has been unmounted".into() });
         };
         let device = || requests.try_clone().map_err(session_error);
-        let (overlay, notifier) = (Arc::new(Overlay::default()), Arc::new(Notifier { device: device()?, root }));
-        let inodes = KernelInodes::new(root);
+        let (overlay, notifier) =
+            (Arc::new(Overlay::default()), Arc::new(Notifier { device: device()?, root: root.clone() }));
+        let inodes = KernelInodes::new(root.clone());
         let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
         let mounted = Arc::new(Mounted {
             cached_attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),

@@ -2,10 +2,12 @@
 //!
 //! fuser 0.19 lacks one of them, hides the result of another, and cannot send a third without data.
 
+use super::root::Root;
 use crate::fs::Ino;
 use fuser::{INodeNo, Version};
 use rustix::io::Errno;
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
 
 /// The first version of the kernel's protocol that has `FUSE_NOTIFY_PRUNE` (Linux 6.18).
 pub const PRUNES_SINCE: Version = Version(7, 45);
@@ -22,8 +24,7 @@ const STORE_BYTES_MAX: u64 = 1 << 30;
 
 pub struct Notifier {
     pub device: OwnedFd,
-    /// The directory of the tree that is mounted.
-    pub root: Ino,
+    pub root: Arc<Root>,
 }
 
 impl Notifier {
@@ -41,7 +42,7 @@ impl Notifier {
     }
 
     fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
-        let number = if ino == self.root { INodeNo::ROOT.0 } else { ino.0 };
+        let number = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
         self.send(NOTIFY_INVAL_INODE, &[number, offset, 0].map(u64::to_ne_bytes).concat())
     }
 

@@ -7,7 +7,7 @@
 use crate::fs::words;
 use crate::limits::BODY_BYTES_MAX;
 use crate::volume::Freshness;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -471,8 +471,9 @@ impl MountOptions {
                 self.retry.time = Some(retry(value).ok_or(expected)?);
             }
             ("metrics", _) => {
-                let expected = Some("an address and a port, as in metrics=127.0.0.1:9700");
-                self.metrics = Some(value.parse().map_err(|_| expected)?);
+                let expected = Some("an address or a known host name, and a port, as in metrics=127.0.0.1:9700");
+                let found = value.to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
+                self.metrics = Some(found.ok_or(expected)?);
             }
             ("metrics_password", _) if !value.starts_with('/') => return Err(Some("the absolute path of a file")),
             ("metrics_password", _) => self.metrics_password = Some(value.into()),

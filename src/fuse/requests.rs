@@ -158,12 +158,9 @@ impl Filesystem for Adapter {
     }
 
     fn opendir(&self, request: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.run(
-            request,
-            0,
-            DirectoryReply(reply),
-            move |call| async move { call.open_checked(call.ino(inode), 0).await },
-        );
+        self.run(request, 0, DirectoryReply(reply, inode), move |call| async move {
+            call.open_checked(call.ino(inode), 0).await
+        });
     }
 
     fn flush(&self, r: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
@@ -199,7 +196,7 @@ impl Filesystem for Adapter {
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.mounted.handles.close_directory(self.mounted.ino(inode), handle.0);
+        self.mounted.handles.close_directory(self.mounted.root.closed(inode, handle.0), handle.0);
         reply.ok();
     }
 
@@ -316,12 +313,19 @@ impl Filesystem for Adapter {
 
     fn getattr(&self, request: &Request, inode: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
         let handle = handle.map(|handle| handle.0);
-        self.run(request, 0, reply, move |call| async move { call.get_attributes(call.ino(inode), handle).await });
+        self.run(request, 0, reply, move |call| async move {
+            call.get_attributes(call.current_ino(inode).await?, handle).await
+        });
     }
 
     /// Like `getattr`, with the birth time.
     fn statx(&self, r: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
-        self.run(r, 0, reply, move |call| async move { call.get_attributes(call.ino(inode), None).await });
+        self.run(
+            r,
+            0,
+            reply,
+            move |call| async move { call.get_attributes(call.current_ino(inode).await?, None).await },
+        );
     }
 
     fn setattr(

@@ -10,8 +10,8 @@ use crate::limits::NAME_BYTES_MAX;
 use crate::volume::Capacity;
 use bytes::Bytes;
 use fuser::{
-    Errno, FileHandle, FopenFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyLock, ReplyLseek,
-    ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
+    Errno, FileHandle, FopenFlags, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyLock,
+    ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
 };
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ impl Mounted {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
         let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *asker)) == Some(true);
         // A handle that has lost its locks must not read cached pages.
-        let may_cache = is_settled && !(self.reads_pages && self.locks.is_locked(ino));
+        let may_cache = is_settled && !(self.reads_pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
         // Held until the reply is sent, so that no notification comes first.
         let held = may_cache.then(|| self.volume.hold_answers()).flatten();
         let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
@@ -97,7 +97,7 @@ respond!(ReplyData, Bytes, |reply, bytes| reply.data(&bytes));
 respond!(ReplyEntry, Entry, |reply, mounted, Entry { attributes, query, lookup, asker }| {
     lookup.sent();
     // A mount of a subdirectory finds its own root as `..`.
-    let ino = if attributes.ino == mounted.root { Ino::ROOT } else { attributes.ino };
+    let ino = if attributes.ino == mounted.root.ino() { Ino::ROOT } else { attributes.ino };
     let attr = file_attr(&Attributes { ino, ..attributes });
     let send = |time| reply.entry_with_ttls(&time, &Duration::ZERO, &attr, GENERATION);
     match query {
@@ -149,13 +149,19 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
 });
 
 /// The reply to `opendir`. It has no flags, because the kernel caches no listings.
-pub struct DirectoryReply(pub ReplyOpen);
+pub struct DirectoryReply(pub ReplyOpen, pub INodeNo);
 
 impl Respond for DirectoryReply {
     type With = Opened;
-    fn respond(self, outcome: Result<Opened, Errno>, _: &Mounted) {
+    fn respond(self, outcome: Result<Opened, Errno>, mounted: &Mounted) {
         match outcome {
-            Ok(opened) => self.0.opened(opened.open.into_handle(), FopenFlags::empty()),
+            Ok(opened) => {
+                let handle = opened.open.into_handle();
+                if self.1 == INodeNo::ROOT {
+                    mounted.root.note_open(handle.0, opened.attributes.ino);
+                }
+                self.0.opened(handle, FopenFlags::empty())
+            }
             Err(errno) => self.0.error(errno),
         }
     }

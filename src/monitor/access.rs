@@ -45,7 +45,7 @@ impl Password {
         }
         let mut bytes = Vec::new();
         file.take(PASSWORD_BYTES_MAX as u64 + 1).read_to_end(&mut bytes).map_err(|error| bad(error.to_string()))?;
-        match bytes.trim_ascii() {
+        match trimmed(&bytes) {
             b"" => Err(bad("the file is empty".into())),
             _ if bytes.len() > PASSWORD_BYTES_MAX => Err(bad(format!("it has more than {PASSWORD_BYTES_MAX} bytes"))),
             password => Ok(Password(password.into())),
@@ -62,8 +62,13 @@ impl Password {
         };
         // The user name contains no colon.
         let colon = credentials.iter().position(|byte| *byte == b':');
-        colon.is_some_and(|colon| credentials[colon + 1..].ct_eq(&self.0).into())
+        colon.is_some_and(|colon| trimmed(&credentials[colon + 1..]).ct_eq(&self.0).into())
     }
+}
+
+/// Without the byte order mark that some editors add. Prometheus sends it as part of the password.
+fn trimmed(password: &[u8]) -> &[u8] {
+    password.strip_prefix("\u{feff}".as_bytes()).unwrap_or(password).trim_ascii()
 }
 
 /// Who may use a server.
@@ -171,7 +176,7 @@ mod tests {
     fn a_password_file_is_private_and_not_empty() {
         let tmp = tempfile::tempdir().unwrap();
         let path = tmp.path().join("password");
-        std::fs::write(&path, " secret\n").unwrap();
+        std::fs::write(&path, "\u{feff} secret\r\n").unwrap();
         let mode = |mode| std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
         mode(0o640);
         assert!(Password::read(&path).unwrap_err().contains("chmod 600"));

@@ -3,21 +3,26 @@
 //! | file | contents |
 //! |---|---|
 //! | `report` | what each node says about itself |
-//! | `problems` | what needs attention, and what to do about it |
+//! | `problem`, `problems` | what needs attention, and what to do about it |
+//! | `setup` | nodes that accept other keys than the rest, or hold the format back |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
 //!
 //! Every asker gets the state of all nodes from the nodes themselves. So it does not matter which node serves the page, and the
 //! answer is right also while the nodes disagree.
 
+mod problem;
 mod problems;
 mod report;
+mod setup;
 #[cfg(test)]
 pub mod tests;
 mod watch;
 mod work;
 
-pub use problems::{Problem, Severity, damage, problems, summary};
-pub use report::{NodeReport, gather, leader, with_lags};
+pub use problem::{Problem, Severity};
+pub use problems::{damage, problems, summary};
+pub use report::{KeysReport, NodeReport, gather, leader, with_lags};
+pub use setup::setup;
 pub use watch::{Member, Overview, State, Storage, Watch};
 pub use work::{Rate, Rates};

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `/` | the document, with its style and script |
 //! | `/overview` | the state of all nodes, as JSON |
+//! | `/clients` | mounts, locks and quotas, as JSON |
 //! | `/list/PATH`, `/download/PATH` | the tree; see [`files`] |
 //!
 //! The document needs nothing else, so it continues to work when the node does not, and says so. Its script asks every two
@@ -12,6 +13,7 @@
 //! Names of files are chosen by users, and may contain markup. The script only ever sets text. If it did not, the policy
 //! (`Content-Security-Policy`) would still let the browser run no other script, and load nothing from elsewhere.
 
+mod clients;
 mod files;
 mod json;
 
@@ -39,6 +41,7 @@ pub fn routes(client: Client, volume: Volume) -> Router {
     Router::new()
         .route("/", get(document))
         .route("/overview", get(self::overview).with_state(overview))
+        .route("/clients", get(clients::clients).with_state(volume.clone()))
         .merge(files::routes(volume))
         .layer(map_response(protect))
 }

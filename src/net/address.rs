@@ -37,6 +37,7 @@ pub struct LookupError {
 impl FromStr for NodeAddress {
     type Err = String;
     fn from_str(text: &str) -> Result<NodeAddress, String> {
+        let text = text.trim();
         let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
         match (text.parse(), bare.parse::<IpAddr>()) {
             (Ok(address), _) => return Ok(NodeAddress::At(address)),

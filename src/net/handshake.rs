@@ -3,6 +3,7 @@
 use super::frame::{self, Direction, Frame};
 use super::identity::{Expulsion, Identity, Judge, NodeId, Start};
 use super::keys::Role;
+use super::lineage;
 use super::message::{KIND_HELLO, KIND_REFUSED, KIND_REJECTED, Message, Purpose};
 use super::tls;
 use crate::codec;
@@ -152,6 +153,14 @@ fn check_hello(
 ) -> std::result::Result<(), Denial> {
     let refused = |why: String| Err(Denial::Refused(why));
     let is_client_of_any_cluster = hello.cluster.is_nil() && hello.node.is_none();
+    if lineage::supersedes(own.cluster, hello.cluster) {
+        let expulsion = Expulsion::superseded(hello.cluster, own.cluster);
+        return Err(if hello.node.is_some() && proven != Some(Role::Client) {
+            Denial::Rejected(expulsion)
+        } else {
+            Denial::Refused(expulsion.why)
+        });
+    }
     if hello.cluster != own.cluster && !is_client_of_any_cluster {
         let (ours, theirs) = (own.cluster, hello.cluster);
         return refused(format!("cluster id mismatch: this node belongs to {ours}, the caller to {theirs}"));

@@ -47,12 +47,24 @@ pub trait Judge: Send + Sync + 'static {
 /// Why a start of a node may never take part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Expulsion {
-    /// `true`: the node was removed from the membership. `false`: its data directory has lost state.
+    /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or its cluster was replaced.
     pub removed: bool,
     pub why: String,
 }
 
+/// How the reason begins if the cluster was replaced. Nodes of all releases decode an expulsion, so it cannot have another field.
+const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
+
 impl Expulsion {
+    /// For a node whose cluster was [replaced](super::lineage).
+    pub(super) fn superseded(old: uuid::Uuid, new: uuid::Uuid) -> Expulsion {
+        Expulsion { removed: false, why: format!("{SUPERSEDED}{old} with cluster {new}") }
+    }
+
+    pub fn is_superseded(&self) -> bool {
+        self.why.starts_with(SUPERSEDED)
+    }
+
     /// The message that notifies the rejected node.
     pub(super) fn message(&self) -> Message {
         match codec::encode("expulsion", self) {

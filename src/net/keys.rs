@@ -26,7 +26,7 @@ pub use files::KeysError;
 
 use super::tls_error::describe;
 use certificate::Holder;
-use files::{AUTHORITY, CERTIFICATE, KEY, KeyTexts, Result, bad, certificates, failed};
+use files::{AUTHORITY, CERTIFICATE, KEY, KeyTexts, Result, bad, certificates, check_unencrypted, failed};
 use revoked::Revoked;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
@@ -35,13 +35,20 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
-use rustls::{ClientConfig, RootCertStore, ServerConfig};
+use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// How often a connection compares the expiry of its certificate with the clock, which may jump.
+const CLOCK_CHECK: Duration = Duration::from_secs(60);
+/// The end of the year 9999, in Unix seconds.
+const LAST_TIME: u64 = 253_402_300_799;
 
 /// The certificate, private key and trusted authority of a process. Clones share them, also after a reload.
 #[derive(Clone)]
@@ -56,14 +63,28 @@ pub struct Keys {
 struct Inner {
     holder: Holder,
     revoked: Arc<Revoked>,
+    verifier: Arc<dyn ClientCertVerifier>,
+    summary: Summary,
     client_config: Arc<ClientConfig>,
     server_config: Arc<ServerConfig>,
+}
+
+/// Which keys a process accepts, to compare it with others. The hashes have 48 bits, so that a metric holds them exactly.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+pub struct Summary {
+    pub authorities: u64,
+    pub authorities_hash: u64,
+    pub revoked: u64,
+    pub revoked_hash: u64,
+    /// The last reload has refused the files.
+    pub reload_failed: bool,
 }
 
 /// The other end of a connection, as its certificate proves it.
 #[derive(Clone)]
 pub(super) struct Peer {
     holder: Holder,
+    chain: Arc<[CertificateDer<'static>]>,
     /// Those of this process.
     keys: Keys,
 }
@@ -92,9 +113,13 @@ impl Keys {
         Ok(Keys { directory: directory.into(), ..keys })
     }
 
-    /// Read the same directory again. All clones then use the new keys for new connections, and connections with a key that is now
-    /// revoked end. On an error, nothing changes.
+    /// Read the same directory again. All clones then use the new keys for new connections, and connections that they would not
+    /// accept end. On an error, the previous keys stay in use.
     pub fn reload(&self) -> Result<()> {
+        self.try_reload().inspect_err(|_| self.inner.send_modify(|inner| inner.summary.reload_failed = true))
+    }
+
+    fn try_reload(&self) -> Result<()> {
         let new = Keys::read(&self.directory)?;
         if new.role() != self.role() {
             let (old, new) = (self.role(), new.role());
@@ -118,6 +143,7 @@ impl Keys {
     fn new(texts: &KeyTexts) -> Result<Keys> {
         let (authorities, chain) =
             (certificates(AUTHORITY, &texts.authority)?, certificates(CERTIFICATE, &texts.certificate)?);
+        check_unencrypted(KEY, &texts.key)?;
         let key =
             PrivateKeyDer::from_pem_slice(&texts.key).map_err(|why| KeysError(format!("{KEY} holds no key: {why}")))?;
         let (roots, provider) = (roots(&authorities)?, Arc::new(ring::default_provider()));
@@ -130,8 +156,18 @@ impl Keys {
         let revoked = Arc::new(revoked.unwrap_or_default());
         let mismatch = |why: rustls::Error| KeysError(format!("{CERTIFICATE} and {KEY} do not match: {why}"));
         let client = client_config(provider.clone(), roots, chain.clone(), key.clone_key()).map_err(mismatch)?;
-        let server = server_config(provider, verifier, chain, key).map_err(mismatch)?;
-        let inner = Inner { holder, revoked, client_config: Arc::new(client), server_config: Arc::new(server) };
+        let server = server_config(provider, verifier.clone(), chain, key).map_err(mismatch)?;
+        let (authorities, authorities_hash) = digest(authorities.iter().map(|authority| &authority[..]));
+        let (count, revoked_hash) = digest(revoked.0.keys().map(|serial| &serial[..]));
+        let summary = Summary { authorities, authorities_hash, revoked: count, revoked_hash, reload_failed: false };
+        let inner = Inner {
+            holder,
+            revoked,
+            verifier,
+            summary,
+            client_config: Arc::new(client),
+            server_config: Arc::new(server),
+        };
         Ok(Keys { directory: Path::new("").into(), inner: watch::Sender::new(inner) })
     }
 
@@ -142,6 +178,10 @@ impl Keys {
     /// What the holder may use. `None`: everything.
     pub fn limit(&self) -> Option<Arc<Limit>> {
         self.inner.borrow().holder.limit.clone()
+    }
+
+    pub fn summary(&self) -> Summary {
+        self.inner.borrow().summary
     }
 
     fn are_revoked(&self) -> bool {
@@ -159,7 +199,8 @@ impl Keys {
 
     /// The other end of a connection, from its verified certificate chain. `None`: the certificate names no role.
     pub(super) fn peer(&self, chain: Option<&[CertificateDer]>) -> Option<Peer> {
-        Some(Peer { holder: Holder::of(chain?.first()?)?, keys: self.clone() })
+        let chain: Arc<[_]> = chain?.iter().map(|certificate| certificate.clone().into_owned()).collect();
+        Some(Peer { holder: Holder::of(chain.first()?)?, chain, keys: self.clone() })
     }
 }
 
@@ -181,12 +222,43 @@ impl Peer {
         self.keys.inner.borrow().revoked.contains(&self.holder)
     }
 
-    /// Resolves when the other end's key is revoked.
-    pub(super) async fn revoked(&self) {
-        let mut inner = self.keys.inner.subscribe();
-        // Fails only if there are no keys any more; `self` has some.
-        let _ = inner.wait_for(|inner| inner.revoked.contains(&self.holder)).await;
+    /// Resolves, with the reason, when a handshake would no longer accept the other end: after a reload, or when its key expires.
+    pub(super) async fn refused(&self) -> String {
+        let mut changes = self.keys.inner.subscribe();
+        loop {
+            let verifier = changes.borrow_and_update().verifier.clone();
+            let verify = |time| verifier.verify_client_cert(&self.chain[0], &self.chain[1..], time);
+            if self.is_revoked() {
+                return "its key was revoked".into();
+            }
+            // The library tells the end of a certificate only in this error, which comes before all other checks.
+            let end = match verify(UnixTime::since_unix_epoch(Duration::from_secs(LAST_TIME))) {
+                Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+                    not_after.as_secs()
+                }
+                _ => LAST_TIME,
+            };
+            if let Err(why) = verify(UnixTime::now()) {
+                return describe(&why);
+            }
+            let expired = async {
+                while let Some(left) = end.checked_sub(UnixTime::now().as_secs()) {
+                    tokio::time::sleep(CLOCK_CHECK.min(Duration::from_secs(left + 1))).await;
+                }
+            };
+            // `changed` fails only if there are no keys any more; `self` has some.
+            tokio::select! {
+                _ = changes.changed() => {}
+                () = expired => {}
+            }
+        }
     }
+}
+
+/// The number of different items, and a hash of them that does not depend on their order.
+fn digest<'a>(items: impl Iterator<Item = &'a [u8]>) -> (u64, u64) {
+    let hashes: BTreeSet<u64> = items.map(xxh3_64).collect();
+    (hashes.len() as u64, hashes.iter().fold(0, |all, hash| all ^ hash) >> 16)
 }
 
 /// Reload the keys of this process on each SIGHUP; the signal no longer ends the process. Must be called within a tokio
@@ -203,16 +275,27 @@ pub fn reload_on_sighup(keys: Option<Keys>) -> std::io::Result<()> {
 
 /// Reload the keys of this process, if it has any, and log the result.
 pub async fn reload(keys: Option<Keys>) {
+    reload_or_explain(keys).await;
+}
+
+/// The same. Returns the error that was logged.
+pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
+    failure_of_reload(keys).await.inspect(|why| tracing::error!("{why}"))
+}
+
+async fn failure_of_reload(keys: Option<Keys>) -> Option<String> {
     let Some(keys) = keys else {
-        return tracing::info!("received SIGHUP: this process has no keys to reload");
+        tracing::info!("received SIGHUP: this process has no keys to reload");
+        return None;
     };
     let directory = keys.directory.clone();
     // Not on this thread: the directory may be in the tree that this process serves.
     match tokio::task::spawn_blocking(move || keys.reload()).await {
         Ok(Ok(())) => tracing::info!("reloaded the keys in {}: new connections use them", directory.display()),
-        Ok(Err(why)) => tracing::error!("{why}; the previous keys stay in use"),
-        Err(why) => tracing::error!("cannot reload the keys: {why}"),
+        Ok(Err(why)) => return Some(format!("{why}; the previous keys stay in use")),
+        Err(why) => return Some(format!("cannot reload the keys: {why}")),
     }
+    None
 }
 
 /// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same authority. Sessions are

@@ -245,7 +245,7 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
 
 impl Connection {
     /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the key of the other end is
-    /// revoked.
+    /// no longer accepted.
     fn run(Wire { read, write }: Wire, peer: Option<Peer>) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });
@@ -254,7 +254,7 @@ impl Connection {
             let why = tokio::select! {
                 why = write_requests(write, frames) => why,
                 why = read_responses(read, &task_pending) => why,
-                () = tls::revoked(peer) => "the key of this node was revoked".into(),
+                why = tls::no_longer_accepted(peer) => format!("this node is no longer accepted: {why}"),
             };
             task_pending.fail(why);
         });

@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `message` | messages, what links are for, and why a call can fail |
 //! | `identity` | who a process is, and whether it may take part |
+//! | `lineage` | which cluster a recovered one replaces |
 //! | `address`, `reach` | node addresses, their lookup, and the test that members reach a new node |
 //! | `wire`, `frame` | sockets, and how a message is laid out on them |
 //! | `keys`, `tls_error`, `tls` | certificates, and encryption with them |
@@ -36,6 +37,7 @@ mod frame;
 mod handshake;
 mod identity;
 pub mod keys;
+pub mod lineage;
 mod link;
 mod message;
 mod reach;
@@ -51,7 +53,7 @@ pub use identity::{Caller, Expulsion, Identity, Judge, NodeId, Start};
 pub use keys::{Keys, Limit, Role};
 pub use link::Link;
 pub use message::{Message, NetError, Purpose};
-pub use reach::{answer_at, reaches};
+pub use reach::{answer_at, is_hopeless, reaches};
 pub use server::{Handler, Server};
 pub use wire::{Dialer, Listener, Wire, dial_through};
 

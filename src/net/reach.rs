@@ -15,6 +15,13 @@ use uuid::Uuid;
 /// Time for the lookup, the connection and the token together.
 const REACH_TIME: Duration = Duration::from_secs(2);
 
+const TAKEN: &str = "another program listens there";
+
+/// Whether this reason from [`reaches`] would also hold once the new node runs. Nodes of all releases send it as text.
+pub fn is_hopeless(why: &str) -> bool {
+    why.contains(TAKEN) || why.contains("cannot look up")
+}
+
 /// Listen at this address and send the token to every caller, until the returned value is dropped.
 pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOnDropHandle<()>> {
     let listener = match TcpListener::bind(address.to_listen()).await {
@@ -43,7 +50,7 @@ pub async fn reaches(address: &NodeAddress, token: Uuid) -> Result<(), String> {
         let read = timeout(REACH_TIME / 2, stream.read_exact(&mut received)).await;
         match matches!(read, Ok(Ok(_))) && received == *token.as_bytes() {
             true => Ok(()),
-            false => Err("another program listens there".to_string()),
+            false => Err(TAKEN.to_string()),
         }
     };
     timeout(REACH_TIME, attempt).await.unwrap_or_else(|_| Err("no response".into()))

@@ -200,7 +200,7 @@ impl<H: Handler> Server<H> {
         let ended = tokio::select! {
             ended = self.read_requests(read, &caller, request_bytes, responses, disconnected) => ended,
             ended = write_frames(&mut write, &mut frames, WriteDeadline::MinimumRate) => ended,
-            () = tls::revoked(peer) => return self.refuse(address, "the caller's key was revoked"),
+            why = tls::no_longer_accepted(peer) => return self.refuse(address, &format!("the caller is no longer accepted: {why}")),
         };
         if let Err(e) = ended {
             tracing::debug!("the connection from {address} ended: {e}");

@@ -76,10 +76,10 @@ pub(super) async fn linger(read: &mut (impl AsyncRead + Unpin)) {
     let _ = tokio::time::timeout(LINGER_TIME, tokio::io::copy(read, &mut tokio::io::sink())).await;
 }
 
-/// Resolves when the key of the other end is revoked. `None`: it has none.
-pub(super) async fn revoked(peer: Option<Peer>) {
+/// Resolves, with the reason, when the key of the other end is no longer accepted. `None`: it has none.
+pub(super) async fn no_longer_accepted(peer: Option<Peer>) -> String {
     match peer {
-        Some(peer) => peer.revoked().await,
+        Some(peer) => peer.refused().await,
         None => std::future::pending().await,
     }
 }

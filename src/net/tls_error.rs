@@ -22,6 +22,9 @@ pub(super) fn describe(error: &TlsError) -> String {
             "the other end does not trust the authority that signed our certificate: we have keys of another cluster"
                 .into()
         }
+        TlsError::AlertReceived(AlertDescription::CertificateExpired) => {
+            "our certificate has expired, by the clock of the other end: make new keys with `keelfs keys`".into()
+        }
         TlsError::AlertReceived(why) => format!("the other end did not accept our certificate ({why:?})"),
         other => other.to_string(),
     }

@@ -15,8 +15,9 @@
 //! Cost: after the loss of a disk the node needs a new id (`member replace`); it cannot be repaired in place.
 
 use super::exit::{Exit, ExitError};
+use super::superseded;
 use crate::log::is_full;
-use crate::net::{NodeAddress, NodeId};
+use crate::net::{NodeAddress, NodeId, lineage};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
@@ -305,7 +306,20 @@ impl DataDirectory {
 
     /// Take this node out of its cluster, into a new one of which it is the only member.
     pub fn begin_new_cluster(&mut self) -> Result<(), ExitError> {
-        self.cluster = Uuid::new_v4();
+        self.begin_cluster(Uuid::new_v4())
+    }
+
+    /// The same for a cluster that [replaces](lineage) this one after its log entry `last`. If the node has not run since it began
+    /// such a cluster, it stays in that one.
+    pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
+        let is_repeated = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1)
+            && self.members.len() == 1;
+        self.begin_cluster(if is_repeated { self.cluster } else { lineage::successor(self.cluster, last) })?;
+        superseded::remove(&self.path).map_err(|e| not_written(&self.path, &e))
+    }
+
+    fn begin_cluster(&mut self, cluster: Uuid) -> Result<(), ExitError> {
+        self.cluster = cluster;
         self.members.retain(|node, _| *node == self.node);
         self.bootstrapped = true;
         self.write_identity()

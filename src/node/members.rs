@@ -4,6 +4,7 @@
 use super::exit::{Exit, ExitError};
 use super::fatal::Fatal;
 use super::identity::DataDirectory;
+use super::superseded;
 use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
 use crate::net::{Expulsion, Identity, NodeAddress, NodeId};
 use crate::pauses::until_next;
@@ -80,6 +81,9 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
 }
 
 fn handle_rejection(expulsion: Expulsion, mut directory: DataDirectory, fatal: &Fatal) {
+    if expulsion.is_superseded() {
+        return fatal.report(superseded::mark(&directory.path, &expulsion.why));
+    }
     if !expulsion.removed {
         return fatal.report(ExitError::new(Exit::Damaged, expulsion.why));
     }

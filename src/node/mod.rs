@@ -20,6 +20,7 @@ pub mod memory;
 mod moved;
 pub mod notify;
 pub mod signals;
+mod superseded;
 pub mod upkeep;
 
 pub use exit::{Exit, ExitError};
@@ -52,6 +53,9 @@ use uuid::Uuid;
 pub const VERSION: &str = env!("KEELFS_VERSION");
 /// Enough for the connections, and for the log segments of a terabyte of live data.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
+/// For a node with keys that also serves the cs733 protocol.
+pub const CS733_WARNING: &str = "the cs733 protocol checks neither keys nor permissions: whoever reaches its port, such as any user of \
+                                 this machine, can read and change all files in the top directory";
 /// The time limit of each step of a shutdown.
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -117,6 +121,7 @@ impl Claim {
     pub async fn new(options: NodeOptions) -> Result<Claim, ExitError> {
         let mut directory = DataDirectory::open(&options.data)?;
         directory.check_member()?;
+        superseded::check(&directory.path)?;
         check_keys(options.keys.as_ref())?;
         raise_open_files_limit();
         let lock = DirectoryLock::acquire(&directory.path)?;
@@ -125,6 +130,9 @@ impl Claim {
             Some(address) => Some(bind(address, "the cs733 protocol", &directory).await?),
             None => None,
         };
+        if cs733.is_some() && options.keys.is_some() {
+            tracing::warn!("{CS733_WARNING}");
+        }
         let metrics = match &options.metrics {
             Some(metrics) => Some(monitor::Server::bind(metrics).await.map_err(ExitError::setup)?),
             None => None,
@@ -170,6 +178,7 @@ impl Claim {
         let report = status.clone();
         let server = Server::new(replica.clone(), own.clone(), move || report());
         let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests());
+        let metrics = metrics.with(server.traffic(), options.keys.clone());
         server.report_metrics({
             let metrics = metrics.clone();
             move || metrics.text()
@@ -401,7 +410,7 @@ fn listen_address(directory: &DataDirectory, options: &NodeOptions) -> Result<So
 }
 
 /// A node needs the keys of a node: its peers do not accept those of a client.
-fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
+pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     match keys.map(Keys::role) {
         None | Some(Role::Node) => Ok(()),
         Some(Role::Client) => Err(ExitError::setup(

@@ -25,6 +25,11 @@ pub fn ready() {
     send("READY=1\nSTATUS=");
 }
 
+/// The end of a reload that has failed, for this reason.
+pub fn ready_despite(why: &str) {
+    send(&format!("READY=1\nSTATUS={}", why.replace('\n', " ")));
+}
+
 /// A reload begins. The time lets `Type=notify-reload` match this message to its request.
 pub fn reloading() {
     let now = clock_gettime(ClockId::Monotonic);

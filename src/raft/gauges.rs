@@ -1,9 +1,11 @@
 //! What only monitoring wants to know about a replica.
 
 use super::leases::LeaseHolders;
+use super::members::progress;
 use super::replica::Replica;
+use crate::net::NodeId;
 use crate::timings::Histogram;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 #[derive(Clone, Debug)]
 pub struct Gauges {
@@ -14,6 +16,8 @@ pub struct Gauges {
     /// How long the log's disk took to sync.
     pub syncs: Histogram,
     pub leases: LeaseHolders,
+    /// On the leader: how long ago each other member has responded. One that never has responded to this leader is missing.
+    pub silences: Vec<(NodeId, Duration)>,
 }
 
 impl Replica {
@@ -24,6 +28,7 @@ impl Replica {
             log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot),
             syncs: self.parts.log.syncs().histograms().next().map(|(_, histogram)| histogram).unwrap_or_default(),
             leases: self.parts.leases.holders(),
+            silences: progress::silences(&self.parts.reports.now()).collect(),
         }
     }
 }

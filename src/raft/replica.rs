@@ -130,6 +130,10 @@ impl Replica {
     /// many disks are full ([`super::members::disks`]). Refused requests are not proposed.
     pub async fn propose(&self, mut request: Request, body: Bytes) -> Result<Outcome, TryError> {
         self.leading()?;
+        if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
+            // After a failure, the proposal below fails as well, or the membership task tries again.
+            let _ = self.raise_format_boxed().await;
+        }
         if planted(Bug::CasNotAtomic) {
             decide_early(&self.state(), &mut request.command);
         }

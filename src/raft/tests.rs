@@ -159,7 +159,7 @@ impl Cluster {
                 directory: tempfile::tempdir().unwrap(),
                 disk,
                 address,
-                is_old: Arc::default(),
+                is_old: Arc::new(true.into()),
                 running: None,
             });
         }
@@ -171,6 +171,8 @@ impl Cluster {
         let opened = cluster.propose(Command::OpenSession { label: "test".into() }, Bytes::new()).await;
         let Ok(Reply::Session(session)) = opened else { panic!("{opened:?}") };
         cluster.session = session;
+        // They were old until now, so that the state has the oldest format. Tests raise it themselves.
+        cluster.nodes.iter().for_each(|node| node.is_old.store(false, Relaxed));
         cluster
     }
 

@@ -55,6 +55,10 @@ impl Views {
         Some(view.state.clone())
     }
 
+    pub fn contains(&self, at: LogIndex) -> bool {
+        self.kept.lock().contains_key(&at)
+    }
+
     /// One client no longer needs this view.
     pub fn end(&self, at: LogIndex) {
         let mut kept = self.kept.lock();

@@ -14,6 +14,8 @@
 //! * A session belongs to the key that has opened it. Its label shows which one, so all nodes know.
 //! * A deleted file that is still open has no place in the tree. The node remembers which files a key has used, and which
 //!   content it has seen. Cost: the mount loses such a file when it changes to another node.
+//! * A key reads and ends only the views that it has kept. Limited keys together get half of the views, so that they cannot
+//!   prevent the backup of the whole tree.
 
 use super::protocol::*;
 use super::results::{Capacity, Failure, Tried};
@@ -22,10 +24,11 @@ use super::status::NodeStatus;
 use crate::fs::{
     self, Answer, Attributes, Command, FileKind, Ino, LogIndex, Query, Refusal, Reply, SessionId, State, only_reads,
 };
-use crate::limits::SESSION_LABEL_BYTES_MAX;
+use crate::limits::{SESSION_LABEL_BYTES_MAX, VIEWS_MAX};
 use crate::net::{Limit, Message};
 use crate::raft::{MemberChanged, ReplicaStatus, Roster, RosterEntry, TryError, compute};
 use bytes::Bytes;
+use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
 use std::time::Instant;
@@ -39,11 +42,13 @@ pub struct Limited {
     server: Server,
     /// By key: the version of a file's content that was last seen with it.
     used: Arc<Cache<(u64, Ino), LogIndex>>,
+    /// The key and the index of each view that a backup has kept.
+    views: Arc<Mutex<Vec<(u64, LogIndex)>>>,
 }
 
 impl Limited {
     pub fn new(server: Server) -> Limited {
-        Limited { server, used: Arc::new(Cache::new(USED_MAX)) }
+        Limited { server, used: Arc::new(Cache::new(USED_MAX)), views: Arc::default() }
     }
 
     /// Answer one message, within the time that it allows. `key` identifies the key with this limit.
@@ -105,14 +110,14 @@ impl View<'_> {
             | Request::GetStatus(_)
             | Request::GetRoster(_)
             | Request::GetClock(_) => return Ok(server.answer(None, request, body).await),
-            // A view shows the whole tree.
-            Request::GetHash(_)
-            | Request::GetMembers(_)
-            | Request::CheckState(_)
-            | Request::KeepView(_)
-            | Request::EndView(_)
-            | Request::QueryView(_)
-            | Request::ReadView(_)
+            Request::KeepView(keep) => self.keep_view(keep).await,
+            Request::EndView(EndView { at }) => respond::<EndView>(Ok(self.end_view(at))),
+            Request::QueryView(QueryView { at, query }) => respond::<QueryView>(Ok(self.query_view(at, &query))),
+            Request::ReadView(read) => match self.query_view(read.at, &Query::Attributes { ino: read.range.ino }) {
+                Ok(_) => return Ok(server.answer(None, read.into(), body).await),
+                Err(refusal) => respond::<ReadView>(Ok(Err(refusal))),
+            },
+            Request::GetHash(_) | Request::GetMembers(_) | Request::CheckState(_) | Request::GetMetrics(_)
                 if self.sees_all() =>
             {
                 return Ok(server.answer(None, request, body).await);
@@ -124,11 +129,7 @@ impl View<'_> {
             Request::RenewLease(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
                 return Err("clients with a limited key keep no answers");
             }
-            Request::KeepView(_)
-            | Request::EndView(_)
-            | Request::QueryView(_)
-            | Request::ReadView(_)
-            | Request::GetHash(_)
+            Request::GetHash(_)
             | Request::GetMetrics(_)
             | Request::GetMembers(_)
             | Request::CheckState(_)
@@ -198,6 +199,37 @@ impl View<'_> {
             Ok(Ok(_)) => (response, body),
             _ => refused(Ok(Err(Refusal::NoSuchInode))),
         }
+    }
+
+    // --- backups
+
+    async fn keep_view(&self, keep: KeepView) -> Response {
+        let Limited { server, views, .. } = self.limited;
+        let (response, _) = server.answer(None, keep.into(), Bytes::new()).await;
+        let Response::View(Some(at)) = response else { return response };
+        let (mut kept, all) = (views.lock(), server.inner.replica.views());
+        kept.retain(|(_, at)| all.contains(*at));
+        if kept.len() >= VIEWS_MAX / 2 {
+            all.end(at);
+            return Response::View(None);
+        }
+        kept.push((self.key, at));
+        response
+    }
+
+    fn end_view(&self, at: LogIndex) -> Option<LogIndex> {
+        let mut kept = self.limited.views.lock();
+        let own = kept.iter().position(|view| *view == (self.key, at))?;
+        kept.swap_remove(own);
+        self.limited.server.inner.replica.views().end(at);
+        Some(at)
+    }
+
+    fn query_view(&self, at: LogIndex, query: &Query) -> Result<Answer, Refusal> {
+        let is_own = self.limited.views.lock().contains(&(self.key, at));
+        let state =
+            is_own.then(|| self.limited.server.inner.replica.views().get(at)).flatten().ok_or(Refusal::SessionEnded)?;
+        compute(|| state.subtree(&self.limit.path, &|_, _| false)?.answer(query).value)
     }
 
     // --- changes
@@ -275,9 +307,9 @@ fn outline(status: NodeStatus) -> NodeStatus {
     NodeStatus { cluster, node, address, version, pid, incarnation, run, holds, mounts, cs733, replica }
 }
 
-/// The addresses of the nodes, which a client needs when its node fails.
+/// The addresses of the nodes, which a client needs when its node fails, and which of them respond.
 fn addresses(roster: Roster) -> Roster {
-    let entry = |entry| RosterEntry { incarnation: None, holds: 0, lag: None, answers: None, ..entry };
+    let entry = |entry| RosterEntry { incarnation: None, holds: 0, lag: None, ..entry };
     let nodes = roster.nodes.into_iter().map(|(node, known)| (node, entry(known))).collect();
     Roster { nodes, ..roster }
 }

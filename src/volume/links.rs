@@ -3,6 +3,7 @@
 use super::protocol::{Call, Response};
 use crate::net::{Identity, Link, Message, NetError, NodeId, Purpose};
 use crate::raft::TryError;
+use crate::repeated::Repeated;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -43,11 +44,12 @@ pub(super) struct To {
 pub(super) struct Links {
     own: Identity,
     open: Mutex<BTreeMap<To, Link>>,
+    refusals: Repeated,
 }
 
 impl Links {
     pub(super) fn new(own: Identity) -> Links {
-        Links { own, open: Mutex::default() }
+        Links { own, open: Mutex::default(), refusals: Repeated::default() }
     }
 
     /// Send one request, and wait for the response with its body.
@@ -90,7 +92,13 @@ impl Links {
         match self.call(to, message, deadline).await {
             Ok((response, body)) => Ok((C::from_response(response)?, body)),
             Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
-            Err(error) => Err(lost(&error)),
+            Err(error) => {
+                // Waiting does not help, and the programs on a mount get only an error number.
+                if let (NetError::Handshake { why, .. }, None) = (&error, self.own.node) {
+                    self.refusals.warn(why, &error);
+                }
+                Err(lost(&error))
+            }
         }
     }
 }

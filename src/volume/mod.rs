@@ -46,7 +46,7 @@ pub use client::{Client, NoAddress};
 pub use limited::Limited;
 pub use protocol::{Freshness, Head, KIND_FIRST};
 pub use results::{Capacity, Failure};
-pub use server::Server;
+pub use server::{Server, Traffic};
 pub use status::NodeStatus;
 pub use view::View;
 

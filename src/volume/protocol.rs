@@ -449,17 +449,9 @@ impl From<TryError> for Response {
 
 /// Refuse a body that does not belong to the command. The state machine checks everything else.
 pub(super) fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal> {
-    let length = match command {
-        Command::Write { length, .. }
-        | Command::Overwrite { length, .. }
-        | Command::Append { length, .. }
-        | Command::Replace { length, .. }
-        | Command::Put { length, .. } => *length as usize,
-        _ => 0,
-    };
     match body.len() {
         bytes if bytes > BODY_BYTES_MAX => Err(Refusal::FileTooLarge),
-        bytes if bytes != length => Err(Refusal::Invalid),
+        bytes if bytes as u64 != command.body_length() => Err(Refusal::Invalid),
         _ => Ok(()),
     }
 }

@@ -18,6 +18,7 @@ use crate::timings::Timings;
 use bytes::Bytes;
 use futures_util::{FutureExt, TryFutureExt};
 use std::future::pending;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout_at};
@@ -47,9 +48,17 @@ pub(super) struct Inner {
     pub(super) own: Identity,
     pub(super) status: Box<dyn Fn() -> NodeStatus + Send + Sync>,
     requests: Arc<Timings>,
+    traffic: Arc<Traffic>,
     metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
     /// Held during a check of the state: it cannot be stopped, and it occupies one of the threads that read the log.
     checking: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The data of files that clients have sent to a node, and got from it, in bytes.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    pub written: AtomicU64,
+    pub read: AtomicU64,
 }
 
 /// The response to one request. Its type is checked by the compiler.
@@ -57,27 +66,22 @@ pub(super) fn respond<C: Call>(result: Result<C::Response, TryError>) -> Respons
     C::to_response(result)
 }
 
-/// The same for a response with bytes of a file.
-fn respond_with_bytes<C: Call<Response = Result<H, Refusal>>, H>(read: Tried<(H, Bytes)>) -> (Response, Bytes) {
-    match read {
-        Ok(Ok((head, bytes))) => (respond::<C>(Ok(Ok(head))), bytes),
-        Ok(Err(refusal)) => (respond::<C>(Ok(Err(refusal))), Bytes::new()),
-        Err(error) => (respond::<C>(Err(error)), Bytes::new()),
-    }
-}
-
 impl Server {
     pub fn new(replica: Replica, own: Identity, status: impl Fn() -> NodeStatus + Send + Sync + 'static) -> Server {
         let leader = Arc::new(LeaderPath::new(own.clone(), replica.clone()));
         let reader = Reader::new(replica.clone(), leader.clone());
         let (status, requests) = (Box::new(status), Arc::new(Timings::new(REQUEST_TYPES)));
-        let (metrics, checking) = (OnceLock::new(), Arc::default());
-        Server { inner: Arc::new(Inner { replica, leader, reader, own, status, requests, metrics, checking }) }
+        let (metrics, checking, traffic) = (OnceLock::new(), Arc::default(), Arc::default());
+        Server { inner: Arc::new(Inner { replica, leader, reader, own, status, requests, traffic, metrics, checking }) }
     }
 
     /// The answered requests by type.
     pub fn requests(&self) -> Arc<Timings> {
         self.inner.requests.clone()
+    }
+
+    pub fn traffic(&self) -> Arc<Traffic> {
+        self.inner.traffic.clone()
     }
 
     /// What to answer to a request for metrics. Only the first call counts.
@@ -142,7 +146,7 @@ impl Server {
             }
             Request::ReadFile(ReadFile { range, freshness, wait_ms }) => {
                 let read = reader.read(range, freshness, self.patience(deadline(wait_ms))).boxed();
-                return respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await);
+                return self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await);
             }
             Request::FetchBody(FetchBody { part }) => {
                 // An entry that is not applied here may not be committed. Its body may then differ from the committed one.
@@ -205,9 +209,8 @@ impl Server {
             }
             Request::LeasedRead(LeasedRead { range, wait_ms }) => {
                 let read = reader.read_kept(range, self.patience(deadline(wait_ms))).boxed();
-                return respond_with_bytes::<LeasedRead, _>(
-                    self.unless_leaderless(Freshness::Linearizable, read).await,
-                );
+                return self
+                    .respond_with_bytes::<LeasedRead, _>(self.unless_leaderless(Freshness::Linearizable, read).await);
             }
             Request::GetClock(_) => {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -223,10 +226,26 @@ impl Server {
             }
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::ReadView(ReadView { at, range, wait_ms }) => {
-                return respond_with_bytes::<ReadView, _>(reader.read_view(at, range, deadline(wait_ms)).boxed().await);
+                return self
+                    .respond_with_bytes::<ReadView, _>(reader.read_view(at, range, deadline(wait_ms)).boxed().await);
             }
         };
         (response, Bytes::new())
+    }
+
+    /// As [`respond`], for a response with bytes of a file.
+    fn respond_with_bytes<C: Call<Response = Result<H, Refusal>>, H>(
+        &self,
+        read: Tried<(H, Bytes)>,
+    ) -> (Response, Bytes) {
+        match read {
+            Ok(Ok((head, bytes))) => {
+                self.inner.traffic.read.fetch_add(bytes.len() as u64, Relaxed);
+                (respond::<C>(Ok(Ok(head))), bytes)
+            }
+            Ok(Err(refusal)) => (respond::<C>(Ok(Err(refusal))), Bytes::new()),
+            Err(error) => (respond::<C>(Err(error)), Bytes::new()),
+        }
     }
 
     /// Look at this node's state, as fresh as requested. `look` returns also what its result depends on.
@@ -289,9 +308,16 @@ impl Server {
     }
 
     pub(super) async fn submit(&self, request: fs::Request, body: Bytes, deadline: Instant) -> Tried<Reply> {
+        let replica = &self.inner.replica;
+        let is_too_new = || request.command.format() > replica.state().format();
+        // A new cluster gets its format before its first session, which has the number of the entry that has opened it.
+        if is_too_new() && !replica.wait_applied(fs::LogIndex(request.session.0), self.patience(deadline)).await {
+            return Err(TryError::NoMajority);
+        }
+        self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
         let refused = match may_be_proposed(&request, &body) {
             // The leader may run an earlier release, which could not read the command.
-            Ok(()) if request.command.format() > self.inner.replica.state().format() => Some(Refusal::Unsupported),
+            Ok(()) if is_too_new() => Some(Refusal::Unsupported),
             checked => checked.err(),
         };
         match refused {

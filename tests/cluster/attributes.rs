@@ -225,10 +225,11 @@ fn a_renewal_wins_over_the_removal_that_an_old_leader_had_pending() {
     let old = cluster.wait_for_leader(None);
     let path = cluster.at(old % 5 + 1).join("lease");
     fs::write(&path, "x").expect("a write");
-    xattr::set(&path, "ttl", "6").expect("a lifetime");
+    xattr::set(&path, "ttl", "20").expect("a lifetime");
+    let past_deadline = Instant::now() + Duration::from_secs(22);
     cluster.signal(old, "STOP");
     xattr::set(&path, "ttl", "1h").expect("a renewal under the next leader");
-    std::thread::sleep(Duration::from_secs(8));
+    std::thread::sleep(past_deadline.saturating_duration_since(Instant::now()));
     cluster.signal(old, "CONT");
     cluster.expect_agreement();
     for node in 1..=5 {

@@ -1,12 +1,11 @@
 //! `keelfs backup` and `keelfs restore`: the same tree again, in another cluster and from GNU tar, while programs change the original.
 
 use crate::common::process::{Finished, run};
-use crate::common::{Cluster, keelfs, wait_for, xattr};
+use crate::common::{Cluster, keelfs, xattr};
 use rustix::fs::{
     AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, makedev, mknodat,
     utimensat,
 };
-use rustix::io::Errno;
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsStr;
 use std::fs::{self, File, Permissions};
@@ -65,7 +64,7 @@ fn manifest(top: &Path) -> Manifest {
 }
 
 /// The attributes that every file system lists, with their values.
-fn attributes(path: &Path) -> BTreeMap<String, Vec<u8>> {
+pub fn attributes(path: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut names = vec![0; 65_536];
     let length = llistxattr(path, &mut names[..]).expect("the attributes");
     let names = names[..length].split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(<[u8]>::to_vec);
@@ -288,8 +287,6 @@ fn change(tree: &Path) {
 fn an_increment_has_what_changed_and_a_damaged_archive_changes_nothing() {
     let cluster = Cluster::start(1, [1]);
     let mount = cluster.at(1);
-    // A new cluster begins with the oldest format. An increment is small only with one that records what was moved.
-    wait_for("the newest format", || (xattr::set(mount, "quota", "0") != Err(Errno::OPNOTSUPP)).then_some(()));
     let tree = mount.join("tree");
     for directory in ["", "deleted/deep", "kept/deep", "moved/deep"] {
         fs::create_dir_all(tree.join(directory)).expect("a directory");
@@ -335,7 +332,7 @@ fn an_increment_has_what_changed_and_a_damaged_archive_changes_nothing() {
         fs::write(&damaged, &intact[..length]).expect("an archive");
         refused(&damaged, "/copy", if length < 1024 { "cannot restore" } else { "truncated" });
     }
-    for position in [3000, 300_000, intact.len() - 1500] {
+    for position in [3000, 300_000, intact.len() - 450] {
         let mut bytes = intact.clone();
         bytes[position] ^= 1;
         fs::write(&damaged, bytes).expect("an archive");

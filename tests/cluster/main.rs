@@ -1,14 +1,18 @@
 //! Tests of the finished binary as operators use it, with real processes, mounts and failures.
 //!
 //! Each test starts its own cluster. `cargo test --test cluster -- --nocapture` prints the steps. The tests need `/dev/fuse`, the
-//! right to mount, `git`, `sqlite3` and `ip`.
+//! right to mount, and the programs that `scripts/test` installs.
 //!
 //! No test asserts how fast something is. What must happen is awaited with a generous limit. The only promised lower bound, that
 //! nothing expires early, is measured from before the call.
 
 #[path = "../common/mod.rs"]
 mod common;
+#[allow(dead_code, reason = "these tests use only a part")]
+#[path = "../common/rng.rs"]
+mod rng;
 
+mod archives;
 mod attributes;
 mod backup;
 mod churn;
@@ -32,13 +36,17 @@ mod operating;
 mod package;
 mod page;
 mod quotas;
+mod recovery;
 mod remount;
 mod resources;
 mod rights;
 mod rot;
+mod shell;
+mod slips;
 mod stalls;
 mod storage;
 mod strangers;
 mod tls;
 mod tools;
+mod trees;
 mod uploads;

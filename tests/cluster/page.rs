@@ -113,6 +113,21 @@ fn shows_only_what_everybody_may_read(port: u16) {
     }
 }
 
+fn shows_locks_without_private_names(root: &Path, port: u16) -> [fs::File; 2] {
+    let files =
+        [root.join("open").join(MARKUP), root.join("passage/inside")].map(|path| fs::File::open(path).expect("a file"));
+    files.iter().for_each(|file| file.lock().expect("a lock"));
+    let clients = json(port, "/clients");
+    let paths: Vec<_> =
+        clients["locks"]["rows"].as_array().expect("locks").iter().map(|lock| lock["path"].as_str()).collect();
+    assert_eq!(paths, [None, Some(&*format!("/open/{MARKUP}"))], "{clients}");
+    assert!(
+        clients["clients"]["rows"][0]["client"].as_str().is_some_and(|client| client.contains("mount")),
+        "{clients}"
+    );
+    files
+}
+
 #[test]
 fn the_status_page_shows_all_nodes_and_the_files_that_everybody_may_read() {
     let base = free_ports();
@@ -127,10 +142,12 @@ fn the_status_page_shows_all_nodes_and_the_files_that_everybody_may_read() {
     let again = wait_for("rates", || Some(json(port, "/overview")).filter(|overview| !overview["rates"].is_null()));
     assert!(again["storage"]["files"].as_u64() > Some(10), "{again}");
 
+    let _locks = shows_locks_without_private_names(cluster.at(1), port);
     top(&cluster);
     let Some(mut browser) = Browser::start() else { return };
     browser.open(&format!("http://127.0.0.1:{port}/"));
     browser.wait_until("document.querySelector('h2')?.textContent == 'Healthy'");
+    browser.wait_until("document.querySelector('[aria-label=Locks]')?.textContent.includes('/open/<img src=x')");
     browser.run("location.hash = '#/files/open/'");
     // Text and no element, in a table of three rows.
     browser.wait_until("document.querySelectorAll('tbody tr').length == 3 && !document.querySelector('img')");
@@ -143,6 +160,7 @@ fn the_status_page_shows_all_nodes_and_the_files_that_everybody_may_read() {
     browser.run("location.hash = ''");
     cluster.kill(&[3]);
     browser.wait_until("document.querySelector('.problems')?.textContent.includes('Node 3')");
+    browser.wait_until("document.querySelector('.nodes').textContent.includes('Does not answersince ')");
     cluster.kill(&[2]);
     // The page remains, and says how old it is.
     browser.wait_until("document.querySelector('#lost').textContent.includes('What you see is from')");
@@ -161,7 +179,10 @@ fn top(cluster: &Cluster) {
         run(&mut command, input, LIMIT).expect_success()
     };
     let report = cluster.keelfs(&["top", "--dir", directory.to_str().expect("a path")]).expect_success().stdout;
-    assert!(report.starts_with("healthy; 1 more node may fail") && report.contains("changes/s"), "{report}");
+    assert!(
+        report.starts_with("healthy; 1 more node may fail") && report.contains("changes/s") && report.contains("MB/s"),
+        "{report}"
+    );
     assert!(!report.contains('\x1b'), "{report:?}");
 
     let lines = shell("\"$TOP\" top --json --interval 300ms --dir \"$DIR\" | head -n 2", None).stdout;

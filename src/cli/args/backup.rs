@@ -3,36 +3,65 @@
 use super::remote::RemoteArgs;
 use crate::cli::tree_path::TreePath;
 use clap::Args;
+use std::convert::Infallible;
+use std::fmt;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 #[derive(Debug, Args)]
 pub struct BackupArgs {
     /// The directory to save
     #[arg(default_value = "/")]
     pub path: TreePath,
-    /// Write the archive to this file. It appears there once it is complete [default: standard output]
+    /// Write the archive to this file. It appears once it is complete, and only its owner can read it. A name that
+    /// ends in .gz, .zst or .xz compresses it [default: standard output]
     #[arg(long, value_name = "FILE")]
     pub to: Option<PathBuf>,
-    /// Save only what has changed since this log entry, which an earlier backup has printed
-    #[arg(long, value_name = "INDEX")]
-    pub since: Option<u64>,
+    /// Save only what has changed since this earlier backup, or since the log entry that it has printed
+    #[arg(long, value_name = "FILE|INDEX")]
+    pub since: Option<Since>,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
 
+/// What an increment continues.
+#[derive(Clone, Debug)]
+pub enum Since {
+    Entry(u64),
+    Archive(PathBuf),
+}
+
+impl FromStr for Since {
+    type Err = Infallible;
+    fn from_str(text: &str) -> Result<Since, Infallible> {
+        Ok(text.trim().parse().map_or_else(|_| Since::Archive(text.into()), Since::Entry))
+    }
+}
+
+impl fmt::Display for Since {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Since::Entry(entry) => write!(f, "entry {entry}"),
+            Since::Archive(path) => write!(f, "{path:?}"),
+        }
+    }
+}
+
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// An archive of `keelfs backup`; `-` is standard input
+    /// A backup or any other tar archive, also compressed with gzip, zstd or xz; `-` is standard input
     pub archive: PathBuf,
-    /// The directory that gets the content of the archive. It is created if it does not exist
-    #[arg(default_value = "/")]
-    pub path: TreePath,
+    /// The directory that becomes the top of the archive. It is created if it does not exist [default: /]
+    pub path: Option<TreePath>,
     /// Apply this increment (`backup --since`) afterwards; repeat it for each further one, in order
     #[arg(long, value_name = "FILE")]
     pub then: Vec<PathBuf>,
     /// Delete what the directory contains now
     #[arg(long)]
     pub replace: bool,
+    /// Do so even if the backup is of only a part of that directory
+    #[arg(long, requires = "replace")]
+    pub force: bool,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }

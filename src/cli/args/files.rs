@@ -4,6 +4,8 @@ use super::remote::RemoteArgs;
 use crate::cli::tree_path::TreePath;
 use crate::cli::words::Ttl;
 use clap::Args;
+use clap::builder::{OsStringValueParser, TypedValueParser};
+use std::ffi::OsStr;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -30,10 +32,24 @@ pub struct RmArgs {
 pub struct MvArgs {
     /// The present path from the root of the tree
     pub from: TreePath,
-    /// The new path, or a directory to move it into
-    pub to: TreePath,
+    /// The new path, or a directory to move it into. With a slash at its end, it must be a directory
+    #[arg(value_parser = OsStringValueParser::new().try_map(|path| MvTarget::new(&path)))]
+    pub to: MvTarget,
     #[command(flatten)]
     pub remote: RemoteArgs,
+}
+
+#[derive(Clone, Debug)]
+pub struct MvTarget {
+    pub path: TreePath,
+    pub is_directory: bool,
+}
+
+impl MvTarget {
+    fn new(text: &OsStr) -> Result<MvTarget, String> {
+        let last = text.as_encoded_bytes().rsplit(|byte| *byte == b'/').next();
+        Ok(MvTarget { path: TreePath::new(text)?, is_directory: matches!(last, Some(b"" | b".")) })
+    }
 }
 
 #[derive(Debug, Args)]

@@ -1,7 +1,7 @@
 //! The arguments of `join`, `leave` and `member`.
 
 use super::remote::RemoteArgs;
-use super::serve::DATA_DIRECTORY;
+use super::serve::LocalArgs;
 use crate::net::NodeAddress;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
@@ -41,9 +41,8 @@ pub enum MemberVerb {
 
 #[derive(Debug, Args)]
 pub struct NewNodeArgs {
-    /// The new node's data directory; created if it is missing, and must be empty
-    #[arg(long, default_value = DATA_DIRECTORY)]
-    pub data: PathBuf,
+    #[command(flatten)]
+    pub local: LocalArgs,
     /// A label, shown by `keelfs member list`
     #[arg(long, value_parser = crate::raft::member_name)]
     pub name: Option<String>,
@@ -69,9 +68,8 @@ pub struct JoinArgs {
 
 #[derive(Debug, Args)]
 pub struct LeaveArgs {
-    /// The data directory of the node to remove
-    #[arg(long, default_value = DATA_DIRECTORY)]
-    pub data: PathBuf,
+    #[command(flatten)]
+    pub local: LocalArgs,
     /// How long to wait for the cluster
     #[arg(long, default_value = "30s", value_parser = crate::cli::words::duration)]
     pub timeout: Duration,
@@ -124,9 +122,8 @@ pub struct ReplaceArgs {
     /// The id of the lost node
     #[arg(value_name = "NODE")]
     pub member: u64,
-    /// The new node's data directory; created if it is missing, and must be empty
-    #[arg(long, default_value = DATA_DIRECTORY)]
-    pub data: PathBuf,
+    #[command(flatten)]
+    pub local: LocalArgs,
     /// Where the others reach the new node [default: the old node's address]
     #[arg(long, value_name = "HOST[:PORT]")]
     pub address: Option<NodeAddress>,
@@ -142,16 +139,15 @@ pub struct ReplaceArgs {
 
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
-    /// The data directory of a stopped node
-    #[arg(long, default_value = DATA_DIRECTORY)]
-    pub data: PathBuf,
+    #[command(flatten)]
+    pub local: LocalArgs,
     /// Only print how recent the data is
     #[arg(long)]
     pub dry_run: bool,
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
-    /// Directory of a client's keys, or of this node's, to check that the old cluster has no majority [env: KEELFS_TLS]
+    /// Directory of a client's keys, or of this node's, to ask the other nodes [default: those of the settings] [env: KEELFS_TLS]
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
 }

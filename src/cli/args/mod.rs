@@ -211,21 +211,25 @@ pub enum Verb {
     /// Save a directory as of one moment, while it is used; prints the last log entry in it
     #[command(
         after_help = "The archive is an ordinary one, which tar extracts too. It ends with a checksum.\n\nExamples:\n  \
-        keelfs backup --to full.tar\n  keelfs backup /projects | zstd >projects.tar.zst\n  \
-        keelfs backup --since 1234 --to changes.tar"
+        keelfs backup --to full.tar\n  keelfs backup /projects --to projects.tar.zst\n  \
+        keelfs backup --since full.tar --to changes.tar"
     )]
     Backup(BackupArgs),
-    /// Load a backup into a new directory, or into the whole tree
+    /// Load a backup or another tar archive into a new directory, or in place of an old one
     #[command(
-        after_help = "The restored tree becomes visible in one step, at the end. A damaged archive changes nothing.\n\n\
+        after_help = "PATH gets all of the archive, not the part with that path. The restored tree becomes visible in one step, at the \
+        end. A damaged archive changes nothing.\n\n\
         Examples:\n  keelfs restore full.tar\n  keelfs restore full.tar /yesterday --then changes.tar\n  \
-        zstd -d <projects.tar.zst | keelfs restore - /projects --replace"
+        keelfs restore projects.tar.zst /projects --replace\n  git archive main | keelfs restore - /src"
     )]
     Restore(RestoreArgs),
+    /// Have a node read its keys again, and fail if it cannot use them; for `ExecReload=` of a service
+    #[command(hide = true)]
+    Reload(ReloadArgs),
     /// Write the man pages, the shell completions and the default settings, for packages
     #[command(hide = true)]
     Generate {
-        /// An existing directory
+        /// Created if it is missing
         dir: PathBuf,
     },
 }
@@ -255,9 +259,8 @@ pub struct LocksArgs {
 
 #[derive(Debug, Args)]
 pub struct DoctorArgs {
-    /// The data directory of this machine's node [default: /var/lib/keelfs, if it exists]
-    #[arg(long)]
-    pub data: Option<PathBuf>,
+    #[command(flatten)]
+    pub local: LocalArgs,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 /// Which cluster a verb uses, and the time limit.
-#[derive(Debug, Args)]
+#[derive(Clone, Debug, Args)]
 pub struct RemoteArgs {
     /// Addresses of nodes, comma-separated [env: KEELFS_NODES]
     #[arg(long, value_name = "HOST[:PORT][,…]")]

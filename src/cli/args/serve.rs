@@ -7,12 +7,34 @@ use std::path::PathBuf;
 
 /// Where the data of a node is unless `--data` says otherwise. Its package uses this, too.
 pub const DATA_DIRECTORY: &str = "/var/lib/keelfs";
+/// The settings that the service of the package uses.
+pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
+
+/// The node of this machine.
+#[derive(Debug, Args)]
+pub struct LocalArgs {
+    /// The node's data directory; for a new node, an empty or missing one [default: that of the settings, or /var/lib/keelfs]
+    #[arg(long)]
+    pub data: Option<PathBuf>,
+    /// The node's settings, which name its data directory, keys and address [default: /etc/keelfs/keelfs.toml, if it exists]
+    #[arg(long, value_name = "FILE")]
+    pub config: Option<PathBuf>,
+}
+
+#[derive(Debug, Args)]
+pub struct ReloadArgs {
+    /// The process of the node
+    #[arg(value_parser = clap::value_parser!(i32).range(1..))]
+    pub pid: i32,
+    /// The settings with which it runs
+    #[arg(long, value_name = "FILE", default_value = SETTINGS)]
+    pub config: PathBuf,
+}
 
 #[derive(Debug, Args)]
 pub struct InitArgs {
-    /// The data directory; created if it is missing, and must be empty
-    #[arg(long, default_value = DATA_DIRECTORY)]
-    pub data: PathBuf,
+    #[command(flatten)]
+    pub local: LocalArgs,
     /// Where the others reach this node: an address, or a name that they look up for each connection [default: the name of this
     /// machine]
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "members")]
@@ -52,11 +74,12 @@ pub struct ServeArgs {
     /// Mount options, comma-separated, as for `keelfs mount`
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// Serve the cs733 text protocol here; it is never encrypted
-    #[arg(long, value_name = "ADDRESS")]
+    /// Serve the cs733 text protocol here. It is never encrypted, and checks neither keys nor permissions: any user who reaches the
+    /// port can read and change all files in the top directory
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::words::address_with_port)]
     pub cs733_listen: Option<std::net::SocketAddr>,
     /// Serve metrics for Prometheus here, at /metrics. Other machines need a password: see --metrics-password
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::words::address_with_port)]
     pub metrics: Option<std::net::SocketAddr>,
     /// File with the password for --metrics. The connection is not encrypted
     #[arg(long, value_name = "FILE", requires = "metrics")]

@@ -9,7 +9,7 @@
 //! * Everything below a directory that was moved, because the inodes there have not changed ([`Details::moved`]).
 //! * Each directory with such names, with the list of its entries. So a restore finds what was deleted.
 
-use super::archive::{Content, Kind, Listed, Member, Segment, Writer};
+use crate::cli::archive::{Content, Kind, Listed, Member, Segment, Writer};
 use crate::cli::output::Progress;
 use crate::cli::tree::{PAGE_ENTRIES, unexpected};
 use crate::cli::tree_path::TreePath;
@@ -189,8 +189,7 @@ impl<W: Write> Walk<'_, W> {
             link.xattrs.clear();
             return Ok(self.writer.member(&link)?);
         }
-        let is_linked = attributes.nlink > 1;
-        if is_linked {
+        if attributes.nlink > 1 {
             self.linked.insert(attributes.ino, First { path: path.clone(), is_written: true });
         }
         let rdev = attributes.rdev;
@@ -201,7 +200,7 @@ impl<W: Write> Walk<'_, W> {
             FileKind::BlockDevice => Kind::BlockDevice { rdev },
             _ => {
                 let segments = self.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;
-                Kind::File(Content { size: attributes.size, segments, is_linked })
+                Kind::File(Content { size: attributes.size, segments })
             }
         };
         let member = member(path, &attributes, &found.details, kind);
@@ -219,7 +218,7 @@ impl<W: Write> Walk<'_, W> {
 
     async fn content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
         let (view, timeout) = (self.view, self.timeout);
-        let pieces = content.parts().into_iter().flat_map(|Segment { offset, length }| {
+        let pieces = content.blocks().into_iter().flat_map(|Segment { offset, length }| {
             let starts = (offset..offset + length).step_by(PIECE_BYTES as usize);
             starts.map(move |start| (start, (offset + length - start).min(PIECE_BYTES) as u32))
         });

@@ -16,7 +16,7 @@ use crate::cli::runtime::block_on;
 use crate::cli::status::table;
 use crate::monitor::health::{NodeReport, leader};
 use crate::net::{NodeAddress, NodeId};
-use crate::node::{DataDirectory, InitOptions};
+use crate::node::{CS733_WARNING, DataDirectory, InitOptions};
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
@@ -53,6 +53,9 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
     if !rustix::process::geteuid().is_root() {
         let remote = Remote::of_cluster(&cluster, args.timeout)?;
         block_on(files::take_root_directory(&remote))?;
+    }
+    if args.tls {
+        warn(CS733_WARNING);
     }
     let reports = report(&cluster)?;
     output.show(&reports, || summary(&cluster, &reports))

@@ -27,6 +27,7 @@ use futures_util::stream::FuturesUnordered;
 use item::{Item, Links};
 use rustix::fs::Mode;
 use serde_json::json;
+use std::collections::HashMap;
 
 /// How many files and directories are copied at the same time.
 const AT_ONCE: usize = 16;
@@ -97,6 +98,13 @@ fn no_directory(target: &CopyPath) -> ExitError {
     ExitError::new(Exit::NotFound, format!("cannot copy to {}: no such directory", target.place))
 }
 
+fn same_name(source: &CopyPath, other: &Place) -> ExitError {
+    ExitError::failed(format!(
+        "cannot copy both {} and {other}: they have the same name, so one would replace the other",
+        source.place
+    ))
+}
+
 /// The permissions that new files do not get.
 fn umask() -> u32 {
     let mask = rustix::process::umask(Mode::from_raw_mode(0o077));
@@ -114,7 +122,7 @@ impl Copier<'_> {
             None if sources.len() > 1 => return Err(no_directory(target)),
             _ => false,
         };
-        let mut tasks = Vec::new();
+        let (mut tasks, mut files) = (Vec::new(), HashMap::new());
         for source in sources.iter().rev() {
             let to = match &source.name {
                 Some(name) if into => target.place.entry(name),
@@ -124,6 +132,11 @@ impl Copier<'_> {
                 Ok(task) if target.is_directory && !into && task.item.kind != FileKind::Directory => {
                     return Err(no_directory(target));
                 }
+                // As in cp(1), one copy must not replace another. Directories are merged.
+                Ok(task) if task.item.kind != FileKind::Directory => match files.insert(&source.name, &source.place) {
+                    Some(other) if *other != source.place => return Err(same_name(source, other)),
+                    _ => tasks.push(task),
+                },
                 Ok(task) => tasks.push(task),
                 Err(error) => copied.errors.push(error),
             }

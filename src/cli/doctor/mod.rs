@@ -12,6 +12,7 @@ mod nodes;
 use crate::cli::args::{DoctorArgs, RemoteArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::keys;
+use crate::cli::local::Local;
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
 use finding::{Check, Finding};
@@ -20,16 +21,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The data directory in the manual.
-const DATA: &str = "/var/lib/keelfs";
 /// The time limit of each check. All run at the same time, but those of the connections need the addresses of the nodes first.
 const CHECK_TIME: Duration = Duration::from_secs(4);
 
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> CliResult {
-    let data = args.data.or_else(|| Some(PathBuf::from(DATA)).filter(|data| data.exists()));
-    let keys = keys::directory(args.remote.tls.as_deref())?;
-    let (machine, connections) = tokio::join!(check_machine(data, keys), check_connections(args.remote));
+    let local = Local::of(&args.local)?;
+    let data = Some(local.data.clone()).filter(|data| args.local.data.is_some() || data.exists());
+    let keys = keys::directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
+    let (machine, connections) = tokio::join!(check_machine(data, keys), check_connections(args.remote, local));
     let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
     findings.sort_by_key(|finding| (finding.change.is_none(), finding.skipped, finding.check));
     output.show(&findings, || text(&findings))?;
@@ -71,19 +71,21 @@ async fn check_machine(data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Find
     join_all(results).await.concat()
 }
 
-async fn check_connections(args: RemoteArgs) -> Vec<Finding> {
+async fn check_connections(args: RemoteArgs, local: Local) -> Vec<Finding> {
     // This may look up names.
-    let remote = match timeout(CHECK_TIME, tokio::task::spawn_blocking(move || Remote::new(&args))).await {
-        Ok(Ok(remote)) => remote,
-        _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
-    };
+    let remote =
+        match timeout(CHECK_TIME, tokio::task::spawn_blocking(move || Remote::with_own_keys(&args, &local))).await {
+            Ok(Ok(remote)) => remote,
+            _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
+        };
     let remote = match remote {
         Ok(remote) => remote,
         Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],
         Err(why) => return vec![Check::Nodes.bad(why.message, "solve this first: no connection could be checked")],
     };
     let probes = nodes::probe_all(&remote, CHECK_TIME).await;
-    let findings = [nodes::reached(&probes), nodes::space(&probes), nodes::clocks(&probes)].concat();
+    let findings =
+        [nodes::reached(&probes), nodes::keys(&probes), nodes::space(&probes), nodes::clocks(&probes)].concat();
     findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).collect()
 }
 

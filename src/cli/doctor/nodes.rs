@@ -1,7 +1,9 @@
 //! The checks of the connections to the nodes that the user has named.
 
 use super::finding::{Check, Finding};
+use crate::cli::clusters::Survey;
 use crate::cli::remote::Remote;
+use crate::monitor::health::{NodeReport, Problem, Severity, setup};
 use crate::net::NodeId;
 use crate::volume::NodeStatus;
 use futures_util::future::join_all;
@@ -24,6 +26,7 @@ pub struct Probe {
     members: BTreeSet<NodeId>,
     round_trip: Duration,
     clock: Option<Clock>,
+    metrics: Option<String>,
 }
 
 /// The clock of a node, compared with that of this machine.
@@ -42,11 +45,11 @@ pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
 
 async fn probe(remote: &Remote, address: SocketAddr, deadline: Instant) -> Probe {
     let status = remote.status_of(address, deadline).await;
-    let mut probe = Probe { address, status, members: BTreeSet::new(), round_trip: Duration::MAX, clock: None };
-    if probe.status.is_err() {
-        return probe;
-    }
+    let mut probe =
+        Probe { address, status, members: BTreeSet::new(), round_trip: Duration::MAX, clock: None, metrics: None };
+    let Ok(status) = &probe.status else { return probe };
     // It is connected now.
+    probe.metrics = remote.client().metrics_of(status.node, address, deadline).await;
     probe.members = remote.members_at(address, deadline).await.into_keys().collect();
     for _ in 0..ROUND_TRIPS {
         let (begun, sent) = (Instant::now(), SystemTime::now());
@@ -79,6 +82,11 @@ pub fn reached(probes: &[Probe]) -> Vec<Finding> {
         Some(check.bad(format!("no connection to {}: {why}", probe.address), advice))
     });
     let mut findings: Vec<Finding> = silent.collect();
+    let mut survey = Survey::default();
+    responding(probes)
+        .for_each(|(probe, status)| survey.clusters.entry(status.cluster).or_default().push(probe.address));
+    let mixed = survey.choose().map_or_else(|error| Some(error.message), |chosen| chosen?.1);
+    findings.extend(mixed.map(|mixed| check.bad(mixed, "correct the list of nodes, on all machines")));
     let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
     let members: BTreeSet<NodeId> = probes.iter().flat_map(|probe| probe.members.iter().copied()).collect();
     if findings.is_empty() {
@@ -89,6 +97,19 @@ pub fn reached(probes: &[Probe]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Nodes that accept other keys than the rest.
+pub fn keys(probes: &[Probe]) -> Vec<Finding> {
+    let report = |(probe, status): (&Probe, &NodeStatus)| {
+        Some(NodeReport::of(status.node, probe.address, Ok(status.clone())).with_metrics(probe.metrics.as_ref()?))
+    };
+    let reports: Vec<NodeReport> = responding(probes).filter_map(report).collect();
+    let warnings = setup(&reports).into_iter().filter(|problem| problem.severity == Severity::Warning);
+    let found = warnings.map(|Problem { node, what, advice, .. }| {
+        Check::Keys.bad(node.map(|node| format!("node {node}: ")).unwrap_or_default() + &what, advice)
+    });
+    found.collect()
 }
 
 /// Full disks of the nodes. They refuse changes.

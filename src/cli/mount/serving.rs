@@ -69,7 +69,9 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
         (mount(options).await?, tree)
     };
     let (mounting, runtime) = (volume.clone(), tokio::runtime::Handle::current());
-    let mounted = tokio::task::spawn_blocking(move || unserved.serve(mounting, root, runtime)).await;
+    let followed = args.export.path.clone();
+    let mounted =
+        tokio::task::spawn_blocking(move || unserved.serve_path(mounting, (root, followed.as_bytes()), runtime)).await;
     let mounted = mounted.context(what)?.context(what)?;
     let shown = Shown::new(cluster, &path, mounted.path());
     let _announced = shown.announce();

@@ -1,466 +1,387 @@
-//! Creates the members of an archive below a hidden directory, many at a time.
+//! Creates the members of archives below a hidden directory, many at a time.
 //!
-//! Each member is a task of its own. It waits for its directory, which comes earlier in the archive; so the tasks cannot wait for each
-//! other in a circle, and memory is bounded by the room that each task takes before it starts.
+//! The names that were created are kept in memory. So members may come in any order, and the nodes are never asked for a path: no
+//! name in an archive can lead anywhere else. Each member is a [task](super::tasks). These rules order them:
 //!
-//! A directory gets its attributes after all its entries were created. Before that, they would be inherited, and its time would
-//! change. Deadlines come last of all, because nothing may expire during the upload.
+//! 1. A task waits until the inodes that it needs exist: its directory, and the file to which it links or writes.
+//! 2. A file gets its times after its data.
+//! 3. A name is removed after all earlier tasks on its inode have ended, and is used again by the task that has removed it.
+//! 4. Directories get their attributes after the last archive. Before that, these would be inherited, and the times would change.
+//! 5. Deadlines come last of all, because nothing may expire during the upload.
 
-use crate::cli::backup::archive::{Content, Kind, Listed, Member};
+use super::steps::{self, Steps};
+use super::tasks::{Failed, Tasks, Why};
+use crate::cli::archive::{Item, Kind, Listed, Member};
 use crate::cli::remove::remove_all;
-use crate::cli::tree::{Tree, unexpected};
+use crate::cli::tree::own_credentials;
+use crate::fs::words::Virtual;
 use crate::fs::*;
+use crate::limits::EXCHANGED_NAME_BYTES;
 use crate::volume::Failure;
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
-use parking_lot::Mutex;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::SetOnce;
 use tokio_util::task::TaskTracker;
 
-/// All tasks together take this much room. One takes [`TASK_ROOM`], and one more for each [`ROOM_BYTES`] of data.
-const ROOM: usize = 2048;
-const TASK_ROOM: usize = 8;
-const ROOM_BYTES: usize = 16 << 10;
-/// Until a file has its owner and its mode, only this client's user may read it.
-const PRIVATE_FILE: u32 = 0o600;
-const PRIVATE_DIRECTORY: u32 = 0o700;
-/// Deadlines that are set at a time.
-const DEADLINES_AT_ONCE: usize = 128;
+pub const TOO_MANY_NAMES: &str =
+    "too many names are directly in the target and in the archive; restore it into a new directory";
+pub const ABOVE_QUOTA: &str =
+    "the archive holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
 
-/// The number of an inode, once it was created. It never comes if that has failed.
-type Created = watch::Receiver<Option<Ino>>;
+/// The number of an inode, once it was created.
+type Created = Arc<SetOnce<Ino>>;
 
-/// What failed, and the path in the archive.
-pub struct Failed {
-    pub path: Vec<u8>,
-    pub failure: Failure,
+/// The attributes of an inode.
+#[derive(Clone, Default)]
+pub struct Metadata {
+    pub changes: AttributeChanges,
+    pub xattrs: Vec<(Bytes, Bytes)>,
+}
+
+/// What the saved directory gets only when it is visible.
+pub struct Top {
+    pub quota: Quota,
+    pub expiry: Option<ExpiryChange>,
+    pub mtime: Option<TimeChange>,
+}
+
+/// More than this would be refused at the end.
+#[derive(Clone, Copy)]
+pub struct Budget {
+    /// Of the names directly in the target, as `fs::exchange` counts them.
+    pub name_bytes: usize,
+    pub files: u64,
+    pub bytes: u64,
 }
 
 pub struct Upload {
-    shared: Arc<Shared>,
-    top: Arc<Directory>,
-    /// The last directory, and those above it.
-    open: Vec<Open>,
-    /// Files of which other names may follow.
-    linked: HashMap<Vec<u8>, Created>,
-    /// The tree exists, and the archive changes it.
-    is_increment: bool,
+    steps: Steps,
+    tasks: Tasks,
+    /// The first one is the hidden directory. Those that were removed stay here, as in `files`.
+    directories: Vec<Directory>,
+    files: Vec<File>,
+    /// The file whose data is being read.
+    open: Option<Open>,
+    budget: Option<Budget>,
 }
 
-struct Shared {
-    tree: Arc<Tree>,
-    top: Ino,
-    room: Arc<Semaphore>,
-    tasks: TaskTracker,
-    failed: Mutex<Option<Failed>>,
-    deadlines: Mutex<BTreeMap<Ino, ExpiryChange>>,
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Entry {
+    Directory(usize),
+    /// Anything else.
+    File(usize),
 }
 
 struct Directory {
     ino: Created,
-    /// The tasks that create its entries.
-    entries: TaskTracker,
+    path: Vec<u8>,
+    entries: HashMap<Box<[u8]>, Entry>,
+    metadata: Metadata,
+}
+
+struct File {
+    ino: Created,
+    last_task: u64,
+    bytes: u64,
+    expiry: Option<ExpiryChange>,
 }
 
 struct Open {
+    file: usize,
     path: Vec<u8>,
-    directory: Arc<Directory>,
-    /// `None`: the archive does not change this directory.
-    member: Option<Member>,
-}
-
-/// A file whose data comes in pieces.
-pub struct LargeFile {
-    path: Vec<u8>,
-    ino: Created,
+    metadata: Metadata,
     writes: TaskTracker,
 }
 
-impl Upload {
-    /// `top`: the hidden directory.
-    pub fn new(tree: Arc<Tree>, top: Ino) -> Upload {
-        let shared = Shared {
-            tree,
-            top,
-            room: Arc::new(Semaphore::new(ROOM)),
-            tasks: TaskTracker::new(),
-            failed: Mutex::default(),
-            deadlines: Mutex::default(),
-        };
-        let top = Arc::new(Directory { ino: watch::channel(Some(top)).1, entries: TaskTracker::new() });
-        Upload { shared: Arc::new(shared), top, open: Vec::new(), linked: HashMap::new(), is_increment: false }
+/// A name that a task is about to create.
+struct Vacancy {
+    parent: Created,
+    name: Name,
+    /// A file still has it.
+    is_taken: bool,
+}
+
+impl Metadata {
+    /// Of a directory that the archive does not describe.
+    pub fn of_new_directory() -> Metadata {
+        let Credentials { uid, gid } = own_credentials();
+        let changes =
+            AttributeChanges { mode: Some(0o755), uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
+        Metadata { changes, xattrs: Vec::new() }
     }
 
-    /// Fails if an earlier member could not be created.
-    pub fn check(&self) -> Result<(), Failed> {
-        self.shared.failed.lock().take().map_or(Ok(()), Err)
-    }
-
-    /// Create a member without data.
-    pub async fn add(&mut self, member: Member) -> Result<(), Failed> {
-        if matches!(member.kind, Kind::Directory { .. }) {
-            return self.add_directory(member).await;
+    fn of(member: &Member) -> Metadata {
+        let (mode, uid, gid) = (Some(member.mode), Some(member.uid), Some(member.gid));
+        let (atime, mtime) = (Some(TimeChange::To(member.atime)), Some(TimeChange::To(member.mtime)));
+        Metadata {
+            changes: AttributeChanges { mode, uid, gid, size: None, atime, mtime },
+            xattrs: member.xattrs.clone(),
         }
-        let (directory, name) = self.place(&member.path).await?;
-        let (shared, parent, replaces) = (self.shared.clone(), directory.ino.clone(), self.is_increment);
-        let path = member.path.clone();
-        let linked = match &member.kind {
-            Kind::Link { to } => self.linked.get(to).cloned(),
-            _ => None,
+    }
+
+    async fn apply(&self, steps: &Steps, ino: Ino) -> Result<(), Failure> {
+        steps.set_attributes(ino, self.changes).await?;
+        steps.set_xattrs(ino, &self.xattrs).await
+    }
+}
+
+impl Vacancy {
+    async fn cleared(self, steps: &Steps) -> Result<Place, Failure> {
+        let place = Place { parent: *self.parent.wait().await, name: self.name };
+        if self.is_taken {
+            steps.unlink(place.clone()).await?;
+        }
+        Ok(place)
+    }
+}
+
+impl Upload {
+    /// `metadata`: what the hidden directory gets unless an archive describes it.
+    pub fn new(steps: Steps, hidden: Ino, metadata: Metadata, budget: Option<Budget>) -> Upload {
+        let top =
+            Directory { ino: Arc::new(SetOnce::from(hidden)), path: Vec::new(), entries: HashMap::new(), metadata };
+        Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, budget }
+    }
+
+    pub async fn add(&mut self, item: Item) -> Result<(), Failed> {
+        let (member, data) = match item {
+            Item::Data { offset, bytes } => return self.write(offset, bytes).await,
+            Item::Member(member, data) => (member, data),
         };
-        let task = async move {
-            let Some(parent) = created(parent).await else { return Ok(()) };
-            shared.clear_name(parent, &name, replaces).await?;
-            if let Kind::Link { to } = &member.kind {
-                let ino = match linked {
-                    Some(ino) => created(ino).await,
-                    None => Some(shared.find(to).await?),
-                };
-                let Some(ino) = ino else { return Ok(()) };
-                return shared.submit(Command::Link { ino, parent, name }).await.map(drop);
+        self.close_file().await?;
+        let node = match &member.kind {
+            Kind::Directory { names } => {
+                let directory = self.directory(&member.path, true).await?;
+                self.directories[directory].metadata = Metadata::of(&member);
+                return self.keep_only(directory, names.as_deref()).await;
             }
-            let node = match &member.kind {
-                Kind::Symlink { target } => NewNode::Symlink { target: target.clone().into() },
-                Kind::CharDevice { rdev } => NewNode::CharDevice { rdev: *rdev },
-                Kind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
-                _ => NewNode::Fifo,
-            };
-            let ino = shared.make(parent, name, node, PRIVATE_FILE).await?;
-            shared.finish(ino, &member).await
+            Kind::Link { to } => return self.link(&member.path, to).await,
+            Kind::File(_) => NewNode::File,
+            Kind::Symlink { target } => NewNode::Symlink { target: target.clone().into() },
+            Kind::Fifo => NewNode::Fifo,
+            Kind::CharDevice { rdev } => NewNode::CharDevice { rdev: *rdev },
+            Kind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
         };
-        self.spawn(&directory.entries, 0, path, task).await;
-        Ok(())
-    }
-
-    /// Create a file with all its data: at most [`crate::limits::PUT_BYTES_MAX`].
-    pub async fn add_file(&mut self, member: Member, data: Bytes) -> Result<(), Failed> {
-        let (directory, name) = self.place(&member.path).await?;
-        let (shared, parent, replaces) = (self.shared.clone(), directory.ino.clone(), self.is_increment);
-        let sender = self.announce(&member);
-        let (path, bytes) = (member.path.clone(), data.len());
-        let task = async move {
-            let Some(parent) = created(parent).await else { return Ok(()) };
-            shared.clear_name(parent, &name, replaces).await?;
-            let (expected, expiry) = (Expected::Version(LogIndex(0)), ExpiryChange::Keep);
-            let length = data.len() as u32;
-            let put = Command::Put { parent, name, expected, expiry, mode: PRIVATE_FILE, length };
-            let ino = ino_of(shared.tree.submit(put, data).await?)?;
-            sender.send_replace(Some(ino));
-            shared.finish(ino, &member).await
-        };
-        self.spawn(&directory.entries, bytes, path, task).await;
-        Ok(())
-    }
-
-    /// Create a file whose data follows.
-    pub async fn begin_file(&mut self, member: &Member) -> Result<LargeFile, Failed> {
-        let (directory, name) = self.place(&member.path).await?;
-        let (shared, parent, replaces) = (self.shared.clone(), directory.ino.clone(), self.is_increment);
-        let sender = self.announce(member);
-        let file = LargeFile { path: member.path.clone(), ino: sender.subscribe(), writes: TaskTracker::new() };
-        let task = async move {
-            let Some(parent) = created(parent).await else { return Ok(()) };
-            shared.clear_name(parent, &name, replaces).await?;
-            sender.send_replace(Some(shared.make(parent, name, NewNode::File, PRIVATE_FILE).await?));
-            Ok(())
-        };
-        self.spawn(&directory.entries, 0, member.path.clone(), task).await;
-        Ok(file)
-    }
-
-    pub async fn write(&self, file: &LargeFile, offset: u64, data: Bytes) {
-        let (shared, ino, length) = (self.shared.clone(), file.ino.clone(), data.len() as u32);
-        let task = async move {
-            let Some(ino) = created(ino).await else { return Ok(()) };
-            shared.tree.submit(Command::Write { ino, offset, length }, data).await.map(drop)
-        };
-        self.spawn(&file.writes, length as usize, file.path.clone(), task).await;
-    }
-
-    /// All data of the file was passed to [`Upload::write`].
-    pub async fn end_file(&self, file: LargeFile, member: Member, size: u64) {
-        let shared = self.shared.clone();
-        let task = async move {
-            file.writes.close();
-            file.writes.wait().await;
-            let Some(ino) = created(file.ino).await else { return Ok(()) };
-            // There may be a hole at the end.
-            let changes = AttributeChanges { size: Some(size), ..AttributeChanges::default() };
-            shared.submit(Command::SetAttributes { ino, changes }).await?;
-            shared.finish(ino, &member).await
-        };
-        self.spawn(&TaskTracker::new(), 0, file.path.clone(), task).await;
+        self.make(member, node, data).await
     }
 
     /// Wait until everything is created. The next archive then changes the tree.
     pub async fn end_archive(&mut self) -> Result<(), Failed> {
-        while !self.open.is_empty() {
-            self.close_last().await;
-        }
-        self.stop().await;
-        self.shared.tasks.reopen();
-        self.linked.clear();
-        self.is_increment = true;
-        self.check()
+        self.close_file().await?;
+        self.tasks.wait_for_all().await
     }
 
-    /// Wait for all tasks.
-    pub async fn stop(&self) {
-        self.shared.tasks.close();
-        self.shared.tasks.wait().await;
-    }
-
-    /// Let files expire as they would have. Call this last.
-    pub async fn set_deadlines(&self) -> Result<(), Failure> {
-        let deadlines = std::mem::take(&mut *self.shared.deadlines.lock());
-        let set = stream::iter(deadlines).map(async |(ino, expiry)| {
-            match self.shared.submit(Command::SetExpiry { ino, expiry }).await {
-                // An increment has replaced the file, or it has expired by now.
-                Err(Failure::Refused(Refusal::NoSuchInode)) => Ok(()),
-                set => set.map(drop),
-            }
-        });
-        set.buffer_unordered(DEADLINES_AT_ONCE).try_collect::<Vec<()>>().await.map(drop)
-    }
-
-    // --- directories
-
-    async fn add_directory(&mut self, mut member: Member) -> Result<(), Failed> {
-        let (path, shared) = (member.path.clone(), self.shared.clone());
-        let names = match &member.kind {
-            Kind::Directory { names } => names.clone(),
-            _ => None,
-        };
-        if path.is_empty() {
-            // The quota of the new place stays as it is.
-            member.xattrs.retain(|(name, _)| *name != "user.keelfs.quota");
-            let top = self.top.ino.clone();
-            let (sender, ino) = watch::channel(None);
-            self.top = Arc::new(Directory { ino, entries: TaskTracker::new() });
-            let task = async move {
-                let Some(ino) = created(top).await else { return Ok(()) };
-                shared.reuse(ino, names).await?;
-                sender.send_replace(Some(ino));
-                Ok(())
-            };
-            self.spawn(&TaskTracker::new(), 0, path.clone(), task).await;
-            self.open = vec![Open { path, directory: self.top.clone(), member: Some(member) }];
-            return Ok(());
-        }
-        let (parent, name) = self.place(&path).await?;
-        let (sender, ino) = watch::channel(None);
-        let (above, is_increment) = (parent.ino.clone(), self.is_increment);
-        let task = async move {
-            let Some(parent) = created(above).await else { return Ok(()) };
-            let old = if is_increment { shared.lookup(parent, &name).await? } else { None };
-            let ino = match old {
-                Some(old) => {
-                    shared.reuse(old.ino, names).await?;
-                    old.ino
+    /// After the last archive: give the directories their attributes, and let files expire as they would have.
+    pub async fn finish(mut self) -> Result<Top, Failed> {
+        let (mut left, mut deadlines) = (vec![0], HashMap::new());
+        let Metadata { changes: AttributeChanges { mtime, .. }, xattrs: ref mut top } = self.directories[0].metadata;
+        let (quota, expiry) = (steps::quota(top).map_err(invalid(b""))?, steps::expiry(top).map_err(invalid(b""))?);
+        top.retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
+        while let Some(at) = left.pop() {
+            let Directory { ino, path, entries, metadata } = &mut self.directories[at];
+            let (ino, metadata, steps) = (*ino.wait().await, std::mem::take(metadata), self.steps.clone());
+            deadlines.extend(steps::expiry(&metadata.xattrs).map_err(invalid(path))?.map(|expiry| (ino, expiry)));
+            for entry in entries.values() {
+                match *entry {
+                    Entry::Directory(below) => left.push(below),
+                    Entry::File(file) => {
+                        deadlines.extend(self.files[file].ino.get().copied().zip(self.files[file].expiry))
+                    }
                 }
-                None => shared.make(parent, name, NewNode::Directory, PRIVATE_DIRECTORY).await?,
-            };
-            sender.send_replace(Some(ino));
-            Ok(())
+            }
+            self.tasks.start(path.clone(), 0, async move { metadata.apply(&steps, ino).await }).await?;
+        }
+        self.tasks.wait_for_all().await?;
+        for (ino, expiry) in deadlines {
+            let steps = self.steps.clone();
+            self.tasks
+                .start(Vec::new(), 0, async move { steps.submit(Command::SetExpiry { ino, expiry }).await.map(drop) })
+                .await?;
+        }
+        self.tasks.wait_for_all().await?;
+        Ok(Top { quota, expiry, mtime })
+    }
+
+    // --- files
+
+    /// `data`: all of a file's content; `None`: it follows.
+    async fn make(&mut self, member: Member, node: NewNode, data: Option<Bytes>) -> Result<(), Failed> {
+        let (file, ino, mut metadata) = (self.files.len(), Created::default(), Metadata::of(&member));
+        let Member { path, kind, .. } = member;
+        let expiry = steps::expiry(&metadata.xattrs).map_err(invalid(&path))?;
+        let mut bytes = 0;
+        if let Kind::File(content) = kind {
+            bytes = content.data().iter().map(|data| data.length).sum();
+            if data.is_none() {
+                let later = Metadata { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
+                self.open = Some(Open { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
+                metadata.changes.size = Some(content.size);
+            }
+        }
+        self.files.push(File { ino: ino.clone(), last_task: 0, bytes, expiry });
+        let (vacancy, steps, data) = (self.name_file(&path, file).await?, self.steps.clone(), data.unwrap_or_default());
+        let length = data.len() + metadata.xattrs.iter().map(|(_, value)| value.len()).sum::<usize>();
+        let task = async move {
+            let made = steps.make(vacancy.cleared(&steps).await?, node, metadata.changes, data).await?.ino;
+            let _ = ino.set(made);
+            steps.set_xattrs(made, &metadata.xattrs).await
         };
-        self.spawn(&parent.entries, 0, path.clone(), task).await;
-        let directory = Arc::new(Directory { ino, entries: TaskTracker::new() });
-        self.open.push(Open { path, directory, member: Some(member) });
+        self.files[file].last_task = self.tasks.start(path, length, task).await?;
         Ok(())
     }
 
-    /// The directory and the name of a path. Directories that are complete by then get their attributes.
-    async fn place(&mut self, path: &[u8]) -> Result<(Arc<Directory>, Name), Failed> {
-        let (parent, name) = match path.iter().rposition(|byte| *byte == b'/') {
-            Some(slash) => (&path[..slash], &path[slash + 1..]),
-            None => (&b""[..], path),
-        };
-        while self.open.last().is_some_and(|open| !contains(&open.path, parent)) {
-            self.close_last().await;
-        }
-        let missing = || Failed { path: path.to_vec(), failure: Failure::Damaged("its directory is missing".into()) };
-        loop {
-            let last = self.open.last().ok_or_else(missing)?;
-            if last.path == parent {
-                return Ok((last.directory.clone(), Name::new(name).map_err(|_| missing())?));
-            }
-            // An increment does not contain the directories that have not changed.
-            let from = if last.path.is_empty() { 0 } else { last.path.len() + 1 };
-            let to = parent[from..].iter().position(|byte| *byte == b'/').map_or(parent.len(), |slash| from + slash);
-            let found = match self.is_increment {
-                true => self.existing(&last.directory, &parent[from..to]).await,
-                false => Ok(None),
-            };
-            let found = found.map_err(|failure| Failed { path: parent[..to].to_vec(), failure })?;
-            let ino = watch::channel(Some(found.ok_or_else(missing)?)).1;
-            let directory = Arc::new(Directory { ino, entries: TaskTracker::new() });
-            self.open.push(Open { path: parent[..to].to_vec(), directory, member: None });
-        }
+    async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), Failed> {
+        let Some(Open { file, path, writes, .. }) = &self.open else { return Ok(()) };
+        let (ino, steps, length) = (self.files[*file].ino.clone(), self.steps.clone(), data.len());
+        let task = writes.track_future(async move { steps.write(*ino.wait().await, offset, data).await });
+        self.tasks.start(path.clone(), length, task).await.map(drop)
     }
 
-    async fn existing(&self, directory: &Directory, name: &[u8]) -> Result<Option<Ino>, Failure> {
-        let (Some(parent), Ok(name)) = (created(directory.ino.clone()).await, Name::new(name)) else { return Ok(None) };
-        let found = self.shared.lookup(parent, &name).await?;
-        Ok(found.filter(|found| found.kind == FileKind::Directory).map(|found| found.ino))
-    }
-
-    /// The last directory gets its attributes once its entries exist.
-    async fn close_last(&mut self) {
-        let Some(Open { path, directory, member }) = self.open.pop() else { return };
-        let (Some(member), shared) = (member, self.shared.clone()) else { return };
+    async fn close_file(&mut self) -> Result<(), Failed> {
+        let Some(Open { file, path, metadata, writes }) = self.open.take() else { return Ok(()) };
+        let (ino, steps) = (self.files[file].ino.clone(), self.steps.clone());
+        writes.close();
         let task = async move {
-            directory.entries.close();
-            directory.entries.wait().await;
-            let Some(ino) = created(directory.ino.clone()).await else { return Ok(()) };
-            shared.finish(ino, &member).await
+            writes.wait().await;
+            metadata.apply(&steps, *ino.wait().await).await
         };
-        self.spawn(&TaskTracker::new(), 0, path, task).await;
-    }
-
-    // --- tasks
-
-    /// Run a task as soon as there is room for it. `among`: who waits for it.
-    async fn spawn(
-        &self,
-        among: &TaskTracker,
-        bytes: usize,
-        path: Vec<u8>,
-        task: impl Future<Output = Result<(), Failure>> + Send + 'static,
-    ) {
-        let needed = (TASK_ROOM + bytes / ROOM_BYTES) as u32;
-        let room = self.shared.room.clone().acquire_many_owned(needed).await;
-        let shared = self.shared.clone();
-        self.shared.tasks.spawn(among.track_future(async move {
-            let _room = room;
-            if let Err(failure) = task.await {
-                shared.failed.lock().get_or_insert(Failed { path, failure });
-            }
-        }));
-    }
-
-    /// The sender of a new file's number. Other names of the file may wait for it.
-    fn announce(&mut self, member: &Member) -> watch::Sender<Option<Ino>> {
-        let (sender, ino) = watch::channel(None);
-        if matches!(&member.kind, Kind::File(Content { is_linked: true, .. })) {
-            self.linked.insert(member.path.clone(), ino);
-        }
-        sender
-    }
-}
-
-impl Shared {
-    async fn submit(&self, command: Command) -> Result<Reply, Failure> {
-        self.tree.submit(command, Bytes::new()).await
-    }
-
-    async fn make(&self, parent: Ino, name: Name, node: NewNode, mode: u32) -> Result<Ino, Failure> {
-        ino_of(self.submit(Command::Make { parent, name, node, mode, umask: 0 }).await?)
-    }
-
-    async fn lookup(&self, parent: Ino, name: &Name) -> Result<Option<Attributes>, Failure> {
-        match self.tree.volume.query(Query::Lookup { parent, name: name.clone() }, self.tree.deadline()).await {
-            Ok(Answer::Attributes(found)) => Ok(Some(found)),
-            Ok(other) => Err(unexpected(&other)),
-            Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
-            Err(failure) => Err(failure),
-        }
-    }
-
-    /// Remove what an earlier archive has created under this name.
-    async fn clear_name(&self, parent: Ino, name: &Name, replaces: bool) -> Result<(), Failure> {
-        if !replaces {
-            return Ok(());
-        }
-        match self.submit(Command::Unlink { parent, name: name.clone(), expected: None }).await {
-            Err(Failure::Refused(Refusal::NoSuchName)) => Ok(()),
-            removed => removed.map(drop),
-        }
-    }
-
-    /// Prepare a directory for new entries: without attributes that they would inherit, and without old entries that are not
-    /// among these names.
-    async fn reuse(&self, ino: Ino, names: Option<Vec<Listed>>) -> Result<(), Failure> {
-        self.deadlines.lock().remove(&ino);
-        self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }).await?;
-        self.submit(Command::SetDefaultTtl { ino, ttl_ns: None }).await?;
-        for name in self.tree.xattr_names(ino).await? {
-            let command = match AclKind::named(&name) {
-                Some(kind) => Command::SetAcl { ino, kind, acl: None, keep_setgid: true },
-                None => Command::RemoveXattr { ino, name },
-            };
-            self.submit(command).await?;
-        }
-        let Some(mut names) = names else { return Ok(()) };
-        names.sort();
-        let mut after = 0;
-        loop {
-            let page = self.tree.entries(ino, after).await?;
-            let Some(last) = page.last() else { return Ok(()) };
-            after = last.cookie;
-            for entry in page {
-                let is_directory = entry.attributes.kind == FileKind::Directory;
-                let listed = Listed { name: entry.name.as_bytes().to_vec(), is_directory };
-                if names.binary_search(&listed).is_err() {
-                    remove_all(&self.tree, ino, &entry).await?;
-                }
-            }
-        }
-    }
-
-    /// Give a new inode the attributes of its member.
-    async fn finish(&self, ino: Ino, member: &Member) -> Result<(), Failure> {
-        // The mode of a symlink has no meaning, and does not change.
-        let mode = (!matches!(member.kind, Kind::Symlink { .. })).then_some(member.mode);
-        let (uid, gid) = (Some(member.uid), Some(member.gid));
-        let (atime, mtime) = (Some(TimeChange::To(member.atime)), Some(TimeChange::To(member.mtime)));
-        let changes = AttributeChanges { mode, uid, gid, size: None, atime, mtime };
-        self.submit(Command::SetAttributes { ino, changes }).await?;
-        for (name, value) in &member.xattrs {
-            let command = match AclKind::named(name) {
-                Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
-                None => words::set_attribute(ino, name, value, XattrMode::Any)?.0,
-            };
-            match command {
-                Command::SetExpiry { expiry, .. } => {
-                    self.deadlines.lock().insert(ino, expiry);
-                }
-                command => {
-                    self.submit(command).await?;
-                }
-            }
-        }
+        self.files[file].last_task = self.tasks.start(path, 0, task).await?;
         Ok(())
     }
 
-    /// A file that an earlier archive has created.
-    async fn find(&self, path: &[u8]) -> Result<Ino, Failure> {
-        let mut at = self.top;
-        for name in path.split(|byte| *byte == b'/') {
-            let name = Name::new(name).map_err(|_| Refusal::Invalid)?;
-            at = self.lookup(at, &name).await?.ok_or(Refusal::NoSuchName)?.ino;
+    async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
+        let Some(Entry::File(file)) = self.find(to) else {
+            return Err(Failed::because(
+                path,
+                format!("it is a link to {}, and no such file comes before it", to.escape_ascii()),
+            ));
+        };
+        // tar writes a file that it was given twice as a link to itself.
+        if self.find(path) == Some(Entry::File(file)) {
+            return Ok(());
+        }
+        if to.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/")) {
+            return Err(Failed::because(path, "it is a link to a file in the directory that it replaces"));
+        }
+        let (vacancy, ino, steps) =
+            (self.name_file(path, file).await?, self.files[file].ino.clone(), self.steps.clone());
+        let task = async move { steps.link(*ino.wait().await, vacancy.cleared(&steps).await?).await };
+        self.files[file].last_task = self.tasks.start(path.into(), 0, task).await?;
+        Ok(())
+    }
+
+    // --- names
+
+    fn find(&self, path: &[u8]) -> Option<Entry> {
+        path.split(|byte| *byte == b'/').try_fold(Entry::Directory(0), |at, name| match at {
+            Entry::Directory(directory) => self.directories[directory].entries.get(name).copied(),
+            Entry::File(_) => None,
+        })
+    }
+
+    async fn name_file(&mut self, path: &[u8], file: usize) -> Result<Vacancy, Failed> {
+        let above = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        let parent = self.directory(&path[..above], false).await?;
+        self.name(parent, path, Entry::File(file)).await
+    }
+
+    /// The directory at this path. It is created, with those above it. `replaces`: even if a file has that path.
+    async fn directory(&mut self, path: &[u8], replaces: bool) -> Result<usize, Failed> {
+        let (mut at, mut end) = (0, 0);
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            end += usize::from(end > 0) + name.len();
+            at = match self.directories[at].entries.get(name) {
+                Some(Entry::Directory(below)) => *below,
+                Some(Entry::File(_)) if !replaces || end < path.len() => {
+                    return Err(Failed::because(
+                        &path[..end],
+                        "it is a file or a symbolic link, and the archive has names below it",
+                    ));
+                }
+                _ => self.make_directory(at, &path[..end]).await?,
+            };
         }
         Ok(at)
     }
-}
 
-/// Wait for an inode. `None`: it could not be created.
-async fn created(mut ino: Created) -> Option<Ino> {
-    ino.wait_for(Option::is_some).await.ok().and_then(|ino| *ino)
-}
+    async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
+        let (directory, ino, metadata) = (self.directories.len(), Created::default(), Metadata::of_new_directory());
+        self.directories.push(Directory { ino: ino.clone(), path: path.into(), entries: HashMap::new(), metadata });
+        let (vacancy, steps) = (self.name(parent, path, Entry::Directory(directory)).await?, self.steps.clone());
+        let task = async move {
+            let made = steps
+                .make(vacancy.cleared(&steps).await?, NewNode::Directory, AttributeChanges::default(), Bytes::new())
+                .await?;
+            let _ = ino.set(made.ino);
+            Ok(())
+        };
+        self.tasks.start(path.into(), 0, task).await?;
+        Ok(directory)
+    }
 
-fn ino_of(reply: Reply) -> Result<Ino, Failure> {
-    match reply {
-        Reply::Attributes(attributes) => Ok(attributes.ino),
-        other => Err(Failure::Stopped(format!("unexpected kind of reply: {other:?}"))),
+    /// Give the last name of this path to an entry.
+    async fn name(&mut self, parent: usize, path: &[u8], entry: Entry) -> Result<Vacancy, Failed> {
+        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
+        let old = self.directories[parent].entries.insert(name.into(), entry);
+        if old.is_some() {
+            self.budget = None;
+        }
+        self.spend(parent, name, entry).map_err(|why| Failed::because(path, why))?;
+        self.vacate(parent, valid, old).await
+    }
+
+    /// Wait until the old entry of a name may be removed. A directory is removed here, with its content.
+    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Entry>) -> Result<Vacancy, Failed> {
+        let parent = self.directories[parent].ino.clone();
+        match old {
+            None => {}
+            Some(Entry::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
+            Some(Entry::Directory(directory)) => {
+                self.tasks.wait_for_all().await?;
+                let (Directory { ino, path, .. }, tree) = (&self.directories[directory], &self.steps.tree);
+                let removed = async {
+                    let entry = DirectoryEntry {
+                        name: name.clone(),
+                        cookie: 0,
+                        attributes: tree.attributes(*ino.wait().await).await?,
+                    };
+                    remove_all(tree, *parent.wait().await, &entry).await
+                };
+                removed.await.map_err(|failure| Failed { path: path.clone(), why: Why::Call(failure) })?;
+            }
+        }
+        Ok(Vacancy { parent, name, is_taken: matches!(old, Some(Entry::File(_))) })
+    }
+
+    /// An increment lists the names of a directory. All others were deleted.
+    async fn keep_only(&mut self, directory: usize, names: Option<&[Listed]>) -> Result<(), Failed> {
+        let Some(names) = names else { return Ok(()) };
+        let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
+        let deleted: Vec<_> =
+            self.directories[directory].entries.extract_if(|name, _| !kept.contains(&name[..])).collect();
+        for (name, old) in deleted.into_iter().filter_map(|(name, old)| Some((Name::new(&name).ok()?, old))) {
+            let (vacancy, steps) = (self.vacate(directory, name, Some(old)).await?, self.steps.clone());
+            let path = self.directories[directory].path.clone();
+            self.tasks.start(path, 0, async move { vacancy.cleared(&steps).await.map(drop) }).await?;
+        }
+        Ok(())
+    }
+
+    fn spend(&mut self, parent: usize, name: &[u8], entry: Entry) -> Result<(), &'static str> {
+        let Some(Budget { name_bytes, files, bytes }) = &mut self.budget else { return Ok(()) };
+        if parent == 0 {
+            *name_bytes = name_bytes.checked_sub(name.len() + EXCHANGED_NAME_BYTES).ok_or(TOO_MANY_NAMES)?;
+        }
+        if let Entry::File(file) = entry {
+            *bytes = bytes.checked_sub(self.files[file].bytes).ok_or(ABOVE_QUOTA)?;
+        }
+        *files = files.checked_sub(1).ok_or(ABOVE_QUOTA)?;
+        Ok(())
     }
 }
 
-/// Whether a path is this directory or below it.
-fn contains(directory: &[u8], path: &[u8]) -> bool {
-    match path.strip_prefix(directory) {
-        Some(rest) => directory.is_empty() || rest.is_empty() || rest.starts_with(b"/"),
-        None => false,
-    }
+fn invalid(path: &[u8]) -> impl Fn(Refusal) -> Failed + '_ {
+    |_| Failed::because(path, "its expiry or its quota is invalid")
 }

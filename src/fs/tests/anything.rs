@@ -202,6 +202,19 @@ fn attributes_and_locks() -> Vec<BoxedStrategy<Command>> {
     ]
 }
 
+fn restore_step() -> impl Strategy<Value = RestoreStep> {
+    let quota = proptest::option::of(proptest::option::of(0..9_u64).prop_map(|files| Quota { bytes: None, files }));
+    prop_oneof![
+        3 => (ino(), at(), node(), changes(), 0..2_u32)
+            .prop_map(|(parent, name, node, changes, length)| RestoreStep::Make { parent, name, node, changes, length }),
+        1 => (ino(), number(), 0..12_u32).prop_map(|(ino, offset, length)| RestoreStep::Write { ino, offset, length }),
+        1 => (ino(), ino(), at()).prop_map(|(ino, parent, name)| RestoreStep::Link { ino, parent, name }),
+        2 => (ino(), at(), ino(), at()).prop_map(|(directory, name, inner, to)| RestoreStep::Rename { directory, name, inner, to }),
+        2 => (ino(), at(), ino(), quota)
+            .prop_map(|(directory, name, inner, quota)| RestoreStep::Exchange { directory, name, inner, quota }),
+    ]
+}
+
 fn sessions_and_nodes() -> Vec<BoxedStrategy<Command>> {
     vec![
         Just(Command::OpenSession { label: "x".into() }).boxed(),
@@ -248,6 +261,8 @@ fn entry() -> impl Strategy<Value = Entry> {
         10 => Union::new(contents()),
         8 => Union::new(attributes_and_locks()),
         3 => Union::new(sessions_and_nodes()),
+        4 => restore_step().prop_map(Command::Restore),
+        1 => Just(Command::Node(NodeCommand::Raise { format: FORMAT })),
     ];
     let session = prop_oneof![1 => Just(0_u64), 12 => 1..4_u64, 1 => number()];
     let sequence = (prop_oneof![15 => 1000..5000_u64, 1 => number()], prop_oneof![15 => Just(1_u64), 1 => number()]);

@@ -153,7 +153,15 @@ fn since_format_5() -> Vec<Command> {
 }
 
 fn since_format_6() -> Vec<Command> {
-    vec![Command::Overwrite { ino: Ino(2), offset: 7, length: 5 }]
+    let (ino, parent, changes) = (Ino(2), Ino::ROOT, AttributeChanges { mode: Some(7), ..AttributeChanges::default() });
+    let steps = [
+        RestoreStep::Make { parent, name: name("a"), node: NewNode::File, changes, length: 3 },
+        RestoreStep::Write { ino, offset: 7, length: 5 },
+        RestoreStep::Link { ino, parent, name: name("a") },
+        RestoreStep::Rename { directory: parent, name: name("a"), inner: ino, to: name("b") },
+        RestoreStep::Exchange { directory: parent, name: name("a"), inner: ino, quota: Some(Quota::default()) },
+    ];
+    [Command::Overwrite { ino, offset: 7, length: 5 }].into_iter().chain(steps.map(Command::Restore)).collect()
 }
 
 #[test]

@@ -178,18 +178,41 @@ fn a_directory_that_is_moved_takes_its_files_along() {
 }
 
 #[test]
-fn a_deleted_file_can_be_used_by_those_who_have_seen_its_content() {
+fn a_deleted_file_can_be_used_if_its_last_name_was_inside_or_its_content_was_seen() {
     let mut teams = Teams::new();
-    let seen = teams.fs.write(teams.own, 0, 4).version;
-    teams.fs.run(Command::Unlink { parent: teams.a, name: name("own"), expected: None }).unwrap();
-    let (own, query) = (teams.own, Query::Attributes { ino: teams.own });
-    let ask = |fs: &TestFs, seen| {
-        let orphans = |ino, version| ino == own && version <= seen;
-        fs.state.subtree(TEAM, &orphans).unwrap().answer(&query).value.is_ok()
+    let (own, deep, seen) = (teams.own, teams.deep, teams.fs.write(teams.own, 0, 4).version);
+    let ask = |fs: &TestFs, ino, seen: Option<LogIndex>| {
+        let orphans = |_, version| seen >= Some(version);
+        fs.state.subtree(TEAM, &orphans).unwrap().answer(&Query::Attributes { ino }).value.is_ok()
     };
-    assert!(ask(&teams.fs, seen) && !ask(&teams.fs, LogIndex(seen.0 - 1)));
-    teams.fs.write(teams.own, 0, 4);
-    assert!(!ask(&teams.fs, seen), "somebody else has written to it");
+    teams.fs.rename((teams.a, "own"), (teams.b, "own"), RenameMode::NoReplace).unwrap();
+    teams.fs.run(Command::Unlink { parent: teams.b, name: name("own"), expected: None }).unwrap();
+    assert!(ask(&teams.fs, own, Some(seen)) && !ask(&teams.fs, own, Some(LogIndex(seen.0 - 1))));
+    teams.fs.write(own, 0, 4);
+    assert!(!ask(&teams.fs, own, Some(seen)), "somebody else has written to it outside");
+
+    teams.fs.write(deep, 0, 4);
+    teams.fs.run(Command::Unlink { parent: teams.sub, name: name("deep"), expected: None }).unwrap();
+    teams.fs.run(Command::RemoveDirectory { parent: teams.a, name: name("sub"), expected: None }).unwrap();
+    teams.fs.run(Command::KeepAlive { closed: vec![teams.sub] }).unwrap();
+    assert!(ask(&teams.fs, deep, Some(seen)) && !ask(&teams.fs, deep, None));
+    teams.fs.run(Command::KeepAlive { closed: vec![deep, own] }).unwrap();
+    assert_eq!(teams.fs.state.last_places, Default::default());
+}
+
+#[test]
+fn a_restore_cannot_get_around_the_quota() {
+    let mut teams = Teams::new();
+    teams.fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })).unwrap();
+    teams.fs.run(Command::SetQuota { ino: teams.a, quota: Quota { bytes: Some(100), files: None } }).unwrap();
+    let write = Command::Restore(RestoreStep::Write { ino: teams.own, offset: 0, length: 201 });
+    teams.fs.run(teams.admit(write.clone()).unwrap()).unwrap();
+    assert_eq!(teams.admit(write), Err(Refusal::QuotaExceeded));
+    for directory in [Ino::ROOT, teams.a] {
+        let lift =
+            RestoreStep::Exchange { directory, name: name("sub"), inner: teams.sub, quota: Some(Quota::default()) };
+        assert_eq!(teams.admit(Command::Restore(lift)), Err(Refusal::NotPermitted));
+    }
 }
 
 #[test]

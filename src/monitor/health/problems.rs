@@ -2,46 +2,16 @@
 //!
 //! A problem that the cluster solves by itself, or that can wait, is a notice: with notices alone the cluster is healthy.
 
+use super::problem::{Problem, Severity};
 use super::report::{NodeReport, leader};
-use crate::net::NodeId;
+use super::setup::{format, setup};
 use crate::raft::{FailureTolerance, Roster};
-use serde::Serialize;
 use std::collections::BTreeMap;
-use std::fmt;
 
 /// A node that lacks fewer entries than this may only be a moment behind.
 const LAG_ENTRIES: u64 = 5000;
 /// A node with less room than this will soon be full.
 const LOW_BYTES: u64 = 1 << 30;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    /// Files can be neither read nor changed.
-    Critical,
-    Warning,
-    Notice,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Problem {
-    pub severity: Severity,
-    /// `None`: it concerns the cluster.
-    pub node: Option<NodeId>,
-    pub what: String,
-    /// What to do. Commands are in backquotes.
-    pub advice: String,
-}
-
-impl fmt::Display for Problem {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Problem { node, what, advice, .. } = self;
-        if let Some(node) = node {
-            write!(f, "node {node}: ")?;
-        }
-        write!(f, "{what}; {advice}")
-    }
-}
 
 /// All problems, the worst ones first.
 pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
@@ -50,6 +20,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems.extend(reports.iter().filter_map(of_node));
     problems.extend(full(reports, roster));
     problems.extend(too_few(roster));
+    problems.extend(setup(reports));
     problems.extend(mixed_versions(reports));
     problems.sort_by_key(|problem| problem.severity);
     problems
@@ -108,6 +79,7 @@ pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
         more => format!("{more} more nodes may fail"),
     }));
     parts.extend(room(reports, roster).map(|bytes| format!("room for {:.1} GB", bytes as f64 / 1e9)));
+    parts.extend(format(reports).map(|format| format!("format {format}")));
     parts.join("; ")
 }
 

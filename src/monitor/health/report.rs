@@ -1,12 +1,17 @@
 //! What each node says about itself.
 
+use super::work::value;
 use crate::net::{NetError, NodeId};
 use crate::raft::{Comparison, ScrubStatus};
 use crate::volume::{Client, NodeStatus};
+use futures_util::future::join_all;
 use serde::Serialize;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+
+pub type KeysReport = crate::net::keys::Summary;
 
 /// How long a node may take to report its status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,6 +54,13 @@ pub struct NodeReport {
     pub mount: Option<PathBuf>,
     /// Why there is no response.
     pub error: Option<String>,
+    /// Of a node without a response: how long ago it has responded to the leader, if it ever has.
+    pub down_seconds: Option<u64>,
+    /// The format of the state, and the newest one that the node supports.
+    pub format: Option<u32>,
+    pub format_supported: Option<u32>,
+    /// Which keys the node accepts.
+    pub keys: Option<KeysReport>,
 }
 
 impl NodeReport {
@@ -60,28 +72,56 @@ impl NodeReport {
             Err(why) => (None, Some(why)),
         };
         let replica = status.as_ref().map(|status| &status.replica);
+        // A client with a key for one directory gets zeros for the rest.
+        let whole = status.as_ref().filter(|status| status.pid != 0);
+        let stored = whole.map(|status| &status.replica);
         NodeReport {
             id,
             address,
-            pid: status.as_ref().map(|status| status.pid),
+            pid: whole.map(|status| status.pid),
             role: replica.map_or("down", |r| &r.role).to_lowercase(),
             term: replica.map(|r| r.term),
             leader: replica.and_then(|r| r.leader),
-            last_log: replica.map(|r| r.last_log),
-            applied: replica.map(|r| r.applied),
+            last_log: stored.map(|r| r.last_log),
+            applied: stored.map(|r| r.applied),
             lag: None,
-            incarnation: status.as_ref().map(|status| status.incarnation),
-            state_hash: replica.map(|r| r.state_hash.clone()),
-            snapshot: replica.map(|r| r.snapshot),
-            purged: replica.map(|r| r.purged),
-            log_bytes: replica.map(|r| r.log_bytes),
-            compared: replica.map(|r| r.compared.clone()),
-            scrub: replica.map(|r| r.scrub.clone()),
+            incarnation: whole.map(|status| status.incarnation),
+            state_hash: stored.map(|r| r.state_hash.clone()),
+            snapshot: stored.map(|r| r.snapshot),
+            purged: stored.map(|r| r.purged),
+            log_bytes: stored.map(|r| r.log_bytes),
+            compared: stored.map(|r| r.compared.clone()),
+            scrub: stored.map(|r| r.scrub.clone()),
             free_bytes: replica.map(|r| r.free_bytes),
             storage_full: replica.map(|r| r.storage_full),
             version: status.as_ref().map(|status| status.version.clone()),
             mount: status.as_ref().and_then(|status| status.mounts.first()).map(PathBuf::from),
             error,
+            down_seconds: None,
+            format: None,
+            format_supported: None,
+            keys: None,
+        }
+    }
+
+    /// Add what only the metrics of the node tell. Its status has a fixed form, which all releases decode.
+    pub fn with_metrics(self, metrics: &str) -> NodeReport {
+        let number = |name: &str| value(metrics, name).map(|value| value as u64);
+        let keys = || {
+            Some(KeysReport {
+                authorities: number("keelfs_keys_authorities")?,
+                authorities_hash: number("keelfs_keys_authorities_hash")?,
+                revoked: number("keelfs_keys_revoked")?,
+                revoked_hash: number("keelfs_keys_revoked_hash")?,
+                reload_failed: number("keelfs_keys_reload_failed")? > 0,
+            })
+        };
+        let format = |name| number(name).map(|format| format as u32);
+        NodeReport {
+            format: format("keelfs_state_format"),
+            format_supported: format("keelfs_state_format_supported"),
+            keys: keys(),
+            ..self
         }
     }
 
@@ -92,11 +132,28 @@ impl NodeReport {
 
 /// Get the status of all these nodes at the same time.
 pub async fn gather(client: &Client, nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Vec<NodeReport> {
+    gather_with_metrics(client, nodes).await.0
+}
+
+/// The same, and the metrics of the nodes that have some for this client.
+pub(super) async fn gather_with_metrics(
+    client: &Client,
+    nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
+) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
     let deadline = Instant::now() + NODE_TIMEOUT;
-    let reports = nodes
-        .into_iter()
-        .map(async |(id, address)| NodeReport::of(id, address, status_of(client, id, address, deadline).await));
-    with_lags(futures_util::future::join_all(reports).await)
+    let answers = nodes.into_iter().map(async |(id, address)| {
+        let report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
+        let metrics = if report.responds() { client.metrics_of(id, address, deadline).await } else { None };
+        (report.with_metrics(metrics.as_deref().unwrap_or_default()), metrics.map(|metrics| (id, metrics)))
+    });
+    let (mut reports, metrics): (Vec<_>, Vec<_>) = join_all(answers).await.into_iter().unzip();
+    let metrics: BTreeMap<NodeId, String> = metrics.into_iter().flatten().collect();
+    let of_leader = leader(&reports).and_then(|leader| metrics.get(&leader));
+    for report in reports.iter_mut().filter(|report| !report.responds()) {
+        let series = format!("keelfs_member_silent_seconds{{member=\"{}\"}}", report.id);
+        report.down_seconds = of_leader.and_then(|metrics| value(metrics, &series)).map(|seconds| seconds as u64);
+    }
+    (with_lags(reports), metrics)
 }
 
 /// The node of this process answers through memory: it need not be able to connect to its own address.

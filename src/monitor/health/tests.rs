@@ -128,21 +128,36 @@ fn full_disks_and_mixed_versions_are_reported() {
 }
 
 #[test]
+fn the_nodes_that_hold_the_format_back_are_named() {
+    let new = |report: NodeReport| report.with_metrics("keelfs_state_format 5\nkeelfs_state_format_supported 6\n");
+    let mut reports: Vec<_> = reports().into_iter().map(new).collect();
+    assert_eq!(whats(&reports, &roster(1..=5)), [], "it rises in a moment");
+    (reports[1], reports[5]) = (report(2, "Follower", 3), down(6));
+    let what = "the state has format 5 instead of 6, because of node 2 (version 1), node 6 (down)";
+    assert_eq!(whats(&reports, &roster(1..=5)).last(), Some(&(Severity::Notice, None, what.into())));
+    assert!(summary(&reports, &roster(1..=5)).ends_with("; format 5"));
+}
+
+#[test]
 fn rates_are_those_of_clients_since_the_last_look() {
     let metrics = |submitted: u64, seconds: f64| {
         let name = "keelfs_request_duration_seconds";
         format!(
             "# TYPE {name} histogram\n{name}_sum{{type=\"submit\"}} {seconds}\n{name}_count{{type=\"submit\"}} {submitted}\n\
              {name}_bucket{{le=\"+Inf\",type=\"submit\"}} 7\n{name}_count{{type=\"get_status\"}} 900\n\
-             {name}_count{{type=\"ask\"}} 5\n{name}_sum{{type=\"ask\"}} 0.5\n"
+             {name}_count{{type=\"ask\"}} 5\n{name}_sum{{type=\"ask\"}} 0.5\nkeelfs_written_bytes_total {submitted}00\n"
         )
     };
     let (before, after) = (Work::parse(&metrics(10, 1.0)), Work::parse(&metrics(30, 1.1)));
     let mut rates = after.since(&before, Duration::from_secs(2)).expect("rates");
     let milliseconds = |rate: Rate| rate.milliseconds.map(|time| (time * 1000.0).round() / 1000.0);
     assert_eq!((rates.changes.per_second, milliseconds(rates.changes)), (10.0, Some(5.0)));
-    assert_eq!(rates.reads, Rate { per_second: 0.0, milliseconds: None });
-    rates += Rates { changes: Rate { per_second: 30.0, milliseconds: Some(1.0) }, reads: Rate::default() };
+    assert_eq!(rates.reads, Rate::default());
+    rates += Rates {
+        changes: Rate { per_second: 30.0, milliseconds: Some(1.0), bytes_per_second: 7.0 },
+        reads: Rate::default(),
+    };
     assert_eq!((rates.changes.per_second, milliseconds(rates.changes)), (40.0, Some(2.0)));
+    assert_eq!(rates.changes.bytes_per_second, 1007.0);
     assert_eq!(before.since(&after, Duration::from_secs(2)), None, "the node has restarted");
 }

@@ -1,12 +1,12 @@
 //! Looks at a cluster again and again.
 
-use super::problems::{Problem, Severity, problems, room, summary, tolerance};
-use super::report::{NodeReport, gather, leader};
+use super::problem::{Problem, Severity};
+use super::problems::{problems, room, summary, tolerance};
+use super::report::{NodeReport, gather_with_metrics, leader};
 use super::work::{Rates, Work, value};
 use crate::net::NodeId;
 use crate::raft::Roster;
 use crate::volume::Client;
-use futures_util::future::join_all;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -75,6 +75,8 @@ pub struct Watch {
     /// Shown as long as no node responds.
     known: Option<Members>,
     last: Look,
+    /// Since when each node without a response is down.
+    down: BTreeMap<NodeId, Instant>,
 }
 
 #[derive(Clone)]
@@ -91,7 +93,7 @@ struct Look {
 
 impl Watch {
     pub fn new(client: Client) -> Watch {
-        Watch { client, known: None, last: Look { at: Instant::now(), work: BTreeMap::new() } }
+        Watch { client, known: None, last: Look { at: Instant::now(), work: BTreeMap::new() }, down: BTreeMap::new() }
     }
 
     /// Takes at most a few seconds. `None`: no node has ever responded.
@@ -101,7 +103,7 @@ impl Watch {
         }
         let Members { mut roster, addresses } = self.known.clone()?;
         let nodes = addresses.iter().map(|(node, address)| (*node, *address));
-        let (reports, metrics) = tokio::join!(gather(&self.client, nodes.clone()), self.metrics(nodes));
+        let (mut reports, metrics) = gather_with_metrics(&self.client, nodes).await;
         // Only the leader knows which nodes it reaches.
         let leader = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
         if let Some((leader, address)) = leader
@@ -109,6 +111,7 @@ impl Watch {
         {
             roster = newer;
         }
+        self.keep_down_times(&mut reports);
         let rates = self.rates(&metrics);
         Some(overview(reports, &roster, &metrics, &rates))
     }
@@ -119,12 +122,15 @@ impl Watch {
         Some(Members { roster: roster.ok()?, addresses: addresses.ok()? })
     }
 
-    /// Nodes of earlier releases have none.
-    async fn metrics(&self, nodes: impl Iterator<Item = (NodeId, SocketAddr)>) -> BTreeMap<NodeId, String> {
-        let deadline = Instant::now() + MEMBERS_TIMEOUT;
-        let metrics =
-            nodes.map(async |(node, address)| Some((node, self.client.metrics_of(node, address, deadline).await?)));
-        join_all(metrics).await.into_iter().flatten().collect()
+    /// A new leader does not know since when a node is down. Then the first look that has missed the node counts.
+    fn keep_down_times(&mut self, reports: &mut [NodeReport]) {
+        let (now, before) = (Instant::now(), std::mem::take(&mut self.down));
+        for report in reports.iter_mut().filter(|report| !report.responds()) {
+            let by_leader = report.down_seconds.and_then(|seconds| now.checked_sub(Duration::from_secs(seconds)));
+            let since = by_leader.or(before.get(&report.id).copied()).unwrap_or(now);
+            report.down_seconds = Some((now - since).as_secs());
+            self.down.insert(report.id, since);
+        }
     }
 
     /// The rates of each node since the last look.

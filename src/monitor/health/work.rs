@@ -22,6 +22,7 @@ pub struct Work {
 struct Total {
     count: f64,
     seconds: f64,
+    bytes: f64,
 }
 
 /// What was answered between two looks.
@@ -36,18 +37,20 @@ pub struct Rate {
     pub per_second: f64,
     /// The average time of an answer, in milliseconds. `None`: there was none.
     pub milliseconds: Option<f64>,
+    /// Of the data of files.
+    pub bytes_per_second: f64,
 }
 
 impl Work {
     /// From metrics in the text format of Prometheus.
     pub fn parse(metrics: &str) -> Work {
-        let total = |types: &[&str]| {
+        let total = |types: &[&str], bytes| {
             let sum = |part| {
                 types.iter().filter_map(move |of| value(metrics, &format!("{DURATION}_{part}{{type=\"{of}\"}}")))
             };
-            Total { count: sum("count").sum(), seconds: sum("sum").sum() }
+            Total { count: sum("count").sum(), seconds: sum("sum").sum(), bytes: value(metrics, bytes).unwrap_or(0.0) }
         };
-        Work { changes: total(&CHANGES), reads: total(&READS) }
+        Work { changes: total(&CHANGES, "keelfs_written_bytes_total"), reads: total(&READS, "keelfs_read_bytes_total") }
     }
 
     /// The rates since an earlier look. `None`: the node has restarted meanwhile.
@@ -63,7 +66,9 @@ impl Total {
     fn since(&self, earlier: &Total, elapsed: Duration) -> Option<Rate> {
         let (count, seconds) = (self.count - earlier.count, self.seconds - earlier.seconds);
         let milliseconds = (count > 0.0).then_some(1000.0 * seconds / count);
-        (count >= 0.0).then(|| Rate { per_second: count / elapsed.as_secs_f64(), milliseconds })
+        let (per_second, bytes_per_second) =
+            (count / elapsed.as_secs_f64(), (self.bytes - earlier.bytes) / elapsed.as_secs_f64());
+        (count >= 0.0).then_some(Rate { per_second, milliseconds, bytes_per_second })
     }
 }
 
@@ -78,7 +83,8 @@ impl AddAssign for Rate {
     fn add_assign(&mut self, other: Rate) {
         let time = |rate: &Rate| rate.milliseconds.unwrap_or(0.0) * rate.per_second;
         let (time, per_second) = (time(self) + time(&other), self.per_second + other.per_second);
-        *self = Rate { per_second, milliseconds: (per_second > 0.0).then(|| time / per_second) };
+        let bytes_per_second = self.bytes_per_second + other.bytes_per_second;
+        *self = Rate { per_second, milliseconds: (per_second > 0.0).then(|| time / per_second), bytes_per_second };
     }
 }
 

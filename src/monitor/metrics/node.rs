@@ -2,10 +2,11 @@
 
 use super::process;
 use super::text::{Writer, text};
-use crate::fs::{Answer, Query, State, Usage};
+use crate::fs::{Answer, FORMAT, Query, State, Usage};
+use crate::net::{Keys, keys::Summary};
 use crate::raft::{Gauges, Replica, ReplicaStatus, Roster};
 use crate::timings::Timings;
-use crate::volume::NodeStatus;
+use crate::volume::{NodeStatus, Traffic};
 use std::fmt::Result;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -22,6 +23,8 @@ pub struct NodeMetrics {
     replica: Replica,
     requests: Arc<Timings>,
     leader_changes: Arc<AtomicU64>,
+    traffic: Arc<Traffic>,
+    keys: Option<Keys>,
 }
 
 impl NodeMetrics {
@@ -30,7 +33,12 @@ impl NodeMetrics {
         replica: Replica,
         requests: Arc<Timings>,
     ) -> NodeMetrics {
-        NodeMetrics { status, replica, requests, leader_changes: Arc::default() }
+        NodeMetrics { status, replica, requests, leader_changes: Arc::default(), traffic: Arc::default(), keys: None }
+    }
+
+    /// Also report the data that the node's server has moved, and its keys.
+    pub fn with(self, traffic: Arc<Traffic>, keys: Option<Keys>) -> NodeMetrics {
+        NodeMetrics { traffic, keys, ..self }
     }
 
     /// Count the changes of leaders until `stop`.
@@ -53,7 +61,30 @@ impl NodeMetrics {
             process::write(writer)?;
             writer.info("keelfs_node", "The node and its cluster", &[("cluster", &cluster), ("node", &id)])?;
             raft(writer, &status, &node)?;
-            members(writer, &node.replica.roster())?;
+            members(writer, &node.replica.roster(), &gauges)?;
+            writer.gauge(
+                "keelfs_state_format",
+                "The format of the state, which decides the features",
+                u64::from(state.format()),
+            )?;
+            writer.gauge(
+                "keelfs_state_format_supported",
+                "The newest format that this node supports",
+                u64::from(FORMAT),
+            )?;
+            keys(writer, node.keys.as_ref().map(Keys::summary))?;
+            quotas(writer, &state)?;
+            let Traffic { written, read } = &*node.traffic;
+            writer.counter(
+                "keelfs_written_bytes",
+                "Data of files that clients have sent to this node",
+                written.load(Relaxed) as f64,
+            )?;
+            writer.counter(
+                "keelfs_read_bytes",
+                "Data of files that clients have got from this node",
+                read.load(Relaxed) as f64,
+            )?;
             storage(writer, &status.replica, &gauges)?;
             scrub(writer, &status.replica)?;
             clients(writer, &state, &gauges)?;
@@ -90,14 +121,38 @@ fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, 
 }
 
 /// Only the leader knows these values, so only it reports them.
-fn members(writer: &mut Writer, roster: &Roster) -> Result {
+fn members(writer: &mut Writer, roster: &Roster, gauges: &Gauges) -> Result {
     let may_fail = roster.failure_tolerance().map(|tolerance| tolerance.may_fail as u64);
     let help = "Further nodes that may fail before the majority is lost";
     writer.gauge_if_known("keelfs_nodes_may_fail", help, may_fail)?;
     let responds = roster.nodes.iter().filter_map(|(node, entry)| Some((node, u64::from(entry.answers?))));
     writer.gauges("keelfs_member_responds", "1 if the member has responded recently", "member", responds)?;
+    let silences = gauges.silences.iter().map(|(node, silence)| (node, silence.as_secs()));
+    writer.gauges(
+        "keelfs_member_silent_seconds",
+        "Time since the member has responded to this leader",
+        "member",
+        silences,
+    )?;
     let lag = roster.nodes.iter().filter_map(|(node, entry)| Some((node, entry.lag?)));
     writer.gauges("keelfs_member_lag_entries", "Entries that the member is not known to have", "member", lag)
+}
+
+/// Without keys, these have no values.
+fn keys(writer: &mut Writer, summary: Option<Summary>) -> Result {
+    let mut gauge = |name, help, value: fn(Summary) -> u64| writer.gauge_if_known(name, help, summary.map(value));
+    gauge("keelfs_keys_authorities", "Authorities that this node trusts", |keys| keys.authorities)?;
+    gauge("keelfs_keys_authorities_hash", "A hash of them; the same on all nodes", |keys| keys.authorities_hash)?;
+    gauge("keelfs_keys_revoked", "Revoked keys that this node knows", |keys| keys.revoked)?;
+    gauge("keelfs_keys_revoked_hash", "A hash of them; the same on all nodes", |keys| keys.revoked_hash)?;
+    gauge("keelfs_keys_reload_failed", "1 if the last reload has refused the files", |keys| keys.reload_failed.into())
+}
+
+fn quotas(writer: &mut Writer, state: &State) -> Result {
+    let (count, fullest) =
+        state.quota_shares().fold((0_u64, 0), |(count, fullest), share| (count + 1, share.max(fullest)));
+    writer.gauge("keelfs_quotas", "Directories with a quota", count)?;
+    writer.gauge("keelfs_quota_fullest_ratio", "The share that is used of the fullest quota", fullest as f64 / 1000.0)
 }
 
 fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Result {

@@ -26,7 +26,7 @@ use serde::Serialize;
 use std::time::{Duration, Instant};
 
 /// How long one question to the cluster may take.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many entries of a directory are requested at a time.
 const STEP: u32 = 1000;
 const READ: u32 = 0o4;
@@ -65,7 +65,7 @@ struct Entry {
 }
 
 /// Why something is not shown.
-enum Denied {
+pub enum Denied {
     Path,
     Permission,
     Kind(&'static str),
@@ -174,15 +174,26 @@ fn rest(volume: Volume, ino: Ino, head: Head, from: u64) -> impl Stream<Item = R
 
 /// What the path in the URL leads to, after its first part, the route.
 async fn find(volume: &Volume, uri: &Uri) -> Result<Found, Denied> {
+    let names = uri.path().split('/').skip(2).map(|part| percent_decode_str(part).collect());
+    walk(volume, names.collect(), SEARCH).await
+}
+
+/// Whether every user can find this path by listing directories.
+pub async fn is_listed_for_all(volume: &Volume, path: &[u8]) -> bool {
+    let names = path.split(|byte| *byte == b'/').map(<[u8]>::to_vec);
+    path.starts_with(b"/") && walk(volume, names.collect(), READ | SEARCH).await.is_ok()
+}
+
+/// `needed`: the permissions on each directory on the way.
+async fn walk(volume: &Volume, names: Vec<Vec<u8>>, needed: u32) -> Result<Found, Denied> {
     let mut found = Found { attributes: attributes(volume, Query::Attributes { ino: Ino::ROOT }).await?, name: None };
-    for part in uri.path().split('/').skip(2).filter(|part| !part.is_empty()) {
-        let bytes: Vec<u8> = percent_decode_str(part).collect();
+    for bytes in names.into_iter().filter(|name| !name.is_empty()) {
         let name = Name::new(&bytes).map_err(|_| Denied::Path)?;
         let parent = found.attributes;
         if parent.kind != FileKind::Directory {
             return Err(Denied::Path);
         }
-        if !permits(&parent, SEARCH) {
+        if !permits(&parent, needed) {
             return Err(Denied::Permission);
         }
         let child = Query::Lookup { parent: parent.ino, name: name.clone() };
@@ -244,7 +255,7 @@ async fn target(volume: &Volume, ino: Ino) -> Option<String> {
 }
 
 /// Control characters as `\n` or `\u{1b}`, and bytes that are not UTF-8 as `\xff`.
-fn printable(text: &[u8]) -> String {
+pub fn printable(text: &[u8]) -> String {
     let mut printable = String::new();
     for chunk in text.utf8_chunks() {
         for character in chunk.valid().chars() {

@@ -10,6 +10,7 @@ let received = null;    // when it arrived
 let lost = null;        // since when there is no answer, and why
 let curves = [];        // the last rates
 let files = null;       // { path, entries, more } or { path, error }
+let clients = null;     // { at, clients, locks, quotas }, each with rows; without a majority only { at }
 let timer = null;
 
 // --- the document
@@ -45,6 +46,7 @@ const number = (value, digits = 0) => value.toLocaleString('en', { maximumFracti
 const few = value => number(value, value < 10 ? 1 : 0);
 const plural = (count, one, more = `${one}s`) => `${number(count)} ${count === 1 ? one : more}`;
 const clock = time => new Date(time).toLocaleTimeString('en-GB');
+const moment = time => new Date(time).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'short' });
 const bytes = value => {
   const power = Math.max(0, Math.min(4, Math.floor(Math.log10(value || 1) / 3)));
   return `${few(value / 1000 ** power)} ${['bytes', 'kB', 'MB', 'GB', 'TB'][power]}`;
@@ -85,7 +87,7 @@ const curve = kind => {
 
 const speed = (title, kind) => {
   const rate = overview.rates?.[kind];
-  const time = rate?.milliseconds == null ? 'None just now' : `${few(rate.milliseconds)} ms on average`;
+  const time = rate?.milliseconds == null ? 'None just now' : `${few(rate.milliseconds)} ms on average, ${bytes(rate.bytes_per_second)}/s`;
   return el('section', {}, el('h3', {}, title),
     el('p', { class: 'figure' }, rate ? few(rate.per_second) : '–', el('small', {}, ' /s')),
     curve(kind), el('p', {}, rate ? time : 'Not known yet'));
@@ -109,7 +111,7 @@ const nodeRow = node => {
   return el('tr', { role: 'row' },
     el('th', { role: 'rowheader', scope: 'row' }, `Node ${node.id}`, el('small', {}, node.name ? `${node.name}, ${node.address}` : node.address)),
     el('td', { role: 'cell' }, el('span', { class: node.error ? 'state down' : 'state' }, ROLES[node.role] ?? node.role),
-      el('small', {}, node.version ?? '')),
+      el('small', {}, node.down_seconds == null ? node.version ?? '' : `since ${moment(overview.time_ms - 1000 * node.down_seconds)}`)),
     cell('Entries behind', node.lag == null ? '–' : number(node.lag)),
     cell('Free', node.free_bytes == null ? '–' : node.storage_full ? 'full' : bytes(node.free_bytes)),
     cell('Changes/s', rate('changes')), cell('Reads/s', rate('reads')));
@@ -122,6 +124,29 @@ const nodes = () => {
     el('tbody', { role: 'rowgroup' }, overview.nodes.map(nodeRow)));
 };
 
+// A table of the names in `heads`; `cells` gives those of a row. `command` lists all rows.
+const list = (title, { rows, more }, command, heads, cells) => !rows.length ? [] : [
+  el('h2', { class: 'title later' }, title),
+  el('table', { class: 'list', 'aria-label': title },
+    el('thead', {}, el('tr', {}, heads.map(name => el('th', { scope: 'col' }, name)))),
+    el('tbody', {}, rows.map(row => el('tr', {}, cells(row).map(cell => el('td', {}, el('bdi', {}, cell))))))),
+  more ? el('footer', {}, withCode(`There are more: see \`keelfs ${command}\`.`)) : null,
+];
+
+const users = () => {
+  if (!clients?.clients) return [];
+  const path = row => row.path ?? '(not visible for everybody)';
+  const share = (used, limit, unit) => limit == null ? unit(used) : `${unit(used)} of ${unit(limit)} (${number(100 * used / limit)}%)`;
+  return [
+    ...list('Mounts and other clients', clients.clients, 'sessions', ['Client', 'Last seen', 'Locked files'],
+      row => [row.client, `${number(row.idle_seconds)} s ago`, number(row.locked_files)]),
+    ...list('Locks', clients.locks, 'locks', ['File', 'Client', 'Lock'],
+      row => [path(row), row.client, `${row.exclusive ? 'Exclusive' : 'Shared'}, ${row.waits ? 'waits' : 'held'}`]),
+    ...list('Quotas', clients.quotas, 'quota', ['Directory', 'Data', 'Files'],
+      row => [path(row), share(row.bytes, row.bytes_max, bytes), share(row.files, row.files_max, number)]),
+  ];
+};
+
 const status = () => {
   if (!overview) return [el('p', { class: 'muted' }, lost ? '' : 'Asking the nodes …')];
   const leader = overview.leader ? ` Node ${overview.leader} leads.` : ' No node leads.';
@@ -131,7 +156,7 @@ const status = () => {
       el('ul', { class: 'voters', 'aria-label': 'Nodes with a vote' }, overview.nodes.filter(node => node.voter).map(voter))),
     el('ul', { class: 'problems', 'aria-label': 'What needs attention' }, overview.problems.map(problem)),
     el('div', { class: 'figures' }, storage(overview.storage), speed('Changes', 'changes'), speed('Reads', 'reads')),
-    el('h2', { class: 'title', id: 'nodes' }, 'Nodes'), nodes(),
+    el('h2', { class: 'title', id: 'nodes' }, 'Nodes'), nodes(), ...users(),
   ];
 };
 
@@ -165,8 +190,7 @@ const entry = (path, { name, path: own, kind, size, modified, target, readable }
   const note = target != null ? ['→ ', el('bdi', {}, target)] : readable ? [] : ['Not readable for everybody'];
   return el('tr', {}, el('th', { scope: 'row' }, link, note.length ? el('small', {}, ...note) : null),
     el('td', { class: 'number' }, kind === 'file' ? bytes(size) : ''),
-    el('td', { class: 'number muted' }, isNaN(time) ? '' : el('time', { datetime: time.toISOString() },
-      time.toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'short' }))));
+    el('td', { class: 'number muted' }, isNaN(time) ? '' : el('time', { datetime: time.toISOString() }, moment(time))));
 };
 
 const listing = path => {
@@ -224,6 +248,13 @@ const loadFiles = async () => {
   render();
 };
 
+const loadClients = async () => {
+  const at = Date.now();
+  clients = { ...clients, at };
+  clients = { at, ...await ask('clients').catch(() => lost ? clients : {}) };
+  render();
+};
+
 const update = async () => {
   clearTimeout(timer);
   try {
@@ -235,6 +266,7 @@ const update = async () => {
   }
   render();
   if (files && Date.now() - files.at > FILES_INTERVAL) loadFiles();
+  if (pathInUrl() == null && !(Date.now() - clients?.at < FILES_INTERVAL)) loadClients();
   clearTimeout(timer);
   timer = setTimeout(update, document.hidden ? HIDDEN_INTERVAL : overview?.rates ? INTERVAL : INTERVAL / 2);
 };

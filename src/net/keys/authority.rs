@@ -3,7 +3,7 @@
 use super::certificate::{Holder, LIMITED, Limit, Role};
 use super::files::{
     AUTHORITY, AUTHORITY_KEY, CERTIFICATE, FILE_BYTES_MAX, KEY, KeyTexts, KeysError, NewFile, REVOKED, Result, Secret,
-    bad, certificates, failed, read, read_revoked, replace, write_new,
+    bad, certificates, check_unencrypted, failed, read, read_revoked, replace, write_new,
 };
 use super::revoked::Revoked;
 use super::{Keys, check_issued, roots, verifier};
@@ -42,6 +42,7 @@ impl Authority {
         let revoked = read_revoked(directory)?;
         let path = directory.join(AUTHORITY_KEY);
         let key = String::from_utf8_lossy(&read(&path, Secret::Yes)?).into_owned();
+        check_unencrypted(AUTHORITY_KEY, key.as_bytes())?;
         let key = KeyPair::from_pem(&key).map_err(|why| failed("use", &path, &why))?;
         Ok(Authority {
             directory: directory.into(),

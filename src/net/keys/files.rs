@@ -76,6 +76,17 @@ pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
     Ok(normalized(&text).into_bytes())
 }
 
+/// Both forms of OpenSSL have this word.
+pub(super) fn check_unencrypted(file: &str, text: &[u8]) -> Result<()> {
+    match text.split(|byte| matches!(byte, b' ' | b',' | b'\n')).any(|word| word == b"ENCRYPTED") {
+        true => bad(format!(
+            "{file} is encrypted, and keelfs asks for no password: decrypt it with `openssl pkey -in {file} -out plain.pem`, and put \
+             that in its place, with mode 0600"
+        )),
+        false => Ok(()),
+    }
+}
+
 /// Parse a file that must hold at least one certificate.
 pub(super) fn certificates(file: &str, text: &[u8]) -> Result<Vec<CertificateDer<'static>>> {
     let found: std::result::Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text).collect();

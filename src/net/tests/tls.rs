@@ -248,7 +248,7 @@ async fn reloaded_keys_are_used_for_new_connections_and_invalid_ones_are_not() {
 
     put("theirs/node");
     served.reload().unwrap();
-    link.call(message(1, b"", ""), soon()).await.expect("existing connections stay open");
+    assert!(link.call(message(1, b"", ""), soon()).await.is_err(), "its authority is no longer accepted");
     expect_refused(
         try_with(with(Some(old), None), address, Purpose::Client).await,
         "not signed by the authority in ca.pem",

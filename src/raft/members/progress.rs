@@ -9,9 +9,13 @@ use std::time::Duration;
 
 /// The members that have responded within this time, and this node.
 pub fn responding(report: &RaftMetrics<Types>, within: Duration) -> BTreeSet<NodeId> {
-    let answered = report.heartbeat.iter().flatten();
-    let recently = answered.filter(|(_, at)| at.as_ref().is_some_and(|at| at.elapsed() <= within));
-    recently.map(|(node, _)| *node).chain([report.id]).collect()
+    silences(report).filter(|(_, silence)| *silence <= within).map(|(node, _)| node).chain([report.id]).collect()
+}
+
+/// How long ago each other member has responded, if it ever has.
+pub fn silences(report: &RaftMetrics<Types>) -> impl Iterator<Item = (NodeId, Duration)> + '_ {
+    let others = report.heartbeat.iter().flatten().filter(|(node, _)| **node != report.id);
+    others.filter_map(|(node, at)| Some((*node, at.as_ref()?.elapsed())))
 }
 
 /// How many entries of this log the member is not known to have. `None`: it is not known to have any.

@@ -32,7 +32,8 @@ pub fn encode<'a>(records: impl IntoIterator<Item = Record<'a>>) -> Vec<u8> {
 /// `None`: these are no records.
 pub fn decode(mut bytes: &[u8]) -> Option<Vec<Record<'_>>> {
     let mut records = Vec::new();
-    while !bytes.is_empty() {
+    // Some programs count their padding.
+    while bytes.iter().any(|byte| *byte != 0) {
         let space = bytes.iter().position(|byte| *byte == b' ')?;
         let length = number(&bytes[..space])? as usize;
         let record = bytes.get(space + 1..length)?.strip_suffix(b"\n")?;
@@ -65,36 +66,34 @@ pub fn parse_time(text: &[u8]) -> Option<Timestamp> {
         None => (false, text),
     };
     let mut parts = text.splitn(2, |byte| *byte == b'.');
-    let seconds = i64::try_from(number(parts.next()?)?).ok()?;
+    let seconds = i128::from(number(parts.next()?)?);
     let mut digits = parts.next().unwrap_or_default().to_vec();
     digits.resize(9, b'0');
     let nanos = number(&digits)? as u32;
-    Some(match (is_negative, nanos) {
-        (false, _) => Timestamp { seconds, nanos },
-        (true, 0) => Timestamp { seconds: -seconds, nanos },
-        (true, _) => Timestamp { seconds: -seconds - 1, nanos: NANOS_PER_SECOND - nanos },
-    })
+    let (seconds, nanos) = match (is_negative, nanos) {
+        (false, _) => (seconds, nanos),
+        (true, 0) => (-seconds, nanos),
+        (true, _) => (-seconds - 1, NANOS_PER_SECOND - nanos),
+    };
+    Some(Timestamp { seconds: seconds.try_into().ok()?, nanos })
 }
 
-/// An access control list as acl(5) prints it, from the format that Linux stores (`fs/acl.rs`). Ids stay numbers.
-pub fn acl_text(list: &[u8]) -> Option<Vec<u8>> {
-    let mut text = String::new();
-    for entry in list.get(4..)?.chunks_exact(8) {
-        let [tag, _, bits, _, id @ ..] = entry else { return None };
-        let id = u32::from_le_bytes(id.try_into().ok()?);
-        let who = match tag {
-            1 => "user:".to_owned(),
-            2 => format!("user:{id}"),
-            4 => "group:".to_owned(),
-            8 => format!("group:{id}"),
-            16 => "mask:".to_owned(),
-            32 => "other:".to_owned(),
-            _ => return None,
-        };
-        let bit = |bit: u8, letter| if bits & bit != 0 { letter } else { '-' };
-        text.push_str(&format!("{who}:{}{}{}\n", bit(4, 'r'), bit(2, 'w'), bit(1, 'x')));
+/// The name of an attribute may have any byte, and the key of a record ends at the equals sign.
+pub fn escaped(name: &[u8]) -> Vec<u8> {
+    let mut escaped = Vec::with_capacity(name.len());
+    for byte in name {
+        match byte {
+            b'%' => escaped.extend(b"%25"),
+            b'=' => escaped.extend(b"%3D"),
+            byte => escaped.push(*byte),
+        }
     }
-    Some(text.into_bytes())
+    escaped
+}
+
+/// GNU tar escapes only those two bytes, and bsdtar many more.
+pub fn unescaped(key: &[u8]) -> Vec<u8> {
+    percent_encoding::percent_decode(key).collect()
 }
 
 #[cfg(test)]
@@ -115,8 +114,14 @@ mod tests {
 
     #[test]
     fn times_before_1970_have_nanoseconds_too() {
-        let table =
-            [(0, 0, "0"), (7, 5, "7.000000005"), (-5, 0, "-5"), (-5, 6, "-4.999999994"), (-1, 1, "-0.999999999")];
+        let table = [
+            (0, 0, "0"),
+            (7, 5, "7.000000005"),
+            (-5, 0, "-5"),
+            (-5, 6, "-4.999999994"),
+            (-1, 1, "-0.999999999"),
+            (i64::MIN, 0, "-9223372036854775808"),
+        ];
         for (seconds, nanos, text) in table {
             let at = Timestamp { seconds, nanos };
             assert_eq!(time(at), text);

@@ -1,0 +1,37 @@
+//! Tar archives. A backup has the pax format of POSIX (`pax(1)`, "pax Interchange Format"); the reader also knows v7, ustar and GNU.
+//!
+//! ```text
+//! backup = start, member*, two blocks of zeros, end
+//! member = extended header, header, data; each padded to whole blocks
+//! start  = global header with the comment `keelfs backup JSON`: Start
+//! end    = global header with the comment `keelfs end JSON`: End, with a checksum of everything before it
+//! ```
+//!
+//! Other programs ignore comments, and stop at the zeros. In format 1 the end came before them, and the pieces of a file with holes
+//! were not whole blocks. What POSIX does not define is stored as GNU tar does: attributes as `SCHILY.xattr.*`, access lists also as
+//! `SCHILY.acl.*`, holes in its sparse format 1.0, and the names of a directory in an increment as `GNU.dumpdir`.
+//!
+//! | file | contents |
+//! |---|---|
+//! | `types` | what an archive contains |
+//! | `header`, `record`, `acl`, `compression` | a header block, the records of extended headers, access lists as text, compressed files |
+//! | `writer` | writes a backup |
+//! | `member`, `reader` | the meaning of the headers of one member; reads and verifies a whole archive |
+//!
+//! Decision: no library. The crate `tar` splits records at newlines, which breaks binary attributes, and lacks the sparse format 1.0.
+
+mod acl;
+mod compression;
+mod header;
+mod member;
+mod reader;
+mod record;
+#[cfg(test)]
+mod tests;
+mod types;
+mod writer;
+
+pub use compression::Compression;
+pub use reader::{Item, Reader};
+pub use types::{Content, FORMAT, Kind, Listed, Member, Segment, Start};
+pub use writer::Writer;

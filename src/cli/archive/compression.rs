@@ -1,0 +1,159 @@
+//! Compressed archives. The name of a new one chooses its compression; an existing one is recognised by its content.
+
+use flate2::bufread::GzDecoder;
+use flate2::write::GzEncoder;
+use lzma_rust2::{XzOptions, XzReader, XzWriter};
+use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
+use std::path::Path;
+
+/// The default of xz(1), 6, is several times slower, for a few percent.
+const XZ_PRESET: u32 = 3;
+/// The most memory for the decompression of xz, in KiB. Its highest preset needs 65 MiB.
+const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
+/// The largest window of zstd is 2 to this power, as with `zstd --long=30`.
+const ZSTD_WINDOW_BITS_MAX: u32 = 30;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// Other formats: the program, its suffix, and how its files begin.
+const OTHERS: [(&str, &str, &[u8]); 5] = [
+    ("bzip2", "bz2", b"BZh"),
+    ("lz4", "lz4", b"\x04\x22\x4d\x18"),
+    ("lzip", "lz", b"LZIP"),
+    ("zip", "zip", b"PK\x03\x04"),
+    ("7z", "7z", b"7z\xbc\xaf"),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compression {
+    None,
+    Gzip,
+    Zstd,
+    Xz,
+}
+
+/// Compresses what is written to it.
+pub enum Encoder<W: Write> {
+    None(W),
+    Gzip(GzEncoder<W>),
+    Zstd(zstd::Encoder<'static, W>),
+    Xz(Box<XzWriter<W>>),
+}
+
+impl Compression {
+    /// `Err`: the name promises a format that this program does not write, but this other one.
+    pub fn of_name(path: &Path) -> Result<Compression, &'static str> {
+        let suffix = path.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+        match suffix.as_str() {
+            "gz" | "tgz" => Ok(Compression::Gzip),
+            "zst" | "zstd" | "tzst" => Ok(Compression::Zstd),
+            "xz" | "txz" => Ok(Compression::Xz),
+            _ => OTHERS.iter().find(|other| other.1 == suffix).map_or(Ok(Compression::None), |other| Err(other.0)),
+        }
+    }
+
+    pub fn encoder<W: Write>(self, out: W) -> io::Result<Encoder<W>> {
+        Ok(match self {
+            Compression::None => Encoder::None(out),
+            Compression::Gzip => Encoder::Gzip(GzEncoder::new(out, flate2::Compression::default())),
+            Compression::Zstd => {
+                let mut encoder = zstd::Encoder::new(out, zstd::DEFAULT_COMPRESSION_LEVEL)?;
+                encoder.include_checksum(true)?;
+                Encoder::Zstd(encoder)
+            }
+            Compression::Xz => Encoder::Xz(Box::new(XzWriter::new(out, XzOptions::with_preset(XZ_PRESET))?)),
+        })
+    }
+}
+
+impl<W: Write> Encoder<W> {
+    /// Write the end of the compressed stream.
+    pub fn finish(self) -> io::Result<W> {
+        match self {
+            Encoder::None(out) => Ok(out),
+            Encoder::Gzip(encoder) => encoder.finish(),
+            Encoder::Zstd(encoder) => encoder.finish(),
+            Encoder::Xz(encoder) => encoder.finish(),
+        }
+    }
+
+    fn inner(&mut self) -> &mut dyn Write {
+        match self {
+            Encoder::None(out) => out,
+            Encoder::Gzip(encoder) => encoder,
+            Encoder::Zstd(encoder) => encoder,
+            Encoder::Xz(encoder) => encoder,
+        }
+    }
+}
+
+impl<W: Write> Write for Encoder<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.inner().write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.inner().flush()
+    }
+}
+
+/// The content of a file that may be compressed.
+pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Send>> {
+    let mut first = Vec::new();
+    input.by_ref().take(6).read_to_end(&mut first)?;
+    let input = BufReader::with_capacity(BUFFER_BYTES, Cursor::new(first.clone()).chain(input));
+    Ok(match first[..] {
+        [0x1f, 0x8b, 8, ..] => buffered(Frames::new(input, |input| Ok(GzDecoder::new(input)), GzDecoder::into_inner)?),
+        // pzstd begins with a frame that decoders skip.
+        [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+            let open = |input| {
+                let mut decoder = zstd::Decoder::with_buffer(input)?.single_frame();
+                decoder.window_log_max(ZSTD_WINDOW_BITS_MAX).map(|()| decoder)
+            };
+            buffered(Frames::new(input, open, zstd::Decoder::finish)?)
+        }
+        [0xfd, b'7', b'z', b'X', b'Z', 0] => buffered(XzReader::new_mem_limit(input, true, XZ_MEMORY_KIB_MAX)),
+        _ => Box::new(input),
+    })
+}
+
+/// Decodes one compressed stream after the other. Zeros may follow each: bsdtar pads what it writes into a pipe.
+struct Frames<R, D> {
+    /// `None`: the input has ended.
+    decoder: Option<D>,
+    open: fn(R) -> io::Result<D>,
+    close: fn(D) -> R,
+}
+
+impl<R, D> Frames<R, D> {
+    fn new(input: R, open: fn(R) -> io::Result<D>, close: fn(D) -> R) -> io::Result<Self> {
+        Ok(Frames { decoder: Some(open(input)?), open, close })
+    }
+}
+
+impl<R: BufRead, D: Read> Read for Frames<R, D> {
+    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
+        while let Some(decoder) = &mut self.decoder {
+            let length = decoder.read(bytes)?;
+            if length > 0 || bytes.is_empty() {
+                return Ok(length);
+            }
+            let Some(mut input) = self.decoder.take().map(self.close) else { break };
+            while input.fill_buf()?.first() == Some(&0) {
+                input.consume(1);
+            }
+            if !input.fill_buf()?.is_empty() {
+                self.decoder = Some((self.open)(input)?);
+            }
+        }
+        Ok(0)
+    }
+}
+
+fn buffered(decoder: impl Read + Send + 'static) -> Box<dyn Read + Send> {
+    Box::new(BufReader::with_capacity(BUFFER_BYTES, decoder))
+}
+
+/// The program whose files begin so, if this program does not read them.
+pub fn other_program(first: &[u8]) -> Option<&'static str> {
+    OTHERS.iter().find(|other| first.starts_with(other.2)).map(|other| other.0)
+}

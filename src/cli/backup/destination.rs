@@ -1,0 +1,120 @@
+//! Where a backup is written: to standard output, into a pipe or a tape, or to a file that appears when it is complete.
+
+use crate::cli::error::{CliResult, Context, ExitError};
+use rustix::fs::{FlockOperation, flock, fstat};
+use std::fs::{self, File, Metadata};
+use std::io::{ErrorKind, IsTerminal, Write, stdout};
+use std::os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+/// An archive contains the files of all users.
+const PRIVATE: u32 = 0o600;
+
+pub enum Destination {
+    StandardOutput,
+    Stream(File),
+    File(Unfinished),
+}
+
+/// A file under a temporary name. It is deleted unless it is kept.
+pub struct Unfinished {
+    file: File,
+    temporary: PathBuf,
+    path: PathBuf,
+    is_kept: bool,
+}
+
+impl Destination {
+    pub fn open(path: Option<&Path>) -> CliResult<Destination> {
+        let destination = path.filter(|path| *path != "-").map_or(Ok(Destination::StandardOutput), Destination::at)?;
+        let is_terminal = match &destination {
+            Destination::StandardOutput => stdout().is_terminal(),
+            Destination::Stream(file) => file.is_terminal(),
+            Destination::File(_) => false,
+        };
+        match is_terminal {
+            true => Err(ExitError::usage("the archive is not text: redirect the output, or name a file with --to")),
+            false => Ok(destination),
+        }
+    }
+
+    fn at(path: &Path) -> CliResult<Destination> {
+        let what = || format!("cannot write the archive to {}", path.display());
+        let refused = |why: &str| Err(ExitError::failed(format!("{}: {why}", what())));
+        match fs::metadata(path) {
+            Ok(found) if is_standard_output(&found) => Ok(Destination::StandardOutput),
+            Ok(found) if found.is_dir() => refused("it is a directory; name a file in it"),
+            Ok(found) if found.file_type().is_block_device() => {
+                refused("it is a disk, whose content would be lost; to overwrite it, redirect the output there")
+            }
+            // A symbolic link stays.
+            Ok(found) if found.is_file() => Unfinished::create(path.canonicalize().context(what)?),
+            Ok(_) => File::options().write(true).open(path).map(Destination::Stream).context(what),
+            Err(_) if path.is_symlink() => refused("it is a symbolic link that leads nowhere"),
+            Err(why) if why.kind() == ErrorKind::NotFound => Unfinished::create(path.into()),
+            Err(why) => Err(why).context(what),
+        }
+    }
+
+    /// The file that the archive will replace, if there is one.
+    pub fn file(&self) -> Option<&Path> {
+        match self {
+            Destination::File(unfinished) => Some(&unfinished.path),
+            _ => None,
+        }
+    }
+
+    pub fn writer(&self) -> Box<dyn Write + Send + '_> {
+        match self {
+            Destination::StandardOutput => Box::new(stdout()),
+            Destination::Stream(file) | Destination::File(Unfinished { file, .. }) => Box::new(file),
+        }
+    }
+
+    /// The archive is complete.
+    pub fn keep(self) -> CliResult {
+        let Destination::File(mut unfinished) = self else { return Ok(()) };
+        let Unfinished { file, temporary, path, is_kept } = &mut unfinished;
+        let what = || format!("cannot create {}", path.display());
+        file.sync_all().and_then(|()| fs::rename(&*temporary, &*path)).context(what)?;
+        *is_kept = true;
+        // A user may be allowed to write to a directory, and not to open it.
+        let directory = std::path::absolute(&*path).ok().and_then(|path| File::open(path.parent()?).ok());
+        directory.map_or(Ok(()), |directory| directory.sync_all()).context(what)
+    }
+}
+
+fn is_standard_output(file: &Metadata) -> bool {
+    let is_it = fstat(stdout()).is_ok_and(|out| (out.st_dev, out.st_ino) == (file.dev(), file.ino()));
+    is_it && !file.file_type().is_char_device()
+}
+
+impl Unfinished {
+    fn create(path: PathBuf) -> CliResult<Destination> {
+        let mut name = path.as_os_str().to_owned();
+        name.push(".part");
+        let temporary = PathBuf::from(name);
+        let what = || format!("cannot create {}", temporary.display());
+        let lock = |file: &File| {
+            let locked = flock(file, FlockOperation::NonBlockingLockExclusive);
+            locked.map_err(|_| ExitError::failed(format!("{}: another backup writes it", what())))
+        };
+        // An interrupted backup may have left it. It is not used again, because others may have it open.
+        if let Ok(old) = File::options().write(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(&temporary)
+        {
+            lock(&old)?;
+            fs::remove_file(&temporary).context(what)?;
+        }
+        let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&temporary).context(what)?;
+        lock(&file)?;
+        Ok(Destination::File(Unfinished { file, temporary, path, is_kept: false }))
+    }
+}
+
+impl Drop for Unfinished {
+    fn drop(&mut self) {
+        if !self.is_kept {
+            let _ = fs::remove_file(&self.temporary);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The tasks of a restore that are in flight. Their number and their data are bounded.
+
+use crate::cli::error::ExitError;
+use crate::cli::output::for_stderr;
+use crate::volume::Failure;
+use std::collections::VecDeque;
+use tokio_util::task::AbortOnDropHandle;
+
+const TASKS_MAX: usize = 1024;
+const BYTES_MAX: usize = 32 << 20;
+
+/// Why a member cannot be restored.
+pub struct Failed {
+    /// In the archive.
+    pub path: Vec<u8>,
+    pub why: Why,
+}
+
+pub enum Why {
+    Call(Failure),
+    Text(String),
+}
+
+/// Tasks have numbers in the order of their start. A task may wait for earlier ones only. So the oldest one always ends, and its
+/// failure is seen before the tasks that wait for it in vain. Dropping this cancels all of them.
+#[derive(Default)]
+pub struct Tasks {
+    running: VecDeque<(AbortOnDropHandle<Result<(), Failed>>, usize)>,
+    /// The number of the oldest one.
+    first: u64,
+    bytes: usize,
+}
+
+impl Failed {
+    pub fn because(path: &[u8], why: impl Into<String>) -> Failed {
+        Failed { path: path.into(), why: Why::Text(why.into()) }
+    }
+
+    pub fn into_exit_error(self, archive: &str) -> ExitError {
+        let what = format!("{archive}: ./{}", for_stderr(&self.path));
+        match self.why {
+            Why::Call(failure) => ExitError::call("restore", what, &failure),
+            Why::Text(why) => ExitError::failed(format!("cannot restore {what}: {why}")),
+        }
+    }
+}
+
+impl Tasks {
+    /// Start a task for the member at this path as soon as there is space for its bytes. Returns its number.
+    pub async fn start(
+        &mut self,
+        path: Vec<u8>,
+        bytes: usize,
+        task: impl Future<Output = Result<(), Failure>> + Send + 'static,
+    ) -> Result<u64, Failed> {
+        let is_full = |tasks: &Tasks| tasks.running.len() >= TASKS_MAX || tasks.bytes + bytes > BYTES_MAX;
+        while self.running.front().is_some_and(|(oldest, _)| oldest.is_finished() || is_full(self)) {
+            self.wait_for(self.first).await?;
+        }
+        let task = async move { task.await.map_err(|failure| Failed { path, why: Why::Call(failure) }) };
+        self.running.push_back((AbortOnDropHandle::new(tokio::spawn(task)), bytes));
+        self.bytes += bytes;
+        Ok(self.first + self.running.len() as u64 - 1)
+    }
+
+    /// Wait until this task and all earlier ones have ended.
+    pub async fn wait_for(&mut self, number: u64) -> Result<(), Failed> {
+        while self.first <= number
+            && let Some((oldest, bytes)) = self.running.pop_front()
+        {
+            (self.first, self.bytes) = (self.first + 1, self.bytes - bytes);
+            oldest.await.unwrap_or_else(|why| Err(Failed::because(b"", why.to_string())))?;
+        }
+        Ok(())
+    }
+
+    pub async fn wait_for_all(&mut self) -> Result<(), Failed> {
+        self.wait_for(u64::MAX).await
+    }
+}

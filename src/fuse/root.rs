@@ -1,0 +1,70 @@
+//! The directory of the tree that is the root of a mount.
+//!
+//! A mount of a subdirectory follows its path: a restore, or `rm -r` and `mkdir`, put another directory there, and the mount would
+//! otherwise stay with a deleted one for ever. While the path leads nowhere, the mount keeps the directory that it has.
+//!
+//! The kernel never caches the attributes of such a root. So it asks for them before each path that begins there, and the mount
+//! looks up its own path then.
+
+use crate::fs::{Ino, Name};
+use fuser::INodeNo;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+pub struct Root {
+    /// Empty: the root stays the same.
+    pub path: Vec<Name>,
+    ino: AtomicU64,
+    /// Requests in flight may still be about the directory before this one.
+    former: AtomicU64,
+    /// The directory that each handle of the root has opened.
+    opened: Mutex<HashMap<u64, Ino>>,
+}
+
+impl Root {
+    pub fn new(ino: Ino, path: Vec<Name>) -> Root {
+        Root { path, ino: ino.0.into(), former: ino.0.into(), opened: Mutex::default() }
+    }
+
+    pub fn ino(&self) -> Ino {
+        Ino(self.ino.load(Ordering::SeqCst))
+    }
+
+    /// Returns whether this is another directory than before.
+    pub fn set(&self, ino: Ino) -> bool {
+        let before = self.ino();
+        if before != ino {
+            self.former.store(before.0, Ordering::SeqCst);
+            self.ino.store(ino.0, Ordering::SeqCst);
+        }
+        before != ino
+    }
+
+    /// Whether the kernel must ask for the attributes of this inode each time.
+    pub fn is_followed(&self, ino: Ino) -> bool {
+        !self.path.is_empty() && (ino == self.ino() || ino.0 == self.former.load(Ordering::SeqCst))
+    }
+
+    pub fn note_open(&self, handle: u64, ino: Ino) {
+        self.opened.lock().insert(handle, ino);
+    }
+
+    /// The directory of a handle that the kernel closes.
+    pub fn closed(&self, number: INodeNo, handle: u64) -> Ino {
+        self.opened.lock().remove(&handle).unwrap_or(Ino(number.0))
+    }
+}
+
+/// The names in a path without symbolic links.
+pub fn names(path: &[u8]) -> Vec<Name> {
+    let mut names = Vec::new();
+    for part in path.split(|byte| *byte == b'/') {
+        match Name::new(part) {
+            Ok(name) => names.push(name),
+            Err(_) if part == b".." => drop(names.pop()),
+            Err(_) => {}
+        }
+    }
+    names
+}

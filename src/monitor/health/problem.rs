@@ -1,0 +1,34 @@
+//! One thing that needs attention.
+
+use crate::net::NodeId;
+use serde::Serialize;
+use std::fmt;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Severity {
+    /// Files can be neither read nor changed.
+    Critical,
+    Warning,
+    Notice,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Problem {
+    pub severity: Severity,
+    /// `None`: it concerns the cluster.
+    pub node: Option<NodeId>,
+    pub what: String,
+    /// What to do. Commands are in backquotes.
+    pub advice: String,
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Problem { node, what, advice, .. } = self;
+        if let Some(node) = node {
+            write!(f, "node {node}: ")?;
+        }
+        write!(f, "{what}; {advice}")
+    }
+}

@@ -1,0 +1,54 @@
+//! What should be the same on all nodes: the keys that they accept, and the format of the state that they support.
+
+use super::problem::{Problem, Severity};
+use super::report::{KeysReport, NodeReport};
+use crate::net::NodeId;
+use std::collections::BTreeMap;
+
+pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
+    let keys: Vec<(NodeId, KeysReport)> = reports.iter().filter_map(|report| Some((report.id, report.keys?))).collect();
+    let warning = |node, what, advice: &str| Problem { severity: Severity::Warning, node, what, advice: advice.into() };
+    let authorities = groups(&keys, |keys| (keys.authorities, keys.authorities_hash)).map(|groups| {
+        let what = format!("the nodes trust different authorities: {groups}");
+        warning(None, what, "copy the same ca.pem to all nodes, and run `systemctl reload keelfs` there")
+    });
+    let lists = groups(&keys, |keys| (keys.revoked, keys.revoked_hash)).map(|groups| {
+        let what = format!("the nodes know different revoked keys, so some of these keys still work: {groups}");
+        warning(None, what, "copy the authority's revoked.pem to all nodes, and run `systemctl reload keelfs` there")
+    });
+    let refused = keys.iter().filter(|(_, keys)| keys.reload_failed).map(|(node, _)| {
+        let what = "it has refused its new key files, and uses the previous ones".into();
+        warning(Some(*node), what, "`systemctl status keelfs` on its machine gives the reason")
+    });
+    authorities.into_iter().chain(lists).chain(refused).chain(held_back(reports)).collect()
+}
+
+/// The nodes with each list, if there are several lists. `list`: its length, and its hash.
+fn groups(keys: &[(NodeId, KeysReport)], list: impl Fn(&KeysReport) -> (u64, u64)) -> Option<String> {
+    let mut groups: BTreeMap<(u64, u64), Vec<String>> = BTreeMap::new();
+    keys.iter().for_each(|(node, keys)| groups.entry(list(keys)).or_default().push(node.to_string()));
+    let shown: Vec<_> =
+        groups.iter().map(|((count, _), nodes)| format!("{count} on node {}", nodes.join(", "))).collect();
+    (groups.len() > 1).then(|| shown.join("; "))
+}
+
+/// The format whose rules apply. `None`: no node reports it.
+pub fn format(reports: &[NodeReport]) -> Option<u32> {
+    reports.iter().filter_map(|report| report.format).max()
+}
+
+fn held_back(reports: &[NodeReport]) -> Option<Problem> {
+    let (format, newest) = (format(reports)?, reports.iter().filter_map(|report| report.format_supported).max()?);
+    let behind = reports.iter().filter(|report| report.format_supported < Some(newest));
+    let why = |report: &NodeReport| match &report.version {
+        Some(version) => format!("node {} (version {version})", report.id),
+        None => format!("node {} (down)", report.id),
+    };
+    let behind: Vec<String> = behind.map(why).collect();
+    (format < newest && !behind.is_empty()).then(|| Problem {
+        severity: Severity::Notice,
+        node: None,
+        what: format!("the state has format {format} instead of {newest}, because of {}", behind.join(", ")),
+        advice: "upgrade and start these nodes, or remove them: newer features wait until then".into(),
+    })
+}

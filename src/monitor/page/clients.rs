@@ -1,0 +1,57 @@
+//! Who uses the tree: mounts and other clients, their locks, and quotas. A path is shown only if every user could list it.
+
+use super::files::{Denied, TIMEOUT, is_listed_for_all, printable};
+use super::json::{encoded, json};
+use crate::fs::{Answer, Ino, LockEntry, LockMode, LockStanding, Query, SessionId};
+use crate::volume::{Failure, Volume};
+use axum::extract::State;
+use axum::response::Response;
+use serde_json::{Value, json};
+use std::time::Instant;
+
+/// The most rows of each table. The commands `sessions`, `locks` and `quota` list all.
+const ROWS_MAX: usize = 100;
+
+pub async fn clients(State(volume): State<Volume>) -> Result<Response, Denied> {
+    let (ask, limit) = (async |query| volume.query(query, Instant::now() + TIMEOUT).await, ROWS_MAX as u32 + 1);
+    let answers = (
+        ask(Query::Sessions { after: SessionId(0), limit }).await?,
+        ask(Query::Locks { under: Ino::ROOT, after: Ino(0), limit }).await?,
+        ask(Query::Quotas { below: Ino::ROOT, after: Ino(0), limit }).await?,
+    );
+    let (Answer::Sessions(sessions), Answer::Locks { files, next }, Answer::Quotas(quotas)) = answers else {
+        return Err(Failure::Stopped("unexpected kind of answer".into()).into());
+    };
+    let shown = async |path: &[u8]| is_listed_for_all(&volume, path).await.then(|| printable(path));
+    let client = |id: SessionId| {
+        let session = sessions.iter().find(|session| session.session == id);
+        session.map_or_else(|| format!("session {}", id.0), |session| printable(session.label.as_bytes()))
+    };
+    let mut locks = Vec::new();
+    for file in &files {
+        let path = shown(file.paths.first().map_or(&[], |path| &path[..])).await;
+        locks.extend(file.locks.iter().take(ROWS_MAX + 1).map(|LockEntry { lock, standing }| {
+            let (is_exclusive, waits) = (lock.mode == LockMode::Exclusive, *standing == LockStanding::Waiting);
+            json!({ "path": path, "client": client(lock.session), "exclusive": is_exclusive, "waits": waits })
+        }));
+    }
+    let mut limited = Vec::new();
+    for quota in &quotas {
+        limited.push(json!({
+            "path": shown(&quota.path).await, "bytes": quota.bytes, "bytes_max": quota.quota.bytes,
+            "files": quota.files, "files_max": quota.quota.files,
+        }));
+    }
+    let clients = sessions.iter().map(|session| {
+        json!({ "client": client(session.session), "idle_seconds": session.idle_ns / 1_000_000_000, "locked_files": session.locked })
+    });
+    let (clients, locks, quotas) =
+        (table(clients.collect(), false), table(locks, next.is_some()), table(limited, false));
+    Ok(json(encoded(&json!({ "clients": clients, "locks": locks, "quotas": quotas }))))
+}
+
+fn table(mut rows: Vec<Value>, has_more: bool) -> Value {
+    let more = has_more || rows.len() > ROWS_MAX;
+    rows.truncate(ROWS_MAX);
+    json!({ "rows": rows, "more": more })
+}

@@ -1,0 +1,128 @@
+//! `keelfs restore` with archives of other programs, and together with quotas, mounts and signals.
+
+use crate::common::Cluster;
+use crate::shell::script;
+
+#[test]
+fn archives_of_other_programs_are_restored() {
+    script(
+        &Cluster::start(1, [1]),
+        r#"
+        list() { (cd "$1"; find . ! -type d -printf '%p %y %m %U %n %s %l %Ts\n' | sort; find . -type f -exec md5sum {} + | sort); }
+        n=0
+        same() { n=$((n + 1)); "$@" -cf $n.tar -C source .; keelfs restore $n.tar /$n; diff <(list source) <(list mnt1/$n); }
+        mkdir -p source/d; echo a >source/d/a; ln source/d/a source/b; ln -s /nowhere source/link; chown 77 source/b
+        same tar --format=v7
+        long=source/$(printf 'x%.0s' {1..90}); mkdir $long; echo long >$long/${long#*/}; mkfifo source/fifo
+        same tar --format=ustar
+        echo longer >$long/${long#*/}$'\xff'${long#*/}; ln -s $long$long source/far; chown 3000000 source/fifo; touch -d 1960-01-01 source/b
+        for piece in {1..40}; do echo $piece | dd of=source/holes bs=64K seek=$piece status=none; done; truncate -s 5M source/holes
+        same tar --format=gnu --sparse --label=label --gzip
+        same tar --format=oldgnu --sparse --zstd --listed-incremental=listing
+        for version in 0.0 0.1 1.0; do same tar --format=pax --sparse-version=$version --xz; done
+        same bsdtar --format=pax --options hdrcharset=BINARY
+        for flag in gzip zstd; do { tar -c --$flag -C source .; head -c 999 /dev/zero; } | keelfs restore - /$flag; done
+        for format in gnu pax; do
+            level() { tar -c --format=$format --listed-incremental=$format.listing -C source .; }
+            level | keelfs restore - /gzip --replace; level >increment
+            refused 'files that the archive lacks' keelfs restore increment /gzip --replace
+        done
+        [ "$(du -k mnt1/$n/holes | cut -f1)" -lt 1000 ]
+
+        setfacl -m u:root:r,u:4321:rw,d:g:root:x source/d; setfattr -n user.a -v 0x000aff source/b
+        for program in 'tar --acls' 'tar --acls --xattrs' 'bsdtar --options hdrcharset=BINARY'; do
+            same $program; diff <(cd source; getfacl -n d) <(cd mnt1/$n; getfacl -n d)
+        done
+        diff <(cd source; getfattr -d b) <(cd mnt1/$n; getfattr -d b)
+
+        git init -q repository; echo code >repository/main; git -C repository add main
+        git -C repository -c user.name=a -c user.email=a@example.org commit -qm first
+        mkdir -m 750 mnt1/old; echo old >mnt1/old/file
+        git -C repository archive --prefix=src/ HEAD | keelfs restore - /old --replace
+        is 'src 750 code' sh -c '{ ls -A mnt1/old; stat -c %a mnt1/old; cat mnt1/old/src/main; } | xargs'
+    "#,
+    );
+}
+
+#[test]
+fn no_member_leads_outside_and_a_bad_archive_changes_nothing() {
+    script(
+        &Cluster::start(1, [1]),
+        r#"
+        # pack NAME…: NAME=TEXT is a file, NAME>TARGET a symbolic link, NAME&TARGET a hard link, and NAME/ a directory.
+        pack() { python3 -c '
+import io, re, sys, tarfile
+with tarfile.open("packed", "w") as archive:
+    for name, kind, text in (re.match("(.*?)([=>&]|/$)(.*)", word).groups() for word in sys.argv[1:]):
+        member = tarfile.TarInfo(name)
+        member.type = {"=": b"0", "&": b"1", ">": b"2", "/": b"5"}[kind]
+        member.size, member.linkname = (len(text), "") if kind == "=" else (0, text)
+        archive.addfile(member, io.BytesIO(text.encode()))' "$@"; }
+        echo secret >mnt1/secret
+        pack a/b/c=1 z=1 a/b/d=2 'l&a/b/c' a/b/c=3 'z&z' /absolute=4 x=5 x/ x/y=6 e/ e/f=7 e=8 a/
+        keelfs restore packed /good; is 32114681 sh -c 'cd mnt1/good; cat a/b/c a/b/d l z absolute x/y e l'
+        bad() { refused "$1" keelfs restore "${2-packed}" /good --replace; }
+        pack ../secret=x; bad "'..'"
+        pack 'l&../secret'; bad "'..'"
+        pack 'l&/secret'; bad 'no such file comes before it'
+        pack 'l>..' l/secret=x; bad 'names below it'
+        pack a=1 b=2
+        for length in 100 512 1024 1100 2048; do head -c $length packed >cut; bad truncated cut; done
+        for program in gzip zstd xz; do $program <packed | head -c -3 >cut; bad truncated cut; done
+        cat packed packed >two; bad 'follows its end' two
+        keelfs backup /good --to full.tar; cat full.tar packed >two; bad 'follows its end' two
+        is 'good secret secret 3' sh -c '{ ls -A mnt1; cat mnt1/secret mnt1/good/a/b/c; } | xargs'
+    "#,
+    );
+}
+
+#[test]
+fn quotas_judge_a_restore_by_its_result() {
+    script(
+        &Cluster::start(1, [1]),
+        r#"
+        mkdir -p mnt1/links mnt1/teams/a mnt1/teams/b; touch mnt1/links/0
+        python3 -c 'import os; [os.link("mnt1/links/0", f"mnt1/links/{n}") for n in range(1, 1001)]'
+        head -c 3M /dev/urandom >mnt1/teams/a/data; set_attribute quota 4M mnt1/teams; set_attribute quota 1M mnt1/teams/a
+        keelfs backup /links | keelfs restore - /copy; is 1001 stat -c %h mnt1/copy/0
+        keelfs backup /teams/a --to a.tar; keelfs backup /teams/a --since a.tar --to more.tar
+        set_attribute quota 2M mnt1/teams/a
+        says 'was 2097152, and is now that of the backup: 1048576' keelfs restore a.tar /teams/a --replace
+        refused 'more than a quota' keelfs restore a.tar /teams/new
+        refused 'more than a quota' keelfs restore a.tar /teams/new --then more.tar
+        refused 'more than a quota' keelfs restore a.tar /teams/b --then more.tar
+        is 'a b' sh -c '{ ls -A mnt1/teams; ls -A mnt1/teams/b; } | xargs'
+        keelfs metrics >metrics; grep -x 'keelfs_quotas 2' metrics; grep -E '^keelfs_quota_fullest_ratio 3(\.0)?$' metrics
+    "#,
+    );
+}
+
+#[test]
+fn a_mount_of_a_subdirectory_follows_its_path() {
+    script(
+        &Cluster::start(1, [1]),
+        r#"
+        mkdir -p mnt1/projects/web; echo good >mnt1/projects/web/page; keelfs backup --to full.tar
+        mounted web "$at1:/projects/web"; exec 3<web; echo broken >web/page
+        keelfs restore full.tar --replace; is good cat web/page; exec 3<&-
+        grep 'was replaced' web.log
+        mv mnt1/projects mnt1/moved; is good cat web/page
+        mkdir -p mnt1/projects/web; echo new >web/page; is new cat mnt1/projects/web/page
+    "#,
+    );
+}
+
+/// The archive stops in the middle of a file, and its pipe stays open.
+#[test]
+fn a_signal_ends_a_restore_that_waits_for_its_archive() {
+    script(
+        &Cluster::start(1, [1]),
+        r#"
+        head -c 4M /dev/urandom >mnt1/large; keelfs backup --to full.tar; mkfifo pipe
+        keelfs restore pipe /copy 2>said & restore=$!; pids+=($restore)
+        exec 3>pipe; head -c 3M full.tar >&3
+        soon sh -c 'ls mnt1/.keelfs-restore-*/large'; kill $restore
+        soon grep 'interrupted; /copy was not changed' said; is large ls -A mnt1
+    "#,
+    );
+}

@@ -1,0 +1,138 @@
+//! Every backup restores exactly, and other programs extract it. Holds [B3].
+//!
+//! Each seed makes a random tree from all commands of the state machine, and saves it and two increments. `KEELFS_SEED` is the first
+//! seed, and `KEELFS_TREES` their number.
+
+mod commands;
+mod manifest;
+
+use crate::common::process::run;
+use crate::common::{Cluster, PATIENCE, keelfs, rounds};
+use crate::rng::Rng;
+use bytes::Bytes;
+use commands::Maker;
+use keelfs::fs::{Answer, Command, Credentials, Ino, Query, Reply};
+use keelfs::volume::{Client, Failure, Volume};
+use manifest::{Detail, Manifest};
+use std::path::Path;
+use std::time::Instant;
+use tokio::runtime::Runtime;
+
+/// As in docs/backup.md.
+const GNU_TAR: [&str; 7] = [
+    "tar",
+    "--numeric-owner",
+    "--same-permissions",
+    "--acls",
+    "--xattrs",
+    "--xattrs-include=*",
+    "--warning=no-timestamp",
+];
+const PYTHON: &str = "
+import sys, tarfile
+with tarfile.open(sys.argv[2]) as archive:
+    archive.extraction_filter = lambda member, path: member
+    archive.extractall('.', numeric_owner=True)";
+
+/// The tree of a cluster, without a mount.
+pub struct Tree {
+    runtime: Runtime,
+    volume: Volume,
+}
+
+impl Tree {
+    fn of(cluster: &Cluster) -> Tree {
+        let (runtime, address) = (Runtime::new().expect("a runtime"), cluster.address(1).parse().expect("an address"));
+        let volume = runtime
+            .block_on(async { Client::new(vec![address], Default::default()).expect("a client").volume("trees") });
+        Tree { runtime, volume }
+    }
+
+    /// `None`: it was refused.
+    fn submit(&self, command: Command, body: Bytes) -> Option<Reply> {
+        match self.runtime.block_on(self.volume.submit(
+            Credentials::default(),
+            command,
+            body,
+            Instant::now() + PATIENCE,
+        )) {
+            Err(Failure::Refused(_)) => None,
+            reply => Some(reply.expect("a reply")),
+        }
+    }
+
+    fn ask(&self, query: Query) -> Answer {
+        self.runtime.block_on(self.volume.query(query, Instant::now() + PATIENCE)).expect("an answer")
+    }
+
+    fn read(&self, ino: Ino, offset: u64, length: u64) -> Bytes {
+        self.runtime.block_on(self.volume.read(ino, offset, length as u32, Instant::now() + PATIENCE)).expect("data")
+    }
+}
+
+#[test]
+fn random_trees_are_restored_and_extracted_exactly() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can extract owners and devices");
+    }
+    let cluster = Cluster::start(1, []);
+    let (tree, first) = (Tree::of(&cluster), rounds("KEELFS_SEED", 1));
+    for seed in first..first + rounds("KEELFS_TREES", 20) {
+        println!("seed {seed}");
+        let scratch = tempfile::tempdir().expect("a directory");
+        save_and_restore(&cluster, &tree, Rng::new(seed as u64), scratch.path());
+    }
+    cluster.expect_agreement();
+}
+
+fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path) {
+    let keelfs = |line: &str| {
+        let mut command = keelfs();
+        command.args(line.split(' ')).args(["--node", &cluster.address(1)]).current_dir(scratch);
+        run(&mut command, None, PATIENCE).expect_success().stdout.trim().to_owned()
+    };
+    let expect =
+        |what: &str, saved: &Manifest, path: &str| saved.expect(what, &Manifest::of_tree(tree, path), Detail::All);
+    let last = format!("2.tar{}", rng.pick(&["", ".gz", ".zst", ".xz"]));
+    keelfs("mkdir /tree");
+    let mut maker = Maker::new(tree, "/tree", rng);
+
+    maker.change(60);
+    let (full, entry) = (Manifest::of_tree(tree, "/tree"), keelfs("backup /tree --to 0.tar"));
+    maker.change(25);
+    keelfs(&format!("backup /tree --to 1.tar --since {entry}"));
+    maker.change(25);
+    keelfs(&format!("backup /tree --to {last} --since 1.tar"));
+    let changed = Manifest::of_tree(tree, "/tree");
+
+    keelfs("restore 0.tar /copy");
+    expect("a new path", &full, "/copy");
+    keelfs(&format!("restore 0.tar /copy --replace --then 1.tar --then {last}"));
+    expect("increments over an old tree", &changed, "/copy");
+    keelfs("restore 0.tar /tree --replace");
+    expect("back in its place", &full, "/tree");
+    keelfs("rm --recursive /tree");
+    keelfs("rm --recursive /copy");
+
+    let extract = |into: &str, words: &[&str], archive: &str| {
+        std::fs::create_dir_all(scratch.join(into)).expect("a directory");
+        let mut command = std::process::Command::new(words[0]);
+        command
+            .args(&words[1..])
+            .arg("-xf")
+            .arg(scratch.join(archive))
+            .current_dir(scratch.join(into))
+            .env("LC_ALL", "C");
+        assert_eq!(run(&mut command, None, PATIENCE).expect_success().stderr, "", "{words:?}");
+        Manifest::of_directory(&scratch.join(into))
+    };
+    full.expect("GNU tar", &extract("gnu", &GNU_TAR, "0.tar"), Detail::Attributes);
+    // bsdtar does not set the time of its working directory.
+    let bsdtar = ["bsdtar", "--numeric-owner", "-p", "-s", ",^\\.,top,S"];
+    extract("bsd", &bsdtar, "0.tar");
+    full.expect("bsdtar", &Manifest::of_directory(&scratch.join("bsd/top")), Detail::Owners);
+    full.expect("Python", &extract("python", &["python3", "-IS", "-c", PYTHON], "0.tar"), Detail::Contents);
+    let incremental = [&GNU_TAR[..], &["--listed-incremental=/dev/null"]].concat();
+    extract("gnu", &incremental, "1.tar");
+    changed.expect("increments with GNU tar", &extract("gnu", &incremental, &last), Detail::Contents);
+}
