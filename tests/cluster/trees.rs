@@ -123,12 +123,15 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
             .arg(scratch.join(archive))
             .current_dir(scratch.join(into))
             .env("LC_ALL", "C");
-        assert_eq!(run(&mut command, None, PATIENCE).expect_success().stderr, "", "{words:?}");
+        let said = run(&mut command, None, PATIENCE).expect_success().stderr;
+        // On a local disk, only files and directories can have such an attribute.
+        let is_of_expiry = |message: &str| message.is_empty() || message.contains("Cannot set 'user.keelfs.expires'");
+        assert!(said.split("tar: ").all(is_of_expiry), "{words:?}: {said}");
         Manifest::of_directory(&scratch.join(into))
     };
     full.expect("GNU tar", &extract("gnu", &GNU_TAR, "0.tar"), Detail::Attributes);
     // bsdtar does not set the time of its working directory.
-    let bsdtar = ["bsdtar", "--numeric-owner", "-p", "-s", ",^\\.,top,S"];
+    let bsdtar = ["bsdtar", "--numeric-owner", "-p", "--no-xattrs", "-s", ",^\\.,top,S"];
     extract("bsd", &bsdtar, "0.tar");
     full.expect("bsdtar", &Manifest::of_directory(&scratch.join("bsd/top")), Detail::Owners);
     full.expect("Python", &extract("python", &["python3", "-IS", "-c", PYTHON], "0.tar"), Detail::Contents);

@@ -18,7 +18,7 @@ pub enum Detail {
     Contents,
     /// Modes, owners, times of change, and which names are those of one file.
     Owners,
-    /// Extended attributes and access lists.
+    /// Extended attributes, access lists, and times before 1970.
     Attributes,
     /// What only keelfs has: exact holes, expiry and quotas. Also the times of access.
     All,
@@ -70,7 +70,7 @@ impl Manifest {
             let texts = [
                 format!("{:o} {content}", at.mode() & libc::S_IFMT),
                 owners,
-                format!("{:?}", attributes(&whole)),
+                format!("{:?} {:?}", attributes(&whole), (at.mtime(), at.mtime_nsec())),
                 String::new(),
             ];
             found.insert(path, (at.ino(), texts));
@@ -117,11 +117,17 @@ fn of_inode(tree: &Tree, inode: &Attributes) -> [String; 4] {
     // It is rounded to a second, by a clock that may be adjusted.
     own.entry("user.keelfs.expires".into()).and_modify(|seconds| seconds.truncate(8));
     let owners = owners(kind | mode, (uid, gid), (mtime.seconds, mtime.nanos.into()));
-    [format!("{kind:o} {content}"), owners, format!("{stored:?}"), format!("{mode:o} {atime:?} {pieces:?} {own:?}")]
+    [
+        format!("{kind:o} {content}"),
+        owners,
+        format!("{stored:?} {:?}", (mtime.seconds, mtime.nanos)),
+        format!("{mode:o} {atime:?} {pieces:?} {own:?}"),
+    ]
 }
 
-/// On Linux, a symbolic link has no mode.
+/// On Linux, a symbolic link has no mode. bsdtar gives the fraction of a time before 1970 the wrong sign.
 fn owners(mode: u32, ids: (u32, u32), mtime: (i64, i64)) -> String {
+    let mtime = Some(mtime).filter(|(seconds, _)| *seconds >= 0);
     format!("{:o} {ids:?} {mtime:?}", if mode & libc::S_IFMT == libc::S_IFLNK { 0 } else { mode })
 }
 
