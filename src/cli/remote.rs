@@ -41,7 +41,7 @@ pub struct Remote {
     client: Client,
     keys: Option<Keys>,
     cluster: Uuid,
-    /// If any cluster would do: the one that has responded first, and a client of only that one.
+    /// The cluster that [`Remote::check_access`] has chosen, and a client of only that one.
     found: OnceLock<(Uuid, Client)>,
     nodes: Vec<SocketAddr>,
     pub timeout: Duration,

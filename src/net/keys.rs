@@ -280,22 +280,22 @@ pub async fn reload(keys: Option<Keys>) {
 
 /// The same. Returns the error that was logged.
 pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
-    failure_of_reload(keys).await.inspect(|why| tracing::error!("{why}"))
-}
-
-async fn failure_of_reload(keys: Option<Keys>) -> Option<String> {
     let Some(keys) = keys else {
         tracing::info!("received SIGHUP: this process has no keys to reload");
         return None;
     };
     let directory = keys.directory.clone();
     // Not on this thread: the directory may be in the tree that this process serves.
-    match tokio::task::spawn_blocking(move || keys.reload()).await {
-        Ok(Ok(())) => tracing::info!("reloaded the keys in {}: new connections use them", directory.display()),
-        Ok(Err(why)) => return Some(format!("{why}; the previous keys stay in use")),
-        Err(why) => return Some(format!("cannot reload the keys: {why}")),
-    }
-    None
+    let why = match tokio::task::spawn_blocking(move || keys.reload()).await {
+        Ok(Ok(())) => {
+            tracing::info!("reloaded the keys in {}: new connections use them", directory.display());
+            return None;
+        }
+        Ok(Err(why)) => format!("{why}; the previous keys stay in use"),
+        Err(why) => format!("cannot reload the keys: {why}"),
+    };
+    tracing::error!("{why}");
+    Some(why)
 }
 
 /// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same authority. Sessions are

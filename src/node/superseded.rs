@@ -20,11 +20,12 @@ pub(super) fn mark(data: &Path, why: &str) -> ExitError {
     error(data, why)
 }
 
-/// Fails if this data directory has the mark.
+/// Fails if this data directory has the mark, also if it cannot be read.
 pub(super) fn check(data: &Path) -> Result<(), ExitError> {
     match fs::read(data.join(SUPERSEDED)) {
         Ok(why) => Err(error(data, &String::from_utf8_lossy(&why))),
-        Err(_) => Ok(()),
+        Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
+        Err(e) => Err(ExitError::setup(format!("cannot read {}: {e}", data.join(SUPERSEDED).display()))),
     }
 }
 

@@ -142,14 +142,19 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Cluster {
     async fn start(count: u64) -> Cluster {
-        Cluster::start_with((0..count).map(|_| None).collect(), SEGMENT_BYTES).await
+        Cluster::start_with((0..count).map(|_| None).collect(), SEGMENT_BYTES, false).await
+    }
+
+    /// As after an upgrade: the state still has the oldest format, which has no leases.
+    async fn start_upgraded(count: u64) -> Cluster {
+        Cluster::start_with((0..count).map(|_| None).collect(), SEGMENT_BYTES, true).await
     }
 
     async fn start_on(disks: Vec<SimulatedDisk>, segment_bytes: u64) -> Cluster {
-        Cluster::start_with(disks.into_iter().map(Some).collect(), segment_bytes).await
+        Cluster::start_with(disks.into_iter().map(Some).collect(), segment_bytes, false).await
     }
 
-    async fn start_with(disks: Vec<Option<SimulatedDisk>>, segment_bytes: u64) -> Cluster {
+    async fn start_with(disks: Vec<Option<SimulatedDisk>>, segment_bytes: u64, are_old: bool) -> Cluster {
         let (mut nodes, count) = (Vec::new(), disks.len() as u64);
         for (id, disk) in (1..).zip(disks) {
             // Bound once to find a free port, and again at each start of the node.
@@ -159,7 +164,7 @@ impl Cluster {
                 directory: tempfile::tempdir().unwrap(),
                 disk,
                 address,
-                is_old: Arc::new(true.into()),
+                is_old: Arc::new(are_old.into()),
                 running: None,
             });
         }
@@ -171,7 +176,6 @@ impl Cluster {
         let opened = cluster.propose(Command::OpenSession { label: "test".into() }, Bytes::new()).await;
         let Ok(Reply::Session(session)) = opened else { panic!("{opened:?}") };
         cluster.session = session;
-        // They were old until now, so that the state has the oldest format. Tests raise it themselves.
         cluster.nodes.iter().for_each(|node| node.is_old.store(false, Relaxed));
         cluster
     }
@@ -226,7 +230,8 @@ impl Cluster {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             for replica in self.running() {
-                if replica.status().role == "leader" && replica.read_index().await.is_ok() {
+                // Not by its lease: the responses also tell the leader how much room the others have now.
+                if replica.status().role == "leader" && replica.confirmed_index().await.is_ok() {
                     return replica;
                 }
             }
@@ -413,7 +418,7 @@ async fn a_follower_names_the_leader_while_entries_arrive() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_reads_fail_and_no_other_leader_is_named() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_upgraded(3).await;
     cluster.put("file", body(1, 10)).await;
     let leader = cluster.leader().await.status().leader.unwrap();
     let follower = leader % 3 + 1;

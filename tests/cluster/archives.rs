@@ -126,3 +126,29 @@ fn a_signal_ends_a_restore_that_waits_for_its_archive() {
     "#,
     );
 }
+
+#[test]
+fn a_limited_key_restores_beside_a_busy_program_while_a_node_is_killed() {
+    script(
+        &Cluster::start_with(3, [1], &["--tls"]),
+        r#"
+        keelfs keys client cluster/keys/authority team --path /teams/a; export KEELFS_NODES=$at1,$at2,$at3
+        mkdir -p mnt1/teams/a/d; set_attribute quota 41M mnt1/teams/a; head -c 20M /dev/urandom >data
+        cp data mnt1/teams/a/d/data; ln mnt1/teams/a/d/data mnt1/teams/a/d/link; echo old >mnt1/teams/a/d/note
+        mounted idle "$KEELFS_NODES:/teams/a/d" --tls cluster/keys/client; mounted busy "$KEELFS_NODES:/" --tls team
+        keelfs backup --to team.tar --tls team
+        echo changed >idle/note; is changed cat idle/note; is 2 stat -c %h idle/link
+
+        # The file is always there, and always whole.
+        (set +x; until [ -e stop ]; do cat busy/d/note 2>&1 || true; done >seen) & reader=$!; pids+=($reader)
+        sleep 15; mkfifo pipe; keelfs restore pipe / --replace --tls team & restorer=$!
+        leader=$(keelfs status --tls cluster/keys/client | awk '$4 == "leader" { print $1 }')
+        { head -c 10M team.tar; keelfs cluster kill "$leader" >&2; tail -c +$((10 * 1024 * 1024 + 1)) team.tar; } >pipe
+        wait $restorer; is old cat busy/d/note; touch stop; wait $reader
+        is '' sh -c 'grep -vx -e changed -e old seen; sed -n "/^old$/,\$p" seen | grep -x changed'
+
+        is old cat idle/note; is 2 stat -c %h idle/link; cmp data idle/link; is d ls -A mnt1/teams/a
+        is $((41 * 1024 * 1024)) attribute quota mnt1/teams/a; refused 'quota exceeded' cp data idle/more
+    "#,
+    );
+}

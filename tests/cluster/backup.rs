@@ -2,6 +2,7 @@
 
 use crate::common::process::{Finished, run};
 use crate::common::{Cluster, keelfs, xattr};
+use crate::trees::GNU_TAR;
 use rustix::fs::{
     AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, makedev, mknodat,
     utimensat,
@@ -170,17 +171,8 @@ fn text(path: &Path) -> &str {
 
 /// `tar` with everything that it can restore.
 fn extract(archive: &Path, to: &Path, more: &[&str]) {
-    let mut tar = Command::new("tar");
-    tar.args([
-        "--extract",
-        "--numeric-owner",
-        "--same-permissions",
-        "--acls",
-        "--xattrs",
-        "--xattrs-include=*",
-        "--warning=no-timestamp",
-    ])
-    .args(more);
+    let mut tar = Command::new(GNU_TAR[0]);
+    tar.args(&GNU_TAR[1..]).arg("--extract").args(more);
     let extracted = run(tar.arg("--file").arg(archive).arg("--directory").arg(to), None, LIMIT).expect_success();
     assert_eq!(extracted.stderr, "", "tar understands all of it");
 }

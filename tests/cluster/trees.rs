@@ -19,7 +19,7 @@ use std::time::Instant;
 use tokio::runtime::Runtime;
 
 /// As in docs/backup.md.
-const GNU_TAR: [&str; 7] = [
+pub const GNU_TAR: [&str; 7] = [
     "tar",
     "--numeric-owner",
     "--same-permissions",

@@ -123,7 +123,9 @@ impl Race<'_> {
         let open = |scene: &Path| File::options().read(true).write(true).open(scene.join("d/f")).expect("d/f");
         let (here, there) = (open(&self.here), open(&self.there));
         here.set_len(100).expect("a truncation");
-        let Some(mapping) = Mapping::to_write(&here, 1) else { return };
+        let Some(mapping) = Mapping::to_write(&here, 1) else {
+            return crate::common::skip("kernel: no shared mappings of files without cached pages before Linux 6.6");
+        };
         let round = |file: &File, meanwhile: &dyn Fn()| {
             file.write_all_at(b"more", 100).expect("a write");
             meanwhile();

@@ -5,7 +5,7 @@ use crate::fs::FORMAT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_format_rises_when_all_nodes_read_it() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_upgraded(3).await;
     let before = cluster.replica(1).state().format();
     assert!(before < FORMAT);
     cluster.nodes[2].is_old.store(true, Relaxed);
