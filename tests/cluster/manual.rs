@@ -29,7 +29,8 @@ pub fn page(name: &str) -> String {
 /// The names of all pages in docs/.
 pub fn pages() -> impl Iterator<Item = String> {
     let entries = fs::read_dir(root().join("docs")).expect("docs/").map(|entry| entry.expect("a page"));
-    entries.map(|entry| format!("docs/{}", entry.file_name().to_str().expect("a name")))
+    let names = entries.map(|entry| format!("docs/{}", entry.file_name().to_str().expect("a name")));
+    names.filter(|name| name.ends_with(".md"))
 }
 
 /// The code blocks in this language, in order.
@@ -68,15 +69,24 @@ fn shape(output: &str) -> Vec<String> {
     output.replace("follower", "leader").split_whitespace().map(stable).collect()
 }
 
-/// In namespaces of its own, where the ports of the page are free, and where nothing survives the shell.
 #[test]
 fn the_first_five_minutes_print_what_the_readme_shows() {
+    expect_the_shown_output("README.md");
+}
+
+#[test]
+fn the_cs733_protocol_responds_as_its_page_shows() {
+    expect_the_shown_output("docs/cs733.md");
+}
+
+/// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives the shell.
+fn expect_the_shown_output(name: &str) {
     if !rustix::process::geteuid().is_root() {
         crate::common::skip("only root can create namespaces");
         return;
     }
     let home = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
-    let examples = examples(&page("README.md"), "console");
+    let examples = examples(&page(name), "console");
     let commands: Vec<(&str, &str)> = examples.iter().flat_map(commands).collect();
     let mut script = "exec 2>&1; ip link set lo up; cd\n".to_owned();
     script.extend(commands.iter().map(|(command, _)| format!("{command}\nprintf '%s' '{SEPARATOR}'\n")));
@@ -98,7 +108,7 @@ fn the_first_five_minutes_print_what_the_readme_shows() {
     for ((command, expected), printed) in commands.into_iter().zip(printed) {
         assert!(
             expected.trim() == "…" || shape(printed) == shape(expected),
-            "{command}\nprinted: {printed}\nREADME.md: {expected}"
+            "{command}\nprinted: {printed}\n{name}: {expected}"
         );
     }
 }
