@@ -15,7 +15,7 @@ pub struct Mounts {
 
 pub struct Observer {
     pub kind: &'static str,
-    point: PathBuf,
+    pub point: PathBuf,
     /// Where it shows [`TOP`].
     pub top: PathBuf,
 }

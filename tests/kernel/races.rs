@@ -6,6 +6,7 @@ use crate::mounts::{Mounts, Observer};
 use crate::observe::{Mapping, Seen, View, Way};
 use crate::rng::Rng;
 use crate::sequences::{beside, exception, with_own_directory};
+use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
@@ -174,28 +175,51 @@ impl Race<'_> {
         beside(look, || beside(link, || (0..self.changes / 5).for_each(|_| link())));
     }
 
-    /// This mount renames a file, and another one renames it again as soon as it can. Then the name between is gone.
+    /// This mount renames a file, and another one renames it again as soon as it can. Then the name between is gone. Each round has
+    /// a new directory, because a cache may avoid one in which it had trouble. The mount's process is paused again and again,
+    /// as on an overloaded machine, so that the other mount can overtake it at each step.
     fn a_name_moves_on(&mut self) {
-        let (first, between) = (self.here.join("d/f"), self.here.join("d/between"));
-        let moves = AtomicU64::new(0);
+        let (begun, renames, moves) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+        let at = |scene: &Path, round: u64, name: &str| scene.join(format!("round-{round}/{name}"));
         let move_on = || {
-            if fs::rename(self.there.join("d/between"), self.there.join("d/f")).is_ok() {
+            let round = begun.load(SeqCst);
+            if fs::rename(at(&self.there, round, "between"), at(&self.there, round, "last")).is_ok() {
                 moves.fetch_add(1, SeqCst);
             }
         };
         let round = |round| {
-            let renamed = fs::metadata(&first).and_then(|_| fs::rename(&first, &between));
+            let (first, between) = (at(&self.here, round, "first"), at(&self.here, round, "between"));
+            fs::create_dir(at(&self.there, round, "")).expect("a directory");
+            File::create(at(&self.there, round, "first")).expect("a file");
+            begun.store(round, SeqCst);
+            let renamed = fs::metadata(&first).and_then(|_| {
+                renames.fetch_add(1, SeqCst);
+                fs::rename(&first, &between)
+            });
             self.check("a rename of an existing name", None, renamed.as_ref().err().map(|error| error.to_string()));
             renamed.ok()?;
             let end = Instant::now() + crate::common::PATIENCE;
             while moves.load(SeqCst) <= round && Instant::now() < end {
-                std::thread::yield_now();
+                std::thread::sleep(Duration::from_micros(200));
             }
             self.check("a name that has moved on", None, between.exists().then(|| format!("round {round}")));
             Some(())
         };
-        let look = || drop(fs::metadata(self.here.join("d/g")));
-        beside(look, || beside(move_on, || (0..self.changes).try_for_each(round)));
+        let look = || {
+            let _ = fs::metadata(at(&self.here, begun.load(SeqCst), ""));
+            std::thread::sleep(Duration::from_micros(500));
+        };
+        let (process, mut pauses) = (crate::common::mount_process(&self.observer.point).expect("the mount"), 0);
+        let pause = || {
+            if moves.load(SeqCst) < renames.load(SeqCst) {
+                kill_process(process, Signal::STOP).expect("a signal");
+                std::thread::sleep(Duration::from_millis(25));
+                kill_process(process, Signal::CONT).expect("a signal");
+            }
+            pauses += 1;
+            std::thread::sleep(Duration::from_micros(pauses % 10 * 200));
+        };
+        beside(pause, || beside(look, || beside(move_on, || (0..self.changes / 3).try_for_each(round))));
     }
 
     /// No path waits for a cache. The first `stat` after a change is compared with a write, so the machine's speed does not matter.
