@@ -1,6 +1,6 @@
 #![no_main]
 
-#[path = "../../tests/hostile/targets.rs"]
+#[path = "../../tests/integration/hostile/targets.rs"]
 #[expect(dead_code, reason = "each target uses only one of them")]
 mod targets;
 

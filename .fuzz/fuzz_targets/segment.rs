@@ -1,9 +1,9 @@
 #![no_main]
 
-#[path = "../../tests/hostile/checksums.rs"]
+#[path = "../../tests/integration/hostile/checksums.rs"]
 #[expect(dead_code, reason = "each target uses only one of them")]
 mod checksums;
-#[path = "../../tests/hostile/targets.rs"]
+#[path = "../../tests/integration/hostile/targets.rs"]
 #[expect(dead_code, reason = "each target uses only one of them")]
 mod targets;
 

@@ -1,8 +1,8 @@
 //! A client: a process of its own on one mount, with one thread for each workload, so that a call that hangs cannot stop the
 //! harness. It runs until its standard input ends.
 
+use crate::common::rng::Rng;
 use crate::history::{Answer, Call, Nanos, Outcome, Recorder, now};
-use crate::rng::Rng;
 use crate::workload::{EPOCHS, Workload};
 use serde::{Deserialize, Serialize};
 use std::fs::File;

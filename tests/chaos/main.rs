@@ -15,7 +15,11 @@
 //!
 //! A run is *void*, and counts as failed, if its fault never happened or too few calls succeeded. A call that timed out has an
 //! *unknown* outcome: it may have been executed. The method is that of Jepsen (jepsen.io); the linearizability checker is in
-//! `tests/history`.
+//! `tests/common/linearizability`.
+
+#[path = "../common/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "these tests use only a part")]
+mod common;
 
 mod client;
 mod cluster;
@@ -24,20 +28,11 @@ mod failover;
 mod final_tree;
 mod history;
 mod host;
-#[path = "../history/linearizable.rs"]
-mod linearizable;
 mod logcheck;
 mod nemesis;
-#[path = "../history/register.rs"]
-mod register;
-#[path = "../common/rng.rs"]
-mod rng;
 mod run;
 mod selftest;
 mod workload;
-#[path = "../common/xattr.rs"]
-#[allow(dead_code, reason = "shared with the tests of attributes")]
-mod xattr;
 
 use clap::Parser;
 use cluster::Setup;

@@ -2,12 +2,12 @@
 
 use crate::client::{THIS_PROGRAM, Task};
 use crate::cluster::{Cluster, NODES, Setup, wait};
+use crate::common::rng::Rng;
 use crate::final_tree::FinalTree;
 use crate::history::{Call, History, Nanos, Op, Outcome, now};
 use crate::host::{self, Network, until};
 use crate::logcheck;
 use crate::nemesis::{Context, Needs, Nemesis};
-use crate::rng::Rng;
 use crate::workload::{self, Workload};
 use std::fs;
 use std::ops::Range;

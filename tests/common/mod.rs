@@ -4,8 +4,13 @@
 //! Tests fail with a message if the machine lacks something that they need. Those that need root [`skip`] for other users.
 
 pub mod cs733;
+pub mod linearizability;
+pub mod machine;
 pub mod process;
+pub mod rng;
 mod skipping;
+#[allow(dead_code, reason = "tests/posix uses the rest")]
+pub mod system;
 pub mod xattr;
 
 pub use skipping::skip;
@@ -37,6 +42,7 @@ pub struct Cluster {
     cs733_base: u16,
     /// Dropping it stops the watchdog.
     _watchdog: Sender<()>,
+    _share: machine::Share,
 }
 
 /// A row of `keelfs cluster status --json`.
@@ -58,11 +64,12 @@ impl Cluster {
     /// The same, with more arguments for `keelfs cluster start`.
     pub fn start_with(nodes: u64, mounted: impl IntoIterator<Item = u64>, more: &[&str]) -> Cluster {
         demand_fuse();
+        let share = machine::share();
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
         let mounts = mounted.into_iter().map(|node| (node, root.path().join(format!("mnt{node}")))).collect();
         let base = free_ports();
         let watchdog = watchdog(root.path().join("cluster"));
-        let cluster = Cluster { root, mounts, cs733_base: base + 20, _watchdog: watchdog };
+        let cluster = Cluster { root, mounts, cs733_base: base + 20, _watchdog: watchdog, _share: share };
         let mut arguments: Vec<OsString> = words(&["start", "--nodes", &nodes.to_string()]);
         arguments.extend(words(&["--base-port", &base.to_string(), "--cs733-base-port", &(base + 20).to_string()]));
         for (node, path) in &cluster.mounts {

@@ -70,11 +70,10 @@ fn runs(root: &Path, name: &str) -> bool {
     }
 }
 
-/// Whether the test program of this file calls the function.
+/// Whether the function is called in its file, or in the main file of its directory.
 fn is_called(root: &Path, file: &str, function: &str) -> bool {
     let text = read(&root.join(file));
-    let top = file.split('/').take(2).collect::<Vec<_>>().join("/");
-    let program = [format!("{top}/main.rs"), format!("{top}.rs")].map(|path| read(&root.join(path))).concat();
+    let program = ["main.rs", "mod.rs"].map(|main| read(&root.join(file).with_file_name(main))).concat();
     let call = |text: &str| text.contains(&format!("    {function}(")) || text.contains(&format!("::{function}"));
     file.starts_with("tests/") && text.contains(&format!("fn {function}(")) && (call(&text) || call(&program))
 }
@@ -117,12 +116,12 @@ fn nemeses(root: &Path) -> BTreeMap<String, BTreeSet<usize>> {
 #[test]
 fn a_missing_test_is_found() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    assert!(runs(root, "tests/faults.rs::a_missing_test_is_found"));
+    assert!(runs(root, "tests/integration/faults.rs::a_missing_test_is_found"));
     assert!(!runs(root, "src/lib.rs::main"), "a function that is not a test");
-    assert!(!runs(root, "tests/faults.rs::nothing"));
+    assert!(!runs(root, "tests/integration/faults.rs::nothing"));
     assert!(runs(root, "tests/chaos::kill-leader"));
     assert!(!runs(root, "tests/chaos::register"), "quoted there, but not a nemesis");
     assert!(tests_of("#[test]\nfn one() {}\n#[test]\n#[ignore]\nfn two() {}\n").iter().eq(["one"]));
-    assert_eq!(errors_in(root, 1, "`tests/faults.rs::nothing`").len(), 1);
+    assert_eq!(errors_in(root, 1, "`tests/integration/faults.rs::nothing`").len(), 1);
     assert_eq!(errors_in(root, 1, "").len(), 1);
 }

@@ -1,9 +1,6 @@
 //! The cs733 gateway with misbehaving clients. One node runs in this process, without a mount.
 
-#[path = "common/cs733.rs"]
-mod cs733;
-
-use cs733::Client;
+use crate::common::cs733::Client;
 use keelfs::net::NetError;
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
 use keelfs::raft::Timing;

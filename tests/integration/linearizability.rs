@@ -1,7 +1,8 @@
-//! Histories whose result is known, and random ones: made by a linearizable object, then with a stale read added.
+//! Tests of the linearizability checker that the simulation and the chaos tests use. Histories whose result is known, and random
+//! ones: made by a linearizable object, then with a stale read added.
 
-use super::linearizable::{Call, Verdict};
-use super::register::{self, Input, Output, State};
+use crate::common::linearizability::register::{self, Input, Output, State};
+use crate::common::linearizability::{Call, Verdict};
 use proptest::prelude::*;
 
 type Register1 = Call<Input, Output>;

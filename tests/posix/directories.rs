@@ -1,8 +1,8 @@
 //! Listings of directories that change at the same time. Entries that exist all the time must appear once (POSIX, readdir).
 
 use crate::common::rounds;
+use crate::common::system::Listing;
 use crate::fixture::Fixture;
-use crate::system::Listing;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;

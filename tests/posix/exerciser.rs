@@ -6,8 +6,8 @@
 //! operations.
 
 use crate::common::rounds;
+use crate::common::system::{Map, allocate};
 use crate::fixture::{Fixture, content, difference};
-use crate::system::{Map, allocate};
 use rustix::fs::copy_file_range;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::{Debug, Formatter};

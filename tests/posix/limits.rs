@@ -1,7 +1,7 @@
 //! Large files, up to the limit, and sizes beyond it, which must be refused.
 
+use crate::common::system::{allocate, code, truncate};
 use crate::fixture::{Fixture, open, pattern};
-use crate::system::{allocate, code, truncate};
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::os::unix::process::CommandExt;

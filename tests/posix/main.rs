@@ -29,7 +29,6 @@ mod names;
 mod nodes;
 mod orphans;
 mod space;
-mod system;
 mod writing;
 
 use common::Cluster;

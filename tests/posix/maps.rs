@@ -1,8 +1,8 @@
 //! Mapped files. On one side, mappings and system calls agree. Between the sides `msync` is the limit: after it, reads on the
 //! other side see the data, and so do mappings that are made there after reading the file's attributes.
 
+use crate::common::system::Map;
 use crate::fixture::{Fixture, assert_same, content, pattern};
-use crate::system::Map;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::os::unix::fs::FileExt;

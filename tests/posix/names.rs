@@ -1,7 +1,7 @@
 //! Names: creating, replacing and exchanging them, and their limits.
 
+use crate::common::system::{code, rename};
 use crate::fixture::Fixture;
-use crate::system::{code, rename};
 use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io::ErrorKind;

@@ -1,8 +1,8 @@
 //! Pipes, sockets, devices, running programs, files without names, and inotify.
 
+use crate::common::system::code;
 use crate::common::wait_for;
 use crate::fixture::Fixture;
-use crate::system::code;
 use rustix::fs::inotify::{CreateFlags, ReadFlags, Reader, WatchFlags};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, StatVfsMountFlags, linkat, makedev, mknodat};
 use std::ffi::OsString;

@@ -1,7 +1,7 @@
 //! Holes, allocation, copies within the file system, and the space that `stat` and `df` show.
 
+use crate::common::system::allocate;
 use crate::fixture::{Fixture, assert_same, content, open, pattern};
-use crate::system::allocate;
 use rustix::fs::{SeekFrom, copy_file_range, seek};
 use rustix::io::Errno;
 use std::fs::{self, File, OpenOptions};

@@ -3,10 +3,10 @@
 use crate::history::Acknowledged;
 pub use crate::history::History;
 use crate::history::{NameInput, NameOutput, Records, ShortLived};
+use crate::linearizability::register::{Input, Output};
 use crate::nemesis::QUIET_MS;
 use crate::network::TICK_MS;
 use crate::os::{self, Rng};
-use crate::register::{Input, Output};
 use crate::{lockers, watchers};
 use bytes::Bytes;
 use keelfs::fs::{

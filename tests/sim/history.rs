@@ -3,10 +3,10 @@
 //! Times are milliseconds of the simulation's clock. A machine executes a whole tick at once, so a call counts from the start of
 //! its first tick to the end of its last one. Two calls are ordered only if they certainly were.
 
-use crate::linearizable::Call;
+use crate::linearizability::Call;
+use crate::linearizability::register;
 use crate::network::TICK_MS;
 use crate::os;
-use crate::register;
 use crate::trace::Trace;
 use keelfs::fs::{LockOwner, LockRange, LogIndex, SessionId};
 use parking_lot::Mutex;

@@ -9,19 +9,18 @@
 //!
 //! Absent: scrubbing, and the kernel's side of the mounts. The chaos tests cover these.
 
+#[path = "../common/linearizability/mod.rs"]
+mod linearizability;
+
 mod clients;
 mod history;
 mod invariants;
-#[path = "../history/linearizable.rs"]
-mod linearizable;
 mod lockers;
 mod nemesis;
 mod network;
 mod node;
 mod operator;
 mod os;
-#[path = "../history/register.rs"]
-mod register;
 mod report;
 mod runner;
 mod trace;

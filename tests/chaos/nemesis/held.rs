@@ -163,7 +163,7 @@ fn take(path: &str) -> io::Result<(File, u64)> {
     if is_first {
         let beside = ephemeral(path);
         File::create_new(&beside)?;
-        crate::xattr::set(Path::new(&beside), "ephemeral", "session")?;
+        crate::common::xattr::set(Path::new(&beside), "ephemeral", "session")?;
     }
     let generation = workload::generation(&open)?;
     Ok((open, generation))

@@ -15,13 +15,13 @@ mod storage;
 pub use held::main as holder;
 
 use crate::cluster::{Cluster, NODES, libfaketime};
+use crate::common::rng::Rng;
 use crate::host;
-use crate::rng::Rng;
 use std::time::Duration;
 
 pub struct Nemesis {
     pub name: &'static str,
-    /// The rows of `FAULTS.md` that it tests; `tests/faults.rs` checks them.
+    /// The rows of `FAULTS.md` that it tests; `tests/integration/faults.rs` checks them.
     pub about: &'static str,
     /// Workloads that are needed to test those rows.
     pub wants: &'static [&'static str],

@@ -4,9 +4,9 @@
 //! are wrong. As soon as the clocks are right again, such expiries must be exact.
 
 use crate::client::{Clocks, Worker};
+use crate::common::xattr;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Nanos, Op, Outcome, now};
-use crate::xattr;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io;

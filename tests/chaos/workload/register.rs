@@ -3,11 +3,11 @@
 
 use super::EPOCHS;
 use crate::client::Worker;
+use crate::common::linearizability::register::{self, Input, Output, State};
+use crate::common::linearizability::{self, Verdict};
+use crate::common::xattr;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Op, Outcome};
-use crate::linearizable::{self, Verdict};
-use crate::register::{self, Input, Output, State};
-use crate::xattr;
 use rustix::io::Errno;
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -98,13 +98,13 @@ pub fn check(history: &History, final_tree: &FinalTree) -> Vec<String> {
 }
 
 fn check_one(file: &str, ops: &[&Op], final_tree: &FinalTree) -> Option<String> {
-    let mut calls: Vec<linearizable::Call<Input, Output>> = ops.iter().filter_map(|op| call(op)).collect();
+    let mut calls: Vec<linearizability::Call<Input, Output>> = ops.iter().filter_map(|op| call(op)).collect();
     let Some(last) = final_tree.text(file).and_then(|text| u64::from_str_radix(&text, 16).ok()) else {
         return Some(format!("{file}: its final content is not a number"));
     };
     let after = ops.iter().filter_map(|op| op.end).max().unwrap_or_default() + 1;
     let end = Some((u64::MAX, Output::Value(last, None)));
-    calls.push(linearizable::Call { client: 0, begin: after.max(final_tree.at), input: Input::Read, end });
+    calls.push(linearizability::Call { client: 0, begin: after.max(final_tree.at), input: Input::Read, end });
     let initial = State { value: 0, version: None, at_least: 0 };
     match register::check(initial, &calls, CONFIGURATIONS_MAX) {
         Verdict::Linearizable => None,
@@ -116,7 +116,7 @@ fn check_one(file: &str, ops: &[&Op], final_tree: &FinalTree) -> Option<String> 
 }
 
 /// `None` if the call cannot matter.
-fn call(op: &Op) -> Option<linearizable::Call<Input, Output>> {
+fn call(op: &Op) -> Option<linearizability::Call<Input, Output>> {
     let (input, output) = match (&op.call, &op.outcome) {
         (_, Outcome::Failed(_)) | (Call::Read { .. }, Outcome::Unknown(_)) => return None,
         (Call::Read { .. }, Outcome::Ok(Answer::Value(value, version))) => {
@@ -132,7 +132,7 @@ fn call(op: &Op) -> Option<linearizable::Call<Input, Output>> {
         _ => return None,
     };
     let end = output.map(|output| (op.ended(), output));
-    Some(linearizable::Call { client: op.client, begin: op.begin, input, end })
+    Some(linearizability::Call { client: op.client, begin: op.begin, input, end })
 }
 
 fn answered(outcome: &Outcome) -> Option<Output> {

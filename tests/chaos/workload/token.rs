@@ -6,9 +6,9 @@
 
 use super::EPOCHS;
 use crate::client::Worker;
+use crate::common::linearizability::{self, Spec, Verdict};
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Op};
-use crate::linearizable::{self, Spec, Verdict};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -89,7 +89,7 @@ impl Spec for Token {
 }
 
 pub fn check(history: &History, final_tree: &FinalTree) -> Vec<String> {
-    let mut tokens: BTreeMap<u64, Vec<linearizable::Call<Input, Answer>>> = BTreeMap::new();
+    let mut tokens: BTreeMap<u64, Vec<linearizability::Call<Input, Answer>>> = BTreeMap::new();
     for op in history.of("token").filter(|op| !op.failed()) {
         if let Some((token, call)) = call(op) {
             tokens.entry(token).or_default().push(call);
@@ -98,22 +98,26 @@ pub fn check(history: &History, final_tree: &FinalTree) -> Vec<String> {
     tokens.into_iter().filter_map(|(token, calls)| check_one(token, calls, final_tree)).collect()
 }
 
-fn call(op: &Op) -> Option<(u64, linearizable::Call<Input, Answer>)> {
+fn call(op: &Op) -> Option<(u64, linearizability::Call<Input, Answer>)> {
     let end = op.answer().map(|answer| (op.ended(), answer.clone()));
     let (token, input) = match &op.call {
         Call::Move { token, from, to } => (*token, Input::Move(*from, *to)),
         Call::Look { token, place } if end.is_some() => (*token, Input::Look(*place)),
         _ => return None,
     };
-    Some((token, linearizable::Call { client: op.client, begin: op.begin, input, end }))
+    Some((token, linearizability::Call { client: op.client, begin: op.begin, input, end }))
 }
 
-fn check_one(token: u64, mut calls: Vec<linearizable::Call<Input, Answer>>, final_tree: &FinalTree) -> Option<String> {
+fn check_one(
+    token: u64,
+    mut calls: Vec<linearizability::Call<Input, Answer>>,
+    final_tree: &FinalTree,
+) -> Option<String> {
     let places: Vec<u64> = (0..PLACES).filter(|place| final_tree.has(&name(token, *place))).collect();
     let &[place] = places.as_slice() else { return Some(format!("token {token} is at the end in {places:?}")) };
     let end = Some((u64::MAX, Answer::Present));
-    calls.push(linearizable::Call { client: 0, begin: final_tree.at, input: Input::Look(place), end });
-    match linearizable::check(&Token, &calls, CONFIGURATIONS_MAX) {
+    calls.push(linearizability::Call { client: 0, begin: final_tree.at, input: Input::Look(place), end });
+    match linearizability::check(&Token, &calls, CONFIGURATIONS_MAX) {
         Verdict::Linearizable => None,
         Verdict::Violated(why) => Some(format!("token {token} was in two places or none: {why}")),
         Verdict::Undecided(after) => Some(format!("token {token}: undecided after {after} configurations: void")),

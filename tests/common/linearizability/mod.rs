@@ -12,6 +12,8 @@
 //!
 //! Sources: Wing and Gong, "Testing and Verifying Concurrent Objects" (1993); Lowe, "Testing for linearizability" (2016).
 
+pub mod register;
+
 use std::collections::HashSet;
 use std::fmt::Debug;
 use std::hash::Hash;

@@ -3,7 +3,7 @@
 //! Versions are log indices: they rise with every change, by an unknown amount. After a change with an unknown outcome the
 //! version is unknown until somebody reads it.
 
-use super::linearizable::{self, Call, Spec, Verdict};
+use super::{Call, Spec, Verdict};
 use std::collections::HashSet;
 
 /// A value stands for the whole content; 0 means that there is no file.
@@ -41,7 +41,7 @@ pub struct Register {
     pub initial: State,
 }
 
-/// Check the calls of one register, as [`linearizable::check`] does. All values that are written must be different.
+/// Check the calls of one register, as [`super::check`] does. All values that are written must be different.
 ///
 /// Changes with an unknown outcome whose value nobody read may have happened at any time or never, which makes the search
 /// long. So the first search leaves them out, and the second one includes them only if the first fails.
@@ -51,9 +51,9 @@ pub fn check(initial: State, calls: &[Call<Input, Output>], configurations_max: 
         |call: &&Call<Input, Output>| call.end.is_some() || call.input.value().is_some_and(|v| seen.contains(&v));
     let known: Vec<_> = calls.iter().filter(counts).cloned().collect();
     let register = Register { initial };
-    match linearizable::check(&register, &known, configurations_max) {
+    match super::check(&register, &known, configurations_max) {
         Verdict::Linearizable => Verdict::Linearizable,
-        _ => linearizable::check(&register, calls, configurations_max),
+        _ => super::check(&register, calls, configurations_max),
     }
 }
 

@@ -1,7 +1,7 @@
 //! `keelfs restore` with archives of other programs, and together with quotas, mounts and signals.
 
+use crate::cluster::shell::script;
 use crate::common::Cluster;
-use crate::shell::script;
 
 #[test]
 fn archives_of_other_programs_are_restored() {

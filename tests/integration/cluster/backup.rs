@@ -1,8 +1,8 @@
 //! `keelfs backup` and `keelfs restore`: the same tree again, in another cluster and from GNU tar, while programs change the original.
 
+use crate::cluster::trees::GNU_TAR;
 use crate::common::process::{Finished, run};
 use crate::common::{Cluster, keelfs, xattr};
-use crate::trees::GNU_TAR;
 use rustix::fs::{
     AtFlags, CWD, FileType, Timespec, Timestamps, XattrFlags, lgetxattr, llistxattr, lsetxattr, makedev, mknodat,
     utimensat,

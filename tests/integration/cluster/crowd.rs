@@ -1,8 +1,8 @@
 //! Thousands of clients of one node at the same time, most of them idle.
 
+use crate::cluster::strangers::{open_many_files, resident_kib};
 use crate::common::Cluster;
 use crate::common::cs733::Client;
-use crate::strangers::{open_many_files, resident_kib};
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;

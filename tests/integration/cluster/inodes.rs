@@ -1,10 +1,6 @@
 //! Inodes that the kernel of a mount still uses after their names were removed, and the capabilities of writers.
 
-#[path = "../posix/system.rs"]
-#[allow(dead_code)]
-mod system;
-
-use crate::common::{Cluster, wait_for};
+use crate::common::{Cluster, system, wait_for};
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use std::fs::{self, File, OpenOptions};
@@ -98,7 +94,7 @@ fn writes_through_a_mapping_wait_for_a_majority() {
     let (mapped, other) = (point.join("mapped"), File::create(point.join("other")).expect("a new file"));
     fs::write(&mapped, [0; 4096]).expect("a write");
     let mut storing = Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", "inodes::write_mapping_on_input", "--ignored"])
+        .args(["--exact", "cluster::inodes::write_mapping_on_input", "--ignored"])
         .env(STORES_IN, &mapped)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

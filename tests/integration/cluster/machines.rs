@@ -2,9 +2,10 @@
 //! directories that a package changes, so that `dpkg` installs keelfs there and nowhere else. The machines know each other by name.
 //! `ssh`, `scp` and `systemctl` are scripts that work on these namespaces.
 
+use crate::cluster::manual::{Example, examples, page, pages};
+use crate::common::machine;
 use crate::common::process::{Finished, run, wait};
 use crate::common::wait_for;
-use crate::manual::{Example, examples, page, pages};
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -105,6 +106,7 @@ pub struct Machines {
     holders: Vec<Child>,
     /// The variables that the administrator has exported so far.
     variables: String,
+    _share: machine::Share,
 }
 
 fn ip(line: &str) {
@@ -126,10 +128,11 @@ impl Machines {
             crate::common::skip("only root can create network namespaces");
             return None;
         }
+        let share = machine::share();
         let root = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
-        let mut machines = Machines { root, number, holders: Vec::new(), variables: String::new() };
+        let mut machines = Machines { root, number, holders: Vec::new(), variables: String::new(), _share: share };
         build_package(machines.root.path());
         for machine in ADMIN..=count {
             machines.connect(machine);

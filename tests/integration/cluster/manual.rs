@@ -1,5 +1,5 @@
 //! The commands in README.md and docs/. The `console` examples run here, and must print what the page shows. [`super::machines`] runs
-//! the `sh` examples of docs/, and `tests/scripts.rs` those of README.md.
+//! the `sh` examples of docs/, and `tests/integration/scripts.rs` those of README.md.
 
 use crate::common::keelfs;
 use crate::common::process::run;

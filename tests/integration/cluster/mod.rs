@@ -1,16 +1,10 @@
 //! Tests of the finished binary as operators use it, with real processes, mounts and failures.
 //!
-//! Each test starts its own cluster. `cargo test --test cluster -- --nocapture` prints the steps. The tests need `/dev/fuse`, the
+//! Each test starts its own cluster. `cargo test --test integration cluster:: -- --nocapture` prints the steps. The tests need `/dev/fuse`, the
 //! right to mount, and the programs that `scripts/test` installs.
 //!
 //! No test asserts how fast something is. What must happen is awaited with a generous limit. The only promised lower bound, that
 //! nothing expires early, is measured from before the call.
-
-#[path = "../common/mod.rs"]
-mod common;
-#[allow(dead_code, reason = "these tests use only a part")]
-#[path = "../common/rng.rs"]
-mod rng;
 
 mod archives;
 mod attributes;

@@ -1,8 +1,8 @@
 //! The metrics of a real cluster, and a real Prometheus that reads them with the files of contrib/ and the configuration of the manual.
 
+use crate::cluster::manual::{examples, page};
 use crate::common::process::run;
 use crate::common::{Cluster, free_ports, keelfs, wait_for};
-use crate::manual::{examples, page};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,7 @@
 //! The Debian package, installed with the real `dpkg` on a simulated machine, and what its service tells systemd.
 
+use crate::cluster::machines::Machines;
 use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, process};
-use crate::machines::Machines;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::os::unix::net::UnixDatagram;

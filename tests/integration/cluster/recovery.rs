@@ -1,7 +1,7 @@
 //! After `keelfs recover`, there is one cluster. Holds [R1].
 
+use crate::cluster::shell::script;
 use crate::common::Cluster;
-use crate::shell::script;
 
 #[test]
 fn the_old_nodes_stop_and_clients_never_choose_them() {

@@ -1,8 +1,8 @@
 //! Permissions are those of a local disk: user namespaces, attributes of other programs, and locks that only one mount may have.
 
+use crate::cluster::locks::agent::Agent;
 use crate::common::process::{Finished, run, shell, wait};
 use crate::common::{Cluster, PATIENCE, wait_for, xattr};
-use crate::locks::agent::Agent;
 use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};
 use rustix::io::Errno;
 use std::ffi::OsStr;

@@ -1,7 +1,7 @@
 //! What a tired administrator types destroys nothing, and is understood if it has one meaning.
 
+use crate::cluster::shell::script;
 use crate::common::Cluster;
-use crate::shell::script;
 
 #[test]
 fn a_restore_deletes_only_what_was_meant() {

@@ -3,19 +3,19 @@
 //! Random bytes fail at the first checksum. So most cases are valid input in which a few bytes have been changed and all
 //! checksums recomputed.
 
-#[path = "hostile/checksums.rs"]
 mod checksums;
-#[path = "hostile/targets.rs"]
 mod targets;
 
 use checksums::{records, segment_with_checksums, snapshot_with_checksums};
 use proptest::prelude::*;
 use proptest::sample::Index;
+use proptest::test_runner::FileFailurePersistence;
 use std::path::Path;
 
 fn cases(default: u32) -> ProptestConfig {
     let cases = std::env::var("KEELFS_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(default);
-    ProptestConfig { cases, ..ProptestConfig::default() }
+    let regressions = FileFailurePersistence::Direct("tests/integration/hostile/regressions.txt");
+    ProptestConfig { cases, failure_persistence: Some(Box::new(regressions)), ..ProptestConfig::default() }
 }
 
 fn fixture(name: &str) -> Vec<u8> {

@@ -1,9 +1,9 @@
 //! The changes of a scene. A scene begins with the directory `d`, which has the files `f` and `g`, and the directory `e`.
 
+use super::mounts::{Mounts, text};
+use super::observe::{ACCESS_LIST, ATTRIBUTE, Mapping, SET_TIMES_END, STRANGER};
+use crate::common::rng::Rng;
 use crate::common::{skip, wait_for};
-use crate::mounts::{Mounts, text};
-use crate::observe::{ACCESS_LIST, ATTRIBUTE, Mapping, SET_TIMES_END, STRANGER};
-use crate::rng::Rng;
 use rustix::fs::{self as calls, AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags, RenameFlags, XattrFlags};
 use std::fs::{self, File, FileTimes};
 use std::io::{self, Write};

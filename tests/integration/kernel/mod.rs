@@ -17,13 +17,6 @@
 //! | `KEELFS_KERNEL_SIZE` | the sequences for each kind of mount; the length of the races is in proportion (48) |
 //! | `KEELFS_PROGRAM` | the program to test |
 
-#[allow(dead_code, reason = "this test uses only a part")]
-#[path = "../common/mod.rs"]
-mod common;
-#[allow(dead_code, reason = "this test uses only a part")]
-#[path = "../common/rng.rs"]
-mod rng;
-
 mod change;
 mod findings;
 mod model;
@@ -32,7 +25,7 @@ mod observe;
 mod races;
 mod sequences;
 
-use common::rounds;
+use crate::common::{machine, rounds, skip};
 use findings::Findings;
 use mounts::Mounts;
 use std::time::{Duration, Instant};
@@ -40,8 +33,12 @@ use std::time::{Duration, Instant};
 #[test]
 fn the_kernel_shows_every_completed_change() {
     if !rustix::process::geteuid().is_root() {
-        return common::skip("only root can become another user");
+        return skip("only root can become another user");
     }
+    machine::alone(run_seeds);
+}
+
+fn run_seeds() {
     let end = Instant::now() + Duration::from_secs(60 * rounds("KEELFS_KERNEL_MINUTES", 0) as u64);
     let (findings, size) = (Findings::default(), rounds("KEELFS_KERNEL_SIZE", 48) as u64);
     for seed in rounds("KEELFS_SEED", 1) as u64.. {

@@ -1,11 +1,11 @@
 //! Programs that use one inode at the same time. No oracle can follow them, so each race has a witness that cannot go back.
 
-use crate::change::{Change, Kind, OF_PERMISSIONS, make_scene};
-use crate::findings::Findings;
-use crate::mounts::{Mounts, Observer};
-use crate::observe::{Mapping, Seen, View, Way};
-use crate::rng::Rng;
-use crate::sequences::{beside, exception, with_own_directory};
+use super::change::{Change, Kind, OF_PERMISSIONS, make_scene};
+use super::findings::Findings;
+use super::mounts::{Mounts, Observer};
+use super::observe::{Mapping, Seen, View, Way};
+use super::sequences::{beside, exception, with_own_directory};
+use crate::common::rng::Rng;
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};

@@ -3,11 +3,11 @@
 //! The oracle also says which observations a change affects. One of these comes first, because only the first meets the kernel's
 //! old copy.
 
-use crate::change::{Change, KINDS, OF_COMMANDS, make_scene};
-use crate::findings::Findings;
-use crate::mounts::{Mounts, Observer, TOP};
-use crate::observe::{Seen, View, WAYS, Way};
-use crate::rng::Rng;
+use super::change::{Change, KINDS, OF_COMMANDS, make_scene};
+use super::findings::Findings;
+use super::mounts::{Mounts, Observer, TOP};
+use super::observe::{Seen, View, WAYS, Way};
+use crate::common::rng::Rng;
 use rustix::io::Errno;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

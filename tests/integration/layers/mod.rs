@@ -3,9 +3,7 @@
 //!
 //! Both tables are read from the sources, so they cannot drift from what is tested. Tests may use any room.
 
-#[path = "rooms/modules.rs"]
 mod modules;
-#[path = "rooms/source.rs"]
 mod source;
 
 use modules::{Import, Module, Modules, absolute, circles};

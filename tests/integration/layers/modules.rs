@@ -1,6 +1,6 @@
 //! All modules of the crate, one for each file, and which of them import each other.
 
-use crate::source::{Source, Use, parse};
+use super::source::{Source, Use, parse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 

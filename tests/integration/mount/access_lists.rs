@@ -31,25 +31,27 @@ pub fn all(mounted: &Mounted) {
         a_race_does_not_open_a_file_that_a_list_protects(mounted);
         a_former_owner_cannot_change_a_file(mounted);
     } else {
-        crate::skipping::skip("only root can test access by other users");
+        crate::common::skip("only root can test access by other users");
     }
 }
 
 /// The kernel keeps the old list, and a mount without a lease hears of no change. Holds [V1].
 #[test]
 fn a_list_that_changes_while_a_mount_is_idle_holds_under_a_new_name() {
-    let mounted = Mounted::start();
-    let ((old_here, old_there), (new_here, new_there)) = (mounted.both("old"), mounted.both("new"));
-    fs::write(&old_here, "x").expect("a file");
-    set(&old_here, &["-m", "u:65001:r--"]);
-    assert!(entries(&old_there).contains("user:65001:r--"));
-    // An idle mount hands its lease back after ten seconds.
-    std::thread::sleep(Duration::from_secs(12));
-    set(&old_here, &["-m", "u:65001:---"]);
-    fs::rename(&old_here, &new_here).expect("a rename");
-    caches::cached_attributes_need_no_requests(&mounted.mounts[1]);
-    assert!(entries(&new_there).contains("user:65001:---"));
-    mounted.stop();
+    crate::common::machine::alone(|| {
+        let mounted = Mounted::start();
+        let ((old_here, old_there), (new_here, new_there)) = (mounted.both("old"), mounted.both("new"));
+        fs::write(&old_here, "x").expect("a file");
+        set(&old_here, &["-m", "u:65001:r--"]);
+        assert!(entries(&old_there).contains("user:65001:r--"));
+        // An idle mount hands its lease back after ten seconds.
+        std::thread::sleep(Duration::from_secs(12));
+        set(&old_here, &["-m", "u:65001:---"]);
+        fs::rename(&old_here, &new_here).expect("a rename");
+        caches::cached_attributes_need_no_requests(&mounted.mounts[1]);
+        assert!(entries(&new_there).contains("user:65001:---"));
+        mounted.stop();
+    });
 }
 
 fn a_list_is_the_same_on_every_mount_and_in_every_copy(mounted: &Mounted) {

@@ -222,7 +222,7 @@ fn a_directory_of_the_tree_can_be_mounted() {
 #[test]
 fn a_mount_can_be_made_in_another_mount_namespace() {
     if !rustix::process::geteuid().is_root() {
-        return crate::skipping::skip("only root can make a mount namespace");
+        return crate::common::skip("only root can make a mount namespace");
     }
     let mut cluster = Cluster::new();
     cluster.start();
@@ -273,7 +273,7 @@ const MOUNT_BY_NAME: &str = r#"
 #[test]
 fn host_names_are_resolved_at_each_attempt() {
     if !rustix::process::geteuid().is_root() {
-        return crate::skipping::skip("only root can make a mount namespace with its own host names");
+        return crate::common::skip("only root can make a mount namespace with its own host names");
     }
     let mut cluster = Cluster::new();
     cluster.start();
@@ -291,7 +291,7 @@ fn host_names_are_resolved_at_each_attempt() {
 #[test]
 fn a_mount_by_root_is_open_to_all_users_unless_restricted() {
     if !rustix::process::geteuid().is_root() {
-        return crate::skipping::skip("only root can become another user");
+        return crate::common::skip("only root can become another user");
     }
     let mut cluster = Cluster::new();
     cluster.start();

@@ -28,7 +28,7 @@ struct Machine {
 impl Machine {
     fn new() -> Option<Machine> {
         if !rustix::process::geteuid().is_root() {
-            crate::skipping::skip("only root can make a mount namespace");
+            crate::common::skip("only root can make a mount namespace");
             return None;
         }
         let mut cluster = Cluster::new();

@@ -1,21 +1,14 @@
 //! Two mounts of one node, each with its own session, used through system calls. This covers what only the kernel and FUSE can
 //! break. Needs /dev/fuse, permission to mount, and `setfacl`.
 
-#[path = "mount/access_lists.rs"]
 mod access_lists;
-#[path = "mount/caches.rs"]
 mod caches;
-#[path = "mount/commands.rs"]
 mod commands;
-#[path = "mount/logs.rs"]
 mod logs;
-#[path = "mount/pages.rs"]
 mod pages;
-#[path = "common/skipping.rs"]
-mod skipping;
-#[path = "mount/strangers.rs"]
 mod strangers;
 
+use crate::common::machine;
 use keelfs::fuse::table::mounted_at;
 use keelfs::fuse::{self, Mount, MountOptions};
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
@@ -143,6 +136,10 @@ fn flock(file: &File) -> bool {
 /// All cases use one pair of mounts, because starting a node takes longer than a case.
 #[test]
 fn two_mounts_behave_like_one_file_system() {
+    machine::alone(all_cases);
+}
+
+fn all_cases() {
     let mut mounted = Mounted::start();
     a_session_ends_with_its_mount(&mounted);
     unmounting_an_ended_mount_keeps_the_next_one(&mut mounted);
@@ -203,7 +200,7 @@ fn unmounting_an_ended_mount_keeps_the_next_one(mounted: &mut Mounted) {
 /// `mount -o remount` without a line in fstab passes only the options that change.
 fn a_remount_changes_only_the_given_options(mounted: &mut Mounted) {
     if !rustix::process::geteuid().is_root() {
-        return crate::skipping::skip("only root can remount");
+        return crate::common::skip("only root can remount");
     }
     let mount = mounted.mount_with("c", &["allow_dev", "allow_suid"]);
     let flags = || fuse::flags_of(mount.path()).expect("a keelfs mount");

@@ -13,7 +13,7 @@ const OTHER_USER: u32 = 65_003;
 
 pub fn all(mounted: &mut Mounted) {
     if !rustix::process::geteuid().is_root() {
-        return crate::skipping::skip("only root can make setuid programs and device nodes, and become another user");
+        return crate::common::skip("only root can make setuid programs and device nodes, and become another user");
     }
     a_setuid_program_gives_no_rights_unless_asked_for(mounted);
     a_device_is_inert_unless_asked_for(mounted);

@@ -2,12 +2,10 @@
 //!
 //! An entry that causes a panic would end all replicas at once, and again after each restart. `KEELFS_CASES=5000` tries more.
 
-mod world;
-
+use super::world::{acl, cases, exported, import};
 use bytes::Bytes;
 use keelfs::fs::*;
 use proptest::prelude::*;
-use world::{acl, cases, exported, import};
 
 fn name() -> impl Strategy<Value = Name> {
     prop::sample::select(vec!["a", "b", "c", "d"]).prop_map(|text| Name::new(text.as_bytes()).unwrap())

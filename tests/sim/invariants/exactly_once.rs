@@ -5,7 +5,7 @@
 
 use super::Check;
 use crate::history::History;
-use crate::linearizable::Call;
+use crate::linearizability::Call;
 use std::collections::{HashMap, HashSet};
 
 pub fn holds(history: &History) -> Check {

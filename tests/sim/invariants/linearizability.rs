@@ -4,8 +4,8 @@
 
 use super::Check;
 use crate::history::{History, NameInput, NameOutput};
-use crate::linearizable::{Spec, Verdict, check};
-use crate::register::{self, State};
+use crate::linearizability::register::{self, State};
+use crate::linearizability::{Spec, Verdict, check};
 
 const CONFIGURATIONS_MAX: usize = 10_000_000;
 

@@ -27,7 +27,7 @@ impl Agent {
     pub fn start() -> Agent {
         let (ours, theirs) = UnixStream::pair().expect("a pair of sockets");
         let mut command = Command::new(std::env::current_exe().expect("this program"));
-        command.args(["--exact", "locks::agent_process::run_agent", "--ignored"]).env(ENTRY, "yes");
+        command.args(["--exact", "cluster::locks::agent_process::run_agent", "--ignored"]).env(ENTRY, "yes");
         command.stdin(OwnedFd::from(theirs)).stdout(Stdio::null());
         let block_alarms = || {
             // SAFETY: the set is initialized, and the call may be made between fork and exec.

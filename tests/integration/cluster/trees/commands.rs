@@ -1,7 +1,7 @@
 //! Random commands on one directory. Many are refused, which changes nothing.
 
 use super::Tree;
-use crate::rng::Rng;
+use crate::common::rng::Rng;
 use bytes::Bytes;
 use keelfs::fs::*;
 

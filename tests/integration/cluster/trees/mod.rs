@@ -7,8 +7,8 @@ mod commands;
 mod manifest;
 
 use crate::common::process::run;
+use crate::common::rng::Rng;
 use crate::common::{Cluster, PATIENCE, keelfs, rounds};
-use crate::rng::Rng;
 use bytes::Bytes;
 use commands::Maker;
 use keelfs::fs::{Answer, Command, Credentials, Ino, Query, Reply};

@@ -1,24 +1,22 @@
 //! Golden scripts: examples of how the file system behaves, which can be read without knowing Rust.
 //!
-//! A script is a text file in `tests/golden/`. A line that begins with `>` is a command, the lines below it are its output,
+//! A script is a text file in `tests/integration/state_machine/golden/`. A line that begins with `>` is a command, the lines below it are its output,
 //! and lines that begin with `#` are comments. Each script starts from an empty tree with one session, `a`. After every
 //! command all invariants of the state are checked. The commands are listed in [`Script::run`].
 //!
-//! `KEELFS_BLESS=1 cargo test --test golden` writes the actual output into the files, and then fails. Read the diff before you
+//! `KEELFS_BLESS=1 cargo test --test integration golden::` writes the actual output into the files, and then fails. Read the diff before you
 //! commit it.
 
-mod world;
-
+use super::world::{Client, SECOND_NS, WALL_START, World, acl};
 use bytes::Bytes;
 use keelfs::fs::*;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
-use world::{Client, SECOND_NS, WALL_START, World, acl};
 
 #[test]
 fn every_script_gets_its_expected_output() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/state_machine/golden");
     let mut scripts: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.retain(|path| path.extension().is_some_and(|extension| extension == "script"));
     scripts.sort();

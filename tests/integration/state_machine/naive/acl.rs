@@ -1,7 +1,7 @@
 //! Access control lists, as acl(5) describes them sentence by sentence.
 
 use super::{Naive, Node};
-use crate::world::acl::{self, Entry};
+use crate::state_machine::world::acl::{self, Entry};
 use bytes::Bytes;
 use keelfs::fs::*;
 

@@ -1,7 +1,7 @@
 //! Compares the state machine with the model.
 
 use super::{Naive, Node};
-use crate::world::{SECOND_NS, World};
+use crate::state_machine::world::{SECOND_NS, World};
 use bytes::Bytes;
 use keelfs::fs::*;
 

@@ -6,7 +6,7 @@ mod contents;
 pub mod pick;
 mod quotas;
 
-use crate::world::{SECOND_NS, WALL_START};
+use crate::state_machine::world::{SECOND_NS, WALL_START};
 use bytes::Bytes;
 use keelfs::fs::*;
 use keelfs::limits::SESSION_TTL_NS;

@@ -2,7 +2,7 @@
 //! before.
 
 use super::{Answered, Naive};
-use crate::world::World;
+use crate::state_machine::world::World;
 use keelfs::fs::*;
 use std::collections::BTreeMap;
 

@@ -1,8 +1,6 @@
 //! One replica without a cluster: [`World`] stamps requests as a leader does and keeps bodies as the log does. It deletes a body
 //! as soon as the state no longer refers to it, so a reference that was lost shows as missing bytes.
 
-#![allow(dead_code, reason = "each test uses its part")]
-
 pub mod acl;
 
 use bytes::Bytes;
