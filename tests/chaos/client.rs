@@ -1,7 +1,7 @@
 //! A client: a process of its own on one mount, with one thread for each workload, so that a call that hangs cannot stop the
 //! harness. It runs until its standard input ends.
 
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use crate::history::{Answer, Call, Nanos, Outcome, Recorder, now};
 use crate::workload::{EPOCHS, Workload};
 use serde::{Deserialize, Serialize};
@@ -70,7 +70,7 @@ impl Worker<'_> {
 
     /// Pause for a random time between these, in milliseconds.
     pub fn pause(&mut self, low: u64, high: u64) {
-        let mut left = self.rng.between(low, high) * self.task.ease;
+        let mut left = self.rng.u64(low..=high) * self.task.ease;
         while left > 0 && self.running() {
             let now = left.min(100);
             std::thread::sleep(Duration::from_millis(now));
@@ -139,7 +139,7 @@ pub fn main(task: &str) -> std::process::ExitCode {
             let client = (task.own as u64 + 1) * 100 + number as u64;
             let (task, recorder, stop) = (&task, &recorder, &stop);
             scope.spawn(move || {
-                let rng = Rng::new(task.seed ^ client.wrapping_mul(0x1234_5678_9abc_def1));
+                let rng = Rng::with_seed(task.seed ^ client.wrapping_mul(0x1234_5678_9abc_def1));
                 let workload_name = workload.name;
                 let mut worker = Worker { client, rng, workload: workload_name, task, recorder, stop, counter: 0 };
                 (workload.run)(&mut worker);

@@ -2,7 +2,7 @@
 
 use crate::client::{THIS_PROGRAM, Task};
 use crate::cluster::{Cluster, NODES, Setup, wait};
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use crate::final_tree::FinalTree;
 use crate::history::{Call, History, Nanos, Op, Outcome, now};
 use crate::host::{self, Network, until};
@@ -94,7 +94,7 @@ pub fn run(plan: &Plan, network: &Rc<Network>) -> Report {
 }
 
 fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<(), String> {
-    let mut rng = Rng::new(plan.seed);
+    let mut rng = Rng::with_seed(plan.seed);
     let setup = Setup {
         binary: plan.binary.clone(),
         directory: plan.directory.clone(),

@@ -7,7 +7,7 @@ pub mod cs733;
 pub mod linearizability;
 pub mod machine;
 pub mod process;
-pub mod rng;
+pub mod random;
 mod skipping;
 #[allow(dead_code, reason = "tests/posix uses the rest")]
 pub mod system;

@@ -1,6 +1,7 @@
 //! The cs733 gateway with misbehaving clients. One node runs in this process, without a mount.
 
 use crate::common::cs733::Client;
+use crate::common::random::{Choose, Rng};
 use keelfs::net::NetError;
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
 use keelfs::raft::Timing;
@@ -91,14 +92,8 @@ fn misbehaving_clients_do_not_affect_others() {
 fn send_garbage(mut socket: TcpStream, seed: u64) {
     let words: [&[u8]; 12] =
         [b"read", b"write", b"cas", b"delete", b" ", b" ", b"x", b"7", b"-1", b"\r\n", b"\r\n", b"\0\xff"];
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut sent = Vec::new();
-    for _ in 0..400 {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        sent.extend_from_slice(words[(state % 12) as usize]);
-    }
+    let mut rng = Rng::with_seed(seed);
+    let sent: Vec<u8> = (0..400).flat_map(|_| *rng.pick(&words)).copied().collect();
     let _ = socket.write_all(&sent);
     let _ = socket.shutdown(Shutdown::Write);
     socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a deadline");

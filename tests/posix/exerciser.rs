@@ -5,6 +5,7 @@
 //! reads it. `KEELFS_SEED` and `KEELFS_POSIX_OPERATIONS` repeat or lengthen a run. A failure prints both, and the last
 //! operations.
 
+use crate::common::random::{self, Rng};
 use crate::common::rounds;
 use crate::common::system::{Map, allocate};
 use crate::fixture::{Fixture, content, difference};
@@ -75,24 +76,9 @@ impl Debug for Step {
     }
 }
 
-/// SplitMix64 (Steele, Lea, Flood 2014).
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-        z ^ (z >> 31)
-    }
-
-    fn below(&mut self, bound: usize) -> usize {
-        (self.next() % bound.max(1) as u64) as usize
-    }
-
-    fn kind(&mut self) -> Kind {
-        let mut left = self.next() % WEIGHTS.iter().map(|(_, weight)| weight).sum::<u64>();
+impl Kind {
+    fn random(rng: &mut Rng) -> Kind {
+        let mut left = rng.u64(..WEIGHTS.iter().map(|(_, weight)| weight).sum::<u64>());
         for (kind, weight) in WEIGHTS {
             if left < weight {
                 return kind;
@@ -100,12 +86,6 @@ impl Random {
             left -= weight;
         }
         Kind::Read
-    }
-
-    fn bytes(&mut self, length: usize) -> Vec<u8> {
-        let mut bytes: Vec<u8> = (0..length.div_ceil(8)).flat_map(|_| self.next().to_le_bytes()).collect();
-        bytes.truncate(length);
-        bytes
     }
 }
 
@@ -115,7 +95,7 @@ struct Exerciser {
     files: [File; 2],
     appenders: [File; 2],
     model: Vec<u8>,
-    random: Random,
+    rng: Rng,
     /// Operations that this file system does not support, and how often they were tried.
     unsupported: BTreeMap<Kind, usize>,
 }
@@ -147,24 +127,31 @@ impl Exerciser {
         let paths = [here, there];
         let files = paths.each_ref().map(|path| open(path, false));
         let appenders = paths.each_ref().map(|path| open(path, true));
-        Exerciser { paths, files, appenders, model: Vec::new(), random: Random(seed), unsupported: BTreeMap::new() }
+        Exerciser {
+            paths,
+            files,
+            appenders,
+            model: Vec::new(),
+            rng: Rng::with_seed(seed),
+            unsupported: BTreeMap::new(),
+        }
     }
 
     fn choose(&mut self) -> Step {
-        let random = &mut self.random;
-        let (side, mut kind) = (random.below(2), random.kind());
+        let rng = &mut self.rng;
+        let (side, mut kind) = (rng.usize(..2), Kind::random(rng));
         let size = self.model.len();
         if size == 0 && matches!(kind, Kind::Read | Kind::Copy | Kind::MapRead | Kind::MapWrite) {
             kind = Kind::Write;
         }
-        let length = 1 + random.below(LENGTH_MAX);
+        let length = rng.usize(1..=LENGTH_MAX);
         let within = matches!(kind, Kind::Copy | Kind::MapRead | Kind::MapWrite);
-        let start = random.below(if within { size } else { FILE_MAX - length });
+        let start = rng.usize(..if within { size } else { FILE_MAX - length });
         let mut range = start..start + length;
         if within {
             range.end = range.end.min(size);
         }
-        let to = random.below(FILE_MAX - range.len());
+        let to = rng.usize(..FILE_MAX - range.len());
         Step { side, kind, range, to }
     }
 
@@ -174,7 +161,7 @@ impl Exerciser {
         let failed = |error: std::io::Error| format!("{step:?}: {error}");
         match step.kind {
             Kind::Write => {
-                let bytes = self.random.bytes(range.len());
+                let bytes = random::bytes(&mut self.rng, range.len());
                 file.write_all_at(&bytes, range.start as u64).map_err(failed)?;
                 put(&mut self.model, range.start, &bytes);
             }
@@ -198,7 +185,7 @@ impl Exerciser {
 
     fn append(&mut self, step: &Step) -> Result<(), String> {
         let space = FILE_MAX.saturating_sub(self.model.len());
-        let bytes = self.random.bytes(step.range.len().min(space));
+        let bytes = random::bytes(&mut self.rng, step.range.len().min(space));
         self.appenders[step.side].write_all(&bytes).map_err(|error| format!("{step:?}: {error}"))?;
         self.model.extend_from_slice(&bytes);
         Ok(())
@@ -280,7 +267,7 @@ impl Exerciser {
     }
 
     fn map_write(&mut self, step: &Step) {
-        let bytes = self.random.bytes(step.range.len());
+        let bytes = random::bytes(&mut self.rng, step.range.len());
         let map = self.map(step);
         map.write(step.range.start, &bytes);
         map.sync();

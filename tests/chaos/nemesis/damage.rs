@@ -4,6 +4,7 @@ use super::members::{members, number_at, replace_node};
 use super::storage::NOTICE_LIMIT;
 use super::{Context, Episode};
 use crate::cluster::NODES;
+use crate::common::random::Choose;
 use crate::disk::{self, Record, records_of, segments};
 use crate::host;
 use std::fs;
@@ -47,7 +48,7 @@ pub fn torn(context: &mut Context) -> Episode {
     let segment = segments(&log)?.pop().ok_or("no segment")?;
     let records = records_of(&segment)?;
     let Some(last) = records.last().filter(|last| last.bytes > 1) else { return Ok(false) };
-    let at = last.at + context.rng.between(1, last.bytes - 1);
+    let at = last.at + context.rng.u64(1..=last.bytes - 1);
     let kept_before = kept_copies(&log);
     disk::tear(&segment, at).map_err(|e| format!("cannot tear {}: {e}", segment.display()))?;
     context.cluster.start_node(node)?;
@@ -110,7 +111,7 @@ fn flip_one(context: &mut Context, aim: Aim) -> Episode {
         return Ok(false);
     }
     let Record { at, bytes } = *context.rng.pick(&records);
-    let (at, bit) = (at + context.rng.below(bytes.min(most)), context.rng.below(8) as u32);
+    let (at, bit) = (at + context.rng.u64(..bytes.min(most)), context.rng.u32(..8));
     let turn = || disk::flip(&segment, at, bit).map_err(|e| format!("cannot flip a bit of {}: {e}", segment.display()));
     turn()?;
     let before = context.cluster.output(node).len();

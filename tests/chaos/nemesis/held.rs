@@ -36,7 +36,7 @@ pub struct LostLock {
 impl HeldLock {
     /// Take a lock through the mount of this node.
     pub fn by(context: &mut Context, node: u64) -> Result<HeldLock, String> {
-        let name = format!("held-{:x}", context.rng.next());
+        let name = format!("held-{:x}", context.rng.u64(..));
         let old = Holder::start(&context.cluster.node(node).mount.join(&name))?;
         Ok(HeldLock { name, old, since: Instant::now() })
     }

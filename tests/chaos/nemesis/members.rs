@@ -3,6 +3,7 @@
 
 use super::{Context, Episode};
 use crate::cluster::{EXTRA_NODE, NODES, PATIENCE, wait};
+use crate::common::random::Choose;
 use crate::host::until;
 use std::collections::BTreeMap;
 use std::fs;

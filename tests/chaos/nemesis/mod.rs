@@ -15,7 +15,7 @@ mod storage;
 pub use held::main as holder;
 
 use crate::cluster::{Cluster, NODES, libfaketime};
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use crate::host;
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     pub fn hold(&mut self, low_ms: u64, high_ms: u64) {
-        std::thread::sleep(Duration::from_millis(self.rng.between(low_ms, high_ms)));
+        std::thread::sleep(Duration::from_millis(self.rng.u64(low_ms..=high_ms)));
     }
 
     /// The same, or, half of the time if the timeout is short, until calls have timed out.
@@ -74,7 +74,7 @@ impl Context<'_> {
     }
 
     pub fn any_node(&mut self) -> u64 {
-        self.rng.between(1, NODES)
+        self.rng.u64(1..=NODES)
     }
 
     /// This many random nodes, without those in `but`.

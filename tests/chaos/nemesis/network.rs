@@ -91,7 +91,7 @@ pub fn ring(context: &mut Context) -> Episode {
 }
 
 pub fn lossy(context: &mut Context) -> Episode {
-    let percent = context.rng.between(5, 25);
+    let percent = context.rng.u64(5..=25);
     let ways = pairs(|_, _| true).into_iter().map(|(from, to, _)| (from, to, percent)).collect();
     hold(context, &ways, |context| {
         context.hold(4000, 8000);

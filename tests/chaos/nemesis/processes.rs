@@ -3,6 +3,7 @@
 use super::held::HeldLock;
 use super::{Context, Episode};
 use crate::cluster::{NODES, PATIENCE, wait};
+use crate::common::random::Choose;
 use crate::host;
 use rustix::process::Signal;
 use std::process::{Command, Stdio};
@@ -105,7 +106,7 @@ pub fn pause_leader(context: &mut Context) -> Episode {
 /// Pause one or two followers. The service must continue, and no election may happen when they resume.
 pub fn pause_followers(context: &mut Context) -> Episode {
     let (leader, term) = context.cluster.wait_for_leader()?;
-    let count = context.rng.between(1, 2) as usize;
+    let count = context.rng.usize(1..=2);
     let some = context.nodes_but(&[leader], count);
     some.iter().for_each(|node| context.cluster.signal(*node, Signal::STOP));
     context.hold(3000, 9000);

@@ -4,6 +4,7 @@
 
 use super::{EPOCHS, out_of_order};
 use crate::client::Worker;
+use crate::common::random::Choose;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Op};
 use std::collections::BTreeMap;
@@ -42,7 +43,7 @@ fn append(worker: &mut Worker, path: &Path, file: String) {
     let Some(mut open) = worker.opened(&file, OpenOptions::new().append(true).open(path)) else { return };
     // Records of up to several pages, so that interleaving would show.
     let longest = if worker.rng.percent(10) { 20_000 } else { 200 };
-    let fill = worker.rng.below(longest);
+    let fill = worker.rng.u64(..longest);
     let line = format!("{record} {}\n", "x".repeat(fill as usize));
     worker.call(Call::Append { file, record }, || match open.write(line.as_bytes())? {
         length if length == line.len() => Ok(Answer::Done),

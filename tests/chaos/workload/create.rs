@@ -3,6 +3,7 @@
 
 use super::EPOCHS;
 use crate::client::Worker;
+use crate::common::random::Choose;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Op};
 use std::collections::{BTreeMap, BTreeSet};

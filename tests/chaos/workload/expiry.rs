@@ -4,6 +4,7 @@
 //! are wrong. As soon as the clocks are right again, such expiries must be exact.
 
 use crate::client::{Clocks, Worker};
+use crate::common::random::Choose;
 use crate::common::xattr;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Nanos, Op, Outcome, now};
@@ -26,7 +27,7 @@ enum Time {
 pub fn run(worker: &mut Worker) {
     while worker.running() {
         let file = format!("expiry/{}", worker.unique());
-        let (path, seconds, coin) = (worker.own().join(&file), worker.rng.between(1, 3), worker.rng.percent(40));
+        let (path, seconds, coin) = (worker.own().join(&file), worker.rng.u64(1..=3), worker.rng.percent(40));
         let time = match worker.clocks() {
             Clocks::RightAgain => Time::Until(seconds),
             Clocks::Right if coin => Time::Until(seconds),

@@ -22,7 +22,7 @@ pub fn run(worker: &mut Worker) {
     let mut kept = VecDeque::new();
     while worker.running() {
         let seed = worker.unique();
-        let (file, bytes) = (format!("large/{seed}"), worker.rng.between(BYTES_MIN, BYTES_MAX));
+        let (file, bytes) = (format!("large/{seed}"), worker.rng.u64(BYTES_MIN..=BYTES_MAX));
         let path = worker.own().join(&file);
         let content = pattern(bytes, seed);
         let stored = worker.call(Call::Store { file: file.clone(), bytes, seed }, || {

@@ -3,6 +3,7 @@
 
 use super::out_of_order;
 use crate::client::Worker;
+use crate::common::random::Choose;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Nanos, Op, Outcome};
 use rustix::fs::{FlockOperation, fgetxattr, flock};

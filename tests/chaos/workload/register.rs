@@ -40,9 +40,9 @@ pub fn spelled(value: u64) -> String {
 
 pub fn run(worker: &mut Worker) {
     while worker.running() {
-        let file = name(worker.epoch(EPOCH_S), worker.rng.below(FILES));
+        let file = name(worker.epoch(EPOCH_S), worker.rng.u64(..FILES));
         let path = worker.own().join(&file);
-        match worker.rng.below(10) {
+        match worker.rng.u64(..10) {
             0..5 => drop(read(worker, &path, file)),
             5..8 => write(worker, &path, file),
             _ => swap(worker, &path, file),

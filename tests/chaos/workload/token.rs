@@ -7,6 +7,7 @@
 use super::EPOCHS;
 use crate::client::Worker;
 use crate::common::linearizability::{self, Spec, Verdict};
+use crate::common::random::Choose;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Op};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
@@ -33,8 +34,8 @@ pub fn prepare(root: &Path) -> io::Result<()> {
 
 pub fn run(worker: &mut Worker) {
     while worker.running() {
-        let token = worker.epoch(EPOCH_S) * TOKENS + worker.rng.below(TOKENS);
-        let (from, step) = (worker.rng.below(PLACES), worker.rng.between(1, PLACES - 1));
+        let token = worker.epoch(EPOCH_S) * TOKENS + worker.rng.u64(..TOKENS);
+        let (from, step) = (worker.rng.u64(..PLACES), worker.rng.u64(1..=PLACES - 1));
         let (to, root) = ((from + step) % PLACES, worker.own().to_owned());
         let path = root.join(name(token, from));
         if worker.rng.percent(30) {

@@ -2,6 +2,7 @@
 //! a change with an unknown outcome both results are possible, and the directory is not used any more.
 
 use crate::client::Worker;
+use crate::common::random::Choose;
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Outcome};
 use std::collections::BTreeMap;
@@ -98,12 +99,12 @@ fn compare(worker: &mut Worker, directory: &str, model: &Model) {
 /// A change that must succeed, and the model after it.
 fn propose(worker: &mut Worker, model: &Model) -> Option<(Change, Model)> {
     let (name, other) = (worker.rng.pick(&NAMES).to_string(), worker.rng.pick(&NAMES).to_string());
-    let bytes = worker.rng.below(FILE_BYTES_MAX);
-    let fill = vec![worker.rng.between(b'a'.into(), b'z'.into()) as u8; bytes as usize];
-    let change = match worker.rng.below(13) {
-        0 => Change::Mkdir(["d", "e"][worker.rng.below(2) as usize].into()),
+    let bytes = worker.rng.u64(..FILE_BYTES_MAX);
+    let fill = vec![worker.rng.u8(b'a'..=b'z'); bytes as usize];
+    let change = match worker.rng.u64(..13) {
+        0 => Change::Mkdir(["d", "e"][worker.rng.usize(..2)].into()),
         1..3 => Change::Create(name),
-        3..5 => Change::Write(name, worker.rng.below(FILE_BYTES_MAX), fill),
+        3..5 => Change::Write(name, worker.rng.u64(..FILE_BYTES_MAX), fill),
         5..7 => Change::Append(name, fill),
         7 => Change::Truncate(name, bytes),
         8 => Change::Unlink(name),

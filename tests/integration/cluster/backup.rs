@@ -86,22 +86,12 @@ fn expect_same(original: &Manifest, copy: &Manifest) {
     assert!(more.is_empty(), "the copy also has {more:?}");
 }
 
-/// Numbers that look random and are the same in each run.
-struct Numbers(u64);
-
-impl Numbers {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
-
 /// A tree with one of everything, and many small files.
 fn fill(top: &Path) {
-    let mut numbers = Numbers(7);
+    let mut rng = fastrand::Rng::with_seed(7);
     let mut directories = vec![top.to_path_buf()];
     for number in 0..100_u64 {
-        let parent = directories[numbers.below(directories.len() as u64) as usize].clone();
+        let parent = directories[rng.usize(..directories.len())].clone();
         let name = match number % 10 {
             0 => vec![b'n'; 255],
             1 => format!("{number}-\n\u{e9}= %").into_bytes(),
@@ -117,11 +107,10 @@ fn fill(top: &Path) {
             directories.push(path);
             continue;
         }
-        let length = [0, 1, 511, 512, 5000, 200_000][numbers.below(6) as usize];
+        let length = [0, 1, 511, 512, 5000, 200_000][rng.usize(..6)];
         fs::write(&path, vec![number as u8; length]).expect("a file");
-        lchown(&path, Some(numbers.below(3) as u32 * 3_000_000), Some(5)).expect("an owner");
-        fs::set_permissions(&path, Permissions::from_mode([0o644, 0o4755, 0o400][numbers.below(3) as usize]))
-            .expect("a mode");
+        lchown(&path, Some(rng.u32(..3) * 3_000_000), Some(5)).expect("an owner");
+        fs::set_permissions(&path, Permissions::from_mode([0o644, 0o4755, 0o400][rng.usize(..3)])).expect("a mode");
         lsetxattr(&path, "user.a=b%", &[0, 10, number as u8], XattrFlags::empty()).expect("an attribute");
     }
     fill_with_kinds(top);

@@ -2,6 +2,7 @@
 //! exit code.
 
 use crate::common::process::{Finished, run};
+use crate::common::random::{self, Rng};
 use crate::common::{Cluster, wait_for};
 use keelfs::codec;
 use keelfs::fs::{Importer, Item};
@@ -19,14 +20,7 @@ const DAMAGED: i32 = 75;
 
 /// Pseudorandom bytes.
 fn noise(seed: u64, length: usize) -> Vec<u8> {
-    let mut x = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut next = || {
-        x ^= x << 13;
-        x ^= x >> 7;
-        x ^= x << 17;
-        x as u8
-    };
-    (0..length).map(|_| next()).collect()
+    random::bytes(&mut Rng::with_seed(seed), length)
 }
 
 fn log_of(cluster: &Cluster, node: u64) -> PathBuf {

@@ -2,7 +2,7 @@
 
 use super::mounts::{Mounts, text};
 use super::observe::{ACCESS_LIST, ATTRIBUTE, Mapping, SET_TIMES_END, STRANGER};
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use crate::common::{skip, wait_for};
 use rustix::fs::{self as calls, AtFlags, CWD, FallocateFlags, FileType, Mode, OFlags, RenameFlags, XattrFlags};
 use std::fs::{self, File, FileTimes};
@@ -132,9 +132,9 @@ impl Change {
     pub fn random(kinds: &[Kind], rng: &mut Rng) -> Change {
         Change {
             kind: *rng.pick(kinds),
-            offset: rng.below(10_000),
-            length: rng.between(1, 9000),
-            byte: b'c' + rng.below(24) as u8,
+            offset: rng.u64(..10_000),
+            length: rng.u64(1..=9000),
+            byte: b'c' + rng.u8(..24),
             mode: *rng.pick(&[0o600, 0o700, 0o750, 0o644, 0o755, 0o666, 0o777]),
         }
     }

@@ -5,7 +5,7 @@ use super::findings::Findings;
 use super::mounts::{Mounts, Observer};
 use super::observe::{Mapping, Seen, View, Way};
 use super::sequences::{beside, exception, with_own_directory};
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use rustix::process::{Signal, kill_process};
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};
@@ -47,13 +47,21 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
         |race| race.a_name_moves_on(),
         |race| race.no_path_waits(),
     ];
-    let mut rng = with_own_directory(Rng::new(seed));
+    let mut rng = with_own_directory(Rng::with_seed(seed));
     for observer in &mounts.observers {
         for (number, race) in races.iter().enumerate() {
             let name = format!("{}-race-{number}", observer.kind);
             let (here, there) = (observer.top.join(&name), mounts.other().join(&name));
             make_scene(&there, 1).expect("a scene");
-            race(&mut Race { mounts, findings, observer, rng: Rng::new(rng.next()), changes: 3 * size, here, there });
+            race(&mut Race {
+                mounts,
+                findings,
+                observer,
+                rng: Rng::with_seed(rng.u64(..)),
+                changes: 3 * size,
+                here,
+                there,
+            });
         }
     }
 }
@@ -78,9 +86,9 @@ impl Race<'_> {
     /// Whoever looks sees at least the appends that have completed, and no byte that nobody wrote.
     fn a_file_grows(&mut self, also_here: bool) {
         let (size, calls) = (AtomicU64::new(FIRST_SIZE), AtomicU64::new(0));
-        let seeds = [self.rng.next(), self.rng.next()];
+        let seeds = [self.rng.u64(..), self.rng.u64(..)];
         let observer = |seed| {
-            let (race, size, view, mut rng) = (&*self, &size, View::holding(&self.here), Rng::new(seed));
+            let (race, size, view, mut rng) = (&*self, &size, View::holding(&self.here), Rng::with_seed(seed));
             move || {
                 let (way, least) = (*rng.pick(&OF_CONTENT), size.load(SeqCst));
                 let seen = view.observe(way).expect("a view that holds everything");
@@ -106,7 +114,7 @@ impl Race<'_> {
         let (view, oracle, third) = (View::holding(&self.here), View::holding(&local), View::holding(&self.here));
         let (size, calls) = (AtomicU64::new(0), AtomicU64::new(0));
         let writer = || appender(if is_here { &self.here } else { &self.there }, &size, &calls);
-        let mut rng = Rng::new(self.rng.next());
+        let mut rng = Rng::with_seed(self.rng.u64(..));
         let round = |_| {
             let change = Change::random(&OF_PERMISSIONS, &mut rng);
             change.apply(&local, true).and(change.apply(&self.there, false)).expect("a change");
@@ -155,7 +163,8 @@ impl Race<'_> {
                 lines.fetch_add(1, SeqCst);
             }
         };
-        let (view, mut rng, mut here) = (View::holding(&self.here), Rng::new(self.rng.next()), writer(&self.here));
+        let (view, mut rng, mut here) =
+            (View::holding(&self.here), Rng::with_seed(self.rng.u64(..)), writer(&self.here));
         let third = || drop(view.observe(*rng.pick(&OF_CONTENT)));
         beside(third, || beside(writer(&self.there), || (0..self.changes / 2).for_each(|_| here())));
         let found = fs::read_to_string(self.there.join("d/f")).expect("the lines").matches("line\n").count() as u64;

@@ -7,7 +7,7 @@ use super::change::{Change, KINDS, OF_COMMANDS, make_scene};
 use super::findings::Findings;
 use super::mounts::{Mounts, Observer, TOP};
 use super::observe::{Seen, View, WAYS, Way};
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use rustix::io::Errno;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,9 +52,9 @@ struct Scene<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, count: u64, findings: &Findings) {
-    let mut rng = Rng::new(seed);
+    let mut rng = Rng::with_seed(seed);
     let mut scenes = |observer, purpose: &str, count| -> Vec<_> {
-        (0..count).map(|n| Scene::new(mounts, findings, observer, format!("{purpose}-{n}"), rng.next())).collect()
+        (0..count).map(|n| Scene::new(mounts, findings, observer, format!("{purpose}-{n}"), rng.u64(..))).collect()
     };
     let mut all: Vec<_> = mounts.observers.iter().map(|observer| scenes(observer, "active", count)).collect();
     for_each_mount(&mut all, |scenes| {
@@ -128,11 +128,11 @@ impl<'a> Scene<'a> {
     fn new(mounts: &'a Mounts, findings: &'a Findings, observer: &'a Observer, name: String, seed: u64) -> Scene<'a> {
         let name = format!("{}-{name}", observer.kind);
         let (view, oracle) = (View::new(&observer.top.join(&name)), View::new(&mounts.oracle().join(&name)));
-        Scene { mounts, findings, observer, story: name.clone(), name, rng: Rng::new(seed), view, oracle }
+        Scene { mounts, findings, observer, story: name.clone(), name, rng: Rng::with_seed(seed), view, oracle }
     }
 
     fn prepare(&mut self) {
-        let variant = self.rng.below(4);
+        let variant = self.rng.u64(..4);
         for scene in [&self.mounts.other().join(&self.name), &self.oracle.scene] {
             make_scene(scene, variant).expect("a scene");
         }
@@ -154,7 +154,7 @@ impl<'a> Scene<'a> {
         if state != State::Cold {
             self.look();
         }
-        let (mut rng, mut third) = (Rng::new(self.rng.next()), View::new(&self.view.scene));
+        let (mut rng, mut third) = (Rng::with_seed(self.rng.u64(..)), View::new(&self.view.scene));
         let mut check = || {
             let first = self.change(state);
             self.compare(state, first);

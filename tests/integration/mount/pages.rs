@@ -1,6 +1,7 @@
 //! The mount option `pages`: reads come from the kernel's page cache, and still see every completed change.
 
 use super::{Mounted, open};
+use fastrand::Rng;
 use rustix::fs::{FallocateFlags, SeekFrom, Timespec, Timestamps, XattrFlags};
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -26,10 +27,10 @@ pub fn all(mounted: &mut Mounted) {
 /// Two mounts change a file in turn. After each change, several threads read it through descriptors that stay open. One more
 /// reads all the time, so that old pages are read into memory while the change is in progress. Holds [V11].
 fn changes_are_read_at_once(other: &Path, cached: &Path) {
-    let mut random = Random(20);
+    let mut rng = Rng::with_seed(20);
     let writers = [other, cached].map(|mount| open(&mount.join("changing")));
     let source = open(&other.join("source"));
-    source.write_all_at(&random.bytes(BYTES_MAX), 0).expect("a write");
+    source.write_all_at(&filling(&mut rng, BYTES_MAX), 0).expect("a write");
     let (expected, turn, done) = (Mutex::new(Vec::new()), Barrier::new(READERS + 1), AtomicBool::new(false));
     let has_failed = AtomicBool::new(false);
     let reader = || File::open(cached.join("changing")).expect("an open file");
@@ -59,10 +60,10 @@ fn changes_are_read_at_once(other: &Path, cached: &Path) {
             }
         });
         for round in 0..ROUNDS {
-            let writer = &writers[random.below(2) as usize];
+            let writer = &writers[rng.usize(..2)];
             let mut content = expected.lock().expect("the content").clone();
-            change(writer, &source, &mut content, &mut random);
-            if random.below(2) == 0 {
+            change(writer, &source, &mut content, &mut rng);
+            if rng.bool() {
                 restore_time(writer);
             }
             *expected.lock().expect("the content") = content;
@@ -77,12 +78,12 @@ fn changes_are_read_at_once(other: &Path, cached: &Path) {
 }
 
 /// Change the file and the expected content.
-fn change(file: &File, source: &File, content: &mut Vec<u8>, random: &mut Random) {
-    let (at, length, size) = (random.below(BYTES_MAX - 9000), random.below(9000) + 1, content.len() as u64);
+fn change(file: &File, source: &File, content: &mut Vec<u8>, rng: &mut Rng) {
+    let (at, length, size) = (rng.u64(..BYTES_MAX - 9000), rng.u64(..9000) + 1, content.len() as u64);
     let range = at as usize..(at + length) as usize;
-    match random.below(8) {
+    match rng.u64(..8) {
         0 => {
-            let size = random.below(BYTES_MAX);
+            let size = rng.u64(..BYTES_MAX);
             file.set_len(size).expect("a new size");
             content.resize(size as usize, 0);
         }
@@ -105,19 +106,20 @@ fn change(file: &File, source: &File, content: &mut Vec<u8>, random: &mut Random
             let version = "user.keelfs.version";
             let mut text = [0; 20];
             let length = rustix::fs::fgetxattr(file, version, &mut text[..]).expect("the version");
-            let bytes = random.bytes(random.clone().below(9000));
+            let length = rng.u64(..9000);
+            let bytes = filling(rng, length);
             let value = [&text[..length], b"\n", &bytes].concat();
             rustix::fs::fsetxattr(file, "user.keelfs.cas", &value, XattrFlags::empty()).expect("a replacement");
             *content = bytes;
         }
         4 if size + length < BYTES_MAX => {
-            let bytes = random.bytes(length);
+            let bytes = filling(rng, length);
             file.write_all_at(&bytes, size).expect("a write at the end");
             content.extend(bytes);
         }
         _ => {
             content.resize(content.len().max(range.end), 0);
-            content[range.clone()].copy_from_slice(&random.bytes(length));
+            content[range.clone()].copy_from_slice(&filling(rng, length));
             file.write_all_at(&content[range], at).expect("a write");
         }
     }
@@ -172,17 +174,7 @@ fn cached_pages_need_no_requests(other: &Path, cached: &Path, reads: impl Fn() -
     assert_eq!(fs::metadata(cached.join("steady")).expect("its attributes").size(), BYTES_MAX);
 }
 
-/// A generator with a fixed seed (the constants are Knuth's).
-#[derive(Clone)]
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-
-    fn bytes(&mut self, length: u64) -> Vec<u8> {
-        vec![self.below(255) as u8 + 1; length as usize]
-    }
+/// One random byte, repeated. It is not zero, so that it differs from a hole.
+fn filling(rng: &mut Rng, length: u64) -> Vec<u8> {
+    vec![rng.u8(1..); length as usize]
 }

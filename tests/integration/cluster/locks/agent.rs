@@ -2,6 +2,7 @@
 
 use super::agent_process::{ENTRY, alarm_only};
 use crate::common::process::wait;
+use crate::common::random::Rng;
 use crate::common::{PATIENCE, wait_for, xattr};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
@@ -184,26 +185,9 @@ pub fn generation(path: &Path) -> u64 {
     xattr::get(path, "lock-gen").expect("a token").parse().expect("a number")
 }
 
-/// A random number generator with a seed.
-pub struct Rng(pub u64);
-
-impl Rng {
-    /// Uses `KEELFS_SEED`, or 1, and prints it so that a failure can be repeated.
-    pub fn new() -> Rng {
-        let seed = crate::common::rounds("KEELFS_SEED", 1);
-        println!("KEELFS_SEED={seed}");
-        Rng(seed as u64)
-    }
-
-    /// A number below `limit`. (Steele, Lea, Flood: SplitMix64.)
-    pub fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ (mixed >> 31)) % limit as u64) as usize
-    }
-
-    pub fn pick<'a, T>(&mut self, all: &'a [T]) -> &'a T {
-        &all[self.below(all.len())]
-    }
+/// Uses `KEELFS_SEED`, or 1, and prints it so that a failure can be repeated.
+pub fn seeded_rng() -> Rng {
+    let seed = crate::common::rounds("KEELFS_SEED", 1);
+    println!("KEELFS_SEED={seed}");
+    Rng::with_seed(seed as u64)
 }

@@ -1,7 +1,8 @@
 //! Processes on four mounts increase a counter under `flock` while lock holders are killed: no increment may be lost.
 
-use super::agent::{Agent, Rng, signal_process};
+use super::agent::{Agent, seeded_rng, signal_process};
 use super::agent_process::DIGITS;
+use crate::common::random::Rng;
 use crate::common::{Cluster, rounds};
 use rustix::process::Signal;
 use std::fs;
@@ -28,7 +29,7 @@ struct Score {
 fn a_counter_under_flock_loses_nothing_while_holders_are_killed() {
     let cluster = Cluster::start(5, 1..=WRITERS);
     let increments = rounds("KEELFS_LOCK_INCREMENTS", 300);
-    let rng = Rng::new();
+    let rng = seeded_rng();
     fs::write(cluster.at(1).join("counter"), "0".repeat(DIGITS)).expect("a write");
     let (score, over) = (Mutex::new(Score::default()), AtomicBool::new(false));
     let begun = std::time::Instant::now();
@@ -111,11 +112,11 @@ fn forget(holder: &mut Option<u32>, pid: u32) {
 /// From time to time, kill the process that last reported that it holds the lock, at a random time after that.
 fn kill_holders(score: &Mutex<Score>, over: &AtomicBool, mut rng: Rng) {
     while !over.load(Ordering::Relaxed) {
-        std::thread::sleep(Duration::from_millis(50 + rng.below(400) as u64));
+        std::thread::sleep(Duration::from_millis(50 + rng.u64(..400)));
         while score.lock().expect("a score").holder.is_none() && !over.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(1));
         }
-        std::thread::sleep(Duration::from_millis(rng.below(10) as u64));
+        std::thread::sleep(Duration::from_millis(rng.u64(..10)));
         // The process is reaped only after it was removed as the holder, so the process id is still valid.
         let mut score = score.lock().expect("a score");
         if let Some(pid) = score.holder.take() {

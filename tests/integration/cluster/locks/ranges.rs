@@ -1,6 +1,7 @@
 //! Random locks of both families, by processes on three mounts, compared with a model that stores the locks of each byte.
 
-use super::agent::{Agent, Lock, Rng, held};
+use super::agent::{Agent, Lock, held, seeded_rng};
+use crate::common::random::{Choose, Rng};
 use crate::common::{Cluster, rounds, wait_for};
 use rustix::io::Errno;
 use std::collections::BTreeMap;
@@ -154,7 +155,7 @@ pub fn random_locks_agree_with_the_model(cluster: &Cluster) {
     let paths: Vec<_> = (0..PROCESSES as u64).map(|n| cluster.at(n % MOUNTS + 1).join("ranges")).collect();
     std::fs::write(&paths[0], "").expect("a write");
     let processes = paths.iter().map(|_| Agent::start()).collect();
-    let rng = Rng::new();
+    let rng = seeded_rng();
     let mut pair = Pair { model: Model::default(), processes, paths, rng, refused: 0 };
     let steps = rounds("KEELFS_LOCK_STEPS", 400);
     (0..steps).for_each(|_| pair.step());
@@ -164,14 +165,14 @@ pub fn random_locks_agree_with_the_model(cluster: &Cluster) {
 
 impl Pair {
     fn step(&mut self) {
-        let process = self.rng.below(PROCESSES);
-        let slot = self.rng.below(SLOTS);
+        let process = self.rng.usize(..PROCESSES);
+        let slot = self.rng.usize(..SLOTS);
         let lasting = match self.model.slots[process][slot] {
             None => {
                 self.open(process, slot);
                 false
             }
-            Some(_) if self.rng.below(10) == 0 => self.close(process, slot),
+            Some(_) if self.rng.usize(..10) == 0 => self.close(process, slot),
             Some(description) => {
                 self.ask(process, slot, Description(process, description));
                 false
@@ -188,7 +189,7 @@ impl Pair {
 
     /// Open the file, or copy another slot.
     fn open(&mut self, process: usize, slot: usize) {
-        let from = self.rng.below(SLOTS);
+        let from = self.rng.usize(..SLOTS);
         let command = match self.model.slots[process][from] {
             Some(description) => {
                 self.model.slots[process][slot] = Some(description);
@@ -208,10 +209,10 @@ impl Pair {
     }
 
     fn ask(&mut self, process: usize, slot: usize, description: Owner) {
-        let (a, b) = (self.rng.below(BYTES), self.rng.below(BYTES));
+        let (a, b) = (self.rng.usize(..BYTES), self.rng.usize(..BYTES));
         let range = (a.min(b), a.max(b));
         let mode = *self.rng.pick(&[None, Some(Mode::Shared), Some(Mode::Shared), Some(Mode::Exclusive)]);
-        match self.rng.below(10) {
+        match self.rng.usize(..10) {
             0..4 => self.lock(process, slot, "posix", Process(process), range, mode),
             4..7 => self.lock(process, slot, "ofd", description, range, mode),
             7 => self.flock(process, slot, description, mode),

@@ -1,7 +1,7 @@
 //! Random commands on one directory. Many are refused, which changes nothing.
 
 use super::Tree;
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use bytes::Bytes;
 use keelfs::fs::*;
 
@@ -25,14 +25,14 @@ impl Maker<'_> {
 
     pub fn change(&mut self, commands: usize) {
         for _ in 0..commands {
-            let command = match self.rng.below(10) {
+            let command = match self.rng.u64(..10) {
                 _ if self.others.len() < 3 => self.creation(),
                 0..3 => self.creation(),
                 3..5 => self.of_names(),
                 5..7 => self.of_content(),
                 _ => self.of_attributes(),
             };
-            let body = (0..command.body_length()).map(|_| self.rng.next() as u8).collect();
+            let body = (0..command.body_length()).map(|_| self.rng.u8(..)).collect();
             match self.tree.submit(command, body) {
                 Some(Reply::Attributes(found))
                     if self.directories.contains(&found.ino) || self.others.contains(&found.ino) => {}
@@ -56,8 +56,8 @@ impl Maker<'_> {
     }
 
     fn text(&mut self) -> Vec<u8> {
-        let letter = b'a' + self.rng.below(6) as u8;
-        match self.rng.below(12) {
+        let letter = b'a' + self.rng.u8(..6);
+        match self.rng.u64(..12) {
             0 => vec![letter; 255],
             1 => [vec![0xff; 120], vec![letter]].concat(),
             2 => ["é".repeat(60).as_bytes(), &[letter]].concat(),
@@ -82,18 +82,17 @@ impl Maker<'_> {
 
     fn offset(&mut self) -> u64 {
         let limit = *self.rng.pick(&[10, 600, 600, 20_000, 3 << 20, 1 << 40]);
-        self.rng.below(limit)
+        self.rng.u64(..limit)
     }
 
     fn expiry(&mut self) -> ExpiryChange {
-        let later = ExpiryChange::At { unix_seconds: 4_000_000_000 + self.rng.below(1 << 20) as i64 };
+        let later = ExpiryChange::At { unix_seconds: 4_000_000_000 + self.rng.u64(..1 << 20) as i64 };
         *self.rng.pick(&[ExpiryChange::Keep, ExpiryChange::Clear, ExpiryChange::After { ns: YEAR_NS }, later])
     }
 
     fn creation(&mut self) -> Command {
-        let (Place { parent, name }, mode, rdev) =
-            (self.new_place(), self.rng.below(0o10000) as u32, self.rng.next() as u32);
-        let node = match self.rng.below(16) {
+        let (Place { parent, name }, mode, rdev) = (self.new_place(), self.rng.u32(..0o10000), self.rng.u32(..));
+        let node = match self.rng.u64(..16) {
             0..4 => NewNode::Directory,
             4..7 => {
                 return Command::Put {
@@ -120,7 +119,7 @@ impl Maker<'_> {
     fn of_names(&mut self) -> Command {
         let (from, to) = (self.old_place(), if self.rng.percent(70) { self.new_place() } else { self.old_place() });
         let Place { parent, name } = from.clone();
-        match self.rng.below(13) {
+        match self.rng.u64(..13) {
             0..3 => Command::Link { ino: self.other(), parent: to.parent, name: to.name },
             3..5 => Command::LinkNameless { ino: self.other(), parent: to.parent, name: to.name },
             5..7 => Command::Unlink { parent, name, expected: None },
@@ -141,7 +140,7 @@ impl Maker<'_> {
     fn of_content(&mut self) -> Command {
         use AllocateMode::*;
         let (ino, offset, length) = (self.other(), self.offset(), self.length());
-        match self.rng.below(9) {
+        match self.rng.u64(..9) {
             0..3 => Command::Write { ino, offset, length },
             3 => Command::Overwrite { ino, offset, length },
             4 => Command::Append { ino, length },
@@ -163,7 +162,7 @@ impl Maker<'_> {
 
     fn of_attributes(&mut self) -> Command {
         let (ino, name) = (self.any(), Bytes::from(*self.rng.pick(&["trusted.a", "trusted.b=%3D"])));
-        match self.rng.below(16) {
+        match self.rng.u64(..16) {
             0..3 => Command::SetAttributes { ino, changes: self.changes() },
             3..5 => Command::SetXattr { ino, name, value: self.text().into(), mode: XattrMode::Any },
             5 => Command::RemoveXattr { ino, name },
@@ -177,7 +176,7 @@ impl Maker<'_> {
             11 => Command::SetEphemeral { ino, ephemeral: true },
             12 => Command::SetReplaceIf { ino, version: self.rng.percent(50).then_some(LogIndex(0)) },
             _ => {
-                let mut limit = |highest| self.rng.percent(50).then(|| self.rng.between(1, highest));
+                let mut limit = |highest| self.rng.percent(50).then(|| self.rng.u64(1..=highest));
                 let quota = Quota { bytes: limit(20_000), files: limit(40) };
                 Command::SetQuota { ino: self.directory(), quota }
             }
@@ -189,28 +188,19 @@ impl Maker<'_> {
         let mut id = || rng.percent(50).then(|| *rng.pick(&[0, 5, 3_000_000]));
         let (uid, gid) = (id(), id());
         let mut time = || {
-            let time = Timestamp {
-                seconds: rng.below(1 << 32) as i64 - (1 << 31) + 1,
-                nanos: rng.below(1_000_000_000) as u32,
-            };
+            let time =
+                Timestamp { seconds: rng.u64(..1 << 32) as i64 - (1 << 31) + 1, nanos: rng.u32(..1_000_000_000) };
             rng.percent(50).then_some(TimeChange::To(time))
         };
         let (atime, mtime) = (time(), time());
-        AttributeChanges {
-            mode: rng.percent(50).then(|| rng.below(0o10000) as u32),
-            uid,
-            gid,
-            size: None,
-            atime,
-            mtime,
-        }
+        AttributeChanges { mode: rng.percent(50).then(|| rng.u32(..0o10000)), uid, gid, size: None, atime, mtime }
     }
 
     /// The owner, a user, the group, a mask, and the others.
     fn acl(&mut self) -> Bytes {
         let mut list = vec![2, 0, 0, 0];
         for (tag, id) in [(1, u32::MAX), (2, 1234), (4, u32::MAX), (16, u32::MAX), (32, u32::MAX)] {
-            list.extend([tag, 0, self.rng.below(8) as u8, 0].into_iter().chain(id.to_le_bytes()));
+            list.extend([tag, 0, self.rng.u8(..8), 0].into_iter().chain(id.to_le_bytes()));
         }
         list.into()
     }

@@ -7,7 +7,7 @@ mod commands;
 mod manifest;
 
 use crate::common::process::run;
-use crate::common::rng::Rng;
+use crate::common::random::{Choose, Rng};
 use crate::common::{Cluster, PATIENCE, keelfs, rounds};
 use bytes::Bytes;
 use commands::Maker;
@@ -80,7 +80,7 @@ fn random_trees_are_restored_and_extracted_exactly() {
     for seed in first..first + rounds("KEELFS_TREES", 20) {
         println!("seed {seed}");
         let scratch = tempfile::tempdir().expect("a directory");
-        save_and_restore(&cluster, &tree, Rng::new(seed as u64), scratch.path());
+        save_and_restore(&cluster, &tree, Rng::with_seed(seed as u64), scratch.path());
     }
     cluster.expect_agreement();
 }
