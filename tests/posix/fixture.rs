@@ -3,34 +3,36 @@
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// The file system type that `statfs` returns for FUSE (linux/magic.h).
 const FUSE_SUPER_MAGIC: i64 = 0x6573_5546;
 
 /// The directory of one check. `here` and `there` are paths to it through two mounts, or the same path if only one directory was
-/// given.
+/// given. Dropping it removes the directory.
 pub struct Fixture {
     pub here: PathBuf,
     pub there: PathBuf,
-    notes: Mutex<Vec<String>>,
-    skipped: Mutex<Option<String>>,
+    skipped: OnceLock<String>,
 }
 
 impl Fixture {
     /// Names are short, because the path of a socket has at most 108 bytes.
-    pub fn new(places: &[PathBuf], number: usize) -> Fixture {
+    pub fn new(directories: &[PathBuf]) -> Fixture {
+        static CREATED: AtomicUsize = AtomicUsize::new(0);
+        let number = CREATED.fetch_add(1, Ordering::Relaxed);
         let name = format!("posix-{}-{number}", std::process::id());
-        let here = places[0].join(&name);
+        let here = directories[0].join(&name);
         fs::create_dir(&here).unwrap_or_else(|e| panic!("cannot create {}: {e}", here.display()));
-        let there = places[places.len() - 1].join(&name);
+        let there = directories[directories.len() - 1].join(&name);
         assert!(
             there.is_dir(),
             "{} was created but does not appear at {}; both must be mounts of the same directory",
             here.display(),
             there.display()
         );
-        Fixture { here, there, notes: Mutex::default(), skipped: Mutex::default() }
+        Fixture { here, there, skipped: OnceLock::new() }
     }
 
     /// Whether both sides are the same mount.
@@ -55,22 +57,26 @@ impl Fixture {
         (open(&here), open(&there))
     }
 
-    /// Add a note to the results.
+    /// Print a note in the line of the check.
     pub fn note(&self, text: impl Into<String>) {
-        self.notes.lock().unwrap_or_else(PoisonError::into_inner).push(text.into());
+        print!("[{}] ", text.into());
     }
 
     pub fn skip(&self, reason: impl Into<String>) {
-        *self.skipped.lock().unwrap_or_else(PoisonError::into_inner) = Some(reason.into());
+        self.skipped.get_or_init(|| reason.into());
     }
 
-    /// Remove the directory. Returns the notes, and the reason if the check was skipped.
-    pub fn end(self) -> (Vec<String>, Option<String>) {
+    /// The reason, if the check was skipped.
+    pub fn skipped(&self) -> Option<&str> {
+        self.skipped.get().map(String::as_str)
+    }
+}
+
+impl Drop for Fixture {
+    fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.here) {
             self.note(format!("cannot remove {}: {error}", self.here.display()));
         }
-        let notes = self.notes.into_inner().unwrap_or_else(PoisonError::into_inner);
-        (notes, self.skipped.into_inner().unwrap_or_else(PoisonError::into_inner))
     }
 }
 

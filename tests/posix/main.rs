@@ -3,7 +3,7 @@
 //!
 //! `cargo test --test posix` starts a cluster and tests it through two mounts. `KEELFS_POSIX_DIRS=DIR[:DIR]` tests other
 //! directories, of any file system; the second one is the same directory through another mount. With one directory both sides are
-//! the same, so that the checks can be compared with a local file system. Arguments select checks by parts of their names.
+//! the same, so that the checks can be compared with a local file system. An argument selects checks by a part of their names.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|
@@ -12,8 +12,7 @@
 //! | `KEELFS_POSIX_OPERATIONS` | number of random operations | 2,000 |
 //! | `KEELFS_SEED` | seed of the random operations | 1 |
 //!
-//! A check passes, fails, or is skipped with a reason, and the last line counts all three. This is why the tests have their own
-//! main function: the standard harness cannot skip tests with a reason.
+//! The harness is `libtest-mimic`, because the default one cannot skip a running test with a reason, or share a cluster among tests.
 
 #[path = "../common/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "these checks use only a part")]
@@ -33,25 +32,26 @@ mod writing;
 
 use common::Cluster;
 use fixture::Fixture;
+use libtest_mimic::{Arguments, Completion, Trial};
 use std::any::type_name;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+use std::sync::OnceLock;
 
-struct Check {
-    name: &'static str,
-    run: Box<dyn Fn(&Fixture)>,
-}
+/// The directories to test. They are known only after the checks are selected.
+static DIRECTORIES: OnceLock<Vec<PathBuf>> = OnceLock::new();
 
 /// A check is named after its function.
-fn check<F: Fn(&Fixture) + 'static>(run: F) -> Check {
+fn check<F: Fn(&Fixture) + Send + 'static>(run: F) -> Trial {
     let path = type_name::<F>();
-    Check { name: path.split_once("::").map_or(path, |(_, name)| name), run: Box::new(run) }
+    Trial::ignorable_test(path.split_once("::").map_or(path, |(_, name)| name), move || {
+        let fixture = Fixture::new(DIRECTORIES.get().expect("the directories to test"));
+        run(&fixture);
+        Ok(fixture.skipped().map_or(Completion::Completed, Completion::ignored_with))
+    })
 }
 
-fn checks() -> Vec<Check> {
+fn checks() -> Vec<Trial> {
     vec![
         check(orphans::an_unlinked_open_file_works_on_both_sides),
         check(orphans::a_replaced_file_works_while_it_is_open),
@@ -113,106 +113,26 @@ fn checks() -> Vec<Check> {
     ]
 }
 
-/// Panic messages of a check, from all its threads.
-static PANICS: Mutex<Vec<String>> = Mutex::new(Vec::new());
-
 fn main() -> ExitCode {
-    let words: Vec<String> = std::env::args().skip(1).collect();
-    let wanted: Vec<&String> = words.iter().filter(|word| !word.starts_with('-')).collect();
-    let chosen: Vec<Check> = checks()
-        .into_iter()
-        .filter(|check| wanted.is_empty() || wanted.iter().any(|word| check.name.contains(word.as_str())))
-        .collect();
-    if words.iter().any(|word| word == "--list") {
-        chosen.iter().for_each(|check| println!("{}: test", check.name));
-        return ExitCode::SUCCESS;
+    // One check at a time, because some count the free space and inodes of the whole file system.
+    let (arguments, checks) = (Arguments { test_threads: Some(1), ..Arguments::from_args() }, checks());
+    // Do not start a cluster if the filter was meant for other tests.
+    if arguments.list || checks.iter().all(|check| arguments.is_filtered_out(check)) {
+        return libtest_mimic::run(&arguments, checks).exit_code();
     }
-    // Do not start a cluster if no check was selected, because the filter was meant for other tests.
-    if chosen.is_empty() {
-        println!("posix: no check matches {wanted:?}");
-        return ExitCode::SUCCESS;
-    }
-    std::panic::set_hook(Box::new(|panic| {
-        PANICS.lock().unwrap_or_else(PoisonError::into_inner).push(panic.to_string());
-    }));
-    match catch_unwind(AssertUnwindSafe(|| run_all(&chosen))) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) => ExitCode::FAILURE,
-        Err(_) => {
-            println!("posix: FAIL: cannot start or stop the cluster: {}", panics());
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Returns whether no check failed.
-fn run_all(chosen: &[Check]) -> bool {
-    let (places, cluster) = places();
-    let (mut passed, mut failed, mut skipped) = (0, 0, 0);
-    let begun = Instant::now();
-    for (number, check) in chosen.iter().enumerate() {
-        match run(&places, number, check) {
-            Status::Passed => passed += 1,
-            Status::Failed => failed += 1,
-            Status::Skipped => skipped += 1,
-        }
-    }
-    let seconds = begun.elapsed().as_secs_f64();
-    println!("posix: {passed} passed, {failed} failed, {skipped} skipped, {seconds:.1} s");
+    let (directories, cluster) = directories();
+    DIRECTORIES.get_or_init(|| directories);
+    let conclusion = libtest_mimic::run(&arguments, checks);
     if let Some(cluster) = cluster {
-        end(cluster, failed > 0);
-    }
-    failed == 0
-}
-
-/// A cluster that is dropped during a panic prints the logs of its nodes.
-fn end(cluster: Cluster, failed: bool) {
-    let ended = catch_unwind(AssertUnwindSafe(move || {
-        assert!(!failed, "a check failed");
+        // A cluster that is dropped during a panic prints the logs of its nodes.
+        assert!(!conclusion.has_failed(), "a check failed");
         cluster.expect_agreement();
-    }));
-    if let Err(panic) = ended
-        && !failed
-    {
-        std::panic::resume_unwind(panic);
     }
-}
-
-enum Status {
-    Passed,
-    Failed,
-    Skipped,
-}
-
-fn run(places: &[PathBuf], number: usize, check: &Check) -> Status {
-    let begun = Instant::now();
-    let fixture = catch_unwind(|| Fixture::new(places, number)).unwrap_or_else(|_| {
-        panic!("cannot create a directory for {}: {}", check.name, panics());
-    });
-    let outcome = catch_unwind(AssertUnwindSafe(|| (check.run)(&fixture)));
-    let seconds = begun.elapsed().as_secs_f64();
-    let (notes, skipped) = fixture.end();
-    let (verdict, word) = match (&outcome, &skipped) {
-        (Err(_), _) => (Status::Failed, "FAIL".to_owned()),
-        (Ok(()), Some(reason)) => (Status::Skipped, format!("skipped: {reason}")),
-        (Ok(()), None) => (Status::Passed, "ok".to_owned()),
-    };
-    println!("{:<62} {seconds:6.1} s  {word}", check.name);
-    for note in notes {
-        println!("    {note}");
-    }
-    if outcome.is_err() {
-        println!("    {}", panics().replace('\n', "\n    "));
-    }
-    verdict
-}
-
-fn panics() -> String {
-    std::mem::take(&mut *PANICS.lock().unwrap_or_else(PoisonError::into_inner)).join("\n")
+    conclusion.exit_code()
 }
 
 /// The directories to test: those in the environment, or two mounts of a new cluster.
-fn places() -> (Vec<PathBuf>, Option<Cluster>) {
+fn directories() -> (Vec<PathBuf>, Option<Cluster>) {
     let named = std::env::var("KEELFS_POSIX_DIRS").unwrap_or_default();
     let named: Vec<PathBuf> = named.split(':').filter(|name| !name.is_empty()).map(directory).collect();
     match named.as_slice() {
