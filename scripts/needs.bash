@@ -74,8 +74,7 @@ has_platform() {
 
 # Builds the release program. Cargo shows its progress only on a terminal; elsewhere this prints a line each minute.
 build_release() {
-    # Without the linter of scripts/check, which does not optimize as much as the compiler.
-    local build=(env -u RUSTC_WORKSPACE_WRAPPER cargo build --release --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
+    local build=(cargo build --release --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
     local reporter ended=0
     if [ -t 2 ]; then
         "${build[@]}"
