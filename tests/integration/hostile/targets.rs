@@ -1,5 +1,5 @@
 //! One function for each decoder of untrusted bytes. None may panic, hang or allocate without bound, whatever its input is. The
-//! property tests in `tests/integration/hostile/mod.rs` and the fuzz targets in `.fuzz/` call them. Most return whether the input was valid.
+//! property tests in this directory and the fuzz targets in `.fuzz/` call them. Most return whether the input was valid.
 
 use bytes::Bytes;
 use keelfs::fs::{Ino, XattrMode, words};

@@ -106,8 +106,8 @@ fn change(file: &File, source: &File, content: &mut Vec<u8>, rng: &mut Rng) {
             let version = "user.keelfs.version";
             let mut text = [0; 20];
             let length = rustix::fs::fgetxattr(file, version, &mut text[..]).expect("the version");
-            let length = rng.u64(..9000);
-            let bytes = filling(rng, length);
+            let size = rng.u64(..9000);
+            let bytes = filling(rng, size);
             let value = [&text[..length], b"\n", &bytes].concat();
             rustix::fs::fsetxattr(file, "user.keelfs.cas", &value, XattrFlags::empty()).expect("a replacement");
             *content = bytes;

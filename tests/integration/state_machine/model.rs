@@ -90,7 +90,7 @@ fn expiry() -> impl Strategy<Value = ExpiryChange> {
         Just(ExpiryChange::Keep),
         Just(ExpiryChange::Clear),
         (1..15u64).prop_map(|seconds| ExpiryChange::After { ns: seconds * SECOND_NS }),
-        (-5..60i64).prop_map(|seconds| ExpiryChange::At { unix_seconds: world::WALL_START + seconds }),
+        (-5..60i64).prop_map(|seconds| ExpiryChange::At { unix_seconds: super::world::WALL_START + seconds }),
     ]
 }
 
