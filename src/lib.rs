@@ -63,6 +63,7 @@
 //! | version | the index of the entry that last changed the content of a file, or put the file in place of another |
 //! | orphan | an inode without a name that a session may still have open |
 
+pub mod bugs;
 pub mod cli;
 pub mod codec;
 pub mod fs;
@@ -73,9 +74,13 @@ pub mod log;
 pub mod monitor;
 pub mod net;
 pub mod node;
-pub mod pauses;
 pub mod raft;
-pub mod repeated;
-pub mod seeded;
-pub mod timings;
+pub mod telemetry;
 pub mod volume;
+
+#[doc(hidden)]
+pub use {
+    bugs as seeded,
+    raft::pauses,
+    telemetry::{repeated, timings},
+};

@@ -8,51 +8,29 @@
 
 mod archive;
 mod args;
-mod backup;
-mod bench;
-mod check;
 mod cluster;
-mod clusters;
-mod config;
-mod copy_path;
-mod cp;
-mod doctor;
 mod error;
 mod files;
-mod generate;
-mod guard;
-mod keys;
-mod local;
-mod locks;
-mod log;
-mod member;
-mod metrics;
+mod inspect;
 mod mount;
-mod mounts;
-mod names;
-mod node_mount;
+mod node;
 mod output;
-mod quota;
-mod recover;
+mod process;
 mod remote;
 mod remove;
-mod restore;
 mod runtime;
-mod serve;
-mod sessions;
-mod status;
-mod top;
-mod trace;
 mod tree;
 mod tree_path;
 mod upload;
-mod words;
 
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;
 use args::{CommandLine, Verb};
 use clap::Parser;
 use error::CliResult;
+use files::{backup, cp, names, quota, restore};
+use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
+use node::{generate, keys, log, member, recover, serve};
 use output::Output;
 use runtime::block_on;
 use std::process::ExitCode;
@@ -61,12 +39,12 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     let words: Vec<_> = std::env::args_os().collect();
     if let Some(args) = mount::helper::parse(&words) {
-        trace::start("warn", None);
+        process::trace::start("warn", None);
         return mount::helper::run(args);
     }
     let line = CommandLine::parse_from(words);
     let output = Output { json: line.json };
-    trace::start(log_filter(&line.verb), log_writer(&line.verb));
+    process::trace::start(log_filter(&line.verb), log_writer(&line.verb));
     let serves = matches!(line.verb, Verb::Serve(_));
     match run(line.verb, output) {
         Ok(()) => ExitCode::SUCCESS,
@@ -85,7 +63,7 @@ fn run(verb: Verb, output: Output) -> CliResult {
     match verb {
         Verb::Cluster(verb) => cluster::run(verb, output),
         Verb::Init(args) => serve::init(args, output),
-        Verb::Serve(args) => serve::serve(config::complete(args, std::env::args_os().collect())?),
+        Verb::Serve(args) => serve::serve(remote::settings::complete(args, std::env::args_os().collect())?),
         Verb::Join(args) => block_on(member::join(args, output)),
         Verb::Recover(args) => block_on(recover::recover(args, output)),
         Verb::Leave(args) => block_on(member::leave(args, output)),
@@ -115,15 +93,15 @@ fn run(verb: Verb, output: Output) -> CliResult {
         Verb::Restore(args) => block_on(restore::restore(args, output)),
         Verb::Ttl(args) => block_on(files::ttl(args, output)),
         Verb::Quota(args) => block_on(quota::quota(args, output)),
-        Verb::Reload(args) => local::reload(args, output),
+        Verb::Reload(args) => remote::local::reload(args, output),
         Verb::Generate { dir } => generate::generate(&dir),
     }
 }
 
 /// Where this verb writes its log; `None`: to standard error.
-fn log_writer(verb: &Verb) -> Option<mount::log::LogWriter> {
+fn log_writer(verb: &Verb) -> Option<process::system_log::LogWriter> {
     let Verb::Mount(args) = verb else { return None };
-    let writer = mount::log::LogWriter::to(args.log_to.as_deref()?);
+    let writer = process::system_log::LogWriter::to(args.log_to.as_deref()?);
     writer.inspect_err(|why| output::warn(&why.to_string())).ok()
 }
 

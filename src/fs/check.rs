@@ -1,11 +1,10 @@
 //! Checks of the invariants of [`State`]. O(n); used by tests and by `keelfs check`.
 
-use super::acl::{Acl, PERMISSIONS};
-use super::command::{AclKind, Quota};
-use super::inode::{Inode, InodeKind};
+use super::commands::acl::{Acl, PERMISSIONS};
+use super::commands::xattrs;
 use super::state::State;
-use super::types::{Broken, Ino, Sequence, ensure};
-use super::xattrs;
+use super::state::inode::{Inode, InodeKind};
+use crate::fs::{AclKind, Broken, Ino, Quota, Sequence, ensure};
 use crate::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 

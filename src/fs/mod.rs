@@ -31,56 +31,24 @@
     clippy::arithmetic_side_effects
 )]
 
-mod acl;
-mod answers;
-mod apply;
-mod attributes;
-mod canon;
-mod cas;
 mod check;
-mod command;
-mod contents;
-mod derived;
-mod exchange;
-mod expiry;
-mod export;
-mod inode;
-mod last_places;
-mod listings;
-mod locking;
-mod locks;
-mod names;
-mod nodes;
-mod orphans;
-mod paths;
-mod query;
-mod quotas;
-mod ranges;
-mod records;
-mod rename;
-mod reply;
-mod restore;
-mod room;
-mod sessions;
+mod commands;
+mod interface;
+mod queries;
 mod state;
-mod subtree;
-mod summed;
 #[cfg(test)]
 mod tests;
-mod totals;
-mod touched;
-mod types;
-mod virtuals;
-pub mod words;
-mod xattrs;
 
-pub use command::*;
-pub use export::{Importer, Item};
-pub use nodes::Unfit;
-pub use query::*;
-pub use reply::*;
+pub use commands::members::Unfit;
+pub use commands::xattrs::CAPABILITIES;
+pub use interface::command::*;
+pub use interface::query::*;
+pub use interface::reply::*;
+pub use interface::syntax;
+#[doc(hidden)]
+pub use interface::syntax as words;
+pub use interface::types::*;
+pub use queries::subtree::*;
 pub use state::State;
-pub use subtree::*;
-pub use touched::Object;
-pub use types::*;
-pub use xattrs::CAPABILITIES;
+pub use state::export::{Importer, Item};
+pub use state::touched::Object;

@@ -4,15 +4,15 @@
 //! It may wait until the number of requests in flight is below [`FUSE_REQUESTS_MAX`]. Then the event loops read no further
 //! requests, and the callers of those that the kernel still queues can be killed.
 
-use super::activity::Begun;
-use super::attributes;
-use super::call::{Call, Mounted};
-use super::locks::LockRequest;
-use super::notifier::PRUNES_SINCE;
-use super::options::MountOptions;
-use super::permissions::NOBODY;
+use super::abi::waiting;
+use super::kernel_cache::notifier::PRUNES_SINCE;
+use super::mount::options::MountOptions;
+use super::operations::call::{Call, Mounted};
+use super::operations::locks::LockRequest;
+use super::operations::permissions::NOBODY;
+use super::operations::xattrs;
 use super::respond::Respond;
-use super::waiting;
+use super::state::activity::Begun;
 use crate::fs::{AclKind, Credentials};
 use crate::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
 use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
@@ -122,7 +122,7 @@ impl Adapter {
     pub fn supports(&self, name: &OsStr) -> bool {
         match AclKind::named(name.as_bytes()) {
             Some(_) => self.supports_acls,
-            None => attributes::is_supported(name),
+            None => xattrs::is_supported(name),
         }
     }
 

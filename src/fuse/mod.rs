@@ -33,60 +33,36 @@
 //!
 //! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.19.
 
-mod activity;
+mod abi;
 mod adapter;
-mod attributes;
-mod cached_attributes;
-mod call;
-mod caller;
-mod claims;
-mod coherence;
-mod contents;
-mod directory;
-mod errno;
-mod expiring;
-mod forget;
-mod handles;
-pub mod kernel;
-mod kernel_inodes;
-mod lock_table;
-mod locks;
-mod mounts;
-mod names;
-mod namespace;
-mod notifier;
-mod options;
-mod overlay;
-mod permissions;
-mod prefetch;
+mod kernel_cache;
+mod mount;
+mod operations;
 mod requests;
 mod respond;
-mod root;
-pub mod table;
+mod state;
 #[cfg(test)]
 mod tests;
-mod translate;
-mod waiting;
-mod wire;
 
-pub use activity::Activity;
-pub use mounts::{MountError, flags_of, remount};
-pub use namespace::Namespace;
-pub use options::{BadOption, MountOptions, Retry, split};
+pub use mount::namespace::Namespace;
+pub use mount::options::{BadOption, MountOptions, Retry, split};
+pub use mount::{MountError, flags_of, remount};
+pub use mount::{kernel, table};
 pub use respond::log_of_killed_caller;
+pub use state::activity::Activity;
 
 use crate::fs::Ino;
 use crate::volume::{Freshness, OnDrop, Volume};
 use adapter::Adapter;
-use cached_attributes::CachedAttributes;
-use call::Mounted;
 use fuser::{Config, Session, SessionACL};
-use handles::Handles;
-use kernel_inodes::KernelInodes;
-use lock_table::LockTable;
-use notifier::Notifier;
-use overlay::Overlay;
-use root::Root;
+use kernel_cache::attributes::CachedAttributes;
+use kernel_cache::inodes::KernelInodes;
+use kernel_cache::notifier::Notifier;
+use mount::root::Root;
+use operations::call::Mounted;
+use state::handles::Handles;
+use state::lock_table::LockTable;
+use state::overlay::Overlay;
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -125,16 +101,16 @@ pub struct Unserved {
 impl Unserved {
     /// As [`mount`], without serving requests. A mount in another namespace must be unmounted there.
     pub fn mount(at: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
-        options.without_effect.iter().for_each(|(word, why)| mounts::warn_without_effect(word, why));
+        options.without_effect.iter().for_each(|(word, why)| mount::warn_without_effect(word, why));
         kernel::warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         // Opened outside the namespace, which may not have the device.
-        let device = mounts::device()?;
+        let device = mount::device()?;
         let made = namespace.run(|| {
-            let path = mounts::canonical(at)?;
-            mounts::clear(&path)?;
-            Ok((mounts::mount(&path, &options, device)?, path))
+            let path = mount::canonical(at)?;
+            mount::clear(&path)?;
+            Ok((mount::mount(&path, &options, device)?, path))
         });
-        let (requests, path) = made.map_err(|error| mounts::refused(&error))??;
+        let (requests, path) = made.map_err(|error| mount::refused(&error))??;
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
         Ok(Unserved { at, options, requests: Some(requests) })
     }
@@ -164,7 +140,7 @@ impl Unserved {
         (root, path): (Ino, &[u8]),
         runtime: tokio::runtime::Handle,
     ) -> Result<Mount, MountError> {
-        let root = Arc::new(Root::new(root, root::names(path)));
+        let root = Arc::new(Root::new(root, mount::root::names(path)));
         let session_error = |error: std::io::Error| MountError::Session { why: error.to_string() };
         let Some(requests) = &self.requests else {
             return Err(MountError::Session { why: "it has been unmounted".into() });
@@ -185,7 +161,7 @@ impl Unserved {
             volume,
             root,
             runtime,
-            write_back: Semaphore::new(contents::WRITE_BACK_BYTES_MAX),
+            write_back: Semaphore::new(operations::contents::WRITE_BACK_BYTES_MAX),
             doubts: Default::default(),
             prefetch: Default::default(),
             activity: Arc::default(),
@@ -202,7 +178,7 @@ impl Unserved {
         }
         let mount = Mount::start(self.at.clone(), session, mounted.activity.clone()).map_err(session_error)?;
         self.requests = None;
-        forget::start(mounted, notifier, mount.ended()).map_err(session_error)?;
+        operations::forget::start(mounted, notifier, mount.ended()).map_err(session_error)?;
         Ok(mount)
     }
 }
@@ -235,7 +211,7 @@ impl MountedAt {
     fn unmount(&self) -> Result<(), MountError> {
         let uppermost = table::mounted_at(&self.path).map(|entry| entry.device);
         match self.device.is_some() && uppermost == self.device {
-            true => mounts::unmount(&self.path),
+            true => mount::unmount(&self.path),
             false => Ok(()),
         }
     }

@@ -3,14 +3,14 @@
 //! The tasks run in no particular order. Where the order matters (writes through one handle, names in one directory), the kernel
 //! sends a request only after the reply to the previous one.
 
+use super::abi::translate::{self, CreateMode};
+use super::abi::wire::{self, ParsedLock};
 use super::adapter::Adapter;
-use super::call::Call;
-use super::contents::{Position, Target};
-use super::locks::LockRequest;
-use super::names::Removal;
+use super::operations::call::Call;
+use super::operations::contents::{Position, Target};
+use super::operations::locks::LockRequest;
+use super::operations::names::Removal;
 use super::respond::{DirectoryReply, Reported, XattrReply};
-use super::translate::{self, CreateMode};
-use super::wire::{self, ParsedLock};
 use crate::fs::{AttributeChanges, LockMode, LockOwner, NewNode};
 use bytes::Bytes;
 use fuser::{

@@ -1,10 +1,10 @@
 //! One trait for all types of replies that fuser has.
 
-use super::call::Mounted;
-use super::handles::OpenGuard;
-use super::kernel_inodes::Asker;
-use super::names::{Created, Entry, Opened};
-use super::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use super::kernel_cache::inodes::Asker;
+use super::operations::call::Mounted;
+use super::operations::names::{Created, Entry, Opened};
+use super::state::handles::OpenGuard;
 use crate::fs::{Attributes, Ino, LockHolder, Query, Space};
 use crate::limits::NAME_BYTES_MAX;
 use crate::volume::Capacity;

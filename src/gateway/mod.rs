@@ -37,7 +37,7 @@ mod parser;
 mod responses;
 
 use crate::limits::{CS733_CONNECTIONS_MAX, within_open_files};
-use crate::repeated::Repeated;
+use crate::telemetry::repeated::Repeated;
 use crate::volume::Volume;
 use clients::Clients;
 use connection::Common;

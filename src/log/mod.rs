@@ -22,34 +22,18 @@
 //! entries that are queued together share one `pwritev` and one `fdatasync`.
 
 pub mod disk;
-pub mod simulated;
-pub mod untouched;
+mod maintenance;
+mod memory;
 
-mod cache;
-mod compact;
-mod create;
 mod entry;
 mod error;
-mod format;
-mod index;
-mod lock;
 mod note;
 mod options;
-mod queue;
 mod read;
-mod reclaim;
 mod recovery;
-mod remove;
-mod repair;
-#[cfg(test)]
-pub mod rot;
-mod scan;
-mod seal;
 mod segment;
-mod snapshot_file;
 mod snapshots;
 mod space;
-mod staged;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -62,19 +46,21 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use parking_lot::Mutex;
 
+pub use disk::lock::DirectoryLock;
+pub use disk::read_only as untouched;
+pub use disk::simulated;
 pub use entry::{Body, Entry, EntryId};
 pub use error::{StorageError, is_full};
-pub use lock::DirectoryLock;
+pub use memory::queue::{Done, LogState};
 pub use options::{Options, Threading};
-pub use queue::{Done, LogState};
 pub use recovery::FetchEntries;
 pub use segment::ReadAhead;
-pub use snapshot_file::{SnapshotId, SnapshotReader, StagedSnapshot};
+pub use snapshots::file::{SnapshotId, SnapshotReader, StagedSnapshot};
 pub use space::Room;
 
-use crate::timings::Timings;
+use crate::telemetry::timings::Timings;
 use disk::{Disk, RealDisk};
-use queue::{Job, Memory, Shared};
+use memory::queue::{Job, Memory, Shared};
 use writer::Writer;
 
 /// Longest vote, in bytes.
@@ -304,7 +290,7 @@ impl Log {
     /// Whether a body from a peer is stored for this entry ([`Log::import_body`]).
     pub fn has_import(&self, index: u64) -> bool {
         let body = self.shared.memory.lock().index.body(index);
-        body.is_some_and(|body| body.kind == format::Kind::Import)
+        body.is_some_and(|body| body.kind == segment::format::Kind::Import)
     }
 
     /// Length of the body of this entry in bytes; `None` if [`Log::has_body`] is false.

@@ -53,9 +53,9 @@ fn checksum(length: [u8; 4], note: &[u8]) -> [u8; 4] {
 
 #[cfg(test)]
 mod tests {
-    use super::super::simulated::{SimulatedDisk, Survival};
     use super::super::{Options, Threading};
     use super::*;
+    use crate::log::disk::simulated::{SimulatedDisk, Survival};
     use std::sync::Arc;
 
     fn open(disk: &SimulatedDisk) -> Log {

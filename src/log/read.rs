@@ -7,9 +7,9 @@ use bytes::Bytes;
 
 use super::entry::{Body, Entry, EntryId};
 use super::error::StorageError;
-use super::format::{Kind, LARGE_BODY_BYTES, Place, corrupt_block};
-use super::index::BodyPlace;
-use super::queue::{Memory, Shared};
+use super::memory::index::BodyPlace;
+use super::memory::queue::{Memory, Shared};
+use super::segment::format::{Kind, LARGE_BODY_BYTES, Place, corrupt_block};
 use super::segment::{Segment, segment_name};
 
 /// The source of an entry.

@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 
 use super::disk::{Disk, DiskFile};
 use super::error::{StorageError, is_full};
-use super::queue::{Memory, Shared};
+use super::memory::queue::{Memory, Shared};
 use parking_lot::MutexGuard;
 
 /// Minimum number of spare segments: one to free space with, one for votes.

@@ -11,7 +11,7 @@ use super::message::{KIND_REFUSED, KIND_REJECTED, Message, NOTHING_LISTENS, NetE
 use super::tls;
 use super::wire::{self, Wire};
 use crate::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
-use crate::repeated::Repeated;
+use crate::telemetry::repeated::Repeated;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io::ErrorKind;

@@ -10,7 +10,7 @@ use super::responses::{Call, Responses, permits};
 use super::tls;
 use super::wire::{Listener, Wire};
 use crate::limits::{BODY_BYTES_MAX, CLIENTS_MAX, COMMAND_BYTES_MAX, within_open_files};
-use crate::repeated::Repeated;
+use crate::telemetry::repeated::Repeated;
 use futures_util::FutureExt;
 use futures_util::future::{Either, ready};
 use std::collections::VecDeque;

@@ -7,7 +7,7 @@ use super::identity::DataDirectory;
 use super::superseded;
 use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
 use crate::net::{Expulsion, Identity, NodeAddress, NodeId};
-use crate::pauses::until_next;
+use crate::raft::pauses::until_next;
 use crate::raft::{MemberError, Replica, TryError};
 use crate::volume::{Client, NodeStatus, Server};
 use bytes::Bytes;

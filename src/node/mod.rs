@@ -12,6 +12,7 @@
 //! The program that started it decides about a restart.
 
 pub mod exit;
+pub mod expiry;
 mod fatal;
 mod fence;
 pub mod identity;
@@ -21,9 +22,10 @@ mod moved;
 pub mod notify;
 pub mod signals;
 mod superseded;
-pub mod upkeep;
 
 pub use exit::{Exit, ExitError};
+#[doc(hidden)]
+pub use expiry as upkeep;
 pub use identity::{DataDirectory, InitOptions};
 
 use crate::gateway;
@@ -233,7 +235,7 @@ impl Node {
         let identity = members::keep_identity(self.replica.clone(), directory.clone(), fatal, stop.clone());
         self.spawn_essential("the data directory task", stop, identity);
         let (replica, front) = (&self.replica, &self.front);
-        self.spawn_essential("upkeep", front.clone(), upkeep::run(replica.clone(), front.clone()));
+        self.spawn_essential("upkeep", front.clone(), expiry::run(replica.clone(), front.clone()));
         self.spawn_essential("the memory watch", front.clone(), memory::watch(replica.clone(), front.clone()));
         let registration = members::register_start(self.server.clone(), replica.clone(), front.clone());
         self.spawn_essential("the registration task", front.clone(), registration);

@@ -7,8 +7,8 @@
 
 use super::identity::DataDirectory;
 use crate::net::{Handler, Identity, Keys, NodeAddress, Server};
-use crate::pauses::until_next;
 use crate::raft::Replica;
+use crate::raft::pauses::until_next;
 use crate::volume::Client;
 use futures_util::future::join_all;
 use std::net::SocketAddr;

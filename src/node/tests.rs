@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::fs::{Answer, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Query, Refusal, Reply};
-use crate::log::rot::rot;
+use crate::log::disk::rot::rot;
 use crate::volume::Failure;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -198,9 +198,9 @@ async fn files_that_expire_together_are_removed_together() {
     };
     assert_eq!(left().await, FILES, "none has expired before all are written");
     let (first, last) = (until(FILES - 1).await, until(0).await);
-    let looks = FILES.div_ceil(upkeep::BATCH_MAX) as u32;
+    let looks = FILES.div_ceil(expiry::BATCH_MAX) as u32;
     // With pauses, there would be one between any two of the batches.
-    assert!(last - first < upkeep::POLL_INTERVAL * (looks - 2), "{:?}", last - first);
+    assert!(last - first < expiry::POLL_INTERVAL * (looks - 2), "{:?}", last - first);
     node.stop().await;
 }
 

@@ -24,49 +24,37 @@
 //! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.0-alpha.37. Comments name the places in its source that we depend
 //! on.
 
-mod blocking;
-mod clock;
-mod errors;
-mod formats;
-mod gauges;
-mod lane;
+mod base;
 mod leases;
 mod members;
-mod membership;
-mod network;
 mod parts;
-mod payload;
 mod peers;
-mod published;
 mod recover;
 mod repair;
 mod replica;
-mod server;
-mod settings;
 mod start;
 mod storage;
-mod term;
-mod types;
-mod views;
+mod transport;
 
 /// The error of [`Replica::read_body`].
 pub use crate::log::StorageError;
-pub use blocking::compute;
-pub use errors::{Ending, TryError};
-pub use gauges::Gauges;
+pub use base::blocking::compute;
+pub use base::errors::{Ending, TryError};
+pub use base::pauses;
+pub use base::payload::{Recorded, StoredVote, decode_vote, recorded};
+pub use base::settings::{Timing, Tuning};
+pub use base::types::{Becomes, Member};
 pub use leases::{Awake, Invalidation, LeaseHolders, Local};
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{
     FailureTolerance, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, member_name,
 };
-pub use payload::{Recorded, StoredVote, decode_vote, recorded};
 pub use recover::{Remains, lead_alone, remains};
 pub use repair::compare::Comparison;
 pub use repair::scrub::{Finding, ScrubStatus};
+pub use replica::gauges::Gauges;
 pub use replica::{Replica, ReplicaStatus};
-pub use settings::{Timing, Tuning};
 pub use storage::entries::supply;
-pub use types::{Becomes, Member};
 
 /// The default log filter of a node. openraft's messages are for its developers: it warns several times a second about an
 /// unreachable peer, and reports calls that fail during a stop as errors.
@@ -75,7 +63,7 @@ pub const LOG_FILTER: &str = "info,openraft=error,openraft::raft=off";
 /// For fuzz tests: whether these bytes are the command of an entry with a body of this length.
 #[doc(hidden)]
 pub fn fuzz_command(command: &bytes::Bytes, body_length: u32) -> bool {
-    payload::decode(command, crate::log::Body::Absent(body_length)).is_ok()
+    base::payload::decode(command, crate::log::Body::Absent(body_length)).is_ok()
 }
 
 /// For fuzz tests: whether this message of a peer can be decoded.

@@ -1,15 +1,15 @@
 //! The parts of a replica that exist before Raft starts. All later ones use them.
 
-use super::errors::Endings;
+use super::base::errors::Endings;
+use super::base::published::Published;
+use super::base::types::Reports;
+use super::base::views::Views;
 use super::leases::Leases;
 use super::members::admission::AdmissionControl;
 use super::members::disks::Disks;
 use super::members::downtime::Downtime;
 use super::members::voters::Voters;
 use super::peers::Peers;
-use super::published::Published;
-use super::types::Reports;
-use super::views::Views;
 use crate::log::Log;
 use crate::net::NodeId;
 use std::sync::Arc;

@@ -3,9 +3,9 @@
 //! The log gets one more entry: a membership with only this node. A majority of the old members has never accepted it. That does no
 //! harm, because the new cluster has an id of its own, so that no process of the old one can take part.
 
-use super::blocking::{durable, io_error};
-use super::payload::{Recorded, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
-use super::types::{Entry, Member, Membership, log_id};
+use super::base::blocking::{durable, io_error};
+use super::base::payload::{Recorded, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
+use super::base::types::{Entry, Member, Membership, log_id};
 use crate::fs::Timestamp;
 use crate::log::{EntryId, Log};
 use crate::net::{NodeAddress, NodeId};

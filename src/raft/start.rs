@@ -1,27 +1,27 @@
 //! How a replica is started: its parts, and how they are connected.
 
-use super::blocking::{blocking, io_error};
-use super::clock::Clock;
-use super::errors::{Ending, Endings, storage_error};
+use super::base::blocking::{blocking, io_error};
+use super::base::clock::Clock;
+use super::base::errors::{Ending, Endings, storage_error};
+use super::base::published::Published;
+use super::base::settings::{Timing, Tuning, config};
+use super::base::types::{Metrics, SnapshotMeta, entry_id};
+use super::base::views::Views;
 use super::leases::{Leases, Trust};
 use super::members::admission::AdmissionControl;
 use super::members::disks::Disks;
 use super::members::downtime::Downtime;
-use super::network::Network;
 use super::parts::Parts;
 use super::peers::Peers;
-use super::published::Published;
 use super::repair::install::Installer;
 use super::repair::state::{self, Exports};
 use super::repair::{compare, scrub};
 use super::replica::{Inner, PROPOSED_BYTES_MAX, Replica, leader_of};
-use super::settings::{Timing, Tuning, config};
-use super::storage::keeper::Keeper;
+use super::storage::housekeeping::Keeper;
 use super::storage::machine::{Machine, Raft};
 use super::storage::store::Store;
 use super::storage::{entries, snapshot};
-use super::types::{Metrics, SnapshotMeta, entry_id};
-use super::views::Views;
+use super::transport::network::Network;
 use crate::fs::State;
 use crate::log::{Log, StorageError};
 use crate::net::{Identity, NodeAddress, NodeId};

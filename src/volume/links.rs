@@ -3,7 +3,7 @@
 use super::protocol::{Call, Response};
 use crate::net::{Identity, Link, Message, NetError, NodeId, Purpose};
 use crate::raft::TryError;
-use crate::repeated::Repeated;
+use crate::telemetry::repeated::Repeated;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;

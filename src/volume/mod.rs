@@ -21,41 +21,29 @@
 //!
 //! The design of sessions is from Ongaro's thesis, chapter 6.
 
-mod cache;
 mod client;
-mod current;
-mod gate;
-mod keeper;
-mod leader;
-mod lease;
-mod limited;
 mod links;
-mod nodes;
-mod opens;
 mod protocol;
-mod reading;
 mod results;
 mod server;
 mod session;
-mod shared;
 mod status;
-mod view;
 
-pub use cache::{Held, OnDrop, Validity};
+pub use client::cache::{Held, OnDrop, Validity};
+pub use client::view::View;
 pub use client::{Client, NoAddress};
-pub use limited::Limited;
 pub use protocol::{Freshness, Head, KIND_FIRST};
 pub use results::{Capacity, Failure};
+pub use server::limited::Limited;
 pub use server::{Server, Traffic};
 pub use status::NodeStatus;
-pub use view::View;
 
 use crate::fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId};
 use bytes::{Bytes, BytesMut};
-use cache::Cache;
 use client::Answered;
+use client::cache::Cache;
 use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
-use shared::Shared;
+use session::shared::Shared;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -78,7 +66,7 @@ impl Client {
     pub fn volume(&self, label: &str) -> Volume {
         self.follow_members();
         let shared = Arc::new(Shared::new(self.clone(), label));
-        tokio::spawn(keeper::keep(Arc::downgrade(&shared)));
+        tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
         Volume { shared }
     }
 }
@@ -114,7 +102,7 @@ impl Volume {
     pub fn keep_answers(&self, bytes_max: u64, on_drop: OnDrop) {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
-        tokio::spawn(lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
+        tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
     }
 
     /// The answer of [`Volume::query`], if it is in memory.

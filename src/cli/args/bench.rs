@@ -14,7 +14,7 @@ pub struct BenchArgs {
     #[arg(long, value_name = "DIR")]
     pub compare: Option<PathBuf>,
     /// How long each operation runs
-    #[arg(long, default_value = "2s", value_parser = crate::cli::words::duration)]
+    #[arg(long, default_value = "2s", value_parser = crate::cli::args::values::duration)]
     pub time: Duration,
     /// Also write a chart to this file, as SVG
     #[arg(long, value_name = "FILE")]

@@ -1,6 +1,6 @@
 //! The arguments of `cluster`.
 
-use crate::cli::words::{MountAt, SignalName, Which};
+use crate::cli::args::values::{MountAt, SignalName, Which};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -63,7 +63,7 @@ pub struct StartArgs {
     #[arg(long)]
     pub tls: bool,
     /// How long to wait until the cluster is ready
-    #[arg(long, default_value = "60s", value_parser = crate::cli::words::duration)]
+    #[arg(long, default_value = "60s", value_parser = crate::cli::args::values::duration)]
     pub timeout: Duration,
 }
 
@@ -87,7 +87,7 @@ pub struct RestartArgs {
     #[command(flatten)]
     pub at: DirArgs,
     /// How long to wait until the nodes are ready
-    #[arg(long, default_value = "60s", value_parser = crate::cli::words::duration)]
+    #[arg(long, default_value = "60s", value_parser = crate::cli::args::values::duration)]
     pub timeout: Duration,
 }
 

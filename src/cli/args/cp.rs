@@ -1,7 +1,7 @@
 //! The arguments of `cp`.
 
 use super::remote::RemoteArgs;
-use crate::cli::copy_path::CopyPath;
+use crate::cli::args::copy_path::CopyPath;
 use clap::Args;
 
 #[derive(Debug, Args)]

@@ -1,8 +1,8 @@
 //! The arguments of the verbs on files.
 
 use super::remote::RemoteArgs;
+use crate::cli::args::values::Ttl;
 use crate::cli::tree_path::TreePath;
-use crate::cli::words::Ttl;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use std::ffi::OsStr;

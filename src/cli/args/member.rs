@@ -71,7 +71,7 @@ pub struct LeaveArgs {
     #[command(flatten)]
     pub local: LocalArgs,
     /// How long to wait for the cluster
-    #[arg(long, default_value = "30s", value_parser = crate::cli::words::duration)]
+    #[arg(long, default_value = "30s", value_parser = crate::cli::args::values::duration)]
     pub timeout: Duration,
     /// Directory of a client's keys, created by `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]
     #[arg(long, value_name = "DIR")]

@@ -5,6 +5,7 @@
 mod backup;
 mod bench;
 mod cluster;
+pub mod copy_path;
 mod cp;
 mod files;
 mod keys;
@@ -14,6 +15,7 @@ mod quota;
 mod remote;
 mod serve;
 mod top;
+pub mod values;
 
 pub use backup::*;
 pub use bench::*;
@@ -245,7 +247,7 @@ pub struct LogArgs {
     #[arg(long, value_name = "INDEX")]
     pub to: Option<u64>,
     /// Also print this many bytes of each entry's body, in hexadecimal
-    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = crate::cli::words::size)]
+    #[arg(long, value_name = "BYTES", default_value_t = 0, value_parser = crate::cli::args::values::size)]
     pub body: u64,
 }
 

@@ -1,6 +1,6 @@
 //! The arguments that select a cluster.
 
-use crate::cli::words::NodeList;
+use crate::cli::args::values::NodeList;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -19,6 +19,6 @@ pub struct RemoteArgs {
     #[arg(long, value_name = "DIR", conflicts_with = "dir")]
     pub tls: Option<PathBuf>,
     /// How long to wait for the cluster
-    #[arg(long, default_value = "30s", value_parser = crate::cli::words::duration)]
+    #[arg(long, default_value = "30s", value_parser = crate::cli::args::values::duration)]
     pub timeout: Duration,
 }

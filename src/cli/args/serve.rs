@@ -1,6 +1,6 @@
 //! The arguments of `init` and `serve`.
 
-use crate::cli::words::MemberAt;
+use crate::cli::args::values::MemberAt;
 use crate::net::NodeAddress;
 use clap::Args;
 use std::path::PathBuf;
@@ -59,7 +59,7 @@ pub struct ServeArgs {
     #[arg(long, default_value = DATA_DIRECTORY)]
     pub data: PathBuf,
     /// Listen here and not at the node's own address in --member; if that is a name, the default is 0.0.0.0
-    #[arg(long, value_name = "HOST[:PORT]", value_parser = crate::cli::words::address)]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = crate::cli::args::values::address)]
     pub listen: Option<std::net::SocketAddr>,
     /// Directory of this node's keys, created by `keelfs keys node`: encrypt, and accept only nodes and clients with keys
     #[arg(long, value_name = "DIR")]
@@ -76,17 +76,17 @@ pub struct ServeArgs {
     pub options: Vec<String>,
     /// Serve the cs733 text protocol here. It is never encrypted, and checks neither keys nor permissions: any user who reaches the
     /// port can read and change all files in the top directory
-    #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::words::address_with_port)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::args::values::address_with_port)]
     pub cs733_listen: Option<std::net::SocketAddr>,
     /// Serve metrics for Prometheus here, at /metrics. Other machines need a password: see --metrics-password
-    #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::words::address_with_port)]
+    #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::args::values::address_with_port)]
     pub metrics: Option<std::net::SocketAddr>,
     /// File with the password for --metrics. The connection is not encrypted
     #[arg(long, value_name = "FILE", requires = "metrics")]
     pub metrics_password: Option<PathBuf>,
     /// How fast the daily scrub reads all stored data to find damage; 0: no scrub
     #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = crate::limits::SCRUB_BYTES_PER_SECOND,
-        value_parser = crate::cli::words::size)]
+        value_parser = crate::cli::args::values::size)]
     pub scrub_rate: u64,
     /// Start a new session, detached from the terminal. `keelfs cluster` starts nodes this way
     #[arg(long, hide = true)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 #[derive(Debug, Args)]
 pub struct TopArgs {
     /// The time between two looks
-    #[arg(long, default_value = "2s", value_parser = crate::cli::words::duration)]
+    #[arg(long, default_value = "2s", value_parser = crate::cli::args::values::duration)]
     pub interval: Duration,
     #[command(flatten)]
     pub remote: RemoteArgs,

@@ -1,11 +1,11 @@
 //! The addresses and mounts of a cluster's nodes, from the arguments of `keelfs cluster start`.
 
-use super::config::NodeConfig;
 use crate::cli::args::StartArgs;
+use crate::cli::args::values::MountAt;
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::mounts;
+use crate::cli::mount::points;
 use crate::cli::output::warn;
-use crate::cli::words::MountAt;
+use crate::cli::remote::cluster_file::NodeConfig;
 use crate::net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -81,7 +81,7 @@ pub fn mounts_of(ids: &[NodeId], wanted: &[MountAt]) -> CliResult<BTreeMap<NodeI
         if let Some(parent) = path.parent().filter(|p| !p.as_os_str().is_empty()) {
             fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
         }
-        let path = mounts::absolute(path)?;
+        let path = points::absolute(path)?;
         if mounts.values().any(|taken| *taken == path) {
             return Err(ExitError::usage(format!("--mount names {} twice", path.display())));
         }

@@ -7,22 +7,20 @@
 //! Decision: a mount does not run in its node's process, so it outlives the node. It uses that node first, and the others while
 //! the node is down. Cost: each request of the kernel takes one hop over loopback.
 
-pub mod config;
 mod layout;
 mod ports;
-pub mod process;
 mod recover;
 mod start;
 mod status;
 mod stop;
 
+use crate::cli::args::values::{SignalName, Which};
 use crate::cli::args::{ClusterVerb, KillArgs, RestartArgs};
 use crate::cli::error::CliResult;
+use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use crate::cli::status::table;
-use crate::cli::words::{SignalName, Which};
+use crate::cli::remote::cluster_file::{ClusterDir, NodeConfig};
 use crate::monitor::health::leader;
-use config::{ClusterDir, NodeConfig};
 use rustix::process::Signal;
 use serde_json::json;
 use status::{report, server};

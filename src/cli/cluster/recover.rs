@@ -3,11 +3,11 @@
 //! Settings that only this file had are lost: the places of the mounts, and ports that were chosen for the cs733 protocol or for
 //! metrics.
 
-use super::config::{ClusterConfig, ClusterDir, NodeConfig};
 use super::layout::{cs733_of, mounts_for};
 use crate::cli::args::StartArgs;
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::output::warn;
+use crate::cli::remote::cluster_file::{ClusterConfig, ClusterDir, NodeConfig};
 use crate::net::NodeAddress;
 use crate::node::DataDirectory;
 

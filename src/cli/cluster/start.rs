@@ -1,19 +1,20 @@
 //! `keelfs cluster start`: check the arguments, create a new cluster, start what is not running, and wait until it is ready.
 
-use super::config::{ClusterConfig, ClusterDir, NodeConfig};
 use super::layout::{layout, mounts_of};
 use super::status::{is_foreign_mount, mount_server, report, server};
-use super::{ports, process, recover};
+use super::{ports, recover};
 use crate::cli::args::StartArgs;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::files;
-use crate::cli::guard::hidden_by_mount;
-use crate::cli::mounts::{self, Found, Health};
-use crate::cli::node_mount::NodeMount;
+use crate::cli::inspect::status::table;
+use crate::cli::mount::beside_node::NodeMount;
+use crate::cli::mount::guard::hidden_by_mount;
+use crate::cli::mount::points::{self, Found, Health};
 use crate::cli::output::{Output, Progress, warn};
+use crate::cli::process::children;
 use crate::cli::remote::Remote;
+use crate::cli::remote::cluster_file::{ClusterConfig, ClusterDir, NodeConfig};
 use crate::cli::runtime::block_on;
-use crate::cli::status::table;
 use crate::monitor::health::{NodeReport, leader};
 use crate::net::{NodeAddress, NodeId};
 use crate::node::{CS733_WARNING, DataDirectory, InitOptions};
@@ -139,7 +140,7 @@ fn remount(cluster: &mut ClusterDir, args: &StartArgs) -> CliResult {
     let wanted = mounts_of(&ids, &args.mount)?;
     for node in &cluster.config.nodes {
         let Some(path) = node.mount.as_ref().filter(|path| Some(*path) != wanted.get(&node.id)) else { continue };
-        if mounts::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
+        if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
             return Err(ExitError::failed(format!(
                 "{} is mounted: run `keelfs cluster stop --dir {}` first",
                 path.display(),
@@ -188,12 +189,12 @@ fn init_all(cluster: &ClusterDir, members: &BTreeMap<NodeId, NodeAddress>) -> Cl
     })
 }
 
-/// Like [`mounts::prepare`], but creates a missing directory, and warns about the files that the mount will hide.
+/// Like [`points::prepare`], but creates a missing directory, and warns about the files that the mount will hide.
 fn prepare_mount(path: &Path) -> CliResult {
-    if mounts::found(path) == Found::Nothing {
+    if points::found(path) == Found::Nothing {
         fs::create_dir_all(path).context(|| format!("cannot create the mount point {}", path.display()))?;
     }
-    mounts::prepare(path)?;
+    points::prepare(path)?;
     if let Some(hidden) = hidden_by_mount(path) {
         warn(&hidden);
     }
@@ -228,7 +229,7 @@ pub fn bring_up(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) 
 }
 
 fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
-    mount_server(cluster, path).is_some() && mounts::found(path) == Found::Ours
+    mount_server(cluster, path).is_some() && points::found(path) == Found::Ours
 }
 
 fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> CliResult<Starting> {
@@ -274,7 +275,7 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> CliResul
 
 fn spawn(name: String, words: Vec<&OsStr>, log: PathBuf) -> CliResult<Starting> {
     let log_from = length(&log);
-    let child = process::Detached { words, log: Some(&log) }.start()?;
+    let child = children::Detached { words, log: Some(&log) }.start()?;
     Ok(Starting { name, child, log, log_from })
 }
 
@@ -323,7 +324,7 @@ fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
 /// The mounts that do not respond. Without a majority none can, so none is waited for.
 fn unready_mounts(cluster: &ClusterDir, nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     let mounts = nodes.iter().filter_map(|node| node.mount.as_deref());
-    let responds = |path: &Path| serves_mount(cluster, path) && mounts::health(path) == Health::Responds;
+    let responds = |path: &Path| serves_mount(cluster, path) && points::health(path) == Health::Responds;
     let unready = mounts.filter(|path| have_majority(reports) && !responds(path));
     unready.map(|path| format!("{} does not respond", path.display())).collect()
 }
@@ -338,7 +339,7 @@ fn check_running(started: &mut Starting) -> CliResult {
         None => Ok(()),
         Some(status) => {
             let how = status.code().map_or("was killed".into(), |code| format!("ended with exit code {code}"));
-            let lines = process::last_lines(log, *log_from, LOG_LINES);
+            let lines = children::last_lines(log, *log_from, LOG_LINES);
             Err(ExitError::failed(format!("{name} {how}; the end of {}:{lines}", log.display())))
         }
     }
@@ -348,7 +349,7 @@ fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
     let quoted: String = starting
         .iter()
         .map(|started| {
-            let lines = process::last_lines(&started.log, started.log_from, LOG_LINES);
+            let lines = children::last_lines(&started.log, started.log_from, LOG_LINES);
             format!("\n  {}; the end of {}:{lines}", started.name, started.log.display())
         })
         .collect();

@@ -1,14 +1,14 @@
 //! `keelfs cluster status`, and the functions that find the running processes and mounts of a cluster.
 
-use super::config::{ClusterDir, NodeConfig};
-use super::process::{Server, Service};
 use crate::cli::args::DirArgs;
 use crate::cli::error::CliResult;
-use crate::cli::mounts::{self, Found, Health};
+use crate::cli::inspect::status::table;
+use crate::cli::mount::points::{self, Found, Health};
 use crate::cli::output::{Output, warn};
+use crate::cli::process::children::{Server, Service};
 use crate::cli::remote::Remote;
+use crate::cli::remote::cluster_file::{ClusterDir, NodeConfig};
 use crate::cli::runtime::block_on;
-use crate::cli::status::table;
 use crate::monitor::health::{NodeReport, gather, leader, with_lags};
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -49,7 +49,7 @@ pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Server> {
 
 /// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount counts as this cluster's own.
 pub fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
-    mounts::found(path) == Found::Ours && mount_server(cluster, path).is_none() && mounts::health(path) != Health::Dead
+    points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && points::health(path) != Health::Dead
 }
 
 /// `keelfs cluster status`

@@ -1,12 +1,12 @@
 //! `keelfs cluster stop` and `keelfs cluster destroy`: unmount, then end the nodes.
 
-use super::config::{ClusterDir, NodeConfig};
-use super::process;
 use super::status::{is_foreign_mount, mount_server, server};
 use crate::cli::args::{DestroyArgs, DirArgs};
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::mounts::{self, Found, Unmount};
+use crate::cli::mount::points::{self, Found, Unmount};
 use crate::cli::output::{self, Output, warn};
+use crate::cli::process::children;
+use crate::cli::remote::cluster_file::{ClusterDir, NodeConfig};
 use crate::fuse::table;
 use crate::log::{DirectoryLock, StorageError};
 use serde_json::json;
@@ -38,7 +38,7 @@ pub fn stop(args: DirArgs, output: Output) -> CliResult {
 /// End the processes of these nodes. Returns how many were running.
 pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], output: Output) -> CliResult<usize> {
     let servers: Vec<_> = nodes.iter().filter_map(|node| server(cluster, node)).collect();
-    for pid in process::end(&servers, STOP_TIMEOUT)? {
+    for pid in children::end(&servers, STOP_TIMEOUT)? {
         output.print_text(&format!("process {pid} did not end within {} s and was killed", STOP_TIMEOUT.as_secs()))?;
     }
     nodes.iter().try_for_each(|node| lock_data(cluster, node, STOP_TIMEOUT).map(drop))?;
@@ -80,7 +80,7 @@ fn end_mounts(cluster: &ClusterDir) -> CliResult {
     for path in paths {
         let Some(server) = mount_server(cluster, path) else { continue };
         if !server.wait_ended(deadline) {
-            process::end(&[server], MOUNT_TIMEOUT)?;
+            children::end(&[server], MOUNT_TIMEOUT)?;
         }
     }
     Ok(())
@@ -89,18 +89,18 @@ fn end_mounts(cluster: &ClusterDir) -> CliResult {
 /// Unmount this cluster's mount at this path; if programs use it or its process is dead, detach it. Another cluster's mount is
 /// left alone.
 fn unmount(cluster: &ClusterDir, path: &Path) -> CliResult {
-    if mounts::found(path) != Found::Ours {
-        mounts::reopen(path);
+    if points::found(path) != Found::Ours {
+        points::reopen(path);
         return Ok(());
     }
     if is_foreign_mount(cluster, path) {
         warn(&format!("{} is a mount that this cluster has not made: it is left alone", path.display()));
         return Ok(());
     }
-    match mounts::release(path, Unmount::Clean) {
+    match points::release(path, Unmount::Clean) {
         Ok(()) => Ok(()),
         Err(_) => {
-            mounts::release(path, Unmount::Lazy)?;
+            points::release(path, Unmount::Lazy)?;
             warn(&format!(
                 "{} was in use and has been detached: programs with open files in it get errors",
                 path.display()
@@ -187,7 +187,7 @@ fn remove_cluster(cluster: &ClusterDir) -> CliResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::cluster::config::ClusterConfig;
+    use crate::cli::remote::cluster_file::ClusterConfig;
 
     #[test]
     fn only_files_of_the_cluster_are_deleted() {

@@ -1,11 +1,11 @@
 //! `keelfs mount --background`: the mount is served by a separate process, which reports its progress to this one.
 
-use super::log::Log;
 use crate::cli::args::MountArgs;
-use crate::cli::cluster::process::leave_session;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::keys::{self, KEYS_VARIABLE};
+use crate::cli::node::keys::{self, KEYS_VARIABLE};
 use crate::cli::output::{Output, raw, warn};
+use crate::cli::process::children::leave_session;
+use crate::cli::process::system_log::Log;
 use crate::fuse::Retry;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -2,7 +2,7 @@
 //! product. Work is counted in links that were followed.
 
 use super::*;
-use crate::fs::derived::STEPS;
+use crate::fs::state::derived::STEPS;
 use crate::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, LINKS_MAX, OBJECTS_MAX};
 
 const DEPTH: usize = 2000;

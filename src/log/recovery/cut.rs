@@ -5,10 +5,10 @@ use std::io::IoSlice;
 
 use super::super::disk::Disk;
 use super::super::error::{StorageError, is_full};
-use super::super::format::HEADER_BYTES;
-use super::super::scan::Scan;
 use super::super::segment::{PIECE_BYTES, Segment};
 use super::super::space::{delete_spare_of, retry_when_full};
+use crate::log::segment::format::HEADER_BYTES;
+use crate::log::segment::scan::Scan;
 
 /// Number of bytes per write.
 const WRITE_BYTES: u64 = 1 << 20;

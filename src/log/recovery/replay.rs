@@ -6,12 +6,12 @@ use std::ops::Range;
 use super::super::disk::Disk;
 use super::super::entry::{Body, Entry, EntryId};
 use super::super::error::StorageError;
-use super::super::format::{Kind, Place, RecordedState, Row};
-use super::super::index::{BodyPlace, Index};
-use super::super::scan::{Scan, gap_damage};
 use super::super::segment::Segment;
-use super::super::snapshot_file::newest_snapshot;
 use super::controls::later;
+use crate::log::memory::index::{BodyPlace, Index};
+use crate::log::segment::format::{Kind, Place, RecordedState, Row};
+use crate::log::segment::scan::{Scan, gap_damage};
+use crate::log::snapshots::file::newest_snapshot;
 
 /// Fetches committed entries of a range, with their bodies, from other nodes. May return fewer entries, or none.
 pub type FetchEntries<'a> = dyn Fn(Range<u64>) -> Vec<Entry> + 'a;

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use super::super::disk::Disk;
 use super::super::entry::{Body, Entry};
 use super::super::error::StorageError;
-use super::super::format::{HEADER_BYTES, Kind, Place, get_u32, get_u64};
-use super::super::scan::{Gap, Record, Scan, gap_damage, is_intact, scan};
-use super::super::seal::rows_of;
 use super::super::segment::{PIECE_BYTES, Segment};
 use super::super::space::{allocate, delete_spare_of, retry_when_full};
 use super::super::writer::Tail;
 use super::controls::{later, recorded_state};
 use super::cut::{cut, remove_seal, rewrite, zero_unreadable};
 use super::replay::{FetchEntries, Replay};
-use crate::seeded::{Bug, planted};
+use crate::bugs::{Bug, planted};
+use crate::log::segment::format::{HEADER_BYTES, Kind, Place, get_u32, get_u64};
+use crate::log::segment::scan::{Gap, Record, Scan, gap_damage, is_intact, scan};
+use crate::log::segment::seal::rows_of;
 
 /// Open the last segment. Also returns copies of the damaged entries at its end, which were fetched from other nodes.
 pub fn open_tail(

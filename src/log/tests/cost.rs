@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::super::disk::Disk;
-use super::super::simulated::SimulatedDisk;
 use super::super::{Entry, Log, Options, StorageError, Threading};
 use super::{body, callback, entry};
+use crate::log::disk::simulated::SimulatedDisk;
 
 fn open(disk: &SimulatedDisk, options: Options) -> Log {
     Log::open_on(Arc::new(disk.clone()), options).unwrap()

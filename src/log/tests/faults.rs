@@ -6,13 +6,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 
 use super::super::disk::Disk;
-use super::super::format::Kind;
-use super::super::scan::scan;
 use super::super::segment::Segment;
-use super::super::simulated::{SimulatedDisk, Survival};
 use super::super::{Entry, EntryId, Log, StorageError, Threading};
 use super::rig::snapshot;
 use super::{SEGMENT_BYTES, append, body, callback, entry, header_of, last_segment, open, open_with, purge, written};
+use crate::log::disk::simulated::{SimulatedDisk, Survival};
+use crate::log::segment::format::Kind;
+use crate::log::segment::scan::scan;
 
 #[test]
 fn after_a_failed_sync_nothing_is_acknowledged_or_retried() {

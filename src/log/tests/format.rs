@@ -8,9 +8,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::disk::{Disk, RealDisk};
-use super::super::simulated::SimulatedDisk;
 use super::super::{Body, Entry, EntryId, Log, Options, Threading};
 use super::{body, callback};
+use crate::log::disk::simulated::SimulatedDisk;
 
 const FILES: [&str; 3] = ["0000000000000001.seg", "0000000000000002.seg", "snapshot-00000000000000000001"];
 

@@ -17,7 +17,7 @@ use std::sync::{Arc, mpsc};
 use bytes::Bytes;
 
 use super::disk::Disk;
-use super::simulated::SimulatedDisk;
+use super::disk::simulated::SimulatedDisk;
 use super::{Body, Done, Entry, EntryId, Log, Options, StorageError, Threading};
 
 /// Size of the segments in most tests.

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-use super::super::simulated::{SimulatedDisk, Survival};
 use super::super::{Body, Done, Entry, EntryId, Log, Options, StorageError, Threading};
 use super::{body, entry};
+use crate::log::disk::simulated::{SimulatedDisk, Survival};
 
 #[derive(Clone, Debug, Default)]
 pub struct State {

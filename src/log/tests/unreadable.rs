@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::super::disk::Disk;
-use super::super::simulated::{SimulatedDisk, Survival};
 use super::super::{Body, Entry, Log, StorageError};
 use super::{append, callback, entry, header_of, last_segment, open, open_with_peer, written};
+use crate::log::disk::simulated::{SimulatedDisk, Survival};
 
 const FIRST: &str = "0000000000000001.seg";
 const BLOCK_BYTES: u64 = 4096;

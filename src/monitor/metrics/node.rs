@@ -5,7 +5,7 @@ use super::text::{Writer, text};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
 use crate::net::{Keys, keys::Summary};
 use crate::raft::{Gauges, Replica, ReplicaStatus, Roster};
-use crate::timings::Timings;
+use crate::telemetry::timings::Timings;
 use crate::volume::{NodeStatus, Traffic};
 use std::fmt::Result;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Writes metrics in the text format of Prometheus.
 
-use crate::timings::Histogram;
+use crate::telemetry::timings::Histogram;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeGaugeValue, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;

@@ -1,6 +1,6 @@
 //! Notices that the machine has slept. The monotonic clock, which measures leases, stands still meanwhile.
 
-use crate::seeded::{Bug, planted};
+use crate::bugs::{Bug, planted};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 

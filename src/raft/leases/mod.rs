@@ -28,14 +28,14 @@ pub use awake::Awake;
 pub use clients::Invalidation;
 pub use trust::Trust;
 
-use super::blocking::compute;
+use super::base::blocking::compute;
+use super::base::published::Published;
+use super::base::types::{Entry, LogId};
 use super::peers::messages::{LeaseAnswer, LeaseRequest};
-use super::published::Published;
-use super::types::{Entry, LogId};
+use crate::bugs::{Bug, planted};
 use crate::fs::{LogIndex, Object, State as Tree};
 use crate::log::EntryId;
 use crate::net::NodeId;
-use crate::seeded::{Bug, planted};
 use clients::Clients;
 use holders::Holders;
 use parking_lot::Mutex;

@@ -3,9 +3,9 @@
 
 use super::{IDLE_TIME, LEASE, Lease, Leases, RENEW_AFTER};
 use crate::net::{NodeId, Purpose};
+use crate::raft::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::raft::peers::Peers;
 use crate::raft::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
-use crate::raft::types::{AppendRequest, LeaderId, LogId, Vote};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};

@@ -4,7 +4,7 @@ use crate::fs::{
 };
 use crate::limits::OBJECTS_MAX;
 use crate::log::Body;
-use crate::raft::types::{LeaderId, Proposal, Stamped, entry_id};
+use crate::raft::base::types::{LeaderId, Proposal, Stamped, entry_id};
 use bytes::Bytes;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;

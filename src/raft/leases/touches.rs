@@ -7,7 +7,7 @@
 use crate::fs::{LogIndex, Object, Stamp, State};
 use crate::limits::OBJECTS_MAX;
 use crate::log::EntryId;
-use crate::raft::types::{Entry, Stamped, body_length, entry_id};
+use crate::raft::base::types::{Entry, Stamped, body_length, entry_id};
 use openraft::EntryPayload;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

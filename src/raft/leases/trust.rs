@@ -15,8 +15,8 @@
 //!   only node is replaced, changes wait for one voter lease.
 
 use super::awake::Awake;
-use crate::raft::types::{LeaderId, Reports, Types};
-use crate::seeded::{Bug, planted};
+use crate::bugs::{Bug, planted};
+use crate::raft::base::types::{LeaderId, Reports, Types};
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};

@@ -19,11 +19,11 @@ use super::voters::Voters;
 use crate::codec::CodecError;
 use crate::fs::{LogIndex, NodeStart, Unfit};
 use crate::net::{Expulsion, Judge, NodeId, Start};
-use crate::raft::payload::MembersAt;
+use crate::raft::base::payload::MembersAt;
+use crate::raft::base::published::Published;
+use crate::raft::base::types::{LogId, Reports, StoredMembership};
 use crate::raft::peers::Peers;
 use crate::raft::peers::messages::INTRODUCE;
-use crate::raft::published::Published;
-use crate::raft::types::{LogId, Reports, StoredMembership};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -258,7 +258,7 @@ fn expulsion(reason: Unfit) -> Expulsion {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::log_id;
+    use crate::raft::base::types::log_id;
 
     fn known(index: u64, voters: &[NodeId]) -> Known {
         let id = crate::log::EntryId { term: 1, node: 1, index };

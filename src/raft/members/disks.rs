@@ -235,7 +235,7 @@ fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> 
 mod tests {
     use super::DiskState::{Full, HasRoom, Silent};
     use super::*;
-    use crate::log::simulated::SimulatedDisk;
+    use crate::log::disk::simulated::SimulatedDisk;
     use crate::log::{Options, Threading};
 
     /// Node ids begin with 1, and node 1 leads.

@@ -15,12 +15,12 @@
 
 use crate::fs::ClusterTime;
 use crate::log::Log;
-use crate::pauses::until_next;
-use crate::raft::blocking::{blocking, io_error};
-use crate::raft::clock::wall;
-use crate::raft::payload;
-use crate::raft::published::Published;
-use crate::raft::types::Reports;
+use crate::raft::base::blocking::{blocking, io_error};
+use crate::raft::base::clock::wall;
+use crate::raft::base::pauses::until_next;
+use crate::raft::base::payload;
+use crate::raft::base::published::Published;
+use crate::raft::base::types::Reports;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;

@@ -2,7 +2,7 @@
 
 use super::voters::Voters;
 use crate::net::NodeId;
-use crate::raft::types::Types;
+use crate::raft::base::types::Types;
 use openraft::{Instant, RaftMetrics};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub fn successor(report: &RaftMetrics<Types>, within: Duration, able: impl Fn(No
 mod tests {
     use super::*;
     use crate::log::EntryId;
-    use crate::raft::types::{Member, Membership, StoredMembership, log_id};
+    use crate::raft::base::types::{Member, Membership, StoredMembership, log_id};
     use openraft::type_config::alias::InstantOf;
     use std::collections::BTreeMap;
     use std::sync::Arc;

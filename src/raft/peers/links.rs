@@ -5,8 +5,8 @@
 
 use super::messages;
 use crate::net::{Identity, Judge, Link, NodeAddress, NodeId, Purpose, Resolver};
-use crate::raft::blocking::io_error;
-use crate::raft::types::{Reports, StoredMembership};
+use crate::raft::base::blocking::io_error;
+use crate::raft::base::types::{Reports, StoredMembership};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};

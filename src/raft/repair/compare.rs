@@ -10,8 +10,8 @@
 
 use crate::fs::LogIndex;
 use crate::net::NodeId;
-use crate::pauses::until_next;
-use crate::raft::errors::Ending;
+use crate::raft::base::errors::Ending;
+use crate::raft::base::pauses::until_next;
 use crate::raft::members::voters::Voters;
 use crate::raft::parts::Parts;
 use crate::raft::peers::messages::HASH_AT;

@@ -17,12 +17,12 @@
 use super::bodies::Fetcher;
 use crate::fs::{Importer, State};
 use crate::net::{Message, NodeId};
-use crate::raft::blocking::{blocking, io_error};
+use crate::raft::base::blocking::{blocking, io_error};
+use crate::raft::base::types::*;
 use crate::raft::parts::Parts;
 use crate::raft::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
 use crate::raft::storage::machine::Raft;
 use crate::raft::storage::snapshot::{self, Received, SnapshotData};
-use crate::raft::types::*;
 use bytes::Bytes;
 use std::io;
 use std::sync::Arc;

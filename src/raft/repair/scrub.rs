@@ -11,7 +11,7 @@
 use super::bodies::{fetch_body, missing};
 use crate::fs::LogIndex;
 use crate::log::{Log, ReadAhead, StorageError};
-use crate::raft::blocking::{blocking, io_error};
+use crate::raft::base::blocking::{blocking, io_error};
 use crate::raft::parts::Parts;
 use crate::raft::storage::entries;
 use crate::raft::storage::machine::Raft;

@@ -7,13 +7,13 @@
 use crate::limits::APPEND_BYTES_MAX;
 use crate::log::{Entry, EntryId, Log, StorageError};
 use crate::net::{Identity, Message, NodeAddress, NodeId};
-use crate::raft::blocking::{blocking, durable, io_error};
+use crate::raft::base::blocking::{blocking, durable, io_error};
+use crate::raft::base::published::Published;
+use crate::raft::base::types::{Reports, body_length};
 use crate::raft::members::admission::AdmissionControl;
 use crate::raft::parts::Parts;
 use crate::raft::peers::Peers;
 use crate::raft::peers::messages::{self, FETCH_ENTRIES};
-use crate::raft::published::Published;
-use crate::raft::types::{Reports, body_length};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;

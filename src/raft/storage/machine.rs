@@ -11,12 +11,12 @@
 use super::snapshot::{self, Received, SnapshotData};
 use crate::fs::{FORMAT, LogIndex, Stamp, State};
 use crate::log::{Log, StorageError};
-use crate::raft::blocking::{blocking, compute, durable, in_background, io_error, is_full};
-use crate::raft::errors::storage_error;
+use crate::raft::base::blocking::{blocking, compute, durable, in_background, io_error, is_full};
+use crate::raft::base::errors::storage_error;
+use crate::raft::base::payload::StoredMeta;
+use crate::raft::base::published;
+use crate::raft::base::types::*;
 use crate::raft::parts::Parts;
-use crate::raft::payload::StoredMeta;
-use crate::raft::published;
-use crate::raft::types::*;
 use futures_util::{Stream, StreamExt};
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};

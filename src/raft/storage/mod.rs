@@ -1,7 +1,7 @@
 //! What openraft stores: the log, the state machine and snapshots; and the housekeeping of the disk.
 
 pub mod entries;
-pub mod keeper;
+pub mod housekeeping;
 pub mod machine;
 pub mod snapshot;
 pub mod store;

@@ -6,8 +6,8 @@
 use crate::codec;
 use crate::fs::{Importer, Item, LogIndex, State};
 use crate::log::{Log, SnapshotId, SnapshotReader, StagedSnapshot, StorageError};
-use crate::raft::blocking::{blocking, io_error};
-use crate::raft::payload::{self, StoredMeta};
+use crate::raft::base::blocking::{blocking, io_error};
+use crate::raft::base::payload::{self, StoredMeta};
 use crate::raft::peers::messages::{self, push_item};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeSet;

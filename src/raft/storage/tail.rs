@@ -4,7 +4,7 @@
 //! few reference counts instead of a disk read, a checksum and a decoding each time. Clones share bodies and requests with
 //! openraft and the log's writer.
 
-use crate::raft::types::{Entry, body_length};
+use crate::raft::base::types::{Entry, body_length};
 use openraft::EntryPayload;
 use std::collections::VecDeque;
 
@@ -69,7 +69,7 @@ pub fn weight(entry: &Entry) -> usize {
 mod tests {
     use super::*;
     use crate::log::EntryId;
-    use crate::raft::types::log_id;
+    use crate::raft::base::types::log_id;
 
     fn blank(index: u64) -> Entry {
         Entry { log_id: log_id(EntryId { term: 1, node: 1, index }), payload: EntryPayload::Blank }

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::log::{Body, EntryId, Threading};
-use crate::raft::blocking::durable;
+use crate::raft::base::blocking::durable;
 use crate::raft::peers::messages::{FETCH_BODIES, FetchedBody};
 use crate::raft::repair::bodies::Fetcher;
 use parking_lot::Mutex;

@@ -1,9 +1,9 @@
 //! A node dies while it installs a snapshot, at each of its changes to the disk.
 
 use super::*;
-use crate::log::simulated::{SimulatedDisk, Survival};
+use crate::log::disk::simulated::{SimulatedDisk, Survival};
 use crate::log::{Options, Threading};
-use crate::raft::blocking::durable;
+use crate::raft::base::blocking::durable;
 use crate::raft::storage::store::Store;
 use openraft::storage::RaftLogStorage;
 

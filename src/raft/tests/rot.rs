@@ -3,7 +3,8 @@
 use super::*;
 use crate::codec;
 use crate::fs::{Importer, Item};
-use crate::log::{StorageError, rot};
+use crate::log::StorageError;
+use crate::log::disk::rot;
 
 impl Cluster {
     fn rot(&self, id: NodeId, bytes: &[u8]) {

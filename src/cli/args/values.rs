@@ -1,0 +1,216 @@
+//! The syntax of single arguments: nodes, mounts, durations, sizes, signals.
+
+use crate::fs::syntax;
+use crate::net::{LookupError, NodeAddress, NodeId};
+use rustix::process::Signal;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// `NODE=PATH`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MountAt {
+    pub node: NodeId,
+    pub path: PathBuf,
+}
+
+impl FromStr for MountAt {
+    type Err = String;
+    fn from_str(text: &str) -> Result<MountAt, String> {
+        let (node, path) = node_and(text, "PATH", "1=./mnt")?;
+        Ok(MountAt { node, path: path.into() })
+    }
+}
+
+/// `NODE=ADDRESS`
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberAt {
+    pub node: NodeId,
+    pub place: NodeAddress,
+}
+
+impl FromStr for MemberAt {
+    type Err = String;
+    fn from_str(text: &str) -> Result<MemberAt, String> {
+        let (node, address) = node_and(text, "ADDRESS", "1=10.0.0.1:7700")?;
+        Ok(MemberAt { node, place: address.parse()? })
+    }
+}
+
+fn node_and<'t>(text: &'t str, what: &str, example: &str) -> Result<(NodeId, &'t str), String> {
+    let usage = || format!("expected NODE={what}, as in {example}");
+    let (node, rest) = text.split_once('=').ok_or_else(usage)?;
+    let node = node.parse().ok().filter(|n| *n > 0).ok_or_else(usage)?;
+    if rest.is_empty() { Err(usage()) } else { Ok((node, rest)) }
+}
+
+/// `HOST[:PORT][,…]`; hosts may be names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeList(pub Vec<NodeAddress>);
+
+impl FromStr for NodeList {
+    type Err = String;
+    fn from_str(text: &str) -> Result<NodeList, String> {
+        let mut words: Vec<&str> =
+            text.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty()).collect();
+        words.extend(words.is_empty().then_some(""));
+        words.into_iter().map(str::parse).collect::<Result<_, _>>().map(NodeList)
+    }
+}
+
+impl fmt::Display for NodeList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(NodeAddress::to_string).collect::<Vec<_>>().join(","))
+    }
+}
+
+impl NodeList {
+    /// The current addresses. It is enough if one name can be resolved, because users name several nodes in case one is down.
+    pub fn resolve_blocking(&self) -> Result<Vec<SocketAddr>, LookupError> {
+        let (mut found, mut failed) = (Vec::new(), None);
+        for place in &self.0 {
+            match place.resolve_blocking() {
+                Ok(address) => found.push(address),
+                Err(why) => failed = Some(why),
+            }
+        }
+        match failed {
+            Some(why) if found.is_empty() => Err(why),
+            _ => Ok(found),
+        }
+    }
+}
+
+/// The address, `HOST[:PORT]`, at which a node listens.
+pub fn address(text: &str) -> Result<SocketAddr, String> {
+    let place: NodeAddress = text.parse()?;
+    place.resolve_blocking().map_err(|why| why.to_string())
+}
+
+/// The same for a service without a usual port: `HOST:PORT`.
+pub fn address_with_port(text: &str) -> Result<SocketAddr, String> {
+    match text.parse::<NodeAddress>()?.to_string().rsplit(':').next() == text.trim().rsplit(':').next() {
+        true => address(text),
+        false => Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700")),
+    }
+}
+
+/// A time to live, in nanoseconds; 0 clears it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Ttl {
+    pub ns: u64,
+}
+
+impl FromStr for Ttl {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Ttl, String> {
+        duration_ns(text).map(|ns| Ttl { ns })
+    }
+}
+
+/// A duration; a number without a unit means seconds.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    duration_ns(text).map(Duration::from_nanos)
+}
+
+fn duration_ns(text: &str) -> Result<u64, String> {
+    syntax::parse_duration_ns(text.as_bytes())
+        .map_err(|_| format!("{text:?} is not a duration: use 30 (seconds), 30s, 5m, 1h30m, 7d or 2w"))
+}
+
+/// A number of bytes.
+pub fn size(text: &str) -> Result<u64, String> {
+    syntax::parse_size(text.as_bytes())
+        .map_err(|_| format!("{text:?} is not a number of bytes: use 4096, 64K, 4M or 1G"))
+}
+
+/// A selection of the nodes of a local cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Which {
+    Node(NodeId),
+    Leader,
+    All,
+}
+
+impl FromStr for Which {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Which, String> {
+        match text {
+            "leader" => Ok(Which::Leader),
+            "all" => Ok(Which::All),
+            number => number.parse().map(Which::Node).map_err(|_| "expected a node id, `leader` or `all`".into()),
+        }
+    }
+}
+
+/// A signal by name (with or without `SIG`) or by number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SignalName(pub Signal);
+
+const SIGNALS: [(&str, Signal); 11] = [
+    ("KILL", Signal::KILL),
+    ("TERM", Signal::TERM),
+    ("STOP", Signal::STOP),
+    ("CONT", Signal::CONT),
+    ("INT", Signal::INT),
+    ("HUP", Signal::HUP),
+    ("QUIT", Signal::QUIT),
+    ("ABRT", Signal::ABORT),
+    ("SEGV", Signal::SEGV),
+    ("USR1", Signal::USR1),
+    ("USR2", Signal::USR2),
+];
+
+impl FromStr for SignalName {
+    type Err = String;
+    fn from_str(text: &str) -> Result<SignalName, String> {
+        let upper = text.to_uppercase();
+        let name = upper.strip_prefix("SIG").unwrap_or(&upper);
+        let found = SIGNALS.iter().find(|(known, signal)| *known == name || signal.as_raw().to_string() == name);
+        found
+            .map(|(_, signal)| SignalName(*signal))
+            .ok_or_else(|| format!("unknown signal; known are {}", SIGNALS.map(|(name, _)| name).join(", ")))
+    }
+}
+
+impl std::fmt::Display for SignalName {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let name = SIGNALS.iter().find(|(_, signal)| *signal == self.0).map_or("?", |(name, _)| name);
+        write!(f, "SIG{name}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_and_value_are_separated_by_an_equals_sign() {
+        assert_eq!("3=./m".parse(), Ok(MountAt { node: 3, path: "./m".into() }));
+        let member: MemberAt = "1=keel1".parse().unwrap();
+        assert_eq!((member.node, member.place), (1, "keel1:7700".parse().unwrap()));
+        for bad in ["", "1", "1=", "0=./m", "x=./m", "=./m"] {
+            assert!(bad.parse::<MountAt>().unwrap_err().contains("NODE=PATH"), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_node_list_accepts_addresses_and_names() {
+        let list: NodeList = " 127.0.0.1, [::1]:2 localhost:3,\n".parse().unwrap();
+        let addresses = ["127.0.0.1:7700", "[::1]:2", "127.0.0.1:3"].map(|address| address.parse().unwrap());
+        assert_eq!(list.resolve_blocking(), Ok(addresses.to_vec()));
+        assert!("127.0.0.1:x".parse::<NodeList>().unwrap_err().contains("HOST:PORT"));
+    }
+
+    #[test]
+    fn signals_are_parsed_by_name_and_number() {
+        let signal = |text: &str| text.parse::<SignalName>().map(|s| s.0);
+        assert_eq!(signal("kill"), Ok(Signal::KILL));
+        assert_eq!(signal("SIGSTOP"), Ok(Signal::STOP));
+        assert_eq!(signal("15"), Ok(Signal::TERM));
+        assert!(signal("NOPE").unwrap_err().contains("KILL, TERM"));
+        assert_eq!(SignalName(Signal::STOP).to_string(), "SIGSTOP");
+    }
+}

@@ -1,0 +1,262 @@
+//! What there is at a place, on either side: its attributes, the entries of directories, and how to make the same elsewhere.
+
+use super::copier::Copier;
+use super::unfinished::Unfinished;
+use crate::cli::args::copy_path::Place;
+use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::files::names;
+use crate::cli::tree_path::TreePath;
+use crate::cli::upload;
+use crate::fs::{
+    Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Query, Refusal, TimeChange, Timestamp,
+};
+use crate::fuse::table::mounts;
+use crate::volume::Failure;
+use bytes::Bytes;
+use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, major, minor, utimensat};
+use std::fmt::Display;
+use std::fs::{DirBuilder, Metadata, Permissions};
+use std::io::ErrorKind;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
+use std::path::Path;
+
+/// The attributes of a file that a copy can have as well.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Item {
+    pub kind: FileKind,
+    /// On this machine, or in the tree.
+    pub ino: u64,
+    pub size: u64,
+    pub mode: u32,
+    uid: u32,
+    gid: u32,
+    atime: Timestamp,
+    mtime: Timestamp,
+}
+
+/// What a symbolic link on this machine stands for. Links in the tree are never followed: they are for the machines that mount it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Links {
+    Follow,
+    Keep,
+}
+
+impl Item {
+    /// Of a file in the tree.
+    pub fn inode(&self) -> Ino {
+        Ino(self.ino)
+    }
+}
+
+impl From<&Attributes> for Item {
+    fn from(file: &Attributes) -> Item {
+        let Attributes { ino, kind, size, mode, uid, gid, atime, mtime, .. } = *file;
+        Item { kind, ino: ino.0, size, mode, uid, gid, atime, mtime }
+    }
+}
+
+impl From<&Metadata> for Item {
+    fn from(file: &Metadata) -> Item {
+        let time = |seconds, nanos: i64| Timestamp { seconds, nanos: nanos as u32 };
+        Item {
+            kind: kind(file.file_type()),
+            ino: file.ino(),
+            size: file.size(),
+            mode: file.mode() & 0o7777,
+            uid: file.uid(),
+            gid: file.gid(),
+            atime: time(file.atime(), file.atime_nsec()),
+            mtime: time(file.mtime(), file.mtime_nsec()),
+        }
+    }
+}
+
+fn kind(of: std::fs::FileType) -> FileKind {
+    match of {
+        _ if of.is_file() => FileKind::File,
+        _ if of.is_dir() => FileKind::Directory,
+        _ if of.is_symlink() => FileKind::Symlink,
+        _ if of.is_fifo() => FileKind::Fifo,
+        _ if of.is_socket() => FileKind::Socket,
+        _ if of.is_char_device() => FileKind::CharDevice,
+        _ => FileKind::BlockDevice,
+    }
+}
+
+fn metadata(path: &Path, links: Links) -> std::io::Result<Metadata> {
+    match links {
+        Links::Follow => std::fs::metadata(path),
+        Links::Keep => std::fs::symlink_metadata(path),
+    }
+}
+
+impl Copier<'_> {
+    /// `None`: there is nothing.
+    pub async fn look(&self, place: &Place, links: Links) -> CliResult<Option<Item>> {
+        match place {
+            Place::Local(path) => match metadata(path, links) {
+                Ok(found) => Ok(Some(Item::from(&found))),
+                Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
+                Err(why) => Err(why).context(|| format!("cannot read {place}")),
+            },
+            Place::Tree(path) => match self.tree.resolve(path.as_bytes()).await {
+                Ok(found) => Ok(Some(Item::from(&found))),
+                Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
+                Err(failure) => Err(ExitError::call("read", place, &failure)),
+            },
+        }
+    }
+
+    pub async fn entries(&self, directory: &Place) -> CliResult<Vec<(Vec<u8>, Item)>> {
+        match directory {
+            Place::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
+            Place::Tree(path) => {
+                let found = names::list(self.tree, path).await;
+                let found = found.map_err(|failure| ExitError::call("read", directory, &failure))?;
+                Ok(found.iter().map(|(name, file)| (name.clone(), Item::from(file))).collect())
+            }
+        }
+    }
+
+    /// Make a directory, unless there is one. On this machine its owner may write to it, as the copy has to.
+    pub async fn make_directory(&self, place: &Place, like: &Item, links: Links) -> CliResult {
+        let mode = self.new_mode(like.mode);
+        let is_taken = match place {
+            Place::Local(path) => match DirBuilder::new().mode(mode | 0o700).create(path) {
+                Err(why) if why.kind() == ErrorKind::AlreadyExists => true,
+                made => return made.context(|| format!("cannot create {place}")),
+            },
+            Place::Tree(path) => match path.split() {
+                None => false,
+                Some(_) => {
+                    let (parent, name) = upload::place(path, "create")?;
+                    let made = async {
+                        let parent = self.tree.resolve(parent).await?.ino;
+                        let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0 };
+                        self.tree.submit(make, Bytes::new()).await
+                    };
+                    match made.await {
+                        Ok(_) => false,
+                        Err(Failure::Refused(Refusal::NameTaken)) => true,
+                        Err(failure) => return Err(ExitError::call("create", place, &failure)),
+                    }
+                }
+            },
+        };
+        match is_taken && self.look(place, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
+            true => Err(ExitError::failed(format!("cannot create the directory {place}: a file has this name"))),
+            false => Ok(()),
+        }
+    }
+
+    pub async fn copy_link(&self, from: &Place, to: &Place) -> CliResult {
+        let target = match from {
+            Place::Local(path) => {
+                let target = std::fs::read_link(path).context(|| format!("cannot read {from}"))?;
+                Bytes::copy_from_slice(target.as_os_str().as_bytes())
+            }
+            Place::Tree(path) => self.link_target(path).await.map_err(|why| ExitError::call("read", from, &why))?,
+        };
+        match to {
+            Place::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),
+            Place::Tree(path) => {
+                let linked = upload::put_link(self.tree, path, target).await;
+                linked.map_err(|error| error.into_exit_error("create", path))
+            }
+        }
+    }
+
+    async fn link_target(&self, path: &TreePath) -> Result<Bytes, Failure> {
+        let ino = self.tree.resolve(path.as_bytes()).await?.ino;
+        match self.tree.volume.query(Query::ReadLink { ino }, self.tree.deadline()).await? {
+            Answer::Bytes(target) => Ok(target),
+            other => Err(crate::cli::tree::unexpected(&other)),
+        }
+    }
+
+    /// With `--preserve`: give a copy the attributes of its source.
+    pub async fn finish(&self, place: &Place, like: &Item) -> CliResult {
+        match place {
+            Place::Local(path) => set_local(path, like).context(|| format!("cannot set the attributes of {place}")),
+            Place::Tree(path) => {
+                let found = self.tree.resolve(path.as_bytes()).await;
+                let ino = found.map_err(|failure| ExitError::call("set the attributes of", place, &failure))?.ino;
+                self.set_in_tree(place, ino, like).await
+            }
+        }
+    }
+
+    pub async fn set_in_tree(&self, place: impl Display, ino: Ino, like: &Item) -> CliResult {
+        let is_root = rustix::process::geteuid().is_root();
+        let changes = AttributeChanges {
+            mode: Some(like.kept_mode()),
+            uid: is_root.then_some(like.uid),
+            gid: is_root.then_some(like.gid),
+            size: None,
+            atime: Some(TimeChange::To(like.atime)),
+            mtime: Some(TimeChange::To(like.mtime)),
+        };
+        let set = self.tree.submit(Command::SetAttributes { ino, changes }, Bytes::new()).await;
+        set.map(drop).map_err(|failure| ExitError::call("set the attributes of", place, &failure))
+    }
+
+    /// The inode of the target in the tree, if the source is in the same tree. A mount on this machine may show that tree.
+    pub async fn common_inode(&self, from: &Place, to: &Place) -> CliResult<Option<u64>> {
+        let is_same = match (from, to) {
+            (Place::Tree(_), Place::Tree(_)) => true,
+            (Place::Local(local), _) | (_, Place::Local(local)) => self.is_in_tree(local).await,
+        };
+        Ok(if is_same { self.look(to, Links::Follow).await?.map(|target| target.ino) } else { None })
+    }
+
+    /// Whether a directory of this machine belongs to a mount of this tree, and not to that of another cluster.
+    async fn is_in_tree(&self, path: &Path) -> bool {
+        let Ok(found) = std::fs::metadata(path) else { return false };
+        let device = format!("{}:{}", major(found.dev()), minor(found.dev()));
+        if !mounts().iter().any(|mount| mount.is_ours() && mount.device == device) {
+            return false;
+        }
+        let same = self.tree.attributes(Ino(found.ino())).await;
+        same.is_ok_and(|same| (same.ctime.seconds, i64::from(same.ctime.nanos)) == (found.ctime(), found.ctime_nsec()))
+    }
+}
+
+impl Item {
+    /// A copy that belongs to somebody else must not run with the rights of its owner.
+    fn kept_mode(&self) -> u32 {
+        if rustix::process::geteuid().is_root() { self.mode } else { self.mode & 0o1777 }
+    }
+}
+
+fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, Item)>> {
+    let entries = std::fs::read_dir(path)?.map(|entry| {
+        let entry = entry?;
+        Ok((entry.file_name().as_bytes().to_vec(), Item::from(&entry.metadata()?)))
+    });
+    entries.collect()
+}
+
+/// Replaces a file, but no directory.
+fn local_link(target: &[u8], path: &Path) -> std::io::Result<()> {
+    let target = std::ffi::OsStr::from_bytes(target);
+    match symlink(target, path) {
+        Err(why) if why.kind() == ErrorKind::AlreadyExists => {
+            let new = Unfinished::beside(path);
+            symlink(target, new.path())?;
+            new.rename(path)
+        }
+        made => made,
+    }
+}
+
+/// Set the owner, if this is root, the mode and the times.
+pub fn set_local(path: &Path, like: &Item) -> std::io::Result<()> {
+    if rustix::process::geteuid().is_root() {
+        chown(path, Some(like.uid), Some(like.gid))?;
+    }
+    std::fs::set_permissions(path, Permissions::from_mode(like.kept_mode()))?;
+    let time = |at: Timestamp| Timespec { tv_sec: at.seconds, tv_nsec: at.nanos.into() };
+    let times = Timestamps { last_access: time(like.atime), last_modification: time(like.mtime) };
+    Ok(utimensat(CWD, path, &times, AtFlags::empty())?)
+}

@@ -1,0 +1,286 @@
+//! `keelfs cp`: copies files and directories between this machine and the tree, and within the tree.
+//!
+//! A file appears under its name when it is complete, and contains a single version of its source. Several files are copied at the
+//! same time, because each waits for the cluster. As with cp(1), an existing file keeps its owner and permissions, and one file that
+//! cannot be copied does not stop the others.
+//!
+//! Memory: the directories that are waiting are few, because the newest is copied first; of each, all names are in memory.
+
+mod copier;
+mod download;
+mod item;
+mod unfinished;
+
+use crate::cli::args::CpArgs;
+use crate::cli::args::copy_path::{CopyPath, Place};
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::output::{Output, Progress, warn};
+use crate::cli::remote::Remote;
+use crate::cli::tree::Tree;
+use crate::cli::upload::{self, Content, Target};
+use crate::fs::{Expected, ExpiryChange, FileKind};
+use crate::node::signals::Signals;
+use crate::volume::Freshness;
+use copier::Copier;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use item::{Item, Links};
+use rustix::fs::Mode;
+use serde_json::json;
+use std::collections::HashMap;
+
+/// How many files and directories are copied at the same time.
+const AT_ONCE: usize = 16;
+/// Within the tree, larger files share their data. Smaller ones are copied, in bytes: that takes one command, and sharing five.
+const COPIED_BYTES_MAX: u32 = 64 << 10;
+/// After so many errors, the rest is not tried.
+const ERRORS_MAX: usize = 100;
+
+/// One file or directory to copy.
+struct Task {
+    from: Place,
+    to: Place,
+    item: Item,
+    /// `to` was given as an argument. Only then a symbolic link there is followed: any other may come from this copy.
+    is_named: bool,
+    /// The inode of the directory that this copy creates, if the source is in the same tree: it must not be copied into itself.
+    target: Option<u64>,
+}
+
+/// What was copied so far.
+#[derive(Default)]
+struct Copied {
+    files: u64,
+    directories: u64,
+    bytes: u64,
+    errors: Vec<ExitError>,
+    /// Their attributes are set at the end, because each new entry changes the time of its directory. Parents come first.
+    finished_last: Vec<(Place, Item)>,
+}
+
+/// `keelfs cp`
+pub async fn cp(args: CpArgs, output: Output) -> CliResult {
+    let Some((target, sources)) = args.paths.split_last() else {
+        return Err(ExitError::usage("what shall be copied?"));
+    };
+    let is_local = |path: &&CopyPath| matches!(path.place, Place::Local(_));
+    if let Some(source) = sources.iter().find(is_local).filter(|_| is_local(&target)) {
+        return Err(ExitError::usage(format!(
+            "{} and {} are both on this machine: mark a path of the cluster with a colon, as in :/dir/name",
+            source.place, target.place
+        )));
+    }
+    let tree = Tree::connect(&Remote::new(&args.remote)?).await?;
+    let copier = Copier { tree: &tree, recursive: args.recursive, preserve: args.preserve, umask: umask() };
+    let mut signals = Signals::listen()?;
+    let mut copied = Copied::default();
+    let result = tokio::select! {
+        result = copier.copy_all(sources, target, &mut copied) => result,
+        () = signals.next() => Err(ExitError::failed("interrupted: the files that were copied so far are complete")),
+    };
+    tree.close().await;
+    let Copied { files, directories, bytes, errors, .. } = &mut copied;
+    if result.is_err() || errors.len() > 1 {
+        errors.iter().for_each(|error| warn(&error.message));
+    }
+    result?;
+    if errors.len() > 1 {
+        return Err(ExitError::failed(format!("{} files or directories were not copied", errors.len())));
+    }
+    errors.pop().map_or(Ok(()), Err)?;
+    match output.json {
+        true => output.show(&json!({ "files": files, "directories": directories, "bytes": bytes }), String::new),
+        false => Ok(()),
+    }
+}
+
+fn no_directory(target: &CopyPath) -> ExitError {
+    ExitError::new(Exit::NotFound, format!("cannot copy to {}: no such directory", target.place))
+}
+
+fn same_name(source: &CopyPath, other: &Place) -> ExitError {
+    ExitError::failed(format!(
+        "cannot copy both {} and {other}: they have the same name, so one would replace the other",
+        source.place
+    ))
+}
+
+/// The permissions that new files do not get.
+fn umask() -> u32 {
+    let mask = rustix::process::umask(Mode::from_raw_mode(0o077));
+    rustix::process::umask(mask);
+    mask.as_raw_mode()
+}
+
+impl Copier<'_> {
+    async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> CliResult {
+        let into = match self.look(&target.place, Links::Follow).await? {
+            Some(found) if found.kind == FileKind::Directory => true,
+            Some(_) if target.is_directory || sources.len() > 1 => {
+                return Err(ExitError::failed(format!("cannot copy to {}: not a directory", target.place)));
+            }
+            None if sources.len() > 1 => return Err(no_directory(target)),
+            _ => false,
+        };
+        let (mut tasks, mut files) = (Vec::new(), HashMap::new());
+        for source in sources.iter().rev() {
+            let to = match &source.name {
+                Some(name) if into => target.place.entry(name),
+                _ => target.place.clone(),
+            };
+            match self.first_task(source, to, !into).await {
+                Ok(task) if target.is_directory && !into && task.item.kind != FileKind::Directory => {
+                    return Err(no_directory(target));
+                }
+                // As in cp(1), one copy must not replace another. Directories are merged.
+                Ok(task) if task.item.kind != FileKind::Directory => match files.insert(&source.name, &source.place) {
+                    Some(other) if *other != source.place => return Err(same_name(source, other)),
+                    _ => tasks.push(task),
+                },
+                Ok(task) => tasks.push(task),
+                Err(error) => copied.errors.push(error),
+            }
+        }
+        self.run(tasks, copied).await?;
+        while let Some((place, item)) = copied.finished_last.pop() {
+            self.finish(&place, &item).await?;
+        }
+        Ok(())
+    }
+
+    async fn first_task(&self, source: &CopyPath, to: Place, is_named: bool) -> CliResult<Task> {
+        let from = source.place.clone();
+        let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
+        let found = self.look(&from, links).await?;
+        let mut item =
+            found.ok_or_else(|| ExitError::new(Exit::NotFound, format!("cannot copy {from}: no such file")))?;
+        match item.kind {
+            FileKind::Directory if !self.recursive => {
+                return Err(ExitError::failed(format!("cannot copy {from}: is a directory; use --recursive")));
+            }
+            FileKind::Directory | FileKind::File => {}
+            _ if source.is_directory => return Err(ExitError::failed(format!("cannot copy {from}: not a directory"))),
+            // As with cp(1): what a pipe or a device delivers is the content.
+            FileKind::Fifo | FileKind::CharDevice if !self.recursive && matches!(from, Place::Local(_)) => {
+                item.kind = FileKind::File;
+            }
+            _ => {}
+        }
+        let target = match item.kind {
+            FileKind::Directory => {
+                self.make_directory(&to, &item, if is_named { Links::Follow } else { Links::Keep }).await?;
+                self.common_inode(&from, &to).await?
+            }
+            _ => None,
+        };
+        Ok(Task { from, to, item, is_named, target })
+    }
+
+    /// Copy these, and everything in them.
+    async fn run(&self, mut waiting: Vec<Task>, copied: &mut Copied) -> CliResult {
+        let (mut running, mut progress) = (FuturesUnordered::new(), Progress::new());
+        loop {
+            while running.len() < AT_ONCE
+                && let Some(task) = waiting.pop()
+            {
+                running.push(async move {
+                    let result = self.copy(&task).await;
+                    (task, result)
+                });
+            }
+            let Some((task, result)) = running.next().await else { return Ok(()) };
+            match result {
+                Ok(Done::File { bytes }) => {
+                    copied.files += 1;
+                    copied.bytes += bytes;
+                }
+                Ok(Done::Directory { entries }) => {
+                    copied.directories += 1;
+                    if self.preserve {
+                        copied.finished_last.push((task.to, task.item));
+                    }
+                    waiting.extend(entries);
+                }
+                // The others would fail as well, each after its timeout.
+                Err(error) if error.exit == Exit::NoMajority => return Err(error),
+                Err(error) => copied.errors.push(error),
+            }
+            if copied.errors.len() >= ERRORS_MAX {
+                return Err(ExitError::failed(format!(
+                    "stopped after {ERRORS_MAX} errors; the last: {}",
+                    copied.errors[ERRORS_MAX - 1]
+                )));
+            }
+            progress.show(&format!("{} files, {} MiB", copied.files, copied.bytes >> 20));
+        }
+    }
+
+    async fn copy(&self, Task { from, to, item, is_named, target }: &Task) -> CliResult<Done> {
+        match item.kind {
+            FileKind::Directory => {
+                if target.is_some_and(|target| target == item.ino) {
+                    return Err(ExitError::failed(format!("cannot copy {from} into itself, to {to}")));
+                }
+                if !is_named {
+                    self.make_directory(to, item, Links::Keep).await?;
+                }
+                let entries = self.entries(from).await?.into_iter();
+                let task = |(name, item): (Vec<u8>, Item)| Task {
+                    from: from.entry(&name),
+                    to: to.entry(&name),
+                    item,
+                    is_named: false,
+                    target: *target,
+                };
+                Ok(Done::Directory { entries: entries.map(task).collect() })
+            }
+            FileKind::File => Ok(Done::File { bytes: self.copy_file(from, to, item, *is_named).await? }),
+            FileKind::Symlink if self.recursive => {
+                self.copy_link(from, to).await?;
+                Ok(Done::File { bytes: 0 })
+            }
+            kind => {
+                let kind = crate::cli::files::kind(kind);
+                Err(ExitError::failed(format!("cannot copy {from}: is a {kind}, not a regular file")))
+            }
+        }
+    }
+
+    /// Returns the size.
+    async fn copy_file(&self, from: &Place, to: &Place, item: &Item, is_named: bool) -> CliResult<u64> {
+        let to = match to {
+            Place::Local(to) => return self.download(from, to, item, is_named).await,
+            Place::Tree(to) => to,
+        };
+        let target = Target::new(to, Expected::Anything, ExpiryChange::Clear)?.with_mode(self.new_mode(item.mode));
+        let put = match from {
+            Place::Local(path) => upload::put_file(self.tree, &target, Content::open(path)?).await,
+            Place::Tree(_) => match self.small_content(from, item).await? {
+                Some(content) => upload::put_file(self.tree, &target, content).await,
+                None => upload::put_shared(self.tree, &target, item.inode()).await,
+            },
+        };
+        let file = put.map_err(|error| error.into_exit_error("write", to))?;
+        if self.preserve {
+            self.set_in_tree(to, file.ino, item).await?;
+        }
+        Ok(file.size)
+    }
+
+    /// The content of a file in the tree, if it is so small that a copy costs less than sharing.
+    async fn small_content(&self, from: &Place, item: &Item) -> CliResult<Option<Content>> {
+        if item.size > COPIED_BYTES_MAX.into() {
+            return Ok(None);
+        }
+        let (ino, deadline) = (item.inode(), self.tree.deadline());
+        let read = self.tree.volume.read_as(ino, 0, COPIED_BYTES_MAX, Freshness::Linearizable, deadline).await;
+        let (head, bytes) = read.map_err(|failure| ExitError::call("read", from, &failure))?;
+        // It may have grown.
+        Ok((head.size == bytes.len() as u64).then(|| Content::of(bytes, from.to_string())))
+    }
+}
+
+enum Done {
+    File { bytes: u64 },
+    Directory { entries: Vec<Task> },
+}

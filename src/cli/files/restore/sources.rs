@@ -1,0 +1,149 @@
+//! The archives of a restore. A thread reads each, so that a slow or silent pipe delays nothing else.
+
+use crate::cli::archive::{Item, Kind, Member, Reader, Start};
+use crate::cli::args::RestoreArgs;
+use crate::cli::error::{CliResult, ExitError};
+use crate::cli::output::warn;
+use crate::cli::tree::own_credentials;
+use crate::cli::upload::Content;
+use crate::fs::AclKind;
+use crate::fs::syntax::{Virtual, virtual_name};
+use std::io::{IsTerminal, stdin};
+use std::path::Path;
+use tokio::sync::mpsc::{Receiver, channel};
+
+/// Items that are read ahead. Each has up to 1 MiB.
+const AHEAD: usize = 32;
+
+/// An opened archive.
+pub struct Source {
+    /// For messages.
+    pub name: String,
+    /// `None`: it is not a backup.
+    pub start: Option<Start>,
+    reader: Reader,
+}
+
+pub struct Items {
+    name: String,
+    received: Receiver<Result<Option<Item>, String>>,
+    is_backup: bool,
+    /// Attributes that were left out.
+    foreign: usize,
+}
+
+/// Open the archives, and check that each increment continues the one before.
+pub fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
+    let paths: Vec<_> = [&args.archive].into_iter().chain(&args.then).collect();
+    match paths.iter().filter(|path| **path == "-").count() {
+        2.. => {
+            return Err(ExitError::usage(
+                "only one archive can come from standard input: name the files of the others",
+            ));
+        }
+        1 if stdin().is_terminal() => {
+            return Err(ExitError::usage("an archive is not text: redirect the input, or name a file"));
+        }
+        _ => {}
+    }
+    let mut sources: Vec<Source> = Vec::new();
+    for path in paths {
+        let mut source = open(path)?;
+        source.reader.needs_all_files = args.replace;
+        if let Some(why) = misplaced(sources.last(), source.start.as_ref()) {
+            return Err(unusable(&source.name, &why));
+        }
+        sources.push(source);
+    }
+    Ok(sources)
+}
+
+fn open(path: &Path) -> CliResult<Source> {
+    let Content { source, name } = Content::open(path)?;
+    let reader = Reader::open(source).map_err(|why| unusable(&name, &why))?;
+    Ok(Source { name, start: reader.start.clone(), reader })
+}
+
+fn unusable(name: &str, why: &str) -> ExitError {
+    ExitError::failed(format!("cannot restore {name}: {why}"))
+}
+
+/// Why this archive cannot follow the one before.
+fn misplaced(last: Option<&Source>, next: Option<&Start>) -> Option<String> {
+    let increment = next.and_then(|next| Some((next, next.since?)));
+    match (last.map(|last| last.start.as_ref()), increment) {
+        (None, None) => None,
+        (None, Some((_, since))) => Some(format!(
+            "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
+        )),
+        (Some(_), None) => Some("it is no increment, and --then needs a backup that was made with --since".into()),
+        (Some(None), _) => Some("it is an increment, and the archive before it is no backup".into()),
+        (Some(Some(last)), Some((next, _))) if last.cluster != next.cluster || last.path != next.path => Some(format!(
+            "it is a backup of {} in cluster {}, and the one before is of {} in cluster {}",
+            next.path, next.cluster, last.path, last.cluster
+        )),
+        (Some(Some(last)), Some((next, since))) if since > last.entry || next.entry < last.entry => Some(format!(
+            "it has the changes from entry {since} to {}, and the archive before ends at entry {}",
+            next.entry, last.entry
+        )),
+        _ => None,
+    }
+}
+
+impl Source {
+    pub fn read(self) -> Items {
+        let (Source { name, start, mut reader }, (sender, received)) = (self, channel(AHEAD));
+        std::thread::spawn(move || {
+            loop {
+                let next = reader.next();
+                let is_last = !matches!(next, Ok(Some(_)));
+                if sender.blocking_send(next).is_err() || is_last {
+                    return;
+                }
+            }
+        });
+        Items { name, received, is_backup: start.is_some(), foreign: 0 }
+    }
+}
+
+impl Items {
+    /// `None`: the archive has ended, and was intact.
+    pub async fn next(&mut self) -> CliResult<Option<Item>> {
+        let next = self.received.recv().await.unwrap_or_else(|| Err("its reader has failed".into()));
+        let mut next = next.map_err(|why| unusable(&self.name, &why))?;
+        match &mut next {
+            Some(Item::Member(member, _)) if !self.is_backup => self.adapt(member),
+            None if self.foreign > 0 => {
+                warn(&format!("{} extended attributes of other systems were left out", self.foreign))
+            }
+            _ => {}
+        }
+        Ok(next)
+    }
+
+    /// Change a member of another program's archive as tar would when it extracts it into a mount.
+    fn adapt(&mut self, member: &mut Member) {
+        let user = own_credentials();
+        if user.uid != 0 {
+            (member.uid, member.gid) = (user.uid, user.gid);
+        }
+        if matches!(member.kind, Kind::Symlink { .. }) {
+            member.mode = 0o777;
+            member.xattrs.retain(|(name, _)| AclKind::named(name).is_none());
+        }
+        let before = member.xattrs.len();
+        member.xattrs.retain(|(name, _)| is_known(name));
+        self.foreign += before - member.xattrs.len();
+    }
+}
+
+/// Whether a mount has such attributes, and they describe a file. Others of the virtual ones would be executed.
+fn is_known(name: &[u8]) -> bool {
+    match virtual_name(name) {
+        Some(word) => matches!(Virtual::named(word), Some(Virtual::Expires | Virtual::DefaultTtl | Virtual::Quota)),
+        None => {
+            AclKind::named(name).is_some()
+                || ["user.", "trusted.", "security."].iter().any(|space| name.starts_with(space.as_bytes()))
+        }
+    }
+}

@@ -1,0 +1,114 @@
+//! The commands that restore one inode. They are sent as root, because they set any owner, and quotas.
+
+use crate::cli::tree::Tree;
+use crate::fs::syntax::{self, Virtual};
+use crate::fs::*;
+use crate::volume::Failure;
+use bytes::Bytes;
+use std::sync::Arc;
+
+#[derive(Clone)]
+pub struct Steps {
+    pub tree: Arc<Tree>,
+    /// All nodes know [`Command::Restore`]. Before that, the ordinary commands are used, which quotas judge.
+    pub is_known: bool,
+}
+
+impl Steps {
+    pub async fn submit(&self, command: Command) -> Result<Reply, Failure> {
+        self.submit_with(command, Bytes::new()).await
+    }
+
+    async fn submit_with(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
+        self.tree.volume.submit(Credentials { uid: 0, gid: 0 }, command, body, self.tree.deadline()).await
+    }
+
+    pub async fn make(
+        &self,
+        at: Place,
+        node: NewNode,
+        changes: AttributeChanges,
+        data: Bytes,
+    ) -> Result<Attributes, Failure> {
+        let (Place { parent, name }, length) = (at, data.len() as u32);
+        let (expected, expiry) = (Expected::Version(LogIndex(0)), ExpiryChange::Keep);
+        let command = match node {
+            _ if self.is_known => Command::Restore(RestoreStep::Make { parent, name, node, changes, length }),
+            NewNode::File => Command::Put { parent, name, expected, expiry, mode: 0, length },
+            _ => Command::Make { parent, name, node, mode: 0, umask: 0 },
+        };
+        let made = match self.submit_with(command, data).await? {
+            Reply::Attributes(made) => made,
+            other => return Err(Failure::Stopped(format!("unexpected kind of reply: {other:?}"))),
+        };
+        if !self.is_known {
+            self.set_attributes(made.ino, changes).await?;
+        }
+        Ok(made)
+    }
+
+    pub async fn write(&self, ino: Ino, offset: u64, data: Bytes) -> Result<(), Failure> {
+        let length = data.len() as u32;
+        let command = match self.is_known {
+            true => Command::Restore(RestoreStep::Write { ino, offset, length }),
+            false => Command::Write { ino, offset, length },
+        };
+        self.submit_with(command, data).await.map(drop)
+    }
+
+    pub async fn link(&self, ino: Ino, Place { parent, name }: Place) -> Result<(), Failure> {
+        let command = match self.is_known {
+            true => Command::Restore(RestoreStep::Link { ino, parent, name }),
+            false => Command::Link { ino, parent, name },
+        };
+        self.submit(command).await.map(drop)
+    }
+
+    pub async fn unlink(&self, Place { parent, name }: Place) -> Result<(), Failure> {
+        self.submit(Command::Unlink { parent, name, expected: None }).await.map(drop)
+    }
+
+    pub async fn set_attributes(&self, ino: Ino, changes: AttributeChanges) -> Result<(), Failure> {
+        self.submit(Command::SetAttributes { ino, changes }).await.map(drop)
+    }
+
+    /// All but the expiry. They must come after the owner and the content, whose changes remove capabilities.
+    pub async fn set_xattrs(&self, ino: Ino, xattrs: &[(Bytes, Bytes)]) -> Result<(), Failure> {
+        for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires)) {
+            let command = match AclKind::named(name) {
+                Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
+                None => syntax::set_attribute(ino, name, value, XattrMode::Any)?.0,
+            };
+            self.submit(command).await?;
+        }
+        Ok(())
+    }
+
+    /// Remove what a new directory has inherited.
+    pub async fn disinherit(&self, ino: Ino) -> Result<(), Failure> {
+        self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }).await?;
+        for kind in [AclKind::Access, AclKind::Default] {
+            self.submit(Command::SetAcl { ino, kind, acl: None, keep_setgid: true }).await?;
+        }
+        Ok(())
+    }
+}
+
+pub fn is_virtual(name: &[u8], which: Virtual) -> bool {
+    syntax::virtual_name(name).and_then(Virtual::named) == Some(which)
+}
+
+/// The expiry among these attributes. A backup has any Unix time there, also one that no user may set.
+pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal> {
+    let Some((_, value)) = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Expires)) else { return Ok(None) };
+    match std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()) {
+        Some(unix_seconds @ 1..) => Ok(Some(ExpiryChange::At { unix_seconds })),
+        _ => syntax::parse_expires(value).map(Some),
+    }
+}
+
+/// The quota among these attributes; without one, a quota without limits.
+pub fn quota(xattrs: &[(Bytes, Bytes)]) -> Result<Quota, Refusal> {
+    let found = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Quota));
+    found.map_or(Ok(Quota::default()), |(_, value)| syntax::parse_quota(value))
+}

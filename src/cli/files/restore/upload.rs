@@ -1,0 +1,387 @@
+//! Creates the members of archives below a hidden directory, many at a time.
+//!
+//! The names that were created are kept in memory. So members may come in any order, and the nodes are never asked for a path: no
+//! name in an archive can lead anywhere else. Each member is a [task](super::tasks). These rules order them:
+//!
+//! 1. A task waits until the inodes that it needs exist: its directory, and the file to which it links or writes.
+//! 2. A file gets its times after its data.
+//! 3. A name is removed after all earlier tasks on its inode have ended, and is used again by the task that has removed it.
+//! 4. Directories get their attributes after the last archive. Before that, these would be inherited, and the times would change.
+//! 5. Deadlines come last of all, because nothing may expire during the upload.
+
+use super::steps::{self, Steps};
+use super::tasks::{Failed, Tasks, Why};
+use crate::cli::archive::{Item, Kind, Listed, Member};
+use crate::cli::remove::remove_all;
+use crate::cli::tree::own_credentials;
+use crate::fs::syntax::Virtual;
+use crate::fs::*;
+use crate::limits::EXCHANGED_NAME_BYTES;
+use crate::volume::Failure;
+use bytes::Bytes;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use tokio::sync::SetOnce;
+use tokio_util::task::TaskTracker;
+
+pub const TOO_MANY_NAMES: &str =
+    "too many names are directly in the target and in the archive; restore it into a new directory";
+pub const ABOVE_QUOTA: &str =
+    "the archive holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
+
+/// The number of an inode, once it was created.
+type Created = Arc<SetOnce<Ino>>;
+
+/// The attributes of an inode.
+#[derive(Clone, Default)]
+pub struct Metadata {
+    pub changes: AttributeChanges,
+    pub xattrs: Vec<(Bytes, Bytes)>,
+}
+
+/// What the saved directory gets only when it is visible.
+pub struct Top {
+    pub quota: Quota,
+    pub expiry: Option<ExpiryChange>,
+    pub mtime: Option<TimeChange>,
+}
+
+/// More than this would be refused at the end.
+#[derive(Clone, Copy)]
+pub struct Budget {
+    /// Of the names directly in the target, as `fs::exchange` counts them.
+    pub name_bytes: usize,
+    pub files: u64,
+    pub bytes: u64,
+}
+
+pub struct Upload {
+    steps: Steps,
+    tasks: Tasks,
+    /// The first one is the hidden directory. Those that were removed stay here, as in `files`.
+    directories: Vec<Directory>,
+    files: Vec<File>,
+    /// The file whose data is being read.
+    open: Option<Open>,
+    budget: Option<Budget>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Entry {
+    Directory(usize),
+    /// Anything else.
+    File(usize),
+}
+
+struct Directory {
+    ino: Created,
+    path: Vec<u8>,
+    entries: HashMap<Box<[u8]>, Entry>,
+    metadata: Metadata,
+}
+
+struct File {
+    ino: Created,
+    last_task: u64,
+    bytes: u64,
+    expiry: Option<ExpiryChange>,
+}
+
+struct Open {
+    file: usize,
+    path: Vec<u8>,
+    metadata: Metadata,
+    writes: TaskTracker,
+}
+
+/// A name that a task is about to create.
+struct Vacancy {
+    parent: Created,
+    name: Name,
+    /// A file still has it.
+    is_taken: bool,
+}
+
+impl Metadata {
+    /// Of a directory that the archive does not describe.
+    pub fn of_new_directory() -> Metadata {
+        let Credentials { uid, gid } = own_credentials();
+        let changes =
+            AttributeChanges { mode: Some(0o755), uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
+        Metadata { changes, xattrs: Vec::new() }
+    }
+
+    fn of(member: &Member) -> Metadata {
+        let (mode, uid, gid) = (Some(member.mode), Some(member.uid), Some(member.gid));
+        let (atime, mtime) = (Some(TimeChange::To(member.atime)), Some(TimeChange::To(member.mtime)));
+        Metadata {
+            changes: AttributeChanges { mode, uid, gid, size: None, atime, mtime },
+            xattrs: member.xattrs.clone(),
+        }
+    }
+
+    async fn apply(&self, steps: &Steps, ino: Ino) -> Result<(), Failure> {
+        steps.set_attributes(ino, self.changes).await?;
+        steps.set_xattrs(ino, &self.xattrs).await
+    }
+}
+
+impl Vacancy {
+    async fn cleared(self, steps: &Steps) -> Result<Place, Failure> {
+        let place = Place { parent: *self.parent.wait().await, name: self.name };
+        if self.is_taken {
+            steps.unlink(place.clone()).await?;
+        }
+        Ok(place)
+    }
+}
+
+impl Upload {
+    /// `metadata`: what the hidden directory gets unless an archive describes it.
+    pub fn new(steps: Steps, hidden: Ino, metadata: Metadata, budget: Option<Budget>) -> Upload {
+        let top =
+            Directory { ino: Arc::new(SetOnce::from(hidden)), path: Vec::new(), entries: HashMap::new(), metadata };
+        Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, budget }
+    }
+
+    pub async fn add(&mut self, item: Item) -> Result<(), Failed> {
+        let (member, data) = match item {
+            Item::Data { offset, bytes } => return self.write(offset, bytes).await,
+            Item::Member(member, data) => (member, data),
+        };
+        self.close_file().await?;
+        let node = match &member.kind {
+            Kind::Directory { names } => {
+                let directory = self.directory(&member.path, true).await?;
+                self.directories[directory].metadata = Metadata::of(&member);
+                return self.keep_only(directory, names.as_deref()).await;
+            }
+            Kind::Link { to } => return self.link(&member.path, to).await,
+            Kind::File(_) => NewNode::File,
+            Kind::Symlink { target } => NewNode::Symlink { target: target.clone().into() },
+            Kind::Fifo => NewNode::Fifo,
+            Kind::CharDevice { rdev } => NewNode::CharDevice { rdev: *rdev },
+            Kind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
+        };
+        self.make(member, node, data).await
+    }
+
+    /// Wait until everything is created. The next archive then changes the tree.
+    pub async fn end_archive(&mut self) -> Result<(), Failed> {
+        self.close_file().await?;
+        self.tasks.wait_for_all().await
+    }
+
+    /// After the last archive: give the directories their attributes, and let files expire as they would have.
+    pub async fn finish(mut self) -> Result<Top, Failed> {
+        let (mut left, mut deadlines) = (vec![0], HashMap::new());
+        let Metadata { changes: AttributeChanges { mtime, .. }, xattrs: ref mut top } = self.directories[0].metadata;
+        let (quota, expiry) = (steps::quota(top).map_err(invalid(b""))?, steps::expiry(top).map_err(invalid(b""))?);
+        top.retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
+        while let Some(at) = left.pop() {
+            let Directory { ino, path, entries, metadata } = &mut self.directories[at];
+            let (ino, metadata, steps) = (*ino.wait().await, std::mem::take(metadata), self.steps.clone());
+            deadlines.extend(steps::expiry(&metadata.xattrs).map_err(invalid(path))?.map(|expiry| (ino, expiry)));
+            for entry in entries.values() {
+                match *entry {
+                    Entry::Directory(below) => left.push(below),
+                    Entry::File(file) => {
+                        deadlines.extend(self.files[file].ino.get().copied().zip(self.files[file].expiry))
+                    }
+                }
+            }
+            self.tasks.start(path.clone(), 0, async move { metadata.apply(&steps, ino).await }).await?;
+        }
+        self.tasks.wait_for_all().await?;
+        for (ino, expiry) in deadlines {
+            let steps = self.steps.clone();
+            self.tasks
+                .start(Vec::new(), 0, async move { steps.submit(Command::SetExpiry { ino, expiry }).await.map(drop) })
+                .await?;
+        }
+        self.tasks.wait_for_all().await?;
+        Ok(Top { quota, expiry, mtime })
+    }
+
+    // --- files
+
+    /// `data`: all of a file's content; `None`: it follows.
+    async fn make(&mut self, member: Member, node: NewNode, data: Option<Bytes>) -> Result<(), Failed> {
+        let (file, ino, mut metadata) = (self.files.len(), Created::default(), Metadata::of(&member));
+        let Member { path, kind, .. } = member;
+        let expiry = steps::expiry(&metadata.xattrs).map_err(invalid(&path))?;
+        let mut bytes = 0;
+        if let Kind::File(content) = kind {
+            bytes = content.data().iter().map(|data| data.length).sum();
+            if data.is_none() {
+                let later = Metadata { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
+                self.open = Some(Open { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
+                metadata.changes.size = Some(content.size);
+            }
+        }
+        self.files.push(File { ino: ino.clone(), last_task: 0, bytes, expiry });
+        let (vacancy, steps, data) = (self.name_file(&path, file).await?, self.steps.clone(), data.unwrap_or_default());
+        let length = data.len() + metadata.xattrs.iter().map(|(_, value)| value.len()).sum::<usize>();
+        let task = async move {
+            let made = steps.make(vacancy.cleared(&steps).await?, node, metadata.changes, data).await?.ino;
+            let _ = ino.set(made);
+            steps.set_xattrs(made, &metadata.xattrs).await
+        };
+        self.files[file].last_task = self.tasks.start(path, length, task).await?;
+        Ok(())
+    }
+
+    async fn write(&mut self, offset: u64, data: Bytes) -> Result<(), Failed> {
+        let Some(Open { file, path, writes, .. }) = &self.open else { return Ok(()) };
+        let (ino, steps, length) = (self.files[*file].ino.clone(), self.steps.clone(), data.len());
+        let task = writes.track_future(async move { steps.write(*ino.wait().await, offset, data).await });
+        self.tasks.start(path.clone(), length, task).await.map(drop)
+    }
+
+    async fn close_file(&mut self) -> Result<(), Failed> {
+        let Some(Open { file, path, metadata, writes }) = self.open.take() else { return Ok(()) };
+        let (ino, steps) = (self.files[file].ino.clone(), self.steps.clone());
+        writes.close();
+        let task = async move {
+            writes.wait().await;
+            metadata.apply(&steps, *ino.wait().await).await
+        };
+        self.files[file].last_task = self.tasks.start(path, 0, task).await?;
+        Ok(())
+    }
+
+    async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
+        let Some(Entry::File(file)) = self.find(to) else {
+            return Err(Failed::because(
+                path,
+                format!("it is a link to {}, and no such file comes before it", to.escape_ascii()),
+            ));
+        };
+        // tar writes a file that it was given twice as a link to itself.
+        if self.find(path) == Some(Entry::File(file)) {
+            return Ok(());
+        }
+        if to.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/")) {
+            return Err(Failed::because(path, "it is a link to a file in the directory that it replaces"));
+        }
+        let (vacancy, ino, steps) =
+            (self.name_file(path, file).await?, self.files[file].ino.clone(), self.steps.clone());
+        let task = async move { steps.link(*ino.wait().await, vacancy.cleared(&steps).await?).await };
+        self.files[file].last_task = self.tasks.start(path.into(), 0, task).await?;
+        Ok(())
+    }
+
+    // --- names
+
+    fn find(&self, path: &[u8]) -> Option<Entry> {
+        path.split(|byte| *byte == b'/').try_fold(Entry::Directory(0), |at, name| match at {
+            Entry::Directory(directory) => self.directories[directory].entries.get(name).copied(),
+            Entry::File(_) => None,
+        })
+    }
+
+    async fn name_file(&mut self, path: &[u8], file: usize) -> Result<Vacancy, Failed> {
+        let above = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
+        let parent = self.directory(&path[..above], false).await?;
+        self.name(parent, path, Entry::File(file)).await
+    }
+
+    /// The directory at this path. It is created, with those above it. `replaces`: even if a file has that path.
+    async fn directory(&mut self, path: &[u8], replaces: bool) -> Result<usize, Failed> {
+        let (mut at, mut end) = (0, 0);
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            end += usize::from(end > 0) + name.len();
+            at = match self.directories[at].entries.get(name) {
+                Some(Entry::Directory(below)) => *below,
+                Some(Entry::File(_)) if !replaces || end < path.len() => {
+                    return Err(Failed::because(
+                        &path[..end],
+                        "it is a file or a symbolic link, and the archive has names below it",
+                    ));
+                }
+                _ => self.make_directory(at, &path[..end]).await?,
+            };
+        }
+        Ok(at)
+    }
+
+    async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
+        let (directory, ino, metadata) = (self.directories.len(), Created::default(), Metadata::of_new_directory());
+        self.directories.push(Directory { ino: ino.clone(), path: path.into(), entries: HashMap::new(), metadata });
+        let (vacancy, steps) = (self.name(parent, path, Entry::Directory(directory)).await?, self.steps.clone());
+        let task = async move {
+            let made = steps
+                .make(vacancy.cleared(&steps).await?, NewNode::Directory, AttributeChanges::default(), Bytes::new())
+                .await?;
+            let _ = ino.set(made.ino);
+            Ok(())
+        };
+        self.tasks.start(path.into(), 0, task).await?;
+        Ok(directory)
+    }
+
+    /// Give the last name of this path to an entry.
+    async fn name(&mut self, parent: usize, path: &[u8], entry: Entry) -> Result<Vacancy, Failed> {
+        let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
+        let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
+        let old = self.directories[parent].entries.insert(name.into(), entry);
+        if old.is_some() {
+            self.budget = None;
+        }
+        self.spend(parent, name, entry).map_err(|why| Failed::because(path, why))?;
+        self.vacate(parent, valid, old).await
+    }
+
+    /// Wait until the old entry of a name may be removed. A directory is removed here, with its content.
+    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Entry>) -> Result<Vacancy, Failed> {
+        let parent = self.directories[parent].ino.clone();
+        match old {
+            None => {}
+            Some(Entry::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
+            Some(Entry::Directory(directory)) => {
+                self.tasks.wait_for_all().await?;
+                let (Directory { ino, path, .. }, tree) = (&self.directories[directory], &self.steps.tree);
+                let removed = async {
+                    let entry = DirectoryEntry {
+                        name: name.clone(),
+                        cookie: 0,
+                        attributes: tree.attributes(*ino.wait().await).await?,
+                    };
+                    remove_all(tree, *parent.wait().await, &entry).await
+                };
+                removed.await.map_err(|failure| Failed { path: path.clone(), why: Why::Call(failure) })?;
+            }
+        }
+        Ok(Vacancy { parent, name, is_taken: matches!(old, Some(Entry::File(_))) })
+    }
+
+    /// An increment lists the names of a directory. All others were deleted.
+    async fn keep_only(&mut self, directory: usize, names: Option<&[Listed]>) -> Result<(), Failed> {
+        let Some(names) = names else { return Ok(()) };
+        let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
+        let deleted: Vec<_> =
+            self.directories[directory].entries.extract_if(|name, _| !kept.contains(&name[..])).collect();
+        for (name, old) in deleted.into_iter().filter_map(|(name, old)| Some((Name::new(&name).ok()?, old))) {
+            let (vacancy, steps) = (self.vacate(directory, name, Some(old)).await?, self.steps.clone());
+            let path = self.directories[directory].path.clone();
+            self.tasks.start(path, 0, async move { vacancy.cleared(&steps).await.map(drop) }).await?;
+        }
+        Ok(())
+    }
+
+    fn spend(&mut self, parent: usize, name: &[u8], entry: Entry) -> Result<(), &'static str> {
+        let Some(Budget { name_bytes, files, bytes }) = &mut self.budget else { return Ok(()) };
+        if parent == 0 {
+            *name_bytes = name_bytes.checked_sub(name.len() + EXCHANGED_NAME_BYTES).ok_or(TOO_MANY_NAMES)?;
+        }
+        if let Entry::File(file) = entry {
+            *bytes = bytes.checked_sub(self.files[file].bytes).ok_or(ABOVE_QUOTA)?;
+        }
+        *files = files.checked_sub(1).ok_or(ABOVE_QUOTA)?;
+        Ok(())
+    }
+}
+
+fn invalid(path: &[u8]) -> impl Fn(Refusal) -> Failed + '_ {
+    |_| Failed::because(path, "its expiry or its quota is invalid")
+}

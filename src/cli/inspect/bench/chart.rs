@@ -1,0 +1,86 @@
+//! The results as a bar chart.
+
+use super::report::{Report, number};
+use std::fmt::Write;
+
+const WIDTH: f64 = 900.0;
+const BARS_LEFT: f64 = 240.0;
+const BARS_WIDTH: f64 = 500.0;
+const BAR_HEIGHT: f64 = 16.0;
+const HEAD_HEIGHT: f64 = 60.0;
+const COLORS: [&str; 2] = ["#2563eb", "#d97706"];
+/// Powers of ten.
+const SCALE: [&str; 8] = ["1", "10", "100", "1,000", "10,000", "100,000", "1 M", "10 M"];
+const DECADES: f64 = (SCALE.len() - 1) as f64;
+
+/// The scale is logarithmic, because some operations are a thousand times as fast as others.
+pub fn svg(report: &Report) -> String {
+    let row_height = BAR_HEIGHT * report.directories.len() as f64 + 12.0;
+    let height = HEAD_HEIGHT + row_height * report.operations.len() as f64 + 30.0;
+    let mut svg = format!(
+        "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {height}\" font-family=\"sans-serif\" font-size=\"13\">\n\
+         <rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>\n"
+    );
+    for (number, directory) in report.directories.iter().enumerate() {
+        let (left, color) = (20.0 + 430.0 * number as f64, COLORS[number % 2]);
+        let _ = writeln!(svg, "<rect x=\"{left}\" y=\"14\" width=\"12\" height=\"12\" fill=\"{color}\"/>");
+        text(&mut svg, left + 18.0, 25.0, "start", directory);
+    }
+    for (decade, label) in (0..).zip(SCALE) {
+        let x = BARS_LEFT + BARS_WIDTH * f64::from(decade) / DECADES;
+        let bottom = height - 24.0;
+        let _ = writeln!(svg, "<line x1=\"{x}\" x2=\"{x}\" y1=\"{HEAD_HEIGHT}\" y2=\"{bottom}\" stroke=\"#ddd\"/>");
+        text(&mut svg, x, height - 8.0, "middle", label);
+    }
+    for (row, figure) in report.operations.iter().enumerate() {
+        let top = HEAD_HEIGHT + row_height * row as f64;
+        text(&mut svg, BARS_LEFT - 8.0, top + 13.0, "end", figure.name);
+        for (bar, &rate) in figure.per_second.iter().enumerate() {
+            let (y, length) = (top + BAR_HEIGHT * bar as f64, BARS_WIDTH * rate.log10().clamp(0.02, DECADES) / DECADES);
+            let (height, color) = (BAR_HEIGHT - 2.0, COLORS[bar % 2]);
+            let _ = writeln!(
+                svg,
+                "<rect x=\"{BARS_LEFT}\" y=\"{y}\" width=\"{length:.1}\" height=\"{height}\" fill=\"{color}\"/>"
+            );
+            let label = format!("{} {}/s", number(rate), figure.unit);
+            text(&mut svg, BARS_LEFT + length + 6.0, y + 12.0, "start", &label);
+        }
+    }
+    svg + "</svg>\n"
+}
+
+fn text(svg: &mut String, x: f64, y: f64, anchor: &str, words: &str) {
+    let _ = writeln!(svg, "<text x=\"{x:.1}\" y=\"{y:.1}\" text-anchor=\"{anchor}\">{}</text>", escaped(words));
+}
+
+/// Names of directories may contain markup. XML has no way to write most control characters.
+fn escaped(text: &str) -> String {
+    let mut escaped = String::new();
+    for character in text.chars() {
+        match character {
+            '&' => escaped.push_str("&amp;"),
+            '<' => escaped.push_str("&lt;"),
+            '>' => escaped.push_str("&gt;"),
+            '"' => escaped.push_str("&quot;"),
+            '\'' => escaped.push_str("&#39;"),
+            _ if character.is_control() => escaped.push('\u{fffd}'),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cli::inspect::bench::report::{Figure, Machine};
+
+    #[test]
+    fn names_of_directories_stay_text_in_the_chart() {
+        let figure = Figure { name: "lstat", unit: "files", per_second: vec![10.0, 100_000.0] };
+        let machine = Machine { disk_sync_ms: None, round_trip_ms: Default::default() };
+        let directories = vec!["<script>&\"'".into(), "b".into()];
+        let svg = svg(&Report { directories, operations: vec![figure], machine });
+        assert!(svg.contains("&lt;script&gt;&amp;&quot;&#39;") && !svg.contains("<script"), "{svg}");
+    }
+}

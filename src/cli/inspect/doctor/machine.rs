@@ -1,0 +1,134 @@
+//! The checks of this machine. They may block.
+
+use super::finding::{Check, Finding};
+use crate::cli::mount::points::{Health, check_fuse, health};
+use crate::fuse::{kernel, table};
+use crate::net::Keys;
+use crate::net::keys::valid_for;
+use crate::node::{OPEN_FILES_WANTED, memory};
+use rustix::fs::{Mode, OFlags, fdatasync, open, statvfs};
+use rustix::io::write;
+use rustix::process::{Resource, getrlimit};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// A node keeps 128 MiB in reserve and writes snapshots. With less than this it refuses changes soon.
+const SPACE_MIN_BYTES: u64 = 1 << 30;
+/// An expired certificate ends all connections. This leaves time to plan the replacement.
+const KEYS_VALID_MIN: Duration = Duration::from_secs(60 * 24 * 3600);
+/// Every change waits for a sync on a majority of the nodes. SSDs need 0.1 to 5 ms, hard disks about 10 ms.
+const SYNC_MAX: Duration = Duration::from_millis(20);
+/// The median of so many syncs counts, because other programs use the disk as well.
+const SYNCS: usize = 15;
+const SYNC_BYTES: usize = 4096;
+
+pub fn disk_space(data: &Path) -> Finding {
+    let check = Check::DiskSpace;
+    let free = match statvfs(data) {
+        Ok(disk) => disk.f_bavail * disk.f_frsize,
+        Err(why) => return check.skipped(format!("cannot read {}: {why}", data.display())),
+    };
+    let found = format!("{:.1} GB free for {}", free as f64 / 1e9, data.display());
+    check.judge(free >= SPACE_MIN_BYTES, found, "make room on this disk, or move the data directory to a larger one")
+}
+
+/// The time of a sync in the data directory, with a file that has no name.
+pub fn disk_sync(data: &Path) -> Finding {
+    let check = Check::DiskSync;
+    let times = match sync_times(data) {
+        Ok(times) => times,
+        Err(why) => return check.skipped(format!("cannot write a file without a name in {}: {why}", data.display())),
+    };
+    let median = times[times.len() / 2];
+    let found = format!("{:.1} ms for a disk sync in {}", median.as_secs_f64() * 1e3, data.display());
+    check.judge(
+        median <= SYNC_MAX,
+        found,
+        "every change waits for this: use a faster disk, or one that other programs do not load",
+    )
+}
+
+fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
+    let file = open(data, OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC, Mode::RUSR | Mode::WUSR)?;
+    let mut times = Vec::new();
+    for _ in 0..SYNCS {
+        let begun = Instant::now();
+        write(&file, &[0; SYNC_BYTES])?;
+        fdatasync(&file)?;
+        times.push(begun.elapsed());
+    }
+    times.sort_unstable();
+    Ok(times)
+}
+
+/// The hard limit, which a node raises its own limit to.
+pub fn open_files() -> Finding {
+    let limit = getrlimit(Resource::Nofile).maximum;
+    let found = limit.map_or("no limit".into(), |files| format!("a process may open {files} files"));
+    let advice =
+        format!("a node needs {OPEN_FILES_WANTED}: set LimitNOFILE=524288 in its service, or raise `ulimit -Hn`");
+    Check::OpenFiles.judge(limit.is_none_or(|files| files >= OPEN_FILES_WANTED), found, &advice)
+}
+
+pub fn keys(directory: Option<&Path>) -> Finding {
+    let check = Check::Keys;
+    let Some(directory) = directory else { return check.skipped("no keys: name their directory with --tls") };
+    // This also finds keys that others can read.
+    let keys = match Keys::load(directory) {
+        Ok(keys) => keys,
+        Err(why) => return check.bad(why.to_string(), "without valid keys, this machine cannot connect to the nodes"),
+    };
+    let (role, shown, days) = (keys.role(), directory.display(), KEYS_VALID_MIN.as_secs() / 86_400);
+    match valid_for(directory, KEYS_VALID_MIN) {
+        Ok(()) => {
+            check.good(format!("the keys of a {role} in {shown} are private, and valid for more than {days} days"))
+        }
+        Err(why) => check.bad(
+            format!("the keys in {shown} expire within {days} days: {why}"),
+            "replace them, and those of the other machines (docs/keys.md)",
+        ),
+    }
+}
+
+pub fn mounts() -> Vec<Finding> {
+    let check = Check::Mounts;
+    let ours: Vec<_> = table::mounts().into_iter().filter(|mount| mount.is_ours()).collect();
+    if ours.is_empty() {
+        return vec![check.good("none on this machine")];
+    }
+    // At the same time: each may take some seconds.
+    std::thread::scope(|scope| {
+        let judged: Vec<_> = ours.iter().map(|mount| scope.spawn(|| judge_mount(&mount.path))).collect();
+        judged.into_iter().filter_map(|judged| judged.join().ok()).collect()
+    })
+}
+
+fn judge_mount(path: &Path) -> Finding {
+    let (check, shown) = (Check::Mounts, path.display());
+    match health(path) {
+        Health::Responds => check.good(format!("{shown} responds")),
+        Health::Dead => check.bad(
+            format!("the process that served {shown} has ended"),
+            format!("run `keelfs umount {shown}`, and mount it again"),
+        ),
+        Health::Silent => check.bad(
+            format!("{shown} does not respond"),
+            "programs there wait: see `keelfs status`, and the log of the mount",
+        ),
+    }
+}
+
+pub fn fuse() -> Vec<Finding> {
+    let check = Check::Fuse;
+    let missing = check_fuse().err().map(|why| check.bad("mounts are not possible", why.message));
+    let warnings = kernel::warnings().into_iter().map(|warning| check.bad("the kernel limits mounts", warning));
+    let found: Vec<_> = missing.into_iter().chain(warnings).collect();
+    if found.is_empty() { vec![check.good("the kernel supports all that mounts need")] } else { found }
+}
+
+/// Linux ends processes when memory runs out, and a node is often the largest one.
+pub fn memory() -> Finding {
+    let Some(limit) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
+    let found = format!("{} of {} MiB are in use", limit.used >> 20, limit.bytes >> 20);
+    Check::Memory.judge(!limit.is_close(false), found, "end other programs, or give the machine more memory")
+}

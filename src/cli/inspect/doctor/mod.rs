@@ -1,0 +1,105 @@
+//! `keelfs doctor`: what to change on this machine and its connections, the most important first.
+//!
+//! Each check is a function that compares what it finds with a threshold. The thresholds and their reasons are constants beside the
+//! checks. The verb changes nothing, connects to no other nodes than those that the user names, and ends within ten seconds.
+//!
+//! Deliberately absent: the state of the cluster as a whole, which `keelfs status` and `keelfs check` show.
+
+mod finding;
+mod machine;
+mod nodes;
+
+use crate::cli::args::{DoctorArgs, RemoteArgs};
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::node::keys;
+use crate::cli::output::{Output, columns, for_stdout};
+use crate::cli::remote::Remote;
+use crate::cli::remote::local::Local;
+use finding::{Check, Finding};
+use futures_util::future::join_all;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// The time limit of each check. All run at the same time, but those of the connections need the addresses of the nodes first.
+const CHECK_TIME: Duration = Duration::from_secs(4);
+
+/// `keelfs doctor`
+pub async fn doctor(args: DoctorArgs, output: Output) -> CliResult {
+    let local = Local::of(&args.local)?;
+    let data = Some(local.data.clone()).filter(|data| args.local.data.is_some() || data.exists());
+    let keys = keys::directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
+    let (machine, connections) = tokio::join!(check_machine(data, keys), check_connections(args.remote, local));
+    let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
+    findings.sort_by_key(|finding| (finding.change.is_none(), finding.skipped, finding.check));
+    output.show(&findings, || text(&findings))?;
+    match findings.iter().filter(|finding| finding.change.is_some()).count() {
+        0 => output.print_text("\nnothing needs a change"),
+        1 => Err(ExitError::failed("one thing needs a change")),
+        many => Err(ExitError::failed(format!("{many} things need a change"))),
+    }
+}
+
+type LocalCheck = (Check, Box<dyn FnOnce() -> Vec<Finding> + Send>);
+
+/// Each check gets a thread, because a disk or a mount may not respond.
+async fn check_machine(data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Finding> {
+    let with_data = |check: Check, run: fn(&Path) -> Finding| -> LocalCheck {
+        let data = data.clone();
+        let none = "no data directory of a node: name it with --data";
+        (check, Box::new(move || vec![data.map_or_else(|| check.skipped(none), |data| run(&data))]))
+    };
+    let checks: [LocalCheck; 7] = [
+        with_data(Check::DiskSpace, machine::disk_space),
+        with_data(Check::OpenFiles, |_| machine::open_files()),
+        with_data(Check::DiskSync, machine::disk_sync),
+        (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
+        (Check::Mounts, Box::new(machine::mounts)),
+        (Check::Fuse, Box::new(machine::fuse)),
+        (Check::Memory, Box::new(|| vec![machine::memory()])),
+    ];
+    let results = checks.into_iter().map(async |(check, run)| {
+        match timeout(CHECK_TIME, tokio::task::spawn_blocking(run)).await {
+            Ok(Ok(findings)) => findings,
+            Ok(Err(why)) => vec![check.skipped(format!("the check failed: {why}"))],
+            Err(_) => vec![check.bad(
+                format!("no result within {CHECK_TIME:?}"),
+                "the kernel does not respond: look for errors of a disk or a mount with `dmesg`",
+            )],
+        }
+    });
+    join_all(results).await.concat()
+}
+
+async fn check_connections(args: RemoteArgs, local: Local) -> Vec<Finding> {
+    // This may look up names.
+    let remote =
+        match timeout(CHECK_TIME, tokio::task::spawn_blocking(move || Remote::with_own_keys(&args, &local))).await {
+            Ok(Ok(remote)) => remote,
+            _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
+        };
+    let remote = match remote {
+        Ok(remote) => remote,
+        Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],
+        Err(why) => return vec![Check::Nodes.bad(why.message, "solve this first: no connection could be checked")],
+    };
+    let probes = nodes::probe_all(&remote, CHECK_TIME).await;
+    let findings =
+        [nodes::reached(&probes), nodes::keys(&probes), nodes::space(&probes), nodes::clocks(&probes)].concat();
+    findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).collect()
+}
+
+fn text(findings: &[Finding]) -> String {
+    let changes = findings.iter().filter_map(|finding| Some((finding, finding.change.as_ref()?)));
+    let changes = changes.enumerate().map(|(number, (finding, change))| {
+        let found = for_stdout(finding.found.as_bytes());
+        format!("{}. {}: {found}\n   {}\n", number + 1, finding.check.name(), for_stdout(change.as_bytes()))
+    });
+    let others = findings.iter().filter(|finding| finding.change.is_none());
+    let rows = others.map(|finding| {
+        let state = if finding.skipped { "not checked" } else { "good" };
+        [finding.check.name().to_string(), state.into(), for_stdout(finding.found.as_bytes())]
+    });
+    let table = columns(["CHECK", "RESULT", "FOUND"], rows.collect());
+    changes.chain([table]).collect::<Vec<_>>().join("\n")
+}

@@ -1,0 +1,165 @@
+//! The checks of the connections to the nodes that the user has named.
+
+use super::finding::{Check, Finding};
+use crate::cli::remote::Remote;
+use crate::cli::remote::clusters::Survey;
+use crate::monitor::health::{NodeReport, Problem, Severity, setup};
+use crate::net::NodeId;
+use crate::volume::NodeStatus;
+use futures_util::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// The leader's clock gives files their times, and programs such as `make` and `rsync` compare them with those of this machine.
+const CLOCK_MAX: Duration = Duration::from_millis(500);
+/// A change takes up to three round trips in sequence.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
+/// The fastest of so many round trips counts: the others waited for something else.
+const ROUND_TRIPS: usize = 5;
+
+/// What one node reported.
+pub struct Probe {
+    address: SocketAddr,
+    /// `Err`: why there was no response.
+    status: Result<NodeStatus, String>,
+    members: BTreeSet<NodeId>,
+    round_trip: Duration,
+    clock: Option<Clock>,
+    metrics: Option<String>,
+}
+
+/// The clock of a node, compared with that of this machine.
+#[derive(Clone, Copy)]
+struct Clock {
+    /// Positive: the node is ahead.
+    ahead_seconds: f64,
+    /// Half of the round trip.
+    error: Duration,
+}
+
+pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
+    let deadline = remote.deadline().min(Instant::now() + limit);
+    join_all(remote.nodes().iter().map(|address| probe(remote, *address, deadline))).await
+}
+
+async fn probe(remote: &Remote, address: SocketAddr, deadline: Instant) -> Probe {
+    let status = remote.status_of(address, deadline).await;
+    let mut probe =
+        Probe { address, status, members: BTreeSet::new(), round_trip: Duration::MAX, clock: None, metrics: None };
+    let Ok(status) = &probe.status else { return probe };
+    // It is connected now.
+    probe.metrics = remote.client().metrics_of(status.node, address, deadline).await;
+    probe.members = remote.members_at(address, deadline).await.into_keys().collect();
+    for _ in 0..ROUND_TRIPS {
+        let (begun, sent) = (Instant::now(), SystemTime::now());
+        let clock = remote.clock_of(address, deadline).await;
+        let round_trip = begun.elapsed();
+        if round_trip < probe.round_trip {
+            probe.round_trip = round_trip;
+            probe.clock = clock.map(|clock| compare(clock, sent, round_trip));
+        }
+    }
+    probe
+}
+
+/// The node read its clock after about half of the round trip.
+fn compare(node: Duration, sent: SystemTime, round_trip: Duration) -> Clock {
+    let here = sent.duration_since(UNIX_EPOCH).unwrap_or_default() + round_trip / 2;
+    Clock { ahead_seconds: node.as_secs_f64() - here.as_secs_f64(), error: round_trip / 2 }
+}
+
+fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
+    probes.iter().filter_map(|probe| Some((probe, probe.status.as_ref().ok()?)))
+}
+
+/// Whether all nodes respond, and whether all members were named.
+pub fn reached(probes: &[Probe]) -> Vec<Finding> {
+    let check = Check::Nodes;
+    let silent = probes.iter().filter_map(|probe| {
+        let why = probe.status.as_ref().err()?;
+        let advice = "start the node there, or correct its address, or open its port in the firewall";
+        Some(check.bad(format!("no connection to {}: {why}", probe.address), advice))
+    });
+    let mut findings: Vec<Finding> = silent.collect();
+    let mut survey = Survey::default();
+    responding(probes)
+        .for_each(|(probe, status)| survey.clusters.entry(status.cluster).or_default().push(probe.address));
+    let mixed = survey.choose().map_or_else(|error| Some(error.message), |chosen| chosen?.1);
+    findings.extend(mixed.map(|mixed| check.bad(mixed, "correct the list of nodes, on all machines")));
+    let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
+    let members: BTreeSet<NodeId> = probes.iter().flat_map(|probe| probe.members.iter().copied()).collect();
+    if findings.is_empty() {
+        findings.push(check.good(format!("{} respond", nodes(&reached))));
+        let others: BTreeSet<NodeId> = members.difference(&reached).copied().collect();
+        if !others.is_empty() {
+            findings.push(check.skipped(format!("{}: name all nodes with --node", nodes(&others))));
+        }
+    }
+    findings
+}
+
+/// Nodes that accept other keys than the rest.
+pub fn keys(probes: &[Probe]) -> Vec<Finding> {
+    let report = |(probe, status): (&Probe, &NodeStatus)| {
+        Some(NodeReport::of(status.node, probe.address, Ok(status.clone())).with_metrics(probe.metrics.as_ref()?))
+    };
+    let reports: Vec<NodeReport> = responding(probes).filter_map(report).collect();
+    let warnings = setup(&reports).into_iter().filter(|problem| problem.severity == Severity::Warning);
+    let found = warnings.map(|Problem { node, what, advice, .. }| {
+        Check::Keys.bad(node.map(|node| format!("node {node}: ")).unwrap_or_default() + &what, advice)
+    });
+    found.collect()
+}
+
+/// Full disks of the nodes. They refuse changes.
+pub fn space(probes: &[Probe]) -> Vec<Finding> {
+    let full = responding(probes).filter(|(_, status)| status.replica.storage_full);
+    let found = full.map(|(_, status)| {
+        Check::DiskSpace
+            .bad(format!("the disk of node {} is full", status.node), "make room there, or delete files of the tree")
+    });
+    found.collect()
+}
+
+pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
+    let check = Check::Clock;
+    let clocks: Vec<_> = responding(probes).filter_map(|(probe, status)| Some((status.node, probe.clock?))).collect();
+    let is_off = |clock: &Clock| clock.ahead_seconds.abs() > (CLOCK_MAX + clock.error).as_secs_f64();
+    let off = clocks.iter().filter(|(_, clock)| is_off(clock)).map(|(node, clock)| {
+        let how = if clock.ahead_seconds > 0.0 { "ahead of" } else { "behind" };
+        let found =
+            format!("the clock of node {node} is {:.1} s {how} that of this machine", clock.ahead_seconds.abs());
+        check.bad(found, "synchronise the clocks of all machines, with chrony or systemd-timesyncd")
+    });
+    let found: Vec<Finding> = off.collect();
+    match (found.is_empty(), clocks.is_empty()) {
+        (false, _) => found,
+        (true, true) => {
+            vec![check.skipped("no node reported its time: they do not respond, or run an earlier release")]
+        }
+        (true, false) => vec![check.good(format!("the nodes differ by less than {CLOCK_MAX:?} from this machine"))],
+    }
+}
+
+pub fn round_trips(probes: &[Probe]) -> Option<Finding> {
+    let (probe, status) = responding(probes).max_by_key(|(probe, _)| probe.round_trip)?;
+    let found = format!("{:.1} ms to node {}, the farthest", probe.round_trip.as_secs_f64() * 1e3, status.node);
+    let advice = "every change waits for several round trips: use nodes in one place, or a better network";
+    Some(Check::RoundTrips.judge(probe.round_trip <= ROUND_TRIP_MAX, found, advice))
+}
+
+pub fn versions(probes: &[Probe]) -> Option<Finding> {
+    let mut versions: BTreeMap<&str, BTreeSet<NodeId>> = BTreeMap::new();
+    for (_, status) in responding(probes) {
+        versions.entry(&status.version).or_default().insert(status.node);
+    }
+    let found: Vec<_> = versions.iter().map(|(version, which)| format!("{version} on {}", nodes(which))).collect();
+    let advice = "complete the upgrade: some features wait until all nodes run the same release";
+    (!found.is_empty()).then(|| Check::Versions.judge(found.len() == 1, found.join(", "), advice))
+}
+
+fn nodes(which: &BTreeSet<NodeId>) -> String {
+    let list: Vec<_> = which.iter().map(NodeId::to_string).collect();
+    format!("{} {}", if list.len() == 1 { "node" } else { "nodes" }, list.join(", "))
+}

@@ -1,0 +1,130 @@
+//! `keelfs locks`: who holds or waits for which lock, on which file.
+
+use crate::cli::args::LocksArgs;
+use crate::cli::error::{CliResult, ExitError};
+use crate::cli::inspect::sessions::{self, cannot_list};
+use crate::cli::output::{Output, columns, for_stdout, hex};
+use crate::cli::remote::Remote;
+use crate::cli::tree::{Tree, unexpected};
+use crate::fs::{Answer, Ino, LockEntry, LockMode, LockOwner, LockRange, LockStanding, LockedFile, Query, SessionId};
+use crate::volume::Failure;
+use bytes::Bytes;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// How many locks are requested at a time.
+const STEP: u32 = 1000;
+
+/// The clients by their sessions.
+type Clients = BTreeMap<SessionId, String>;
+
+/// `keelfs locks`
+pub async fn locks(args: LocksArgs, output: Output) -> CliResult {
+    let tree = Tree::connect(&Remote::new(&args.remote)?).await?;
+    let under = match &args.path {
+        None => Ino::ROOT,
+        Some(path) => {
+            let found = tree.resolve(path.as_bytes()).await;
+            found.map_err(|failure| ExitError::call("list the locks of", path, &failure))?.ino
+        }
+    };
+    let (files, clients) = all(&tree, under).await.map_err(|failure| cannot_list("locks", &failure))?;
+    output.show(&files.iter().map(|file| object(file, &clients)).collect::<Vec<_>>(), || match files.is_empty() {
+        true => "no locks".into(),
+        false => table(&files, &clients),
+    })
+}
+
+async fn all(tree: &Tree, under: Ino) -> Result<(Vec<LockedFile>, Clients), Failure> {
+    let (mut all, mut after) = (Vec::new(), Ino(0));
+    loop {
+        match tree.volume.query(Query::Locks { under, after, limit: STEP }, tree.deadline()).await? {
+            Answer::Locks { files, next } => {
+                all.extend(files);
+                let Some(next) = next else { break };
+                after = next;
+            }
+            other => return Err(unexpected(&other)),
+        }
+    }
+    let sessions = sessions::all(tree).await?;
+    Ok((all, sessions.into_iter().map(|entry| (entry.session, entry.label)).collect()))
+}
+
+/// A path is text if it can be, and else in hexadecimal, because JSON has only text.
+fn object(file: &LockedFile, clients: &Clients) -> Value {
+    let (text, binary): (Vec<&Bytes>, Vec<&Bytes>) =
+        file.paths.iter().partition(|path| std::str::from_utf8(path).is_ok());
+    let locks = file.locks.iter().map(|LockEntry { lock, standing }| {
+        json!({
+            "state": state(*standing), "mode": mode(lock.mode), "kind": kind(lock.owner),
+            "start": lock.range.start, "end": Some(lock.range.end).filter(|end| *end != u64::MAX),
+            "generation": if let LockStanding::Held { generation } = standing { Some(generation) } else { None },
+            "process": lock.pid, "session": lock.session.0, "client": clients.get(&lock.session),
+        })
+    });
+    json!({
+        "ino": file.ino.0, "names": file.names,
+        "paths": text.iter().map(|path| String::from_utf8_lossy(path)).collect::<Vec<_>>(),
+        "paths_hex": binary.iter().map(|path| hex(path)).collect::<Vec<_>>(),
+        "locks": locks.collect::<Vec<_>>(),
+    })
+}
+
+fn table(files: &[LockedFile], clients: &Clients) -> String {
+    let rows = files.iter().flat_map(|file| file.locks.iter().map(|entry| row(file, entry, clients)));
+    columns(["FILE", "STATE", "MODE", "KIND", "BYTES", "PROCESS", "CLIENT"], rows.collect())
+}
+
+fn row(file: &LockedFile, LockEntry { lock, standing }: &LockEntry, clients: &Clients) -> [String; 7] {
+    let client = clients.get(&lock.session).map(|label| for_stdout(label.as_bytes()));
+    [
+        name(file),
+        state(*standing).into(),
+        mode(lock.mode).into(),
+        kind(lock.owner).into(),
+        range(lock.range),
+        lock.pid.to_string(),
+        client.unwrap_or_else(|| format!("session {}", lock.session.0)),
+    ]
+}
+
+/// One of the file's paths, and how many other names it has.
+fn name(file: &LockedFile) -> String {
+    match (file.paths.first(), file.names) {
+        (Some(path), ..=1) => for_stdout(path),
+        (Some(path), names) => format!("{} (1 of {names} names)", for_stdout(path)),
+        (None, 0) => format!("<deleted, inode {}>", file.ino.0),
+        (None, _) => format!("<inode {}>", file.ino.0),
+    }
+}
+
+/// `-` for the whole file. The last byte is included.
+fn range(LockRange { start, end }: LockRange) -> String {
+    match (start, end) {
+        (0, u64::MAX) => "-".into(),
+        (start, u64::MAX) => format!("{start}-"),
+        (start, end) => format!("{start}-{end}"),
+    }
+}
+
+fn state(standing: LockStanding) -> &'static str {
+    match standing {
+        LockStanding::Held { .. } => "held",
+        LockStanding::Waiting | LockStanding::Gone => "waiting",
+    }
+}
+
+fn mode(mode: LockMode) -> &'static str {
+    match mode {
+        LockMode::Shared => "shared",
+        LockMode::Exclusive | LockMode::Unlock => "exclusive",
+    }
+}
+
+fn kind(owner: LockOwner) -> &'static str {
+    match owner {
+        LockOwner::Posix(_) => "fcntl",
+        LockOwner::Flock(_) => "flock",
+    }
+}

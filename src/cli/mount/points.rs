@@ -1,0 +1,226 @@
+//! Mount points: what is mounted on them, how to prepare them and how to unmount.
+//!
+//! Only mounts of type `fuse.keelfs` are ever unmounted. Mounts of other file systems are never changed.
+
+use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::mount::guard::{MountPoint, is_closed};
+use crate::cli::output::warn;
+use crate::fuse::table::{is_automounted, mounted_at};
+use rustix::fs::{Access, AtFlags, CWD, StatxFlags, access, statx};
+use rustix::mount::{UnmountFlags, unmount};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::mpsc;
+use std::time::Duration;
+
+const DEVICE: &str = "/dev/fuse";
+/// How long a mount may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What is mounted on exactly this path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Found {
+    Nothing,
+    Ours,
+    Foreign,
+}
+
+/// `path` must be absolute and without symlinks. The path itself is not accessed, because a dead mount would fail with ENOTCONN.
+pub fn found(path: &Path) -> Found {
+    match mounted_at(path) {
+        None => Found::Nothing,
+        Some(mount) if mount.is_ours() => Found::Ours,
+        Some(_) => Found::Foreign,
+    }
+}
+
+/// The absolute path, without symlinks. A mount at the path is not accessed: it may be dead, or wait for its cluster.
+pub fn absolute(path: &Path) -> CliResult<PathBuf> {
+    let what = || format!("cannot find {}", path.display());
+    let path = std::path::absolute(path).context(what)?;
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+        return path.canonicalize().context(what);
+    };
+    let at = parent.canonicalize().context(what)?.join(name);
+    match found(&at) {
+        Found::Nothing => Ok(at.canonicalize().unwrap_or(at)),
+        Found::Ours | Found::Foreign => Ok(at),
+    }
+}
+
+/// Whether a mount responds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    Responds,
+    /// The process that served it has ended (ENOTCONN).
+    Dead,
+    /// It did not respond in time: its process is paused, or the cluster has no majority.
+    Silent,
+}
+
+/// Read the root of the mount, in a separate thread because this may block.
+pub fn health(path: &Path) -> Health {
+    let (sender, receiver) = mpsc::channel();
+    let path = path.to_owned();
+    // After a timeout nobody receives the result.
+    std::thread::spawn(move || {
+        // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
+        let _ = sender.send(statx(CWD, &path, AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS).map(drop));
+    });
+    match receiver.recv_timeout(RESPONSE_TIMEOUT) {
+        Ok(Ok(())) => Health::Responds,
+        Ok(Err(rustix::io::Errno::NOTCONN)) => Health::Dead,
+        Ok(Err(_)) | Err(_) => Health::Silent,
+    }
+}
+
+/// Check that something can be mounted here, and remove a dead keelfs mount. Returns the directory, or `None` if it belongs to an
+/// automounter.
+pub fn prepare(path: &Path) -> CliResult<Option<MountPoint>> {
+    check_fuse()?;
+    match found(path) {
+        Found::Foreign => {
+            return Err(ExitError::failed(format!(
+                "{} is a mount of another file system: choose another directory",
+                path.display()
+            )));
+        }
+        Found::Ours if health(path) != Health::Dead => {
+            return Err(ExitError::failed(format!(
+                "{} is a keelfs mount of another process: run `keelfs umount {}` first, or choose another directory",
+                path.display(),
+                path.display()
+            )));
+        }
+        Found::Ours => detach(path, Unmount::Lazy)?,
+        // Opening an automounter's directory would wait for the mount that is about to be made.
+        Found::Nothing if is_automounted(path) => return Ok(None),
+        Found::Nothing => (),
+    }
+    MountPoint::at(path).map(Some)
+}
+
+/// Whether this user can mount.
+pub fn check_fuse() -> CliResult {
+    if !Path::new(DEVICE).exists() {
+        return Err(ExitError::failed(
+            "cannot mount: /dev/fuse does not exist. Load it with `modprobe fuse`; a container needs \
+             `--device /dev/fuse --cap-add SYS_ADMIN`",
+        ));
+    }
+    if rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    if access(DEVICE, Access::READ_OK | Access::WRITE_OK).is_err() {
+        return Err(ExitError::failed(
+            "cannot mount as an ordinary user: this user has no access to /dev/fuse. As root: chmod 666 /dev/fuse",
+        ));
+    }
+    let paths = std::env::var_os("PATH").unwrap_or_default();
+    match std::env::split_paths(&paths).any(|dir| dir.join("fusermount3").exists()) {
+        true => Ok(()),
+        false => Err(ExitError::failed(
+            "cannot mount as an ordinary user: fusermount3 is not installed. Install the package fuse3",
+        )),
+    }
+}
+
+/// How to unmount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unmount {
+    /// Fails while a program uses the mount.
+    Clean,
+    /// The mount disappears now, and ends when no program uses it any more.
+    Lazy,
+}
+
+/// Unmount a keelfs mount, and make its directory usable for programs. Fails if nothing or another file system is mounted there.
+pub fn release(path: &Path, how: Unmount) -> CliResult {
+    match found(path) {
+        Found::Ours => {
+            detach(path, how)?;
+            reopen(path);
+            Ok(())
+        }
+        // The mount has ended already, or was never made.
+        Found::Nothing if is_closed(path) => MountPoint::at(path)?.reopen(),
+        Found::Nothing => Err(ExitError::failed(format!("{} is not mounted", path.display()))),
+        Found::Foreign => Err(ExitError::failed(format!(
+            "{} is a mount of another file system, not of keelfs: it is left alone",
+            path.display()
+        ))),
+    }
+}
+
+/// The directory at this path, even if a keelfs mount covers it.
+pub fn underneath(path: &Path) -> CliResult<MountPoint> {
+    if found(path) == Found::Ours { MountPoint::beneath(path) } else { MountPoint::at(path) }
+}
+
+/// Make the directory usable for programs, if nothing is mounted on it.
+pub fn reopen(path: &Path) {
+    if found(path) == Found::Nothing
+        && path.exists()
+        && let Err(why) = MountPoint::at(path).and_then(|point| point.reopen())
+    {
+        warn(&why.to_string());
+    }
+}
+
+fn detach(path: &Path, how: Unmount) -> CliResult {
+    if rustix::process::geteuid().is_root() { detach_as_root(path, how) } else { detach_as_user(path, how) }
+}
+
+fn detach_as_root(path: &Path, how: Unmount) -> CliResult {
+    let flags = match how {
+        Unmount::Clean => UnmountFlags::NOFOLLOW,
+        Unmount::Lazy => UnmountFlags::NOFOLLOW | UnmountFlags::DETACH,
+    };
+    match unmount(path, flags) {
+        Ok(()) => Ok(()),
+        Err(rustix::io::Errno::BUSY) => Err(busy(path)),
+        Err(why) => Err(why).context(|| format!("cannot unmount {}", path.display())),
+    }
+}
+
+fn detach_as_user(path: &Path, how: Unmount) -> CliResult {
+    let what = || format!("cannot unmount {}: cannot run fusermount3 (package fuse3)", path.display());
+    let flag = if how == Unmount::Lazy { "-uz" } else { "-u" };
+    let run = Command::new("fusermount3").arg(flag).arg("--").arg(path).output().context(what)?;
+    let message = String::from_utf8_lossy(&run.stderr);
+    match run.status.success() {
+        true => Ok(()),
+        false if message.contains("busy") => Err(busy(path)),
+        false => Err(ExitError::failed(format!("cannot unmount {}: {}", path.display(), message.trim()))),
+    }
+}
+
+fn busy(path: &Path) -> ExitError {
+    ExitError::failed(format!(
+        "cannot unmount {}: a program uses it (`fuser -vm {}` shows which). End that program, or use --lazy",
+        path.display(),
+        path.display()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_mounts_and_plain_directories_are_left_alone() {
+        assert_eq!(found(Path::new("/proc")), Found::Foreign);
+        assert!(release(Path::new("/proc"), Unmount::Lazy).unwrap_err().message.contains("left alone"));
+        let tmp = tempfile::tempdir().unwrap();
+        assert_eq!(found(tmp.path()), Found::Nothing);
+        assert!(release(tmp.path(), Unmount::Clean).unwrap_err().message.contains("is not mounted"));
+    }
+
+    #[test]
+    fn an_absolute_path_may_end_in_a_missing_name() {
+        let tmp = tempfile::tempdir().unwrap();
+        let real = tmp.path().canonicalize().unwrap();
+        assert_eq!(absolute(&tmp.path().join("new")).unwrap(), real.join("new"));
+        assert!(absolute(&tmp.path().join("no/new")).unwrap_err().message.contains("cannot find"));
+    }
+}

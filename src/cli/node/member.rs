@@ -1,0 +1,546 @@
+//! `keelfs join`, `keelfs leave` and `keelfs member`: the members of the cluster.
+//!
+//! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns the id of
+//! a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the new one.
+
+use crate::cli::args::values::NodeList;
+use crate::cli::args::{AddArgs, JoinArgs, LeaveArgs, MemberVerb, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
+use crate::cli::error::{CliResult, Exit, ExitError, plain};
+use crate::cli::node::keys;
+use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
+use crate::cli::remote::local::Local;
+use crate::cli::remote::{Remote, resolve_blocking};
+use crate::cli::runtime::block_on;
+use crate::fs::Refusal;
+use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
+use crate::node::{DataDirectory, InitOptions};
+use crate::raft::{Becomes, FailureTolerance, MemberChange, MemberChanged, Roster, RosterEntry};
+use crate::volume::Failure;
+use futures_util::future::join_all;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::path::Path;
+use std::time::{Duration, Instant};
+use uuid::Uuid;
+
+/// How often to check whether a removed node has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long a new leader may take to receive a response from all members.
+const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node may take to show that it runs.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub fn run(verb: MemberVerb, output: Output) -> CliResult {
+    match verb {
+        MemberVerb::List(args) => block_on(list(args, output)),
+        MemberVerb::Add(args) => block_on(add(args, output)),
+        MemberVerb::Remove(args) => block_on(remove(args, output)),
+        MemberVerb::Promote(args) => block_on(promote(args, output)),
+        MemberVerb::Replace(args) => block_on(replace(args, output)),
+        MemberVerb::Move(args) => block_on(move_member(args, output)),
+    }
+}
+
+/// A row of `member list`.
+#[derive(Debug, Serialize)]
+struct Row {
+    id: NodeId,
+    address: String,
+    name: String,
+    /// `leader`, `voter` or `learner`.
+    role: &'static str,
+    /// What a learner becomes once it has caught up.
+    becomes: Option<String>,
+    /// Log entries that the node is not known to have; `null`: unknown, or it has all.
+    lag: Option<u64>,
+    /// The cluster has recorded that the node's log reaches durably up to this index.
+    holds: u64,
+    /// Number of the node's last start; `null`: it has never started.
+    incarnation: Option<u64>,
+    /// Whether the node responded to the leader recently.
+    answers: Option<bool>,
+}
+
+/// `keelfs member list`
+async fn list(args: RemoteArgs, output: Output) -> CliResult {
+    let roster = Remote::new(&args)?.roster().await?;
+    let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, *node, entry)).collect();
+    output.show(&rows, || {
+        let changing = if roster.changing { "\na change of the voters is in progress" } else { "" };
+        format!("{}{changing}", table(&rows))
+    })
+}
+
+fn row(roster: &Roster, id: NodeId, entry: &RosterEntry) -> Row {
+    let role = match (roster.leader == Some(id), entry.voter) {
+        (true, _) => "leader",
+        (false, true) => "voter",
+        (false, false) => "learner",
+    };
+    let becomes = match entry.member.becomes {
+        _ if entry.voter => None,
+        Becomes::Learner => None,
+        Becomes::Voter => Some("voter".to_string()),
+        Becomes::Instead(old) => Some(format!("voter instead of {old}")),
+    };
+    Row {
+        id,
+        address: entry.member.address.clone(),
+        name: entry.member.name.clone(),
+        role,
+        becomes,
+        lag: entry.lag,
+        holds: entry.holds,
+        incarnation: entry.incarnation,
+        answers: entry.answers,
+    }
+}
+
+fn table(rows: &[Row]) -> String {
+    let dash = |value: Option<String>| value.filter(|value| !value.is_empty()).unwrap_or("-".into());
+    let cells = rows.iter().map(|row| {
+        [
+            row.id.to_string(),
+            row.address.clone(),
+            dash(Some(for_stdout(row.name.as_bytes()))),
+            row.becomes.as_ref().map_or(row.role.into(), |becomes| format!("{}, becomes {becomes}", row.role)),
+            dash(row.lag.map(|lag| lag.to_string())),
+            dash(row.incarnation.map(|start| start.to_string())),
+            dash(row.answers.map(|answers| if answers { "answers" } else { "silent" }.into())),
+        ]
+    });
+    columns(["NODE", "ADDRESS", "NAME", "ROLE", "LAG", "START", "STATE"], cells.collect())
+}
+
+/// `keelfs member add`
+async fn add(args: AddArgs, output: Output) -> CliResult {
+    let remote = Remote::new(&args.remote)?;
+    let becomes = if args.learner { Becomes::Learner } else { Becomes::Voter };
+    let what = format!("add {}", args.address);
+    let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), becomes, &what).await?;
+    let nodes = addresses(&remote.roster().await?, Some(node));
+    output.show(&json!({ "id": node, "address": args.address }), || {
+        format!("{} is node {node}. On its machine: keelfs join --as {node} --data DIR --node {nodes}", args.address)
+    })
+}
+
+/// `keelfs member promote`
+async fn promote(args: OneMemberArgs, output: Output) -> CliResult {
+    let change = MemberChange::Promote { node: args.member };
+    let remote = Remote::new(&args.remote)?;
+    let node = change_members(&remote, change, &format!("promote node {}", args.member)).await?;
+    output.show(&json!({ "id": node, "role": "voter" }), || format!("node {node} is a voter"))
+}
+
+/// `keelfs member remove`
+async fn remove(args: OneMemberArgs, output: Output) -> CliResult {
+    let remote = Remote::new(&args.remote)?;
+    remove_member(&remote, args.member).await?;
+    let text = format!(
+        "node {} is removed; its node id will not be reused, and its data directory can be deleted",
+        args.member
+    );
+    show_removal(output, json!({ "removed": args.member }), &text, remaining(&remote).await.as_ref())
+}
+
+/// How many failures the cluster tolerates after a removal. A new leader needs some time until it knows which members respond.
+async fn remaining(remote: &Remote) -> Option<FailureTolerance> {
+    let deadline = Instant::now() + ROSTER_TIMEOUT;
+    loop {
+        let tolerance = remote.roster().await.ok()?.failure_tolerance();
+        let all_respond = tolerance.as_ref().is_some_and(|tolerance| tolerance.silent.is_empty());
+        if all_respond || Instant::now() >= deadline {
+            return tolerance;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Show the removal, and how many more nodes may fail.
+fn show_removal(output: Output, mut json: Value, text: &str, remaining: Option<&FailureTolerance>) -> CliResult {
+    if let Some(FailureTolerance { voters, may_fail, .. }) = remaining {
+        json["voters"] = (*voters).into();
+        json["may_fail"] = (*may_fail).into();
+    }
+    output.show(&json, || format!("{text}{}", remaining.map(tolerance_text).unwrap_or_default()))
+}
+
+fn tolerance_text(FailureTolerance { voters, may_fail, silent }: &FailureTolerance) -> String {
+    let more = if *may_fail == 0 { "none".into() } else { may_fail.to_string() };
+    let silent = silent.iter().map(|node| format!("; node {node} does not respond: start or replace it"));
+    format!("\nvoters left: {voters}, of which {more} may fail{}", silent.collect::<String>())
+}
+
+/// A response may be lost, for example with a leader. The retry is then refused, because the node is no longer a member. So an
+/// error counts as success if the node was a member before and is not one now.
+async fn remove_member(remote: &Remote, node: NodeId) -> CliResult {
+    let is_member = async || Some(remote.roster().await.ok()?.nodes.contains_key(&node));
+    let before = is_member().await;
+    match change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await {
+        Err(_) if before == Some(true) && is_member().await == Some(false) => Ok(()),
+        other => other.map(drop),
+    }
+}
+
+/// `keelfs member replace`
+async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
+    let local = Local::of(&args.local)?;
+    let remote = Remote::with_own_keys(&args.remote, &local)?;
+    let roster = remote.roster().await?;
+    let old = args.member;
+    let entry = roster.nodes.get(&old).ok_or_else(|| no_member(&roster, old))?;
+    if entry.answers == Some(true) && !args.yes {
+        match confirm(&format!("node {old} is running and responds. Replace it anyway?"))? {
+            Some(true) => {}
+            Some(false) => return Err(ExitError::failed(format!("node {old} was not replaced"))),
+            // Scripts replace running nodes to move them to new machines.
+            None => warn(&format!("node {old} is running and responds; it is replaced anyway")),
+        }
+    }
+    let place = match args.address {
+        Some(place) => {
+            check_new_address(&remote, &place, Some(old)).await?;
+            place
+        }
+        // The members have already used this address.
+        None => entry.member.address.parse().map_err(|_| {
+            ExitError::usage(format!("node {old} has no address that the new node could use: give one with --address"))
+        })?,
+    };
+    let what = format!("replace node {old}");
+    let id = new_node(&remote, (&local.data, args.name), &place, Becomes::Instead(old), &what).await?;
+    show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
+}
+
+/// `keelfs member move`
+async fn move_member(MoveArgs { member: node, address, unchecked, remote }: MoveArgs, output: Output) -> CliResult {
+    let remote = Remote::new(&remote)?;
+    let roster = remote.roster().await?;
+    let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
+    let is_there = |entry: &RosterEntry| entry.member.address.parse().as_ref() == Ok(&address);
+    if !is_there(entry) {
+        check_release(&remote, node, entry).await?;
+        // If the node runs and can be reached there already, nothing else can listen there.
+        if !unchecked && responds_at(&remote, node, &address).await.is_none() {
+            check_address(&remote, &address, Some(node), "--unchecked").await?;
+        }
+        let what = format!("move node {node}");
+        let moved = change_members(&remote, MemberChange::Move { node, place: address.clone() }, &what).await;
+        // The response may be lost with a leader.
+        if let Err(error) = moved
+            && !remote.roster().await.is_ok_and(|roster| roster.nodes.get(&node).is_some_and(is_there))
+        {
+            return Err(error);
+        }
+    }
+    output.show(&json!({ "id": node, "address": address }), || {
+        format!("the others connect to node {node} at {address} from now on. If it does not run: start it there, and only there")
+    })
+}
+
+/// A node of an earlier release would not listen at its new address. It does not tell its clock either.
+async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> CliResult {
+    let Ok(place) = entry.member.address.parse() else { return Ok(()) };
+    let Some(address) = responds_at(remote, node, &place).await else { return Ok(()) };
+    match remote.clock_of(address, Instant::now() + RESPONSE_TIMEOUT).await {
+        Some(_) => Ok(()),
+        None => Err(ExitError::failed(format!(
+            "cannot move node {node}: it runs an earlier release, which would not listen at the new address; upgrade it first"
+        ))),
+    }
+}
+
+/// The address, if this node runs and responds there.
+async fn responds_at(remote: &Remote, node: NodeId, place: &NodeAddress) -> Option<SocketAddr> {
+    let address = place.looked_up().await.ok()?;
+    let status = remote.status_of(address, Instant::now() + RESPONSE_TIMEOUT).await.ok()?;
+    (status.node == node).then_some(address)
+}
+
+/// `keelfs join`
+pub async fn join(args: JoinArgs, output: Output) -> CliResult {
+    let local = Local::of(&args.new.local)?;
+    let remote = Remote::with_own_keys(&args.remote, &local)?;
+    let JoinArgs { new, address, as_node, learner, .. } = args;
+    let (becomes, then) = match learner {
+        true => (Becomes::Learner, "it stays a learner until `keelfs member promote`"),
+        false => (Becomes::Voter, "it becomes a voter when it has caught up"),
+    };
+    let id = match (as_node, address) {
+        (Some(node), _) => {
+            init_reserved(&remote, &local.data, node).await?;
+            node
+        }
+        (None, address) => {
+            let place = address.map_or_else(|| local.address(), Ok)?;
+            check_new_address(&remote, &place, None).await?;
+            new_node(&remote, (&local.data, new.name), &place, becomes, &format!("join as {place}")).await?
+        }
+    };
+    show_new_node(&remote, &local, id, output, then).await
+}
+
+/// Add a member, and initialise the data directory of its node.
+async fn new_node(
+    remote: &Remote,
+    (data, name): (&Path, Option<String>),
+    place: &NodeAddress,
+    becomes: Becomes,
+    what: &str,
+) -> CliResult<NodeId> {
+    // Check first: otherwise the new member might have to be removed again.
+    DataDirectory::check_unused(data)?;
+    let node = add_member(remote, place, name.unwrap_or_default(), becomes, what).await?;
+    init_new(remote, data, node).await.map_err(|error| {
+        let next = format!(
+            "node {node} is a member now: solve this and continue with `keelfs join --as {node}`, or remove the node with \
+             `keelfs member remove {node}`"
+        );
+        ExitError::new(error.exit, format!("{}; {next}", error.message))
+    })?;
+    Ok(node)
+}
+
+/// Add a member with this address, and return its node id.
+async fn add_member(
+    remote: &Remote,
+    place: &NodeAddress,
+    name: String,
+    becomes: Becomes,
+    what: &str,
+) -> CliResult<NodeId> {
+    let add = |address| MemberChange::Add { address, name: name.clone(), becomes };
+    let named = match place {
+        NodeAddress::At(address) => return change_members(remote, add(*address), what).await,
+        named => MemberChange::AddNamed { place: named.clone(), name: name.clone(), becomes },
+    };
+    remote.check_access().await?;
+    match remote.change_members(named).await {
+        // Nodes of an earlier release do not accept host names.
+        Err(Failure::Refused(Refusal::Unsupported)) => {
+            let address = place.looked_up().await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
+            change_members(remote, add(address), what).await
+        }
+        changed => outcome(changed, what),
+    }
+}
+
+/// Check the address of a new node. Its data directory may be prepared here for another machine, where nothing listens yet.
+async fn check_new_address(remote: &Remote, place: &NodeAddress, replaced: Option<NodeId>) -> CliResult {
+    let address = place.looked_up().await.ok();
+    if place.port() == 0
+        || address.is_some_and(|address| address.ip().is_multicast() || address.ip() == Ipv4Addr::BROADCAST)
+    {
+        return Err(ExitError::usage(format!(
+            "no node can listen at {place}: give the address of its machine, and a port"
+        )));
+    }
+    if address.is_some_and(|address| UdpSocket::bind((address.ip(), 0)).is_ok()) {
+        return check_address(
+            remote,
+            place,
+            replaced,
+            &format!("`keelfs member add {place}`, then `keelfs join --as`"),
+        )
+        .await;
+    }
+    let token = Uuid::new_v4();
+    // With network address translation, the members reach this machine there.
+    let _listening = answer_at(place, token).await;
+    let (failed, asked) = unreached(remote, place, replaced, token).await?;
+    let why = format!("members cannot reach a new node at {place} ({})", failed.join("; "));
+    if !failed.is_empty() && failed.iter().filter(|why| is_hopeless(why)).count() * 2 >= asked {
+        return Err(ExitError::failed(format!("{why}. Give the address that other machines use for the new one")));
+    }
+    if !failed.is_empty() {
+        warn(&format!(
+            "{why}, and this machine does not have that address. Move the data directory to the machine that has, and start the node \
+             there. If the address is wrong, use `keelfs member remove`"
+        ));
+    }
+    Ok(())
+}
+
+/// Have each member connect to this address. Returns why some could not, and how many have tried.
+async fn unreached(
+    remote: &Remote,
+    place: &NodeAddress,
+    replaced: Option<NodeId>,
+    token: Uuid,
+) -> CliResult<(Vec<String>, usize)> {
+    let members = remote.members().await?.into_iter().filter(|(node, _)| Some(*node) != replaced);
+    let attempts = members.map(async |(node, address)| Some((node, remote.reaches(address, place, token).await?)));
+    let results: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
+    let failed = results.iter().filter_map(|(node, result)| Some(format!("node {node}: {}", result.as_ref().err()?)));
+    Ok((failed.collect(), results.len()))
+}
+
+/// Check that the members can connect to the new node: this process listens at its address, and each member tries to connect.
+/// `otherwise`: what to do if they can connect only while the node runs.
+async fn check_address(remote: &Remote, place: &NodeAddress, replaced: Option<NodeId>, otherwise: &str) -> CliResult {
+    let token = Uuid::new_v4();
+    let _listening = answer_at(place, token).await.map_err(|why| {
+        ExitError::failed(format!(
+            "cannot listen at {place}: {}; give an address and port that the node can use",
+            plain(&why)
+        ))
+    })?;
+    let (failed, asked) = unreached(remote, place, replaced, token).await?;
+    if failed.is_empty() {
+        return Ok(());
+    }
+    let why = format!("members cannot reach this machine at {place} ({})", failed.join("; "));
+    if failed.len() * 2 < asked {
+        warn(&why);
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "{why}. Give the address that other machines use for this one. If they can reach it only once the node runs, use \
+         {otherwise}"
+    )))
+}
+
+/// Initialise the data directory of a node id that `member add` reserved. Fails if that node has started before.
+async fn init_reserved(remote: &Remote, data: &Path, node: NodeId) -> CliResult {
+    let roster = remote.roster().await?;
+    let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
+    if entry.incarnation.is_some() {
+        return Err(ExitError::failed(format!(
+            "cannot join as node {node}: it has started before, so its data is elsewhere or lost; replace it with a new node: \
+             `keelfs member replace {node}`"
+        )));
+    }
+    init_new(remote, data, node).await
+}
+
+async fn init_new(remote: &Remote, data: &Path, node: NodeId) -> CliResult {
+    let (cluster, roster) = (remote.cluster().await?, remote.roster().await?);
+    let at = |(node, entry): (&NodeId, &RosterEntry)| Some((*node, entry.member.address.parse().ok()?));
+    let mut members: BTreeMap<NodeId, NodeAddress> = roster.nodes.iter().filter_map(at).collect();
+    // The replaced node may have the same address.
+    let own = members.get(&node).cloned();
+    members.retain(|member, place| *member == node || Some(&*place) != own.as_ref());
+    let options = InitOptions { data: data.into(), cluster, node, members, joins: true };
+    DataDirectory::init(options).map(drop)
+}
+
+async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output: Output, then: &str) -> CliResult {
+    let (cluster, data, start) = (remote.cluster().await?, &local.data, local.start_command());
+    let shown = data.display();
+    let keys = if remote.has_keys() && start.contains("serve --data") { " --tls DIR (of its own keys)" } else { "" };
+    output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "id": node }), || {
+        format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {then}")
+    })
+}
+
+/// `keelfs leave`
+pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
+    let local = Local::of(&args.local)?;
+    let directory = DataDirectory::open(&local.data)?;
+    let node = directory.node;
+    let json = json!({ "left": node, "cluster": directory.cluster });
+    let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
+    if directory.removed {
+        return show_removal(output, json, &text, None);
+    }
+    let others = directory.members.iter().filter(|(member, _)| **member != node).map(|(_, place)| place);
+    let nodes = NodeList(directory.address().into_iter().chain(others).cloned().collect());
+    let remote = Remote::to(
+        resolve_blocking(&nodes)?,
+        directory.cluster,
+        keys::of_client(local.keys(args.tls.as_deref()).as_deref())?,
+        args.timeout,
+    )?;
+    remove_member(&remote, node).await?;
+    let remaining = remaining(&remote).await;
+    wait_until_ended(&remote, directory.address().and_then(|own| own.resolve_blocking().ok()), node).await;
+    show_removal(output, json, &text, remaining.as_ref())
+}
+
+/// Wait until the removed node ends, which it does when it learns of its removal.
+async fn wait_until_ended(remote: &Remote, address: Option<SocketAddr>, node: NodeId) {
+    let (Some(address), mut progress) = (address, Progress::new()) else { return };
+    progress.show(&format!("waiting until node {node} has ended …"));
+    while Instant::now() < remote.deadline() {
+        match remote.status_of(address, Instant::now() + Duration::from_secs(1)).await {
+            Ok(status) if status.node == node => tokio::time::sleep(POLL_INTERVAL).await,
+            _ => return,
+        }
+    }
+}
+
+/// Change the membership, and return the id of the node concerned.
+async fn change_members(remote: &Remote, change: MemberChange, what: &str) -> CliResult<NodeId> {
+    remote.check_access().await?;
+    outcome(remote.change_members(change).await, what)
+}
+
+fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &str) -> CliResult<NodeId> {
+    let unknown = "no response in time: the outcome is unknown. Check with `keelfs member list` before you try again";
+    match changed {
+        Ok(Ok(changed)) => Ok(match changed {
+            MemberChanged::Added(node)
+            | MemberChanged::Promoted(node)
+            | MemberChanged::Removed(node)
+            | MemberChanged::Moved(node)
+            | MemberChanged::Nothing(node) => node,
+        }),
+        Ok(Err(why)) => Err(ExitError::failed(format!("cannot {what}: {why}"))),
+        Err(Failure::Unknown) => Err(ExitError::new(Exit::NoMajority, format!("cannot {what}: {unknown}"))),
+        Err(Failure::Refused(Refusal::Unsupported)) => Err(ExitError::failed(format!(
+            "cannot {what}: the leader runs an earlier release, which does not know this change; upgrade all nodes first"
+        ))),
+        Err(failure) => {
+            let (action, object) = what.rsplit_once(' ').unwrap_or((what, ""));
+            Err(ExitError::call(action, object, &failure))
+        }
+    }
+}
+
+fn no_member(roster: &Roster, node: NodeId) -> ExitError {
+    let known: Vec<_> = roster.nodes.keys().map(u64::to_string).collect();
+    ExitError::usage(format!("node {node} is not a member: the members are {}", known.join(", ")))
+}
+
+/// The addresses of the members, in the form of `--node`.
+fn addresses(roster: &Roster, except: Option<NodeId>) -> String {
+    let others = roster.nodes.iter().filter(|(node, _)| Some(**node) != except);
+    others.map(|(_, entry)| entry.member.address.clone()).collect::<Vec<_>>().join(",")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::Member;
+
+    #[test]
+    fn the_list_shows_roles_and_which_nodes_respond() {
+        let entry = |voter, becomes, lag, answers| RosterEntry {
+            member: Member { becomes, ..Member::at("10.0.0.1:7700") },
+            voter,
+            incarnation: voter.then_some(3),
+            holds: 0,
+            lag,
+            answers: Some(answers),
+        };
+        let nodes = [
+            (1, entry(true, Becomes::Voter, Some(0), true)),
+            (2, entry(true, Becomes::Voter, Some(40), false)),
+            (6, entry(false, Becomes::Instead(2), None, false)),
+            (7, entry(false, Becomes::Learner, Some(1), true)),
+        ];
+        let roster = Roster { leader: Some(1), changing: false, nodes: nodes.into() };
+        let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, *node, entry)).collect();
+        let shown = table(&rows);
+        let cells =
+            |line: &str| line.split("  ").map(str::trim).filter(|c| !c.is_empty()).collect::<Vec<_>>().join("|");
+        let lines: Vec<String> = shown.lines().map(cells).collect();
+        assert_eq!(lines[0], "NODE|ADDRESS|ROLE|LAG|START|STATE");
+        assert_eq!(lines[1], "1|10.0.0.1:7700|leader|0|3|answers");
+        assert_eq!(lines[2], "2|10.0.0.1:7700|voter|40|3|silent");
+        assert_eq!(lines[3], "6|10.0.0.1:7700|learner, becomes voter instead of 2|-|-|silent");
+        assert_eq!(lines[4], "7|10.0.0.1:7700|learner|1|-|answers");
+    }
+}

@@ -1,0 +1,143 @@
+//! `keelfs recover`: a new cluster from one node, when a majority of the old one is lost for good.
+
+use crate::cli::args::RecoverArgs;
+use crate::cli::args::values::NodeList;
+use crate::cli::error::{CliResult, Context, Exit, ExitError};
+use crate::cli::node::keys;
+use crate::cli::node::log::open;
+use crate::cli::output::{Output, confirm, warn};
+use crate::cli::remote::Remote;
+use crate::cli::remote::local::Local;
+use crate::log::{DirectoryLock, Log};
+use crate::net::{Keys, lineage};
+use crate::node::DataDirectory;
+use crate::raft::{Remains, lead_alone, remains};
+use crate::volume::NodeStatus;
+use futures_util::future::join_all;
+use serde_json::json;
+use std::time::{Duration, Instant, UNIX_EPOCH};
+use uuid::Uuid;
+
+/// How long the old cluster may take to show that it still has a majority. This is longer than an election.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long another node may take to show that it runs.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
+    let local = Local::of(&args.local)?;
+    let mut directory = DataDirectory::open(&local.data)?;
+    directory.check_member()?;
+    let _locked = DirectoryLock::acquire(&directory.path)?;
+    let data = local.data.display();
+    let remains = remains(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
+    let Some(remains) = remains else {
+        return Err(ExitError::failed(format!("cannot recover from {data}: it contains no data")));
+    };
+    if args.dry_run {
+        return report(&directory, &remains, output);
+    }
+    check_others(&directory, &remains, keys::of_client(local.keys(args.tls.as_deref()).as_deref())?).await?;
+    if !args.yes {
+        output.print_text(&text(&directory, &remains))?;
+        let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \
+                        cluster stop when they reach this one";
+        match confirm(question)? {
+            Some(true) => {}
+            Some(false) => return Err(ExitError::failed(format!("{data} was not changed"))),
+            None => {
+                return Err(ExitError::usage(format!("this creates a new cluster from {data}: confirm with --yes")));
+            }
+        }
+    }
+    let address = directory.address().cloned().ok_or_else(|| ExitError::failed("the node has no address"))?;
+    let log = Log::open(&directory.log())?;
+    // The id comes first: under the old one, this node could contradict a majority that comes back.
+    directory.begin_successor(remains.last.index)?;
+    lead_alone(&log, directory.node, &address, remains.last)
+        .await
+        .context(|| format!("cannot write to {data}; try again with the same command"))?;
+    let DataDirectory { cluster, node, .. } = &directory;
+    output.show(&json!({ "data": data.to_string(), "cluster": cluster, "node": node }), || {
+        format!(
+            "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `keelfs serve`, then add the other \
+             machines with `keelfs join`, each with an empty data directory"
+        )
+    })
+}
+
+/// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
+async fn check_others(directory: &DataDirectory, remains: &Remains, keys: Option<Keys>) -> CliResult {
+    let others = directory.members.iter().filter(|(node, _)| **node != directory.node);
+    let others = NodeList(others.map(|(_, place)| place.clone()).collect());
+    // The names of lost machines may no longer exist.
+    let Ok(addresses) = others.resolve_blocking() else { return Ok(()) };
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    let any = Remote::to(addresses.clone(), Uuid::nil(), keys.clone(), RESPONSE_TIMEOUT)?;
+    let statuses = addresses.iter().map(|address| any.status_of(*address, Instant::now() + RESPONSE_TIMEOUT));
+    let running: Vec<NodeStatus> = join_all(statuses).await.into_iter().flatten().collect();
+    if let Some(new) = running.iter().find(|other| lineage::supersedes(other.cluster, directory.cluster)) {
+        return Err(ExitError::failed(format!(
+            "this cluster was recovered already, as cluster {} at {}: move this data directory away, and use `keelfs join`",
+            new.cluster, new.address
+        )));
+    }
+    check_lost(directory, Remote::to(addresses, directory.cluster, keys, 2 * ELECTION_TIMEOUT)?).await?;
+    running
+        .iter()
+        .filter(|other| other.cluster == directory.cluster)
+        .try_for_each(|other| check_survivor(other, remains))
+}
+
+/// Fails if a majority of the old cluster still responds.
+async fn check_lost(directory: &DataDirectory, remote: Remote) -> CliResult {
+    match remote.check_access().await {
+        Err(why) if why.exit == Exit::NoMajority => return Ok(()),
+        checked => checked?,
+    }
+    match remote.has_majority(ELECTION_TIMEOUT).await {
+        false => Ok(()),
+        true => Err(ExitError::failed(format!(
+            "a majority of cluster {} responds, so nothing is lost: start this node again, or replace it with \
+             `keelfs member replace {}`",
+            directory.cluster, directory.node
+        ))),
+    }
+}
+
+/// A running node does not tell the term of its last entry, so only its dry run can decide.
+fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, remains: &Remains) -> CliResult {
+    let (own, other) = (remains.last.index, replica.last_log.max(replica.applied));
+    let advice = "stop it, compare both with `keelfs recover --dry-run`, and recover from the one with the newer data";
+    if other > own {
+        return Err(ExitError::failed(format!(
+            "node {node} at {address} is running and has newer data: entry {other}, and this node only {own}; {advice}"
+        )));
+    }
+    warn(&format!(
+        "node {node} at {address} is still running, with entry {other}; it will stop when it reaches the new cluster"
+    ));
+    Ok(())
+}
+
+fn report(directory: &DataDirectory, remains: &Remains, output: Output) -> CliResult {
+    let value = json!({
+        "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
+        "term": remains.last.term, "index": remains.last.index, "changed": changed(remains),
+    });
+    output.show(&value, || text(directory, remains))
+}
+
+fn text(directory: &DataDirectory, remains: &Remains) -> String {
+    let changed = changed(remains).map(|time| format!(", last change {time}")).unwrap_or_default();
+    let (node, members) = (directory.node, directory.members.len());
+    format!("node {node} of {members}: term {}, entry {}{changed}", remains.last.term, remains.last.index)
+}
+
+fn changed(remains: &Remains) -> Option<String> {
+    let seconds = u64::try_from(remains.changed?.seconds).ok()?;
+    let time = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
+    // The format has no years after 9999, and its writer fails for them.
+    (seconds < 253_402_300_800).then(|| humantime::format_rfc3339_seconds(time).to_string())
+}

@@ -1,0 +1,175 @@
+//! `keelfs init` and `keelfs serve`: create a node's data directory, and run the node.
+//!
+//! A service manager learns that the node is ready when the tree is usable: a majority answers through this node, and the mount,
+//! if there is one, works. Services that are started after it need not wait any more.
+
+use crate::cli::args::{InitArgs, ServeArgs};
+use crate::cli::error::{CliResult, Context, Exit, ExitError};
+use crate::cli::mount::beside_node::{self, NodeMount};
+use crate::cli::mount::mount_options;
+use crate::cli::mount::points::{self, Found, Health};
+use crate::cli::output::{Output, is_journal};
+use crate::cli::process::children::leave_session;
+use crate::cli::remote::local::Local;
+use crate::cli::runtime::block_on;
+use crate::fs::Query;
+use crate::monitor;
+use crate::net::{Keys, keys};
+use crate::node::{Claim, DataDirectory, InitOptions, NodeOptions, notify};
+use crate::raft::Timing;
+use crate::volume::Volume;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
+use uuid::Uuid;
+
+/// The mount's log, in the node's data directory. It is not used if the node logs to the journal: then the mount does, too.
+const MOUNT_LOG: &str = "mount.log";
+
+/// How long the start of the mount's process may delay the node: its directory may be on a disk that does not respond.
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long one question whether the tree is usable may take.
+const USABLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay until the next question.
+const USABLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// `keelfs init`
+pub fn init(args: InitArgs, output: Output) -> CliResult {
+    let mut members = BTreeMap::new();
+    for member in &args.members {
+        if members.insert(member.node, member.place.clone()).is_some() {
+            return Err(ExitError::usage(format!("--member names node {} twice", member.node)));
+        }
+    }
+    let InitArgs { local, address, cluster, node, .. } = args;
+    let (local, node) = (Local::of(&local)?, node.unwrap_or(1));
+    let data = &local.data;
+    if members.is_empty() {
+        members.insert(node, address.map_or_else(|| local.address(), Ok)?);
+    }
+    let cluster = cluster.unwrap_or_else(Uuid::new_v4);
+    DataDirectory::init(InitOptions { data: data.clone(), cluster, node, members, joins: false })?;
+    output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "node": node }), || {
+        format!("{} is node {node} of cluster {cluster}. Start it with: {}", data.display(), local.start_command())
+    })
+}
+
+/// `keelfs serve`: returns when the node has ended. Its mount continues.
+pub fn serve(args: ServeArgs) -> CliResult {
+    if args.own_session {
+        leave_session()?;
+    }
+    mount_options(&args.options)?;
+    let mount = args.mount.as_deref().map(|path| node_mount(&args, path)).transpose()?;
+    let keys = args.tls.as_deref().map(Keys::load).transpose();
+    let keys = keys.map_err(|why| ExitError::new(Exit::Setup, why.to_string()))?;
+    let options = NodeOptions {
+        data: args.data.clone(),
+        listen: args.listen,
+        cs733_listen: args.cs733_listen,
+        mounts: mount.iter().map(|mount| mount.path.clone()).collect(),
+        timing: Timing::default(),
+        keys,
+        insecure_no_tls: args.insecure_no_tls,
+        scrub_bytes_per_second: args.scrub_rate,
+        metrics: args.metrics.map(|address| monitor::Options {
+            address,
+            password: args.metrics_password.clone(),
+            trusted: args.insecure_no_tls,
+        }),
+    };
+    let path = mount.as_ref().map(|mount| mount.path.clone());
+    let ended = block_on(async {
+        let is_ready = Arc::new(AtomicBool::new(false));
+        reload_on_sighup(options.keys.clone(), is_ready.clone())?;
+        let claim = Claim::new(options).await?;
+        if let Some(mount) = mount {
+            let started = Arc::new(Notify::new());
+            tokio::spawn(mount.keep(started.clone(), claim.stopping()));
+            // Mount before the node serves, and also if it fails to start: the mount can use the other nodes.
+            let _ = timeout(MOUNT_TIMEOUT, started.notified()).await;
+        }
+        let mut node = claim.start().await?;
+        if notify::is_wanted() {
+            tokio::spawn(announce(node.volume("readiness"), path.clone(), is_ready));
+        }
+        node.run().await
+    });
+    if let Some(path) = path.and_then(|path| points::absolute(&path).ok()) {
+        match DataDirectory::open(&args.data).is_ok_and(|directory| directory.removed) {
+            true => beside_node::release(&path),
+            false => beside_node::log_remaining(&path),
+        }
+    }
+    ended
+}
+
+/// Reload the keys on each SIGHUP. The service manager is told, once the node is ready: the end of a reload means the same to it.
+fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> CliResult {
+    let mut hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
+    tokio::spawn(async move {
+        while hangups.recv().await.is_some() {
+            let is_ready = is_ready.load(Ordering::Relaxed);
+            if is_ready {
+                notify::reloading();
+            }
+            match keys::reload_or_explain(keys.clone()).await {
+                Some(why) if is_ready => notify::ready_despite(&why),
+                None if is_ready => notify::ready(),
+                _ => {}
+            }
+        }
+    });
+    Ok(())
+}
+
+/// Tell the service manager when the tree is usable, and what is missing until then.
+async fn announce(volume: Volume, mount: Option<PathBuf>, is_ready: Arc<AtomicBool>) {
+    notify::status("waiting for a majority of the nodes");
+    while volume.confirmed_query(Query::Usage, Instant::now() + USABLE_TIMEOUT).await.is_err() {
+        sleep(USABLE_INTERVAL).await;
+    }
+    if let Some(path) = mount {
+        notify::status(&format!("waiting for the mount at {}", path.display()));
+        let path = Arc::new(path);
+        let asked = || {
+            spawn_blocking({
+                let path = path.clone();
+                move || is_usable(&path)
+            })
+        };
+        while !matches!(asked().await, Ok(true)) {
+            sleep(USABLE_INTERVAL).await;
+        }
+    }
+    is_ready.store(true, Ordering::Relaxed);
+    notify::ready();
+}
+
+fn is_usable(mount: &Path) -> bool {
+    let path = points::absolute(mount);
+    path.is_ok_and(|path| points::found(&path) == Found::Ours && points::health(&path) == Health::Responds)
+}
+
+/// The mount for `--mount`. It uses this node first, and has the node's keys.
+fn node_mount(args: &ServeArgs, path: &Path) -> CliResult<NodeMount> {
+    let directory = DataDirectory::open(&args.data)?;
+    let others = directory.members.iter().filter(|(node, _)| **node != directory.node).map(|(_, place)| place);
+    let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));
+    Ok(NodeMount {
+        path: absolute(path)?,
+        cluster: directory.cluster,
+        nodes: directory.address().into_iter().chain(others).map(|place| place.to_string()).collect(),
+        keys: args.tls.as_deref().map(absolute).transpose()?,
+        options: args.options.clone(),
+        log: if is_journal() { None } else { Some(absolute(&args.data)?.join(MOUNT_LOG)) },
+    })
+}

@@ -1,0 +1,146 @@
+//! Logging of the process, by default to standard error.
+
+use crate::cli::output::is_journal;
+use crate::cli::process::system_log::LogWriter;
+use crate::fuse::log_of_killed_caller;
+use std::fmt::{self as text, Debug};
+use std::sync::Arc;
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::fmt::format::{Format, Full, Writer};
+use tracing_subscriber::fmt::writer::BoxMakeWriter;
+use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt;
+use tracing_subscriber::{EnvFilter, fmt};
+
+const LOG_VARIABLE: &str = "KEELFS_LOG";
+
+/// Start logging to standard error or to `writer`, with the filter in `KEELFS_LOG` or else `default`.
+pub fn start(default: &str, writer: Option<LogWriter>) {
+    let wanted = std::env::var(LOG_VARIABLE).unwrap_or_default();
+    let (filter, bad) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
+        Ok(filter) => (filter, None),
+        Err(why) => (EnvFilter::new(default), Some(why)),
+    };
+    let is_journal = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
+    let writer = writer.map_or_else(|| BoxMakeWriter::new(std::io::stderr), |to| BoxMakeWriter::new(Arc::new(to)));
+    let lines = fmt::layer().with_writer(writer).with_ansi(false);
+    let lines = match is_journal {
+        true => lines.event_format(Journal::default()).boxed(),
+        false => lines.boxed(),
+    };
+    tracing_subscriber::registry().with(filter).with(KilledCallers).with(lines).init();
+    if let Some(why) = bad {
+        tracing::warn!("{LOG_VARIABLE} is ignored: {why}; examples: debug; info,keelfs::raft=debug");
+    }
+}
+
+/// Formats lines for journald: with a priority (`sd-daemon(3)`), and without a time, which journald adds.
+struct Journal(Format<Full, ()>);
+
+impl Default for Journal {
+    fn default() -> Journal {
+        Journal(Format::default().without_time().with_level(false).with_ansi(false))
+    }
+}
+
+impl<S, N> FormatEvent<S, N> for Journal
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut to: Writer<'_>, event: &Event<'_>) -> text::Result {
+        let priority = match *event.metadata().level() {
+            Level::ERROR => 3,
+            Level::WARN => 4,
+            Level::INFO => 6,
+            _ => 7,
+        };
+        write!(to, "<{priority}>")?;
+        self.0.format_event(context, to, event)
+    }
+}
+
+/// Hides one error of the FUSE library: a reply to a caller that was killed in the meantime. All other failed replies are real
+/// errors and are shown.
+struct KilledCallers;
+
+impl<S: Subscriber> Layer<S> for KilledCallers {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        // Events of the crate `log`, which the library uses, have this target. Their own target is in a field.
+        if event.metadata().target() != "log" {
+            return true;
+        }
+        let mut library_event = LibraryEvent::default();
+        event.record(&mut library_event);
+        !library_event.is_killed_caller()
+    }
+}
+
+#[derive(Default)]
+struct LibraryEvent {
+    target: String,
+    message: String,
+}
+
+impl LibraryEvent {
+    fn is_killed_caller(&self) -> bool {
+        let (target, message) = log_of_killed_caller();
+        self.target == target && self.message == message
+    }
+}
+
+impl Visit for LibraryEvent {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "log.target" {
+            self.target = value.to_owned();
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        if field.name() == "message" {
+            self.message = format!("{value:?}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::telemetry::repeated::tests::Lines;
+
+    #[test]
+    fn journal_lines_have_a_priority_and_no_time() {
+        let lines = Lines::default();
+        let writer = lines.clone();
+        let layer = fmt::layer().with_writer(move || writer.clone()).event_format(Journal::default());
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+            tracing::error!(target: "keelfs", "a disk has failed");
+            tracing::info!(target: "keelfs", "node 2 leads");
+        });
+        assert_eq!(lines.take(), ["<3>keelfs: a disk has failed", "<6>keelfs: node 2 leads"]);
+    }
+
+    /// The events have the form that tracing-log gives to those of the crate `log`.
+    #[test]
+    fn only_replies_to_killed_callers_are_hidden() {
+        let lines = Lines::default();
+        let writer = lines.clone();
+        let writer = move || writer.clone();
+        let subscriber = tracing_subscriber::registry().with(KilledCallers).with(fmt::layer().with_writer(writer));
+        let (target, message) = log_of_killed_caller();
+        tracing::subscriber::with_default(subscriber, || {
+            let log = |target: &str, message: &str| {
+                tracing::error!(target: "log", { log.target = target }, "{message}");
+            };
+            log(target, &message);
+            assert!(lines.take().is_empty());
+            log(target, "Failed to send FUSE reply: Invalid argument (os error 22)");
+            log("elsewhere", &message);
+            tracing::error!("{message}");
+        });
+        assert_eq!(lines.take().len(), 3);
+    }
+}

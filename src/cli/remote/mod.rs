@@ -1,0 +1,311 @@
+//! How a verb reaches a running cluster: which nodes it contacts, with which keys, and for how long.
+
+pub mod cluster_file;
+pub mod clusters;
+pub mod local;
+pub mod settings;
+
+use crate::cli::args::RemoteArgs;
+use crate::cli::args::values::NodeList;
+use crate::cli::error::{CliResult, Context, Exit, ExitError, plain};
+use crate::cli::node::keys;
+use crate::cli::output::warn;
+use crate::cli::remote::cluster_file::ClusterDir;
+use crate::cli::remote::clusters::Survey;
+use crate::cli::remote::local::Local;
+use crate::cli::tree_path::TreePath;
+use crate::fs::{LogIndex, Query, Refusal};
+use crate::net::{Keys, NodeAddress, NodeId};
+use crate::raft::{CHANGE_IN_PROGRESS, MemberChange, MemberChanged, Roster};
+use crate::volume::{Client, Failure, NodeStatus, Volume};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+use uuid::Uuid;
+
+/// The cluster directory that is used if the arguments name no cluster.
+const DEFAULT_DIR: &str = "./cluster";
+
+/// How long the leader may take to respond when another node has responded already.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How long each node may take to show whether it accepts this client.
+const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for a node that is just restarting.
+const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a node may take to test whether it can reach an address.
+const REACH_TIMEOUT: Duration = Duration::from_secs(5);
+
+const NODES_VARIABLE: &str = "KEELFS_NODES";
+
+/// A running cluster: the nodes to contact, the keys, and the time limit of the verb.
+pub struct Remote {
+    client: Client,
+    keys: Option<Keys>,
+    cluster: Uuid,
+    /// The cluster that [`Remote::check_access`] has chosen, and a client of only that one.
+    found: OnceLock<(Uuid, Client)>,
+    nodes: Vec<SocketAddr>,
+    pub timeout: Duration,
+    started: Instant,
+}
+
+impl Remote {
+    /// From `--node` or `--dir`, else from KEELFS_NODES, else from `./cluster` if it exists.
+    pub fn new(args: &RemoteArgs) -> CliResult<Remote> {
+        let here = Path::new(DEFAULT_DIR);
+        // Nil: any cluster that responds at the addresses.
+        let at = |nodes: NodeList| {
+            let keys = keys::of_client(args.tls.as_deref())?;
+            Remote::to(resolve_blocking(&nodes)?, Uuid::nil(), keys, args.timeout)
+        };
+        if let Some(nodes) = &args.node {
+            return at(nodes.clone());
+        }
+        if let Some(dir) = &args.dir {
+            return Remote::of_cluster(&ClusterDir::load(dir)?, args.timeout);
+        }
+        match nodes_of_environment()? {
+            Some(nodes) => at(nodes),
+            None if ClusterDir::exists(here) && args.tls.is_some() => Err(ExitError::usage(format!(
+                "--tls is for nodes that are named with --node HOST:PORT (or {NODES_VARIABLE}); the cluster in {DEFAULT_DIR} \
+                 has its own keys, or none"
+            ))),
+            None if ClusterDir::exists(here) => Remote::of_cluster(&ClusterDir::load(here)?, args.timeout),
+            None => Err(ExitError::usage(format!(
+                "which cluster? There is none in {DEFAULT_DIR}: name nodes with --node HOST:PORT (or {NODES_VARIABLE}), or a \
+                 cluster's directory with --dir"
+            ))),
+        }
+    }
+
+    /// The same for a verb of this machine's node. Named nodes are reached with its keys, unless there are others.
+    pub fn with_own_keys(args: &RemoteArgs, local: &Local) -> CliResult<Remote> {
+        let are_named = args.node.is_some() || (args.dir.is_none() && nodes_of_environment()?.is_some());
+        let tls = if are_named { local.keys(args.tls.as_deref()) } else { args.tls.clone() };
+        Remote::new(&RemoteArgs { tls, ..args.clone() })
+    }
+
+    pub fn of_cluster(cluster: &ClusterDir, timeout: Duration) -> CliResult<Remote> {
+        let nodes = cluster.config.nodes.iter().map(|node| node.address).collect();
+        Remote::to(nodes, cluster.config.cluster, cluster.client_keys()?, timeout)
+    }
+
+    pub fn to(nodes: Vec<SocketAddr>, cluster: Uuid, keys: Option<Keys>, timeout: Duration) -> CliResult<Remote> {
+        let client = Client::with_keys(nodes.clone(), cluster, keys.clone());
+        let client = client.context(|| "cannot reach a cluster".into())?;
+        Ok(Remote { client, keys, cluster, found: OnceLock::new(), nodes, timeout, started: Instant::now() })
+    }
+
+    pub fn client(&self) -> &Client {
+        self.found.get().map_or(&self.client, |(_, client)| client)
+    }
+
+    /// Whether this client uses keys. Then the nodes have keys, too.
+    pub fn has_keys(&self) -> bool {
+        self.keys.is_some()
+    }
+
+    /// Whether the key of this client is limited to a directory, or to reading.
+    pub fn is_limited(&self) -> bool {
+        self.keys.as_ref().and_then(Keys::limit).is_some()
+    }
+
+    /// A path of this client from the root of the whole tree, as a backup records it.
+    pub fn whole_path(&self, path: &TreePath) -> String {
+        let above =
+            self.keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).filter(|above| above != b"/");
+        let below = if above.is_some() && path.split().is_none() { &[][..] } else { path.as_bytes() };
+        [&above.unwrap_or_default()[..], below].concat().escape_ascii().to_string()
+    }
+
+    /// The time limit of the verb.
+    pub fn deadline(&self) -> Instant {
+        self.started + self.timeout
+    }
+
+    /// The tree. Its session is named after this process and the purpose.
+    pub fn volume(&self, purpose: &str) -> Volume {
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        self.client().volume(&format!("{}, process {}, {purpose}", host.trim(), std::process::id()))
+    }
+
+    /// Fails early if waiting does not help: if a node refuses this client, none is running, or they belong to unrelated clusters.
+    /// From then on, only the cluster that has responded is used.
+    pub async fn check_access(&self) -> CliResult {
+        let restarted = self.deadline().min(Instant::now() + RESTART_TIMEOUT);
+        while self.found.get().is_none() {
+            let survey =
+                Survey::of(&self.client, &self.nodes, self.deadline().min(Instant::now() + ACCESS_TIMEOUT)).await;
+            match (survey.choose()?, &survey.refusal) {
+                (Some((cluster, warning)), _) => {
+                    warning.inspect(|warning| warn(warning));
+                    let is_of_other = |node: &SocketAddr| {
+                        survey.clusters.iter().any(|(id, nodes)| *id != cluster && nodes.contains(node))
+                    };
+                    let nodes = self.nodes.iter().copied().filter(|node| !is_of_other(node)).collect();
+                    let client = Client::with_keys(nodes, cluster, self.keys.clone())
+                        .context(|| "cannot reach a cluster".into())?;
+                    let _ = self.found.set((cluster, client));
+                }
+                _ if survey.has_silent => break,
+                (None, Some(why)) => return Err(ExitError::failed(why.to_string())),
+                // The last attempt needs time for a response.
+                _ if Instant::now() + 2 * RETRY_INTERVAL >= restarted => return Err(self.no_response()),
+                _ => tokio::time::sleep(RETRY_INTERVAL).await,
+            }
+        }
+        Ok(())
+    }
+
+    /// The id of the cluster that responds.
+    pub async fn cluster(&self) -> CliResult<Uuid> {
+        self.check_access().await?;
+        match self.known_cluster() {
+            cluster if cluster.is_nil() => {
+                Ok(self.client.status(self.deadline()).await.map_err(|_| self.no_response())?.cluster)
+            }
+            cluster => Ok(cluster),
+        }
+    }
+
+    /// Nil: none has responded yet.
+    fn known_cluster(&self) -> Uuid {
+        self.found.get().map_or(self.cluster, |(cluster, _)| *cluster)
+    }
+
+    /// The same, but restricted to the cluster that responds now, even if later another one responds at these addresses.
+    pub async fn pinned(self) -> CliResult<Remote> {
+        self.check_access().await?;
+        let cluster = self.client().status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
+        Remote::to(self.nodes, cluster, self.keys, self.timeout)
+    }
+
+    /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
+    pub async fn has_majority(&self, limit: Duration) -> bool {
+        let deadline = self.deadline().min(Instant::now() + limit);
+        let answer = self.volume("status").confirmed_query(Query::Usage, deadline).await;
+        // The directory of a limited key may be missing.
+        matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
+    }
+
+    /// The membership according to the leader; without one, according to the first node that responds.
+    pub async fn roster(&self) -> CliResult<Roster> {
+        self.check_access().await?;
+        let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
+        let leader =
+            roster.leader.and_then(|leader| roster.nodes.get(&leader)?.member.address.parse::<NodeAddress>().ok());
+        let Some(leader) = leader else { return Ok(roster) };
+        let Ok(leader) = leader.looked_up().await else { return Ok(roster) };
+        let deadline = self.deadline().min(Instant::now() + LEADER_TIMEOUT);
+        match self.only(leader) {
+            Ok(client) => Ok(client.roster(deadline).await.unwrap_or(roster)),
+            Err(_) => Ok(roster),
+        }
+    }
+
+    /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same time. The
+    /// inner `Err` is the leader's refusal.
+    pub async fn change_members(&self, change: MemberChange) -> Result<Result<MemberChanged, String>, Failure> {
+        loop {
+            let changed = self.client().change_members(change.clone(), self.deadline()).await;
+            let must_wait = matches!(&changed, Ok(Err(why)) if why == CHANGE_IN_PROGRESS);
+            if !must_wait || Instant::now() + RETRY_INTERVAL >= self.deadline() {
+                return changed;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// All members, according to the first node that responds.
+    pub async fn members(&self) -> CliResult<BTreeMap<NodeId, SocketAddr>> {
+        self.check_access().await?;
+        let members = self.client().members(self.deadline()).await;
+        members.map_err(|_| self.no_response())
+    }
+
+    /// The metrics of the first node that responds.
+    pub async fn metrics(&self) -> CliResult<Result<String, Failure>> {
+        self.check_access().await?;
+        Ok(self.client().metrics(self.deadline()).await)
+    }
+
+    fn no_response(&self) -> ExitError {
+        let nodes: Vec<_> = self.nodes.iter().map(SocketAddr::to_string).collect();
+        ExitError::new(
+            Exit::NoMajority,
+            format!("no node responds at {}: are they running, and are these their addresses?", nodes.join(", ")),
+        )
+    }
+
+    /// The members according to the node at this address; none if it does not respond.
+    pub async fn members_at(&self, address: SocketAddr, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
+        match self.only(address) {
+            Ok(client) => client.members(deadline).await.unwrap_or_default(),
+            Err(_) => BTreeMap::new(),
+        }
+    }
+
+    pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
+        self.client.status_of(address, deadline).await.map_err(|why| plain(&why))
+    }
+
+    /// The nodes that the user has named.
+    pub fn nodes(&self) -> &[SocketAddr] {
+        &self.nodes
+    }
+
+    /// The clock of the node at this address, as the time since 1970.
+    pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
+        self.client.clock_of(address, deadline).await
+    }
+
+    /// The hash of the node's state after entry `index`, in hexadecimal. `None`: the node has not applied the entry yet, or no
+    /// longer has the hash.
+    pub async fn hash_at(
+        &self,
+        address: SocketAddr,
+        index: LogIndex,
+        deadline: Instant,
+    ) -> Result<Option<String>, String> {
+        let hash = self.only(address)?.hash_at(index, deadline).await.map_err(|why| plain(&why))?;
+        Ok(hash.map(|hash| format!("{hash:032x}")))
+    }
+
+    /// The first broken invariant in the node's state, if any.
+    pub async fn check_of(&self, address: SocketAddr, deadline: Instant) -> Result<Option<String>, String> {
+        self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
+    }
+
+    /// Whether the node at `address` can reach `place`, where this process responds with `token`. `None`: the node cannot test
+    /// this.
+    pub async fn reaches(&self, address: SocketAddr, place: &NodeAddress, token: Uuid) -> Option<Result<(), String>> {
+        let deadline = self.deadline().min(Instant::now() + REACH_TIMEOUT);
+        self.only(address).ok()?.reaches(place, token, deadline).await
+    }
+
+    /// Start a scrub of the node, and return its number.
+    pub async fn scrub(&self, address: SocketAddr, repair: bool) -> Result<u64, String> {
+        let started = self.only(address)?.scrub(repair, self.deadline()).await;
+        started.map_err(|why| plain(&why))?.ok_or_else(|| "too many scrubs are waiting there".into())
+    }
+
+    /// A client that contacts only this node.
+    fn only(&self, address: SocketAddr) -> Result<Client, String> {
+        Client::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
+    }
+}
+
+/// The addresses of these nodes. Fails with the exit code for a missing response, because the cause may be temporary.
+pub fn resolve_blocking(nodes: &NodeList) -> CliResult<Vec<SocketAddr>> {
+    nodes.resolve_blocking().map_err(|why| ExitError::new(Exit::NoMajority, why.to_string()))
+}
+
+fn nodes_of_environment() -> CliResult<Option<NodeList>> {
+    let Some(text) = std::env::var_os(NODES_VARIABLE).filter(|text| !text.is_empty()) else { return Ok(None) };
+    let nodes = text.to_string_lossy().parse();
+    nodes.map(Some).map_err(|why| ExitError::usage(format!("cannot use {NODES_VARIABLE}: {why}")))
+}

@@ -1,0 +1,150 @@
+//! Applying a log entry: times, exactly-once execution, and dispatch.
+//!
+//! Exactly-once execution follows Ongaro's thesis, section 6.3, as LogCabin implements it. A session keeps the result of each
+//! request until its client reports with `first_outstanding` that it no longer needs it. A request that arrives again gets the
+//! kept result. A request that was abandoned, or whose session has ended, is refused and not executed. A request beyond the limit
+//! of outstanding requests is refused as well, but this refusal is not kept: it may be executed when it arrives again.
+
+use crate::bugs::{Bug, planted};
+use crate::fs::state::locks::TOKENS_FORMAT;
+use crate::fs::state::{Entry, State};
+use crate::fs::{Command, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
+use crate::limits::{BODY_BYTES_MAX, SESSION_OUTSTANDING_MAX};
+
+impl State {
+    /// Apply one committed request. Equal states, stamps, requests and body lengths give equal results on all replicas.
+    ///
+    /// `body_length` is the length of the entry's body. A command that states another length is refused with `Invalid`.
+    ///
+    /// The applied index becomes `stamp.index` whatever the result. If `stamp.index` is not above the applied index, the request
+    /// is refused with `Invalid` and nothing changes.
+    pub fn apply(&mut self, stamp: Stamp, request: &Request, body_length: u64) -> Outcome {
+        if stamp.index <= self.applied {
+            return Err(Refusal::Invalid);
+        }
+        self.advance(stamp);
+        let entry = Entry {
+            index: self.applied,
+            now: self.cluster,
+            wall: self.wall,
+            clock: self.clock,
+            session: request.session,
+            credentials: request.credentials,
+        };
+        match request.session {
+            SessionId(0) => self.apply_outside_session(&entry, &request.command, body_length),
+            _ => self.apply_in_session(&entry, request, body_length),
+        }
+    }
+
+    /// Cluster time never falls. Wall time strictly rises, so that two changes never have the same mtime.
+    fn advance(&mut self, stamp: Stamp) {
+        self.applied = stamp.index;
+        self.cluster = self.cluster.max(stamp.cluster);
+        let nanos = stamp.wall.nanos.min(NANOS_PER_SECOND.saturating_sub(1));
+        self.clock = Timestamp { seconds: stamp.wall.seconds, nanos };
+        self.wall = self.clock.max(next_nanosecond(self.wall));
+        if self.format >= TOKENS_FORMAT {
+            self.locks.raise_tokens(stamp.index);
+        }
+    }
+
+    fn apply_outside_session(&mut self, entry: &Entry, command: &Command, body_length: u64) -> Outcome {
+        if body_length != 0 {
+            return Err(Refusal::Invalid);
+        }
+        match command {
+            Command::OpenSession { label } => self.open_session(entry, label),
+            Command::EndSession { session, last_seen } => self.end_idle_session(entry, *session, *last_seen),
+            Command::Expire { ino, deadline } => self.expire(entry, *ino, *deadline),
+            Command::Tick => Ok(Reply::Done),
+            Command::Node(command) => self.apply_node_command(entry, command),
+            _ => Err(Refusal::SessionEnded),
+        }
+    }
+
+    fn apply_in_session(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
+        let session = self.renew_session(entry, request)?;
+        if request.sequence < session.first_outstanding {
+            return Err(Refusal::GivenUp);
+        }
+        if let Some(kept) = self.replies.get(&(request.session, request.sequence)).filter(|_| !planted(Bug::NoDedup)) {
+            return kept.clone();
+        }
+        if session.kept as usize >= SESSION_OUTSTANDING_MAX {
+            return Err(Refusal::TooManyOutstanding);
+        }
+        let outcome = self.execute(entry, &request.command, body_length);
+        self.keep_reply(request.session, request.sequence, &outcome);
+        outcome
+    }
+
+    fn execute(&mut self, entry: &Entry, command: &Command, body_length: u64) -> Outcome {
+        let expected_length = command.body_length();
+        if expected_length != body_length || expected_length > BODY_BYTES_MAX as u64 {
+            return Err(Refusal::Invalid);
+        }
+        if command.format() > self.format {
+            return Err(Refusal::Unsupported);
+        }
+        match command {
+            // These are only valid outside sessions.
+            Command::OpenSession { .. }
+            | Command::EndSession { .. }
+            | Command::Expire { .. }
+            | Command::Tick
+            | Command::Node(_) => Err(Refusal::Invalid),
+            Command::KeepAlive { closed } => self.keep_alive(entry, closed),
+            Command::CloseSession => self.close_session(entry),
+            Command::Make { parent, name, node, mode, umask } => self.make(entry, *parent, name, node, (*mode, *umask)),
+            Command::MakeNameless { parent, mode, umask } => self.make_nameless(entry, *parent, (*mode, *umask)),
+            Command::Link { ino, parent, name } => self.link(entry, *ino, (*parent, name), false),
+            Command::LinkNameless { ino, parent, name } => self.link(entry, *ino, (*parent, name), true),
+            Command::Unlink { parent, name, expected } => self.unlink(entry, *parent, name, *expected),
+            Command::RemoveDirectory { parent, name, expected } => {
+                self.remove_directory(entry, *parent, name, *expected)
+            }
+            Command::Rename { from, to, mode, moved, replaced } => {
+                self.rename(entry, from, to, *mode, (*moved, *replaced))
+            }
+            Command::ExchangeEntries { directory, name, inner } => {
+                self.exchange_entries(entry, *directory, name, *inner)
+            }
+            Command::Write { ino, offset, length } => self.write(entry, *ino, *offset, *length),
+            Command::Overwrite { ino, offset, length } => self.overwrite(entry, *ino, *offset, *length),
+            Command::Append { ino, length } => self.append(entry, *ino, *length),
+            Command::Replace { ino, expected, expiry, length } => {
+                self.replace(entry, *ino, *expected, *expiry, *length)
+            }
+            Command::Put { parent, name, expected, expiry, mode, length } => {
+                self.put(entry, (*parent, name), *expected, *expiry, (*mode, *length))
+            }
+            Command::Allocate { ino, mode, offset, length } => self.allocate(entry, *ino, *mode, *offset, *length),
+            Command::CopyRange { from, from_offset, to, to_offset, length } => {
+                self.copy_range(entry, (*from, *from_offset), (*to, *to_offset), *length)
+            }
+            Command::SetAttributes { ino, changes } => self.set_attributes(entry, *ino, changes),
+            Command::SetXattr { ino, name, value, mode } => self.set_xattr(entry, *ino, name, value, *mode),
+            Command::RemoveXattr { ino, name } => self.remove_xattr(entry, *ino, name),
+            Command::SetAcl { ino, kind, acl, keep_setgid } => {
+                self.set_acl(entry, *ino, *kind, acl.as_ref(), *keep_setgid)
+            }
+            Command::SetReplaceIf { ino, version } => self.set_replace_if(entry, *ino, *version),
+            Command::SetExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry),
+            Command::SetDefaultTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, *ttl_ns),
+            Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
+            Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
+            Command::Restore(step) => self.restore(entry, step),
+            Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {
+                self.apply_lock_command(entry, command)
+            }
+        }
+    }
+}
+
+fn next_nanosecond(time: Timestamp) -> Timestamp {
+    match time.nanos.saturating_add(1) {
+        NANOS_PER_SECOND => Timestamp { seconds: time.seconds.saturating_add(1), nanos: 0 },
+        nanos => Timestamp { nanos, ..time },
+    }
+}

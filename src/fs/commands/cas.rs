@@ -1,0 +1,68 @@
+//! Replacement of whole files with a precondition on the version: `user.keelfs.cas`, `write` and `cas` of the CLI, and cs733.
+//!
+//! Check and replacement are one command, so exactly one of several writers that saw the same version succeeds.
+
+use crate::fs::state::inode::{Inode, InodeKind};
+use crate::fs::state::totals::Total;
+use crate::fs::state::{Entry, State};
+use crate::fs::{Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Refusal};
+
+impl State {
+    /// Replace by inode. An expected version of 0 is always refused, because the file exists. A file without a name is refused as
+    /// well: another writer that expected the same version may have replaced it by a conditional rename, and only one may
+    /// succeed.
+    pub(in crate::fs) fn replace(
+        &mut self,
+        entry: &Entry,
+        ino: Ino,
+        expected: LogIndex,
+        expiry: ExpiryChange,
+        length: u32,
+    ) -> Outcome {
+        self.file(ino)?;
+        check_version(self.linked_inode(ino)?, Expected::Version(expected))?;
+        self.check_data(ino, length.into(), self.file(ino)?.allocated())?;
+        self.rewrite(entry, ino, length);
+        self.change_deadline(entry, ino, expiry);
+        self.attributes_reply(ino)
+    }
+
+    /// Replace by name. Creates the file with `mode` if it does not exist and `expected` allows that.
+    pub(in crate::fs) fn put(
+        &mut self,
+        entry: &Entry,
+        (parent, name): (Ino, &Name),
+        expected: Expected,
+        expiry: ExpiryChange,
+        (mode, length): (u32, u32),
+    ) -> Outcome {
+        let directory = self.linked_directory(parent)?.clone();
+        let ino = match (self.dentry(parent, name), expected) {
+            (Some(dentry), _) => {
+                let file = self.file(dentry.ino)?;
+                check_version(file, expected)?;
+                self.check_data(dentry.ino, length.into(), file.allocated())?;
+                self.change_deadline(entry, dentry.ino, expiry);
+                dentry.ino
+            }
+            (None, Expected::Version(version)) if version != LogIndex(0) => return Err(Refusal::NoSuchName),
+            (None, _) => {
+                self.check_new_name(parent, Total::file(length.into()))?;
+                let ino = self.create(entry, (parent, &directory), name, InodeKind::EMPTY_FILE, (mode, 0));
+                self.set_first_deadline(entry, ino, expiry);
+                ino
+            }
+        };
+        self.rewrite(entry, ino, length);
+        self.attributes_reply(ino)
+    }
+}
+
+fn check_version(inode: &Inode, expected: Expected) -> Result<(), Refusal> {
+    match expected {
+        Expected::Anything => Ok(()),
+        Expected::Version(LogIndex(0)) => Err(Refusal::NameTaken),
+        Expected::Version(version) if version == inode.version => Ok(()),
+        Expected::Version(_) => Err(Refusal::VersionMismatch { current: inode.version }),
+    }
+}

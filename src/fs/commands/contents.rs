@@ -1,0 +1,168 @@
+//! File contents: extents, which refer to data in the bodies of log entries.
+//!
+//! The data of a write stays where the log stored it; the file only gets an extent that refers to it. An overwrite removes the
+//! covered range from older extents. A range without an extent is a hole and reads as zeros. Truncation removes extents at once,
+//! so that the range reads as zeros if the file grows again.
+//!
+//! Deliberately absent: the data. Nothing here reads a body.
+
+use crate::fs::state::inode::{Inode, InodeKind};
+use crate::fs::state::records::Extent;
+use crate::fs::state::{Entry, State};
+use crate::fs::{Ino, Outcome, Refusal};
+use crate::limits::FILE_BYTES_MAX;
+
+impl State {
+    pub(in crate::fs) fn write(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
+        self.file(ino)?;
+        let end = checked_end(offset, u64::from(length))?;
+        self.check_range(ino, (offset, end), length.into())?;
+        self.put_data(entry, ino, (offset, end), length);
+        self.attributes_reply(ino)
+    }
+
+    /// Put the first `length` bytes of the entry's body into this range of a file.
+    pub(super) fn put_data(&mut self, entry: &Entry, ino: Ino, (offset, end): (u64, u64), length: u32) {
+        if length > 0 {
+            self.update_content(entry, ino, |state, size| {
+                state.punch_hole(ino, offset, end);
+                state.put_extent(ino, offset, Extent { length, index: entry.index, offset: 0 });
+                size.max(end)
+            });
+        }
+    }
+
+    pub(super) fn overwrite(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
+        let within = self.file(ino)?.size().saturating_sub(offset);
+        self.write(entry, ino, offset, u32::try_from(within).map_or(length, |within| within.min(length)))
+    }
+
+    pub(in crate::fs) fn append(&mut self, entry: &Entry, ino: Ino, length: u32) -> Outcome {
+        let end_of_file = self.file(ino)?.size();
+        self.write(entry, ino, end_of_file, length)
+    }
+
+    /// Replace the whole content by the body of the entry.
+    pub(super) fn rewrite(&mut self, entry: &Entry, ino: Ino, length: u32) {
+        self.update_content(entry, ino, |state, _| {
+            state.punch_hole(ino, 0, u64::MAX);
+            if length > 0 {
+                state.put_extent(ino, 0, Extent { length, index: entry.index, offset: 0 });
+            }
+            u64::from(length)
+        });
+    }
+
+    /// Change the size of a file. The times change in any case, as with `ftruncate(2)`; the version only if the size changes.
+    pub(in crate::fs) fn resize(&mut self, entry: &Entry, ino: Ino, size: u64) {
+        let Some(before) = self.inodes.get(&ino).cloned() else { return };
+        self.update_content(entry, ino, |state, _| {
+            state.punch_hole(ino, size, u64::MAX);
+            size
+        });
+        if before.size() == size {
+            self.update_inode(ino, |inode| inode.version = before.version);
+        }
+    }
+
+    /// Change the extents of a file, and then update its inode: size, covered bytes, times, version, privileges. `change` gets
+    /// the old size and returns the new one.
+    pub(super) fn update_content(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut State, u64) -> u64) {
+        let Some(old_size) = self.inodes.get(&ino).map(|inode| inode.size()) else { return };
+        let covered_before = self.derived.allocated;
+        let new_size = change(self, old_size);
+        let covered_after = self.derived.allocated;
+        self.update_inode(ino, |inode| {
+            if let InodeKind::File { size, allocated } = &mut inode.kind {
+                *size = new_size;
+                *allocated = allocated.saturating_add(covered_after).saturating_sub(covered_before);
+            }
+            entry.mark_content(inode);
+            drop_privileges(inode, entry);
+        });
+        self.drop_capabilities(ino);
+    }
+
+    /// Allocation of space for a write. No space is reserved, but privileges are dropped as by the write.
+    pub(super) fn prepare_write(&mut self, entry: &Entry, ino: Ino) {
+        self.update_metadata(entry, ino, |inode| drop_privileges(inode, entry));
+        self.drop_capabilities(ino);
+    }
+
+    /// Check that quotas permit this length of data in a range of a file, in place of what is there.
+    pub(super) fn check_range(&self, ino: Ino, (from, to): (u64, u64), length: u64) -> Result<(), Refusal> {
+        if !self.has_quotas() {
+            return Ok(());
+        }
+        let parts = self.extents_within(ino, from, to).filter_map(|(start, extent)| extent.clip(start, from, to));
+        let covered = parts.fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
+        self.check_data(ino, length, covered)
+    }
+
+    // --- extents
+
+    pub(in crate::fs) fn extents_of(&self, ino: Ino) -> impl Iterator<Item = (u64, Extent)> + '_ {
+        self.extents_from(ino, 0)
+    }
+
+    /// The extents that start at or after an offset, in order.
+    fn extents_from(&self, ino: Ino, offset: u64) -> impl Iterator<Item = (u64, Extent)> + '_ {
+        self.extents.range((ino, offset)..=(ino, u64::MAX)).map(|((_, start), extent)| (*start, *extent))
+    }
+
+    /// The extents that overlap `from..to`, unclipped, in order.
+    pub(in crate::fs) fn extents_within(
+        &self,
+        ino: Ino,
+        from: u64,
+        to: u64,
+    ) -> impl Iterator<Item = (u64, Extent)> + '_ {
+        self.extent_across(ino, from)
+            .into_iter()
+            .chain(self.extents_from(ino, from))
+            .take_while(move |(start, _)| *start < to)
+    }
+
+    /// The extent that starts before an offset and ends after it.
+    fn extent_across(&self, ino: Ino, offset: u64) -> Option<(u64, Extent)> {
+        let ((_, start), extent) = self.extents.range((ino, 0)..(ino, offset)).next_back()?;
+        if extent.end(*start) > offset { Some((*start, *extent)) } else { None }
+    }
+
+    /// Turn `from..to` into a hole.
+    pub(super) fn punch_hole(&mut self, ino: Ino, from: u64, to: u64) {
+        let covered: Vec<_> = self.extents_within(ino, from, to).collect();
+        for (start, extent) in covered {
+            self.remove_extent(ino, start);
+            let left = extent.clip(start, 0, from);
+            let right = extent.clip(start, to, u64::MAX);
+            for (start, part) in left.into_iter().chain(right) {
+                self.put_extent(ino, start, part);
+            }
+        }
+    }
+
+    /// Move all extents from an offset on. `place` maps old to new starts.
+    pub(super) fn shift(&mut self, ino: Ino, from: u64, place: impl Fn(u64) -> u64) {
+        let moved: Vec<_> = self
+            .extents_within(ino, from, u64::MAX)
+            .filter_map(|(start, extent)| extent.clip(start, from, u64::MAX))
+            .collect();
+        self.punch_hole(ino, from, u64::MAX);
+        for (start, extent) in moved {
+            self.put_extent(ino, place(start), extent);
+        }
+    }
+}
+
+/// The end of a range. Fails if that is beyond the largest file.
+pub(super) fn checked_end(offset: u64, length: u64) -> Result<u64, Refusal> {
+    offset.checked_add(length).filter(|end| *end <= FILE_BYTES_MAX).ok_or(Refusal::FileTooLarge)
+}
+
+/// Writes by root keep setuid and setgid bits.
+fn drop_privileges(inode: &mut Inode, entry: &Entry) {
+    if entry.credentials.uid != 0 {
+        inode.drop_privileges(entry.credentials);
+    }
+}

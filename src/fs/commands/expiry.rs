@@ -1,0 +1,132 @@
+//! Deadlines and ephemeral files.
+//!
+//! Deliberately absent: a clock. Deadlines are compared with cluster time, and only during apply.
+//!
+//! Decision: a file expires at a log entry, not at an instant, because all replicas must agree when it last existed. Cost: it may
+//! outlive its deadline by one tick and one commit. It never expires early.
+//!
+//! Decision: the deadline belongs to the inode. All names are removed together, and a file that is open becomes an orphan. The
+//! deadline of a directory with entries is suspended until the directory is empty.
+//!
+//! Decision: a wall time (`expires`) is converted to cluster time once, by the unadjusted clock of the leader, and is converted
+//! back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it stays ahead, even under
+//! leaders with correct clocks, so a file that should live ten minutes could expire at once.
+
+use crate::bugs::{Bug, planted};
+use crate::fs::state::inode::{Inode, InodeKind};
+use crate::fs::state::{Entry, State};
+use crate::fs::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
+use crate::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
+
+const NANOS_PER_SECOND: i128 = 1_000_000_000;
+
+impl State {
+    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name: the renewal of a file that has just
+    /// expired must not succeed.
+    pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
+        self.inode(ino)?;
+        if ino == Ino::ROOT {
+            return Err(Refusal::NotPermitted);
+        }
+        self.linked_inode(ino)?;
+        self.update_metadata(entry, ino, |inode| inode.deadline = new_deadline(entry, inode.deadline, expiry));
+        Ok(Reply::Done)
+    }
+
+    /// Change the deadline as part of a replacement of the content.
+    pub(super) fn change_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
+        self.update_inode(ino, |inode| inode.deadline = new_deadline(entry, inode.deadline, expiry));
+    }
+
+    /// As `change_deadline`, for a new file: `Clear` keeps the deadline that it inherited from its directory.
+    pub(super) fn set_first_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
+        if expiry != ExpiryChange::Clear {
+            self.change_deadline(entry, ino, expiry);
+        }
+    }
+
+    /// `user.keelfs.default-ttl`
+    pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: Option<u64>) -> Outcome {
+        self.directory(ino)?;
+        self.update_metadata(entry, ino, |inode| {
+            if let InodeKind::Directory { default_ttl_ns, .. } = &mut inode.kind {
+                *default_ttl_ns = ttl_ns.filter(|ns| *ns > 0);
+            }
+        });
+        Ok(Reply::Done)
+    }
+
+    /// `user.keelfs.ephemeral`. An inode without a name cannot become ephemeral, for the same reason as in `set_expiry`.
+    pub(super) fn set_ephemeral(&mut self, entry: &Entry, ino: Ino, ephemeral: bool) -> Outcome {
+        self.inode(ino)?;
+        if ino == Ino::ROOT {
+            return Err(Refusal::NotPermitted);
+        }
+        if ephemeral {
+            self.linked_inode(ino)?;
+        }
+        self.update_metadata(entry, ino, |inode| inode.ephemeral = ephemeral.then_some(entry.session));
+        Ok(Reply::Done)
+    }
+
+    /// Remove an inode whose deadline has passed, as proposed by the leader. Does nothing if the deadline was changed or has not
+    /// passed, or if the inode is a directory with entries.
+    pub(in crate::fs) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
+        let due = |inode: &Inode| {
+            (inode.effective_deadline() == Some(deadline) && deadline <= entry.now)
+                || planted(Bug::ExpiryWithoutRecheck)
+        };
+        if self.inodes.get(&ino).is_some_and(|inode| due(inode)) {
+            self.remove_all_names(entry, ino);
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Remove the ephemeral inodes of a session that has ended: files first, newer before older, because entries of a directory
+    /// are mostly newer than the directory. A directory that still has entries gets a deadline that has passed, so it is removed
+    /// once it is empty. Inodes beyond [`EPHEMERAL_NAMES_AT_ONCE_MAX`] get such a deadline too, and are removed by one log entry
+    /// each: the cost of a removed name grows with the number of sessions, and no entry may block the replicas for long.
+    pub(super) fn end_ephemerals(&mut self, entry: &Entry, session: SessionId) {
+        let inodes = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
+        let mut inodes: Vec<_> = inodes.map(|(_, ino)| *ino).collect();
+        inodes.sort_by_key(|ino| (self.is_directory(*ino), std::cmp::Reverse(*ino)));
+        let mut names = 0_u32;
+        for ino in inodes {
+            self.update_inode(ino, |inode| inode.ephemeral = None);
+            names = names.saturating_add(self.inodes.get(&ino).map_or(0, |inode| inode.nlink));
+            match self.inodes.get(&ino) {
+                Some(inode) if inode.entries() == 0 && names <= EPHEMERAL_NAMES_AT_ONCE_MAX => {
+                    self.remove_all_names(entry, ino);
+                }
+                _ => self.update_metadata(entry, ino, |inode| inode.deadline = Some(entry.now)),
+            }
+        }
+    }
+
+    fn is_directory(&self, ino: Ino) -> bool {
+        self.inodes.get(&ino).is_some_and(|inode| inode.is_directory())
+    }
+
+    /// The wall time of a deadline, in nanoseconds, by the clock of the leader that proposed the last entry.
+    pub(in crate::fs) fn wall_time_of(&self, deadline: ClusterTime) -> i128 {
+        let left = i128::from(deadline.0).saturating_sub(i128::from(self.cluster.0));
+        nanos_of(self.clock).saturating_add(left)
+    }
+}
+
+fn new_deadline(entry: &Entry, old: Option<ClusterTime>, expiry: ExpiryChange) -> Option<ClusterTime> {
+    match expiry {
+        ExpiryChange::Keep => old,
+        ExpiryChange::Clear => None,
+        ExpiryChange::After { ns } => Some(entry.deadline_after(ns)),
+        ExpiryChange::At { unix_seconds } => {
+            let at = i128::from(unix_seconds).saturating_mul(NANOS_PER_SECOND);
+            let left = at.saturating_sub(nanos_of(entry.clock)).max(0);
+            Some(entry.deadline_after(u64::try_from(left).unwrap_or(u64::MAX)))
+        }
+    }
+}
+
+fn nanos_of(time: Timestamp) -> i128 {
+    i128::from(time.seconds).saturating_mul(NANOS_PER_SECOND).saturating_add(i128::from(time.nanos))
+}

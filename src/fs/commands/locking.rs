@@ -1,0 +1,33 @@
+//! Lock commands. Locks are on existing inodes.
+
+use crate::fs::state::{Entry, State};
+use crate::fs::{Command, LockHolder, Outcome, Refusal, Reply};
+
+impl State {
+    /// The files with locks or waiting requests. A file counts once for each session that has some.
+    pub fn locked_files(&self) -> usize {
+        self.locks.locked_files()
+    }
+
+    /// The owners that wait for a lock. An owner counts once for each file.
+    pub fn lock_waiters(&self) -> usize {
+        self.locks.waiters()
+    }
+
+    /// Apply `Lock`, `CancelLock` or `ReleaseOwner`. The latter two succeed if the inode no longer exists.
+    pub(super) fn apply_lock_command(&mut self, entry: &Entry, command: &Command) -> Outcome {
+        let session = entry.session;
+        match *command {
+            Command::Lock { ino, owner, range, mode, pid, wait } => {
+                self.inode(ino)?;
+                self.locks.lock(ino, LockHolder { session, owner, range, mode, pid }, wait)
+            }
+            Command::CancelLock { ino, owner, range } => self.locks.cancel(ino, session, owner, range),
+            Command::ReleaseOwner { ino, owner } => {
+                self.locks.release_owner(ino, session, owner);
+                Ok(Reply::Done)
+            }
+            _ => Err(Refusal::Invalid),
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Records about the nodes of the cluster: which node ids are in use, and the last known start of each node.
+//!
+//! A node whose data directory was emptied or reverted has forgotten votes and acknowledged entries. It must never take part
+//! again, because a quorum that counts it could elect two leaders in a term or lose acknowledged entries. Such a node is
+//! recognized by three values that it reported before:
+//!
+//! * its *instance*, a random number chosen when its data directory was created. Another instance means another directory: the
+//!   first one was lost;
+//! * its *incarnation*, which rises with each start, and its *run*, a random number chosen at each start. A lower incarnation, or
+//!   the same one with another run, means that the directory is an old copy;
+//! * how far its log is durable, which leaders record every few seconds. A later start whose log ends before that point is an old
+//!   copy as well, even if it was made during the last run.
+//!
+//! Decision: these records are in the replicated state, not on each peer's own disk. Every node gets them by replaying the log or
+//! from a snapshot, also one that joins later or was repaired, and a start is recorded once a majority has it. Cost: one log
+//! entry for each start of a node, and one every few seconds while there is work. A node that lags behind may briefly accept a
+//! start that the others reject.
+//!
+//! Node ids are never reused. `next_node` stays above the id of a removed node, which distinguishes it from a node that is not
+//! known yet.
+
+use super::rename::MOVES_FORMAT;
+use crate::fs::state::records::NodeRecord;
+use crate::fs::state::{Entry, State};
+use crate::fs::{Ino, LogIndex, NodeCommand, NodeHolds, NodeStart, Outcome, Refusal, Reply};
+
+/// Why a start of a node may never take part in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unfit {
+    #[error("node {node} was removed from the cluster, and node ids are never reused")]
+    Removed { node: u64 },
+    #[error("node {node} has another data directory than the one that the cluster knows: its disk was lost or emptied")]
+    Wiped { node: u64 },
+    #[error(
+        "node {node} has been reverted: this is start {found} of its data directory, but the cluster has seen a different start \
+         {known}, so the directory is an old copy"
+    )]
+    OldStart { node: u64, found: u64, known: u64 },
+    #[error(
+        "node {node} has been reverted: its log ends at entry {found}, but it had entry {known} before, so its data directory is \
+         an old copy"
+    )]
+    OldLog { node: u64, found: u64, known: u64 },
+}
+
+impl State {
+    /// Apply a membership entry. `members` are all members, learners included.
+    pub fn set_members(&mut self, index: LogIndex, members: &[u64]) {
+        self.skip(index);
+        let was_removed = |node: &u64, record: &NodeRecord| record.member && !members.contains(node);
+        let removed: Vec<u64> =
+            self.nodes.iter().filter(|(node, record)| was_removed(node, record)).map(|(node, _)| *node).collect();
+        for node in removed {
+            self.nodes.remove(&node);
+        }
+        for node in members {
+            let new = NodeRecord { member: true, start: None, holds: LogIndex(0) };
+            let record = self.nodes.get(node).map_or(new, |known| NodeRecord { member: true, ..known.clone() });
+            self.nodes.insert(*node, record);
+            self.next_node = self.next_node.max(node.saturating_add(1));
+        }
+    }
+
+    /// Check whether this start of a node may take part, according to this state. An unknown node may.
+    pub fn fit(&self, node: u64, start: &NodeStart) -> Result<(), Unfit> {
+        let Some(record) = self.nodes.get(&node) else {
+            return if node < self.next_node { Err(Unfit::Removed { node }) } else { Ok(()) };
+        };
+        let Some(known) = &record.start else { return Ok(()) };
+        if start.instance != known.instance {
+            return Err(Unfit::Wiped { node });
+        }
+        if start.incarnation < known.incarnation || (start.incarnation == known.incarnation && start.run != known.run) {
+            return Err(Unfit::OldStart { node, found: start.incarnation, known: known.incarnation });
+        }
+        // If this is the known run itself, its log has grown since `log_end`.
+        if start.run != known.run && start.log_end < record.holds {
+            return Err(Unfit::OldLog { node, found: start.log_end.0, known: record.holds.0 });
+        }
+        Ok(())
+    }
+
+    /// The last recorded start of a node.
+    pub fn node_start(&self, node: u64) -> Option<&NodeStart> {
+        self.nodes.get(&node)?.start.as_ref()
+    }
+
+    /// How far the log of a node is recorded as durable.
+    pub fn node_holds(&self, node: u64) -> LogIndex {
+        self.nodes.get(&node).map_or(LogIndex(0), |record| record.holds)
+    }
+
+    pub(super) fn apply_node_command(&mut self, entry: &Entry, command: &NodeCommand) -> Outcome {
+        match command {
+            NodeCommand::Allocate => self.allocate_node(),
+            NodeCommand::Start { node, start } => self.record_start(*node, start),
+            NodeCommand::Holds(reports) => {
+                reports.iter().for_each(|report| self.record_durable_log(entry, report));
+                Ok(Reply::Done)
+            }
+            NodeCommand::Raise { format } => self.raise_format(entry, *format),
+        }
+    }
+
+    /// A format that this build does not support is set as well. The node must then stop (see [`State::format`]).
+    fn raise_format(&mut self, entry: &Entry, format: u32) -> Outcome {
+        if self.format < MOVES_FORMAT && format >= MOVES_FORMAT {
+            self.update_inode(Ino::ROOT, |root| root.replace_if = Some(entry.index));
+        }
+        self.format = self.format.max(format);
+        Ok(Reply::Done)
+    }
+
+    fn allocate_node(&mut self) -> Outcome {
+        let node = self.next_node;
+        self.next_node = node.checked_add(1).ok_or(Refusal::Invalid)?;
+        self.nodes.insert(node, NodeRecord { member: false, start: None, holds: LogIndex(0) });
+        Ok(Reply::Node(node))
+    }
+
+    fn record_start(&mut self, node: u64, start: &NodeStart) -> Outcome {
+        let known = self.nodes.get(&node).filter(|record| record.member).cloned();
+        let known = known.ok_or(Refusal::NotPermitted)?;
+        self.fit(node, start).map_err(|_| Refusal::NotPermitted)?;
+        self.nodes.insert(node, NodeRecord { start: Some(*start), ..known });
+        Ok(Reply::Done)
+    }
+
+    /// Ignores reports of earlier runs, and of entries that are not committed: those at or above the index of this entry.
+    fn record_durable_log(&mut self, entry: &Entry, report: &NodeHolds) {
+        let Some(record) = self.nodes.get(&report.node) else { return };
+        let is_current = record.start.is_some_and(|start| start.run == report.run);
+        if is_current && report.upto > record.holds && report.upto < entry.index {
+            let record = NodeRecord { holds: report.upto, ..record.clone() };
+            self.nodes.insert(report.node, record);
+        }
+    }
+}

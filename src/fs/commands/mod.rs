@@ -1,0 +1,19 @@
+//! How commands change the state. [`apply`] executes each request once, and calls the file for its command.
+
+pub mod acl;
+pub mod apply;
+pub mod attributes;
+pub mod cas;
+pub mod contents;
+pub mod exchange;
+pub mod expiry;
+pub mod locking;
+pub mod members;
+pub mod names;
+pub mod orphans;
+pub mod quotas;
+pub mod ranges;
+pub mod rename;
+pub mod restore;
+pub mod sessions;
+pub mod xattrs;

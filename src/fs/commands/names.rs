@@ -1,0 +1,288 @@
+//! Directories: creating, linking and removing names.
+//!
+//! The rules are those of POSIX.1-2017 (`open`, `mkdir`, `mknod`, `symlink`, `link`, `unlink`, `rmdir`). Where POSIX leaves a
+//! choice, they are those of Linux: `unlink` refuses directories, and new inodes inherit the group of a directory with the setgid
+//! bit. Access is not checked here; the kernel of the calling machine has done that.
+//!
+//! Decision: a name that is replaced keeps its cookie, so that a concurrent listing shows it exactly once.
+
+use crate::bugs::{Bug, planted};
+use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, SETGID};
+use crate::fs::state::records::Dentry;
+use crate::fs::state::totals::Total;
+use crate::fs::state::{Entry, State};
+use crate::fs::{ClusterTime, Ino, Name, NewNode, Outcome, Refusal, Reply};
+use crate::limits::SYMLINK_BYTES_MAX;
+use bytes::Bytes;
+use std::sync::Arc;
+
+/// Permission bits of every symlink.
+const SYMLINK_MODE: u32 = 0o777;
+
+impl State {
+    /// `permissions`: mode and umask.
+    pub(in crate::fs) fn make(
+        &mut self,
+        entry: &Entry,
+        parent: Ino,
+        name: &Name,
+        node: &NewNode,
+        permissions: (u32, u32),
+    ) -> Outcome {
+        let directory = self.linked_directory(parent)?.clone();
+        let kind = inode_kind(node)?;
+        if self.dentry(parent, name).is_some() {
+            return Err(Refusal::NameTaken);
+        }
+        self.check_new_name(parent, Total::file(0))?;
+        let ino = self.create(entry, (parent, &directory), name, kind, permissions);
+        self.attributes_reply(ino)
+    }
+
+    /// Create an inode in a directory, under a free name. `permissions`: mode and umask.
+    pub(super) fn create(
+        &mut self,
+        entry: &Entry,
+        (parent, directory): (Ino, &Inode),
+        name: &Name,
+        kind: InodeKind,
+        permissions: (u32, u32),
+    ) -> Ino {
+        let ino = self.create_unlinked(entry, (parent, directory), kind, permissions);
+        self.add_name(entry, parent, name, ino);
+        ino
+    }
+
+    /// Create an inode that inherits from a directory. Its link count already includes a name, which the caller must add.
+    pub(super) fn create_unlinked(
+        &mut self,
+        entry: &Entry,
+        (parent, directory): (Ino, &Inode),
+        kind: InodeKind,
+        (mode, umask): (u32, u32),
+    ) -> Ino {
+        let inherited = self.inherit(parent, &kind, mode, umask);
+        let inode = new_inode(entry, directory, kind, inherited.mode);
+        let ino = Ino(self.next_ino);
+        self.next_ino = self.next_ino.saturating_add(1);
+        self.put_inode(ino, inode);
+        self.put_inherited_acls(ino, &inherited);
+        ino
+    }
+
+    /// Create a file without a name, held by the session of this entry.
+    pub(super) fn make_nameless(&mut self, entry: &Entry, parent: Ino, permissions: (u32, u32)) -> Outcome {
+        let directory = self.linked_directory(parent)?.clone();
+        let ino = self.create_unlinked(entry, (parent, &directory), InodeKind::EMPTY_FILE, permissions);
+        self.update_inode(ino, |inode| inode.nlink = 0);
+        self.hold_new_orphan(entry.session, ino);
+        self.attributes_reply(ino)
+    }
+
+    /// `nameless`: also accept an inode without a name.
+    pub(in crate::fs) fn link(
+        &mut self,
+        entry: &Entry,
+        ino: Ino,
+        (parent, name): (Ino, &Name),
+        nameless: bool,
+    ) -> Outcome {
+        let inode = self.inode(ino)?;
+        if !inode.is_linked() && !inode.is_directory() && !nameless {
+            return Err(Refusal::NoSuchName);
+        }
+        self.check_link(ino, (parent, name), self.links_max())?;
+        self.check_new_name(parent, Total::file(inode.allocated()))?;
+        self.add_link(entry, ino, (parent, name))
+    }
+
+    pub(super) fn check_link(&self, ino: Ino, (parent, name): (Ino, &Name), links_max: u32) -> Result<(), Refusal> {
+        match self.inode(ino)? {
+            inode if inode.is_directory() => return Err(Refusal::NotPermitted),
+            inode if inode.nlink >= links_max => return Err(Refusal::TooManyLinks),
+            _ => self.linked_directory(parent)?,
+        };
+        self.dentry(parent, name).map_or(Ok(()), |_| Err(Refusal::NameTaken))
+    }
+
+    pub(in crate::fs) fn add_link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name)) -> Outcome {
+        self.remove_holders(ino);
+        self.add_name(entry, parent, name, ino);
+        self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
+        self.attributes_reply(ino)
+    }
+
+    pub(in crate::fs) fn unlink(&mut self, entry: &Entry, parent: Ino, name: &Name, expected: Option<Ino>) -> Outcome {
+        let (ino, inode) = self.lookup_expected(parent, name, expected)?;
+        if inode.is_directory() {
+            return Err(Refusal::IsDirectory);
+        }
+        self.remove_name(entry, parent, name);
+        self.drop_link(entry, parent, ino);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn remove_directory(
+        &mut self,
+        entry: &Entry,
+        parent: Ino,
+        name: &Name,
+        expected: Option<Ino>,
+    ) -> Outcome {
+        let (ino, inode) = self.lookup_expected(parent, name, expected)?;
+        if !inode.is_directory() {
+            return Err(Refusal::NotDirectory);
+        }
+        if inode.entries() > 0 {
+            return Err(Refusal::NotEmpty);
+        }
+        self.remove_name(entry, parent, name);
+        self.drop_link(entry, parent, ino);
+        Ok(Reply::Done)
+    }
+
+    /// The inode at a name. Fails with `Raced` if the proposer expected another one.
+    pub(super) fn lookup_expected(
+        &self,
+        parent: Ino,
+        name: &Name,
+        expected: Option<Ino>,
+    ) -> Result<(Ino, &Arc<Inode>), Refusal> {
+        self.directory(parent)?;
+        let ino = self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino;
+        match expected {
+            Some(seen) if seen != ino && !planted(Bug::UnlinkWithoutCheck) => Err(Refusal::Raced),
+            _ => Ok((ino, self.inode(ino)?)),
+        }
+    }
+
+    // --- changes that cannot fail
+
+    /// Add a free name for an existing inode. The `..` of a subdirectory is a link to its parent.
+    pub(super) fn add_name(&mut self, entry: &Entry, parent: Ino, name: &Name, ino: Ino) {
+        let links = self.dotdot_links(ino);
+        let mut cookie = 0;
+        self.update_inode(parent, |inode| {
+            inode.nlink = inode.nlink.saturating_add(links);
+            if let InodeKind::Directory { entries, cookie_next, .. } = &mut inode.kind {
+                cookie = *cookie_next;
+                *cookie_next = cookie_next.saturating_add(1);
+                *entries = entries.saturating_add(1);
+            }
+            entry.mark_content(inode);
+        });
+        self.put_dentry(parent, name, Dentry { ino, cookie });
+    }
+
+    /// Remove a name. The caller updates the inode.
+    pub(super) fn remove_name(&mut self, entry: &Entry, parent: Ino, name: &Name) {
+        let Some(dentry) = self.dentry(parent, name) else { return };
+        let links = self.dotdot_links(dentry.ino);
+        self.remove_dentry(parent, name);
+        self.update_inode(parent, |inode| {
+            inode.nlink = inode.nlink.saturating_sub(links);
+            if let InodeKind::Directory { entries, .. } = &mut inode.kind {
+                *entries = entries.saturating_sub(1);
+            }
+            entry.mark_content(inode);
+        });
+    }
+
+    /// Make an existing name refer to another inode.
+    pub(super) fn replace_dentry(&mut self, entry: &Entry, parent: Ino, name: &Name, ino: Ino) {
+        let Some(old) = self.dentry(parent, name) else { return };
+        let (removed, added) = (self.dotdot_links(old.ino), self.dotdot_links(ino));
+        self.put_dentry(parent, name, Dentry { ino, cookie: old.cookie });
+        self.update_inode(parent, |inode| {
+            inode.nlink = inode.nlink.saturating_sub(removed).saturating_add(added);
+            entry.mark_content(inode);
+        });
+    }
+
+    /// Update an inode after one of its names was removed from `parent`. A directory has only one.
+    pub(super) fn drop_link(&mut self, entry: &Entry, parent: Ino, ino: Ino) {
+        self.update_metadata(entry, ino, |inode| {
+            inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
+        });
+        self.orphan_if_unlinked(parent, ino);
+    }
+
+    /// Remove all names of an inode.
+    pub(super) fn remove_all_names(&mut self, entry: &Entry, ino: Ino) {
+        let links: Vec<_> = self.links_of(ino).collect();
+        if self.has_quotas() {
+            self.derived.recount_names(&self.derived.names_below(ino), self.weight(ino), Total::ZERO);
+        }
+        self.without_totals(|state| links.iter().for_each(|(parent, name)| state.remove_name(entry, *parent, name)));
+        links.iter().for_each(|(parent, _)| self.drop_link(entry, *parent, ino));
+    }
+
+    /// All names of an inode, with their directories, in the order of the directories' numbers.
+    pub(in crate::fs) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
+        let links = self.derived.links_from(ino, Ino(0));
+        links.filter_map(|link| self.derived.cookies.get(&link).map(|name| (link.0, name.clone())))
+    }
+
+    /// The parent of a directory. The root is its own parent. `None` for a directory without a name.
+    pub(in crate::fs) fn parent_of(&self, ino: Ino) -> Option<Ino> {
+        if ino == Ino::ROOT { Some(ino) } else { self.derived.parent(ino) }
+    }
+
+    fn dotdot_links(&self, child: Ino) -> u32 {
+        u32::from(self.inodes.get(&child).is_some_and(|inode| inode.is_directory()))
+    }
+}
+
+/// A new inode that inherits from a directory. Its link count includes one name, which the caller adds.
+fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> Inode {
+    let inherits = directory.mode & SETGID != 0;
+    let is_directory = matches!(kind, InodeKind::Directory { .. });
+    let mode = match kind {
+        InodeKind::Symlink { .. } => SYMLINK_MODE,
+        InodeKind::Directory { .. } if inherits => (mode & MODE_BITS) | SETGID,
+        _ => mode & MODE_BITS,
+    };
+    Inode {
+        kind,
+        mode,
+        nlink: if is_directory { 2 } else { 1 },
+        uid: entry.credentials.uid,
+        gid: if inherits { directory.gid } else { entry.credentials.gid },
+        atime: entry.wall,
+        mtime: entry.wall,
+        ctime: entry.wall,
+        btime: entry.wall,
+        version: entry.index,
+        change: entry.index,
+        creator: entry.session,
+        xattr_bytes: 0,
+        deadline: inherited_deadline(entry, directory),
+        ephemeral: None,
+        replace_if: None,
+    }
+}
+
+fn inherited_deadline(entry: &Entry, directory: &Inode) -> Option<ClusterTime> {
+    match directory.kind {
+        InodeKind::Directory { default_ttl_ns: Some(ns), .. } => Some(entry.deadline_after(ns)),
+        _ => None,
+    }
+}
+
+pub(super) fn inode_kind(node: &NewNode) -> Result<InodeKind, Refusal> {
+    Ok(match node {
+        NewNode::File => InodeKind::EMPTY_FILE,
+        NewNode::Directory => InodeKind::EMPTY_DIRECTORY,
+        NewNode::Symlink { target } => InodeKind::Symlink { target: checked_target(target)? },
+        NewNode::Fifo => InodeKind::Fifo,
+        NewNode::Socket => InodeKind::Socket,
+        NewNode::CharDevice { rdev } => InodeKind::CharDevice { rdev: *rdev },
+        NewNode::BlockDevice { rdev } => InodeKind::BlockDevice { rdev: *rdev },
+    })
+}
+
+fn checked_target(target: &Bytes) -> Result<Bytes, Refusal> {
+    let valid = !target.is_empty() && target.len() <= SYMLINK_BYTES_MAX && !target.contains(&0);
+    // Copied, because the command may be a slice of a much larger buffer, which would stay in memory.
+    if valid { Ok(Bytes::copy_from_slice(target)) } else { Err(Refusal::Invalid) }
+}

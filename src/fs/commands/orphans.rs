@@ -1,0 +1,88 @@
+//! Orphans: inodes without a name that a process may still have open.
+//!
+//! Opening a file writes no log entry, so the cluster does not know which sessions have a file open when its last name is removed.
+//! Therefore every session that exists at that time counts as a holder, until it reports that it does not have the file open
+//! (`KeepAlive`) or ends. The inode is deleted after its last holder has released it, with its extents, attributes and locks.
+//!
+//! Sessions that are opened later are not holders, because they find no name to open. If such a session opens the inode after an
+//! earlier lookup, its descriptor gets ESTALE once the inode is deleted.
+//!
+//! A file that was created without a name is an orphan from the start, held only by the session that created it.
+
+use crate::fs::state::State;
+use crate::fs::{Ino, SessionId};
+
+impl State {
+    /// At most `limit` orphans with numbers above `after` that this session holds, in order.
+    pub fn orphans_of(&self, session: SessionId, after: Ino, limit: usize) -> Vec<Ino> {
+        self.holds_of(session, Ino(after.0.saturating_add(1))).take(limit).collect()
+    }
+
+    pub(in crate::fs) fn holds_of(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
+        self.holds.range((session, from)..=(session, Ino(u64::MAX))).map(|((_, ino), ())| *ino)
+    }
+
+    /// Called after a name of this inode was removed from `parent`.
+    pub(super) fn orphan_if_unlinked(&mut self, parent: Ino, ino: Ino) {
+        if self.inodes.get(&ino).is_none_or(|inode| inode.is_linked()) {
+            return;
+        }
+        self.last_places.insert(ino, parent);
+        let holders: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
+        if holders.is_empty() {
+            return self.delete_inode(ino);
+        }
+        for session in &holders {
+            self.holds.insert((*session, ino), ());
+        }
+        self.orphans.insert(ino, u32::try_from(holders.len()).unwrap_or(u32::MAX));
+    }
+
+    /// Make a new inode without a name an orphan that only this session holds.
+    pub(super) fn hold_new_orphan(&mut self, session: SessionId, ino: Ino) {
+        self.holds.insert((session, ino), ());
+        self.orphans.insert(ino, 1);
+    }
+
+    /// The inode gets a name and is no longer an orphan.
+    pub(super) fn remove_holders(&mut self, ino: Ino) {
+        if self.orphans.remove(&ino).is_none() {
+            return;
+        }
+        self.last_places.remove(ino, |directory| self.inodes.contains(&directory));
+        let sessions: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
+        for session in sessions {
+            self.holds.remove(&(session, ino));
+        }
+    }
+
+    /// The session does not have the inode open. Deletes the inode if no other session holds it.
+    pub(super) fn release_hold(&mut self, session: SessionId, ino: Ino) {
+        if self.holds.remove(&(session, ino)).is_none() {
+            return;
+        }
+        match self.orphans.get(&ino).copied() {
+            Some(holders) if holders > 1 => drop(self.orphans.insert(ino, holders.saturating_sub(1))),
+            _ => {
+                self.orphans.remove(&ino);
+                self.delete_inode(ino);
+            }
+        }
+    }
+
+    pub(super) fn release_all_holds(&mut self, session: SessionId) {
+        let held: Vec<_> = self.holds_of(session, Ino(0)).collect();
+        held.iter().for_each(|ino| self.release_hold(session, *ino));
+    }
+
+    /// Delete the inode and all that belongs to it.
+    fn delete_inode(&mut self, ino: Ino) {
+        let offsets: Vec<_> = self.extents_of(ino).map(|(offset, _)| offset).collect();
+        offsets.iter().for_each(|offset| self.remove_extent(ino, *offset));
+        self.remove_xattrs(ino);
+        self.locks.forget(ino);
+        self.put_quota(ino, None);
+        self.remove_inode(ino);
+        self.last_places.remove(ino, |directory| self.inodes.contains(&directory));
+    }
+}

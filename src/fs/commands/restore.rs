@@ -1,0 +1,100 @@
+//! The steps of a restore: it builds a tree below a hidden directory, and then makes it visible.
+//!
+//! A tree may hold what the rules for new writes refuse: more than a quota that was lowered, or a file with more names than quotas
+//! allow. And the new tree needs its space beside the one that it replaces. So quotas do not judge the steps that build the tree.
+//! They judge the step that makes it visible, by its result.
+
+use super::contents::checked_end;
+use super::names::inode_kind;
+use crate::fs::state::totals::Total;
+use crate::fs::state::{Entry, State};
+use crate::fs::{AttributeChanges, Ino, Name, NewNode, Outcome, Place, Quota, Refusal, RenameMode, Reply, RestoreStep};
+use crate::limits::{LINKS_MAX, RESTORED_BYTES_MAX};
+
+impl State {
+    pub(in crate::fs) fn restore(&mut self, entry: &Entry, step: &RestoreStep) -> Outcome {
+        if entry.credentials.uid != 0 {
+            return Err(Refusal::NotPermitted);
+        }
+        match step {
+            RestoreStep::Make { parent, name, node, changes, length } => {
+                self.restore_inode(entry, (*parent, name), node, changes, *length)
+            }
+            RestoreStep::Write { ino, offset, length } => {
+                self.file(*ino)?;
+                self.put_data(entry, *ino, (*offset, checked_end(*offset, (*length).into())?), *length);
+                Ok(Reply::Done)
+            }
+            RestoreStep::Link { ino, parent, name } => {
+                self.linked_inode(*ino)?;
+                self.check_link(*ino, (*parent, name), LINKS_MAX)?;
+                self.add_link(entry, *ino, (*parent, name))
+            }
+            RestoreStep::Rename { directory, name, inner, to } => {
+                self.lookup_expected(*directory, name, Some(*inner))?;
+                self.check_result(Some(*directory), self.weight(*inner), Total::ZERO, Total::ZERO)?;
+                let place = |name: &Name| Place { parent: *directory, name: name.clone() };
+                self.rename(entry, &place(name), &place(to), RenameMode::NoReplace, (None, None))
+            }
+            RestoreStep::Exchange { directory, name, inner, quota } => {
+                self.restore_entries(entry, (*directory, name), *inner, *quota)
+            }
+        }
+    }
+
+    fn restore_inode(
+        &mut self,
+        entry: &Entry,
+        (parent, name): (Ino, &Name),
+        node: &NewNode,
+        changes: &AttributeChanges,
+        length: u32,
+    ) -> Outcome {
+        let (directory, kind) = (self.linked_directory(parent)?.clone(), inode_kind(node)?);
+        if self.dentry(parent, name).is_some() {
+            return Err(Refusal::NameTaken);
+        }
+        if *node != NewNode::File && (length > 0 || changes.size.is_some()) {
+            return Err(Refusal::WrongKind);
+        }
+        changes.check()?;
+        let ino = self.create(entry, (parent, &directory), name, kind, (0, 0));
+        self.put_data(entry, ino, (0, length.into()), length);
+        self.set_attributes(entry, ino, changes)
+    }
+
+    fn restore_entries(
+        &mut self,
+        entry: &Entry,
+        (outer, name): (Ino, &Name),
+        inner: Ino,
+        quota: Option<Quota>,
+    ) -> Outcome {
+        self.check_exchange(outer, name, inner, RESTORED_BYTES_MAX)?;
+        let (new, old) = (self.derived.total(inner), self.derived.total(outer).minus(self.weight(inner)));
+        let lowest = if quota.is_some() { self.derived.parent(outer) } else { Some(outer) };
+        // The hidden directory is deleted afterwards, with the old entries.
+        self.check_result(lowest, new, old, Total::file(0))?;
+        self.swap_entries(entry, outer, name, inner);
+        if let Some(quota) = quota {
+            self.put_quota(outer, quota.is_limited().then_some(quota));
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Check the quotas of a directory and of those above it. Their totals contain `new`, `old` and `spare`; only `new` will stay.
+    fn check_result(&self, lowest: Option<Ino>, new: Total, old: Total, spare: Total) -> Result<(), Refusal> {
+        let holds = |above| self.keeps_quota(above, self.derived.total(above).minus(new).minus(spare), new, old);
+        let mut directories = lowest.into_iter().flat_map(|lowest| self.derived.upwards(lowest));
+        if directories.all(holds) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
+    }
+
+    /// Whether no quota at or above this directory is exceeded twofold. An old tree and a new one fit below that.
+    pub(in crate::fs) fn is_within_twice_the_quotas(&self, directory: Ino) -> bool {
+        let holds = |limit: Option<u64>, used| limit.is_none_or(|limit| used <= limit.saturating_mul(2));
+        self.derived.upwards(directory).all(|above| {
+            let (quota, used) = (self.quotas.get(&above).copied().unwrap_or_default(), self.derived.total(above));
+            holds(quota.bytes, used.bytes) && holds(quota.files, used.files)
+        })
+    }
+}

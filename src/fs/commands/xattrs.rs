@@ -1,0 +1,114 @@
+//! Stored extended attributes. Attributes with the prefix of keelfs are virtual and never stored (see `virtuals`). Access control
+//! lists are stored here, but set by a command of their own (see `acl`).
+
+use crate::fs::state::{Entry, State};
+use crate::fs::{AclKind, Ino, Outcome, Refusal, Reply, XattrMode, syntax};
+use crate::limits::{XATTR_LIST_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
+use bytes::Bytes;
+
+/// The attribute that holds the file capabilities of a program.
+pub const CAPABILITIES: &[u8] = b"security.capability";
+
+impl State {
+    pub(super) fn set_xattr(
+        &mut self,
+        entry: &Entry,
+        ino: Ino,
+        name: &Bytes,
+        value: &Bytes,
+        mode: XattrMode,
+    ) -> Outcome {
+        self.inode(ino)?;
+        check_name(name)?;
+        if value.len() > XATTR_VALUE_BYTES_MAX {
+            return Err(Refusal::XattrTooLarge);
+        }
+        match (mode, self.xattrs.contains(&(ino, name.clone()))) {
+            (XattrMode::Create, true) => return Err(Refusal::XattrExists),
+            (XattrMode::Replace, false) => return Err(Refusal::NoSuchXattr),
+            _ => {}
+        }
+        self.check_xattr_space(ino, name, Some(value))?;
+        self.put_xattr(ino, name, Some(value));
+        self.update_metadata(entry, ino, |_| {});
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn remove_xattr(&mut self, entry: &Entry, ino: Ino, name: &Bytes) -> Outcome {
+        self.inode(ino)?;
+        check_name(name)?;
+        if !self.xattrs.contains(&(ino, name.clone())) {
+            return Err(Refusal::NoSuchXattr);
+        }
+        self.put_xattr(ino, name, None);
+        self.update_metadata(entry, ino, |_| {});
+        Ok(Reply::Done)
+    }
+
+    /// Check that the inode stays within its limits if the attribute gets this value.
+    pub(super) fn check_xattr_space(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
+        let total = self.xattr_bytes_after(ino, name, value) as usize;
+        let is_new = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
+        match total > XATTRS_BYTES_MAX || is_new && self.format >= 3 && !self.list_fits(ino, name, total) {
+            true => Err(Refusal::XattrsFull),
+            false => Ok(()),
+        }
+    }
+
+    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. If it fails, programs that copy a file
+    /// copy none of its attributes. `total` is the length of all names and values.
+    fn list_fits(&self, ino: Ino, name: &[u8], total: usize) -> bool {
+        let listed = |name: &[u8]| name.len().saturating_add(1);
+        // A name has at least one byte, so the NUL at most doubles its length. This avoids counting for most inodes.
+        let is_short = total.saturating_mul(2) <= XATTR_LIST_BYTES_MAX;
+        let all = || self.xattrs_of(ino).fold(listed(name), |sum, (name, _)| sum.saturating_add(listed(name)));
+        is_short || all() <= XATTR_LIST_BYTES_MAX
+    }
+
+    /// Set an attribute, or remove it with `None`, without checking limits. The caller updates the change index of the inode.
+    pub(super) fn put_xattr(&mut self, ino: Ino, name: &[u8], value: Option<&[u8]>) {
+        let total = self.xattr_bytes_after(ino, name, value);
+        let key = (ino, Bytes::copy_from_slice(name));
+        match value {
+            Some(value) => drop(self.xattrs.insert(key, Bytes::copy_from_slice(value))),
+            None => drop(self.xattrs.remove(&key)),
+        }
+        self.update_inode(ino, |inode| inode.xattr_bytes = total);
+    }
+
+    /// Length of all attributes of an inode after this one is set to this value.
+    fn xattr_bytes_after(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> u32 {
+        let now = self.inodes.get(&ino).map_or(0, |inode| inode.xattr_bytes);
+        let freed = self.xattrs.get(&(ino, Bytes::copy_from_slice(name))).map_or(0, |old| item_bytes(name, old));
+        now.saturating_sub(freed).saturating_add(value.map_or(0, |value| item_bytes(name, value)))
+    }
+
+    /// Remove the file capabilities after a change of the content or the owner, even if made by root (capabilities(7)).
+    pub(super) fn drop_capabilities(&mut self, ino: Ino) {
+        if self.xattrs.contains(&(ino, Bytes::from_static(CAPABILITIES))) {
+            self.put_xattr(ino, CAPABILITIES, None);
+        }
+    }
+
+    /// The stored attributes of an inode, by name.
+    pub(in crate::fs) fn xattrs_of(&self, ino: Ino) -> impl Iterator<Item = (&Bytes, &Bytes)> + '_ {
+        let next = Ino(ino.0.saturating_add(1));
+        self.xattrs.range((ino, Bytes::new())..(next, Bytes::new())).map(|((_, name), value)| (name, value))
+    }
+
+    pub(super) fn remove_xattrs(&mut self, ino: Ino) {
+        let names: Vec<_> = self.xattrs_of(ino).map(|(name, _)| name.clone()).collect();
+        names.into_iter().for_each(|name| drop(self.xattrs.remove(&(ino, name))));
+    }
+}
+
+/// Length that counts towards the limit of the inode.
+pub(in crate::fs) fn item_bytes(name: &[u8], value: &[u8]) -> u32 {
+    u32::try_from(name.len().saturating_add(value.len())).unwrap_or(u32::MAX)
+}
+
+fn check_name(name: &Bytes) -> Result<(), Refusal> {
+    let valid = !name.is_empty() && name.len() <= XATTR_NAME_BYTES_MAX && !name.contains(&0);
+    let stored = syntax::virtual_name(name).is_none() && AclKind::named(name).is_none();
+    if valid && stored { Ok(()) } else { Err(Refusal::Invalid) }
+}

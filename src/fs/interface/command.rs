@@ -1,0 +1,547 @@
+//! Commands: every change that can be made to the state, as plain data.
+//!
+//! A command that removes or replaces a name can name the inode that its proposer saw there. If the name refers to another
+//! inode when the command is applied, the command is refused with [`Refusal::Raced`](crate::fs::Refusal::Raced).
+//! The data bytes of a command (its *body*) are stored beside it; the command holds only their length.
+
+use super::types::{ClusterTime, Credentials, FORMAT_MIN, Ino, LogIndex, Name, Sequence, SessionId, Timestamp};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// A command and what is needed to execute it exactly once (Ongaro's thesis, section 6.3).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// `SessionId(0)` for [`Command::OpenSession`] and for the commands of nodes: [`Command::Expire`],
+    /// [`Command::EndSession`], [`Command::Tick`], [`Command::Node`]. All others need a session.
+    pub session: SessionId,
+    pub sequence: Sequence,
+    /// The client has a reply to every request with a lower sequence number, or has abandoned it. Apply deletes the replies to
+    /// these requests and no longer executes them.
+    pub first_outstanding: Sequence,
+    pub credentials: Credentials,
+    pub command: Command,
+}
+
+impl Request {
+    /// A request outside any session.
+    pub fn sessionless(command: Command) -> Request {
+        Request {
+            session: SessionId(0),
+            sequence: Sequence(0),
+            first_outstanding: Sequence(0),
+            credentials: Credentials::default(),
+            command,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Command {
+    // --- sessions and time
+    /// Open a session. `label` is shown to users; it names the client's node and process.
+    OpenSession {
+        label: String,
+    },
+    /// Keep the session alive, and release the orphans in `closed`: the session does not have them open.
+    KeepAlive {
+        closed: Vec<Ino>,
+    },
+    /// End the session of this request. Its locks, orphans and ephemeral files are deleted.
+    CloseSession,
+    /// Proposed by the leader: end a session whose last request is older than the time to live. Has no effect if the session
+    /// was active after `last_seen`.
+    EndSession {
+        session: SessionId,
+        last_seen: ClusterTime,
+    },
+    /// Proposed by the leader: remove all names of an inode whose deadline has passed. Has no effect if the deadline was
+    /// changed.
+    Expire {
+        ino: Ino,
+        deadline: ClusterTime,
+    },
+    /// Proposed by the leader: advance cluster time.
+    Tick,
+
+    // --- names
+    /// The umask applies only if the directory has no default access control list.
+    Make {
+        parent: Ino,
+        name: Name,
+        node: NewNode,
+        mode: u32,
+        umask: u32,
+    },
+    Link {
+        ino: Ino,
+        parent: Ino,
+        name: Name,
+    },
+    Unlink {
+        parent: Ino,
+        name: Name,
+        expected: Option<Ino>,
+    },
+    RemoveDirectory {
+        parent: Ino,
+        name: Name,
+        expected: Option<Ino>,
+    },
+    Rename {
+        from: Place,
+        to: Place,
+        mode: RenameMode,
+        moved: Option<Ino>,
+        replaced: Option<Option<Ino>>,
+    },
+
+    // --- contents
+    /// Write the body at `offset`.
+    Write {
+        ino: Ino,
+        offset: u64,
+        length: u32,
+    },
+    /// Write the body at the end of the file, as of when the command is applied.
+    Append {
+        ino: Ino,
+        length: u32,
+    },
+    /// Replace the whole content by the body if the file has the expected version.
+    Replace {
+        ino: Ino,
+        expected: LogIndex,
+        expiry: ExpiryChange,
+        length: u32,
+    },
+    /// Create a file or replace its whole content, by name. Used by `write` and `cas` of the CLI and by the cs733 protocol.
+    /// No umask applies.
+    Put {
+        parent: Ino,
+        name: Name,
+        expected: Expected,
+        expiry: ExpiryChange,
+        mode: u32,
+        length: u32,
+    },
+    Allocate {
+        ino: Ino,
+        mode: AllocateMode,
+        offset: u64,
+        length: u64,
+    },
+    /// `copy_file_range(2)`: the target shares the extents of the source, no data is copied.
+    CopyRange {
+        from: Ino,
+        from_offset: u64,
+        to: Ino,
+        to_offset: u64,
+        length: u64,
+    },
+
+    // --- attributes
+    SetAttributes {
+        ino: Ino,
+        changes: AttributeChanges,
+    },
+    SetXattr {
+        ino: Ino,
+        name: Bytes,
+        value: Bytes,
+        mode: XattrMode,
+    },
+    RemoveXattr {
+        ino: Ino,
+        name: Bytes,
+    },
+    /// Set an access control list, in the kernel's format; `None` removes it. An access list also sets the mode, and clears the
+    /// setgid bit unless `keep_setgid` is set.
+    SetAcl {
+        ino: Ino,
+        kind: AclKind,
+        acl: Option<Bytes>,
+        keep_setgid: bool,
+    },
+    /// `user.keelfs.replace-if`; `None` clears it.
+    SetReplaceIf {
+        ino: Ino,
+        version: Option<LogIndex>,
+    },
+    /// `user.keelfs.ttl` and `user.keelfs.expires`.
+    SetExpiry {
+        ino: Ino,
+        expiry: ExpiryChange,
+    },
+    /// `user.keelfs.default-ttl`, in nanoseconds; `None` clears it.
+    SetDefaultTtl {
+        ino: Ino,
+        ttl_ns: Option<u64>,
+    },
+    /// `user.keelfs.ephemeral`: the inode is removed when the session of this request ends; `false` clears it.
+    SetEphemeral {
+        ino: Ino,
+        ephemeral: bool,
+    },
+
+    // --- locks
+    /// Acquire, convert or (with `LockMode::Unlock`) release a lock on a range. If `wait` is set and another lock conflicts, the
+    /// request is queued: the reply is `Waiting`, and [`Query::LockStanding`](crate::fs::Query::LockStanding) shows the grant.
+    Lock {
+        ino: Ino,
+        owner: LockOwner,
+        range: LockRange,
+        mode: LockMode,
+        pid: u32,
+        wait: bool,
+    },
+    /// Cancel a queued request. Returns `Locked` if it was granted before.
+    CancelLock {
+        ino: Ino,
+        owner: LockOwner,
+        range: LockRange,
+    },
+    /// Release all locks that this owner of the session holds on the inode.
+    ReleaseOwner {
+        ino: Ino,
+        owner: LockOwner,
+    },
+
+    // --- nodes
+    /// Only outside sessions, and never from a client.
+    Node(NodeCommand),
+
+    // --- since format 3
+    /// Create a regular file without a name, for `O_TMPFILE`. It is deleted with the session of this request or when the session
+    /// closes it, unless it was given a name. The umask applies as with `Make`.
+    MakeNameless {
+        parent: Ino,
+        mode: u32,
+        umask: u32,
+    },
+    /// As `Link`, but the inode may be without a name. The proposer checks whether it may get one.
+    LinkNameless {
+        ino: Ino,
+        parent: Ino,
+        name: Name,
+    },
+
+    // --- since format 5
+    /// `user.keelfs.quota`: limit what is below a directory. Only for root. A quota without limits removes it.
+    SetQuota {
+        ino: Ino,
+        quota: Quota,
+    },
+    /// Exchange the entries and the attributes of a directory with those of the subdirectory `inner`, which keeps its name. So a
+    /// new tree replaces that of the root, which cannot be renamed, and the directory stays the same for everybody who uses it.
+    ExchangeEntries {
+        directory: Ino,
+        name: Name,
+        inner: Ino,
+    },
+
+    // --- since format 6
+    /// As `Write`, but what lies after the end of the file is left out. For pages of a mapping, which must not undo a truncation.
+    Overwrite {
+        ino: Ino,
+        offset: u64,
+        length: u32,
+    },
+    /// Only for root.
+    Restore(RestoreStep),
+}
+
+/// A step of a restore. Quotas judge only the last one, which makes the tree visible (see `restore`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RestoreStep {
+    /// Create an inode with these attributes. A file gets the body.
+    Make {
+        parent: Ino,
+        name: Name,
+        node: NewNode,
+        changes: AttributeChanges,
+        length: u32,
+    },
+    Write {
+        ino: Ino,
+        offset: u64,
+        length: u32,
+    },
+    Link {
+        ino: Ino,
+        parent: Ino,
+        name: Name,
+    },
+    /// Give the subdirectory `inner` the free name `to`.
+    Rename {
+        directory: Ino,
+        name: Name,
+        inner: Ino,
+        to: Name,
+    },
+    /// As [`Command::ExchangeEntries`]. The directory gets this quota; with `None` it keeps its own, which must hold.
+    Exchange {
+        directory: Ino,
+        name: Name,
+        inner: Ino,
+        quota: Option<Quota>,
+    },
+}
+
+/// How much may be below a directory. `None`: any amount.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    /// Bytes of data in all files. Holes do not count; a file counts at each of its names.
+    pub bytes: Option<u64>,
+    /// Names of files and directories.
+    pub files: Option<u64>,
+}
+
+impl Quota {
+    pub fn is_limited(&self) -> bool {
+        self.bytes.is_some() || self.files.is_some()
+    }
+}
+
+/// Changes of the cluster's records about its nodes (see `nodes`).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeCommand {
+    /// Proposed by a leader: allocate the next node id. The reply is `Node`.
+    Allocate,
+    /// Proposed by a node: it has started.
+    Start { node: u64, start: NodeStart },
+    /// Proposed by a leader: how far the logs of nodes are durable, as reported by these nodes.
+    Holds(Vec<NodeHolds>),
+    /// Proposed by a leader once all members support this format: its rules apply from the next entry on.
+    Raise { format: u32 },
+}
+
+/// One start of a node's process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStart {
+    /// Random; chosen when the data directory was created.
+    pub instance: u128,
+    /// Number of starts of the data directory, including this one.
+    pub incarnation: u64,
+    /// Random; chosen at this start.
+    pub run: u64,
+    /// The last entry of the node's log at this start.
+    pub log_end: LogIndex,
+}
+
+/// The log of a node is durable up to and including `upto`, as reported by its run `run`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeHolds {
+    pub node: u64,
+    pub run: u64,
+    pub upto: LogIndex,
+}
+
+impl Command {
+    /// The oldest state format that has this command. The command may be proposed only once the state has that format.
+    pub fn format(&self) -> u32 {
+        match self {
+            Command::MakeNameless { .. } | Command::LinkNameless { .. } => 3,
+            Command::SetQuota { .. } | Command::ExchangeEntries { .. } => 5,
+            Command::Overwrite { .. } | Command::Restore(_) => 6,
+            _ => FORMAT_MIN,
+        }
+    }
+
+    /// Whether some supported builds cannot decode this command.
+    pub fn is_newer_than_some_builds(&self) -> bool {
+        self.format() > FORMAT_MIN
+    }
+
+    /// Length of the command's body in bytes; 0 if it has none.
+    pub fn body_length(&self) -> u64 {
+        match self {
+            Command::Write { length, .. }
+            | Command::Overwrite { length, .. }
+            | Command::Append { length, .. }
+            | Command::Replace { length, .. }
+            | Command::Put { length, .. }
+            | Command::Restore(RestoreStep::Make { length, .. } | RestoreStep::Write { length, .. }) => {
+                u64::from(*length)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Whether the command can add data, inodes or attributes. Leaders refuse such commands while disks are full. Commands that
+    /// only change, remove or unlock, and those that keep sessions alive, remain possible.
+    pub fn grows(&self) -> bool {
+        match self {
+            Command::Make { .. } | Command::Link { .. } | Command::CopyRange { .. } | Command::SetXattr { .. } => true,
+            Command::MakeNameless { .. } | Command::LinkNameless { .. } => true,
+            Command::Write { length, .. } | Command::Append { length, .. } => *length > 0,
+            Command::Overwrite { length, .. } | Command::Replace { length, .. } => *length > 0,
+            // Even without content it may create the file.
+            Command::Put { .. } => true,
+            Command::Allocate { mode, .. } => !matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse),
+            Command::Rename { mode, .. } => matches!(mode, RenameMode::Whiteout),
+            Command::SetAcl { acl, .. } => acl.is_some(),
+            Command::Restore(step) => !matches!(step, RestoreStep::Rename { .. } | RestoreStep::Exchange { .. }),
+            Command::OpenSession { .. }
+            | Command::KeepAlive { .. }
+            | Command::CloseSession
+            | Command::EndSession { .. }
+            | Command::Expire { .. }
+            | Command::Tick
+            | Command::Node(_)
+            | Command::Unlink { .. }
+            | Command::RemoveDirectory { .. }
+            | Command::SetAttributes { .. }
+            | Command::RemoveXattr { .. }
+            | Command::SetReplaceIf { .. }
+            | Command::SetExpiry { .. }
+            | Command::SetDefaultTtl { .. }
+            | Command::SetEphemeral { .. }
+            | Command::SetQuota { .. }
+            | Command::Lock { .. }
+            | Command::CancelLock { .. }
+            | Command::ReleaseOwner { .. }
+            | Command::ExchangeEntries { .. } => false,
+        }
+    }
+}
+
+/// A directory and a name in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    pub parent: Ino,
+    pub name: Name,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NewNode {
+    File,
+    Directory,
+    Symlink { target: Bytes },
+    Fifo,
+    Socket,
+    CharDevice { rdev: u32 },
+    BlockDevice { rdev: u32 },
+}
+
+/// Flags of `renameat2(2)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RenameMode {
+    Replace,
+    NoReplace,
+    Exchange,
+    /// As `Replace`, and leaves a character device 0:0 at the old name: overlayfs reads it as a deleted name.
+    Whiteout,
+}
+
+/// The precondition of [`Command::Put`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expected {
+    Anything,
+    /// The file must have this version; 0: the name must be free.
+    Version(LogIndex),
+}
+
+/// Change of a deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExpiryChange {
+    Keep,
+    Clear,
+    /// Nanoseconds after the cluster time of the entry.
+    After {
+        ns: u64,
+    },
+    /// Seconds since 1970. Converted to cluster time when the entry is applied, by the clock of the leader that proposed it.
+    At {
+        unix_seconds: i64,
+    },
+}
+
+/// Modes of `fallocate(2)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AllocateMode {
+    /// Mode 0: the file grows to include the range.
+    Extend,
+    /// `FALLOC_FL_KEEP_SIZE`.
+    KeepSize,
+    /// `FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE`.
+    PunchHole,
+    /// `FALLOC_FL_ZERO_RANGE`, with or without `FALLOC_FL_KEEP_SIZE`.
+    ZeroRange { keep_size: bool },
+    /// `FALLOC_FL_COLLAPSE_RANGE`.
+    Collapse,
+    /// `FALLOC_FL_INSERT_RANGE`.
+    Insert,
+}
+
+/// A timestamp of `utimensat(2)`. `Now` is the wall time of the entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TimeChange {
+    Now,
+    To(Timestamp),
+}
+
+/// Changes made by `setattr`; `None` keeps the old value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttributeChanges {
+    pub mode: Option<u32>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub size: Option<u64>,
+    pub atime: Option<TimeChange>,
+    pub mtime: Option<TimeChange>,
+}
+
+/// Flags of `setxattr(2)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum XattrMode {
+    Any,
+    Create,
+    Replace,
+}
+
+/// The two access control lists that an inode may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclKind {
+    /// Controls access to the inode.
+    Access,
+    /// Of a directory: inherited by new inodes in it.
+    Default,
+}
+
+impl AclKind {
+    /// The kind of list that is stored in the attribute `name`; `None` for all other attributes.
+    pub fn named(name: &[u8]) -> Option<AclKind> {
+        [AclKind::Access, AclKind::Default].into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// Name of the extended attribute that holds the list on Linux.
+    pub fn name(self) -> &'static [u8] {
+        match self {
+            AclKind::Access => b"system.posix_acl_access",
+            AclKind::Default => b"system.posix_acl_default",
+        }
+    }
+}
+
+/// Owner of a lock within a session. POSIX locks and flocks never conflict with each other (`flock(2)`, section NOTES).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum LockOwner {
+    /// `fcntl(2)` and open file description locks. The number is the kernel's lock owner.
+    Posix(u64),
+    /// `flock(2)`. The number is the kernel's lock owner; the range is the whole file.
+    Flock(u64),
+}
+
+/// The bytes `start..=end`. `end` is `u64::MAX` for a range without an end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct LockRange {
+    pub start: u64,
+    pub end: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum LockMode {
+    Shared,
+    Exclusive,
+    Unlock,
+}

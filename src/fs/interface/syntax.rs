@@ -1,0 +1,328 @@
+//! Virtual attributes of `user.keelfs.*`: their names, and the commands that they become. `values` has the syntax of their values.
+//!
+//! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call, so users type these values. Each attribute
+//! becomes one command. A name without the prefix is a stored attribute.
+//!
+//! Deliberately absent: clocks. A `ttl` remains a duration and `expires` a wall time until apply converts them to cluster time.
+//!
+//! Decisions:
+//! * `0` as `ttl`, `default-ttl` or `expires` clears the value, so that a script that means "never" does not delete its file.
+//!   Cost: no file can expire at the epoch. `0` in a quota means that there is no limit, as for all quota tools.
+//! * `cas` without `ttl=` keeps the deadline of the file: a lease that is renewed by compare-and-swap must not become permanent.
+//! * The flags `XATTR_CREATE` and `XATTR_REPLACE` are ignored for virtual attributes.
+
+pub use super::values::{
+    parse_date, parse_duration_ns, parse_expires, parse_quota, parse_size, parse_ttl, quota_text, seconds_rounded_up,
+};
+
+use super::command::{Command, ExpiryChange, Quota, XattrMode};
+use super::reply::Refusal;
+use super::types::{Ino, LogIndex};
+use super::values::{parse_decimal, split_where, value_of};
+use crate::limits::XATTR_VALUE_BYTES_MAX;
+use bytes::Bytes;
+
+/// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Virtual {
+    Version,
+    Change,
+    Cas,
+    ReplaceIf,
+    Ttl,
+    Expires,
+    DefaultTtl,
+    Ephemeral,
+    Quota,
+    Owner,
+    LockGen,
+    Locks,
+    Info,
+}
+
+impl Virtual {
+    /// By the name without the prefix. `None` for an unknown name.
+    pub fn named(name: &[u8]) -> Option<Virtual> {
+        Some(match name {
+            b"version" => Virtual::Version,
+            b"change" => Virtual::Change,
+            b"cas" => Virtual::Cas,
+            b"replace-if" => Virtual::ReplaceIf,
+            b"ttl" => Virtual::Ttl,
+            b"expires" => Virtual::Expires,
+            b"default-ttl" => Virtual::DefaultTtl,
+            b"ephemeral" => Virtual::Ephemeral,
+            b"quota" => Virtual::Quota,
+            b"owner" => Virtual::Owner,
+            b"lock-gen" => Virtual::LockGen,
+            b"locks" => Virtual::Locks,
+            b"info" => Virtual::Info,
+            _ => return None,
+        })
+    }
+}
+
+/// What to write into an attribute, for a user whose value was refused. `name` has the prefix.
+pub fn advice(name: &[u8]) -> &'static str {
+    match virtual_name(name).and_then(Virtual::named) {
+        Some(Virtual::Cas) => "use a version, optionally ttl=DURATION, a newline, and the content",
+        Some(Virtual::ReplaceIf) => "use a version, such as 912",
+        Some(Virtual::Ttl | Virtual::DefaultTtl) => "use a duration, such as 30 (seconds), 5min, 1h30m or 7d",
+        Some(Virtual::Expires) => {
+            "use a future date (2027-12-25), a time with its zone (2027-12-25T18:00:00+01:00), or seconds since 1970 \
+             (date +%s); for a duration, use user.keelfs.ttl"
+        }
+        Some(Virtual::Ephemeral) => "use the word session",
+        Some(Virtual::Quota) => "use a size, a number of files, or both, such as 10G files=100000",
+        Some(_) => "it can only be read",
+        None => "the attributes that can be set are cas, replace-if, ttl, expires, default-ttl, ephemeral and quota",
+    }
+}
+
+/// The name without the prefix `user.keelfs.` or its alias `keelfs.`. `None` for a name without either.
+pub fn virtual_name(name: &[u8]) -> Option<&[u8]> {
+    name.strip_prefix(b"user.keelfs.").or_else(|| name.strip_prefix(b"keelfs."))
+}
+
+/// The command for setting an attribute, and its body: `Replace` for `cas`, `SetExpiry` for `ttl`, `SetXattr` for a name without
+/// the prefix, and so on. Fails with `Invalid` for unknown names with the prefix and for malformed values, `NotPermitted` for
+/// read-only attributes, and `XattrTooLarge` for values longer than [`XATTR_VALUE_BYTES_MAX`].
+pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Result<(Command, Bytes), Refusal> {
+    if value.len() > XATTR_VALUE_BYTES_MAX {
+        return Err(Refusal::XattrTooLarge);
+    }
+    let Some(short) = virtual_name(name) else {
+        let (name, value) = (Bytes::copy_from_slice(name), Bytes::copy_from_slice(value));
+        return Ok((Command::SetXattr { ino, name, value, mode }, Bytes::new()));
+    };
+    let command = match Virtual::named(short).ok_or(Refusal::Invalid)? {
+        Virtual::Cas => return compare_and_swap(ino, value),
+        Virtual::ReplaceIf => Command::SetReplaceIf { ino, version: Some(parse_version(value)?) },
+        Virtual::Ttl => Command::SetExpiry { ino, expiry: parse_ttl(value)? },
+        Virtual::Expires => Command::SetExpiry { ino, expiry: parse_expires(value)? },
+        Virtual::DefaultTtl => {
+            Command::SetDefaultTtl { ino, ttl_ns: Some(parse_duration_ns(value)?).filter(|ns| *ns > 0) }
+        }
+        Virtual::Ephemeral if value.trim_ascii().eq_ignore_ascii_case(b"session") => {
+            Command::SetEphemeral { ino, ephemeral: true }
+        }
+        Virtual::Ephemeral => return Err(Refusal::Invalid),
+        Virtual::Quota => Command::SetQuota { ino, quota: parse_quota(value)? },
+        Virtual::Version | Virtual::Change | Virtual::Owner | Virtual::LockGen | Virtual::Locks | Virtual::Info => {
+            return Err(Refusal::NotPermitted);
+        }
+    };
+    Ok((command, Bytes::new()))
+}
+
+/// The command for removing an attribute. Fails with `NotPermitted` for attributes that cannot be cleared, and with `Invalid` for
+/// unknown names with the prefix.
+pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
+    let Some(short) = virtual_name(name) else {
+        return Ok(Command::RemoveXattr { ino, name: Bytes::copy_from_slice(name) });
+    };
+    match Virtual::named(short).ok_or(Refusal::Invalid)? {
+        Virtual::ReplaceIf => Ok(Command::SetReplaceIf { ino, version: None }),
+        Virtual::Ttl | Virtual::Expires => Ok(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }),
+        Virtual::DefaultTtl => Ok(Command::SetDefaultTtl { ino, ttl_ns: None }),
+        Virtual::Ephemeral => Ok(Command::SetEphemeral { ino, ephemeral: false }),
+        Virtual::Quota => Ok(Command::SetQuota { ino, quota: Quota::default() }),
+        Virtual::Version
+        | Virtual::Change
+        | Virtual::Cas
+        | Virtual::Owner
+        | Virtual::LockGen
+        | Virtual::Locks
+        | Virtual::Info => Err(Refusal::NotPermitted),
+    }
+}
+
+/// Parse `VERSION [ttl=DURATION]`, a newline, and the new content.
+fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal> {
+    let newline = value.iter().position(|b| *b == b'\n').ok_or(Refusal::Invalid)?;
+    let (line, rest) = value.split_at(newline);
+    let content = rest.get(1..).unwrap_or_default();
+    let (version, option) = split_where(line.trim_ascii(), |b| b.is_ascii_whitespace());
+    let expiry = match option {
+        b"" => ExpiryChange::Keep,
+        _ => parse_ttl(value_of(b"ttl", option).ok_or(Refusal::Invalid)?)?,
+    };
+    let expected = parse_version(version)?;
+    let length = u32::try_from(content.len()).map_err(|_| Refusal::XattrTooLarge)?;
+    Ok((Command::Replace { ino, expected, expiry, length }, Bytes::copy_from_slice(content)))
+}
+
+fn parse_version(text: &[u8]) -> Result<LogIndex, Refusal> {
+    parse_decimal(text.trim_ascii()).map(LogIndex)
+}
+
+#[cfg(test)]
+#[expect(clippy::unwrap_used, reason = "tests may panic")]
+mod tests {
+    use super::*;
+
+    const INO: Ino = Ino(9);
+    const SECOND_NS: u64 = 1_000_000_000;
+    const BAD: Refusal = Refusal::Invalid;
+
+    fn set(name: &str, value: &str) -> Result<(Command, Bytes), Refusal> {
+        set_attribute(INO, name.as_bytes(), value.as_bytes(), XattrMode::Create)
+    }
+
+    /// Checks that the prefix and its alias give the same command, and returns it.
+    fn command(name: &str, value: &str) -> Result<Command, Refusal> {
+        let both = ["user.keelfs.", "keelfs."].map(|prefix| set(&format!("{prefix}{name}"), value));
+        assert_eq!(both[0], both[1]);
+        both[0].clone().map(|(command, body)| {
+            assert!(body.is_empty());
+            command
+        })
+    }
+
+    #[test]
+    fn an_expiry_is_a_duration_or_a_time_and_zero_clears_it() {
+        let at = |unix_seconds| ExpiryChange::At { unix_seconds };
+        let table = [
+            ("ttl", "90", ExpiryChange::After { ns: 90 * SECOND_NS }),
+            ("ttl", "0", ExpiryChange::Clear),
+            ("ttl", "0d", ExpiryChange::Clear),
+            ("expires", "0", ExpiryChange::Clear),
+            ("expires", "@1795353252\n", at(1_795_353_252)),
+            ("expires", "2026-11-22", at(1_795_305_600)),
+            ("expires", "2026-11-22 13:14 utc", at(1_795_353_240)),
+            ("expires", "2026-11-22t13:14:12z", at(1_795_353_252)),
+            ("expires", "2026-11-22 14:14:12 +0100", at(1_795_353_252)),
+            ("expires", "2026-11-22T14:14:11,5+01", at(1_795_353_252)),
+            ("expires", "1795353252", at(1_795_353_252)),
+            ("expires", "253402300799", at(253_402_300_799)),
+            ("expires", "2026-11-22T13:14:12Z", at(1_795_353_252)),
+            ("expires", "2026-11-22T13:14:12.000000001Z", at(1_795_353_253)),
+            ("expires", "2026-11-22 13:14:12+00:00", at(1_795_353_252)),
+            ("expires", "2026-11-22T14:44:12+01:30", at(1_795_353_252)),
+            ("expires", "2026-11-22T05:14:12-08:00", at(1_795_353_252)),
+        ];
+        for (name, value, expiry) in table {
+            assert_eq!(command(name, value), Ok(Command::SetExpiry { ino: INO, expiry }), "{name} {value}");
+        }
+        let bad = [
+            "",
+            "-1",
+            "9223372036854775808",
+            "tomorrow",
+            "2027",
+            "3600",
+            "20271225",
+            "202712251800",
+            "1795353252000",
+            "2026-11-22 13:14:12 CST",
+            "2026-13-22T13:14:12Z",
+            "2026-11-22T13:14:12",
+            "2026-11-22T13:14:12+24:00",
+            "2026-11-22T13:14:12ZZ",
+            "30s",
+            " 1",
+            "é00:00",
+        ];
+        for value in bad {
+            assert_eq!(command("expires", value), Err(BAD), "{value:?}");
+        }
+    }
+
+    #[test]
+    fn a_cas_value_is_a_version_an_optional_ttl_a_newline_and_the_content() {
+        let after = ExpiryChange::After { ns: 30 * SECOND_NS };
+        let table = [
+            ("5\nhello\n", 5, ExpiryChange::Keep, "hello\n"),
+            ("5\n", 5, ExpiryChange::Keep, ""),
+            ("18446744073709551615 ttl=30s\na b\nc", u64::MAX, after, "a b\nc"),
+            (" 5  TTL = 30 s\r\n ", 5, after, " "),
+            ("0 ttl=0\n\n", 0, ExpiryChange::Clear, "\n"),
+        ];
+        for (value, version, expiry, content) in table {
+            let expected = LogIndex(version);
+            let replace = Command::Replace { ino: INO, expected, expiry, length: content.len() as u32 };
+            assert_eq!(set("user.keelfs.cas", value), Ok((replace, Bytes::from(content))), "{value:?}");
+        }
+        let bad =
+            ["", "\n", "5", "5 hello", "-5\n", "+5\n", "5 ttl=\n", "5 ttl=1 ttl=2\n", "18446744073709551616\n", "v5\n"];
+        for value in bad {
+            assert_eq!(set("user.keelfs.cas", value), Err(BAD), "{value:?}");
+        }
+    }
+
+    #[test]
+    fn the_other_attributes_accept_only_valid_values() {
+        let version = Some(LogIndex(12));
+        assert_eq!(command("replace-if", "12"), Ok(Command::SetReplaceIf { ino: INO, version }));
+        assert_eq!(command("replace-if", "12\n"), command("replace-if", "12"));
+        assert_eq!(command("replace-if", ""), Err(BAD));
+        let ttl_ns = Some(300 * SECOND_NS);
+        assert_eq!(command("default-ttl", "5m"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns }));
+        assert_eq!(command("default-ttl", "0"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns: None }));
+        assert_eq!(command("ephemeral", "Session\n"), Ok(Command::SetEphemeral { ino: INO, ephemeral: true }));
+        for value in ["", "1", "sessions"] {
+            assert_eq!(command("ephemeral", value), Err(BAD), "{value:?}");
+        }
+        for name in ["version", "change", "owner", "lock-gen", "locks", "info"] {
+            assert_eq!(command(name, "1"), Err(Refusal::NotPermitted), "{name}");
+        }
+        for name in ["", "x", "Version", "ttl ", "ttl.x"] {
+            assert_eq!(command(name, "1"), Err(BAD), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn the_parts_of_a_quota_have_any_order() {
+        let quota = |bytes, files| Ok(Command::SetQuota { ino: INO, quota: Quota { bytes, files } });
+        for value in ["1K files=5", "files=5 1K", "1 kib, Files = 5\n", "FILES=5,1k", "1024 files=5", "files=5 1024"] {
+            assert_eq!(command("quota", value), quota(Some(1024), Some(5)), "{value:?}");
+        }
+        assert_eq!((command("quota", "files=5\n"), command("quota", "0")), (quota(None, Some(5)), quota(None, None)));
+        for value in
+            ["", "files", "files=", "files=10k", "files=100,000", "files=1 500", "1K files=5 2K", "files=1 files=2"]
+        {
+            assert_eq!(command("quota", value), Err(BAD), "{value:?}");
+        }
+    }
+
+    #[test]
+    fn removing_an_attribute_clears_its_value() {
+        let clear = Command::SetExpiry { ino: INO, expiry: ExpiryChange::Clear };
+        let table = [
+            ("replace-if", Ok(Command::SetReplaceIf { ino: INO, version: None })),
+            ("ttl", Ok(clear.clone())),
+            ("expires", Ok(clear)),
+            ("default-ttl", Ok(Command::SetDefaultTtl { ino: INO, ttl_ns: None })),
+            ("ephemeral", Ok(Command::SetEphemeral { ino: INO, ephemeral: false })),
+            ("version", Err(Refusal::NotPermitted)),
+            ("change", Err(Refusal::NotPermitted)),
+            ("cas", Err(Refusal::NotPermitted)),
+            ("owner", Err(Refusal::NotPermitted)),
+            ("lock-gen", Err(Refusal::NotPermitted)),
+            ("locks", Err(Refusal::NotPermitted)),
+            ("info", Err(Refusal::NotPermitted)),
+            ("nonsense", Err(BAD)),
+        ];
+        for (name, expected) in table {
+            assert_eq!(remove_attribute(INO, format!("user.keelfs.{name}").as_bytes()), expected, "{name}");
+            assert_eq!(remove_attribute(INO, format!("keelfs.{name}").as_bytes()), expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn a_name_outside_the_prefix_is_stored() {
+        for name in ["user.comment", "user.keelfs", "user.keelfsx.ttl", "security.capability", "keelfs"] {
+            let (name, value) = (Bytes::from(name), Bytes::from("0\n"));
+            let (command, body) = set_attribute(INO, &name, &value, XattrMode::Replace).unwrap();
+            let mode = XattrMode::Replace;
+            assert_eq!(command, Command::SetXattr { ino: INO, name: name.clone(), value, mode });
+            assert!(body.is_empty());
+            assert_eq!(remove_attribute(INO, &name), Ok(Command::RemoveXattr { ino: INO, name }));
+        }
+        let long = vec![b'1'; XATTR_VALUE_BYTES_MAX + 1];
+        for name in ["user.comment", "user.keelfs.cas", "user.keelfs.ttl"] {
+            let refused = set_attribute(INO, name.as_bytes(), &long, XattrMode::Any);
+            assert_eq!(refused, Err(Refusal::XattrTooLarge), "{name}");
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Basic types: numbers, names, times, attributes, the state format, and broken invariants.
+
+use crate::limits::NAME_BYTES_MAX;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use std::fmt;
+use std::sync::Arc;
+
+/// The newest state format that this build supports. The format determines the items of an export and the rules by which
+/// entries are applied.
+pub const FORMAT: u32 = 6;
+/// The format of a new state, and the oldest that this build supports.
+pub(in crate::fs) const FORMAT_MIN: u32 = 2;
+
+pub(in crate::fs) const NANOS_PER_SECOND: u32 = 1_000_000_000;
+
+/// Number of an inode. Allocated in ascending order and never reused, so no generation number is needed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Ino(pub u64);
+
+impl Ino {
+    /// The root directory (`FUSE_ROOT_ID`).
+    pub const ROOT: Ino = Ino(1);
+}
+
+/// Position of an entry in the Raft log. Also the version that the entry gives to what it changes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct LogIndex(pub u64);
+
+/// Identifies a session: the index of the entry that opened it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct SessionId(pub u64);
+
+/// Position of a request within its session, starting at 1.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Sequence(pub u64);
+
+/// Monotonic cluster time in nanoseconds. Only comparable with other cluster times. Only a leader advances it, so it stands
+/// still while there is no leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct ClusterTime(pub u64);
+
+/// A wall-clock time like `struct timespec`: seconds since 1970 (negative before) and nanoseconds below 10⁹.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct Timestamp {
+    pub seconds: i64,
+    pub nanos: u32,
+}
+
+/// Index and times of a log entry. The leader sets the times when it proposes the entry. Apply adjusts both, so that cluster
+/// time never falls and wall time strictly rises from entry to entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    pub index: LogIndex,
+    pub cluster: ClusterTime,
+    pub wall: Timestamp,
+}
+
+/// A name in a directory: 1 to 255 bytes without `/` and NUL, and neither `.` nor `..`. Not necessarily UTF-8.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Name(Arc<[u8]>);
+
+/// Why some bytes are not a valid [`Name`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadName {
+    #[error("a name cannot be empty")]
+    Empty,
+    #[error("a name cannot be longer than {NAME_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("a name cannot contain '/' or NUL")]
+    BadByte,
+    #[error("'.' and '..' are not names")]
+    Dots,
+}
+
+impl Name {
+    pub fn new(bytes: &[u8]) -> Result<Name, BadName> {
+        match bytes {
+            [] => Err(BadName::Empty),
+            _ if bytes.len() > NAME_BYTES_MAX => Err(BadName::TooLong),
+            b"." | b".." => Err(BadName::Dots),
+            _ if bytes.iter().any(|b| matches!(b, b'/' | 0)) => Err(BadName::BadByte),
+            _ => Ok(Name(bytes.into())),
+        }
+    }
+
+    pub fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+impl TryFrom<Vec<u8>> for Name {
+    type Error = BadName;
+    fn try_from(bytes: Vec<u8>) -> Result<Name, BadName> {
+        Name::new(&bytes)
+    }
+}
+
+impl From<Name> for Vec<u8> {
+    fn from(name: Name) -> Vec<u8> {
+        name.0.to_vec()
+    }
+}
+
+impl Serialize for Name {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_bytes(&self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Name {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Name, D::Error> {
+        let bytes = bytes::Bytes::deserialize(deserializer)?;
+        Name::new(&bytes).map_err(D::Error::custom)
+    }
+}
+
+impl fmt::Display for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.0.escape_ascii())
+    }
+}
+
+impl fmt::Debug for Name {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "\"{}\"", self.0.escape_ascii())
+    }
+}
+
+/// The caller's user and group, as reported by the kernel of its machine. That kernel checks access (`default_permissions`);
+/// apply uses the credentials for the owner of new inodes and to clear setuid and setgid bits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Credentials {
+    pub uid: u32,
+    pub gid: u32,
+}
+
+/// Type of an inode (`S_IFMT`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum FileKind {
+    File,
+    Directory,
+    Symlink,
+    Fifo,
+    Socket,
+    CharDevice,
+    BlockDevice,
+}
+
+/// The attributes that `stat(2)` returns, and the two log indexes that keelfs adds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attributes {
+    pub ino: Ino,
+    pub kind: FileKind,
+    /// Permission bits with setuid, setgid and sticky: `mode & 0o7777`.
+    pub mode: u32,
+    pub nlink: u32,
+    pub uid: u32,
+    pub gid: u32,
+    pub rdev: u32,
+    /// In bytes. For a symlink the length of its target; for a directory a value that grows with its entries.
+    pub size: u64,
+    /// Bytes of data; holes do not count.
+    pub allocated: u64,
+    pub atime: Timestamp,
+    pub mtime: Timestamp,
+    pub ctime: Timestamp,
+    pub btime: Timestamp,
+    /// Index of the entry that last changed the content (of a directory: its entries), or of the rename that replaced another
+    /// inode with this one.
+    pub version: LogIndex,
+    /// Index of the entry that last changed anything.
+    pub change: LogIndex,
+}
+
+/// A violated invariant of the state: its number and the violation.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("invariant {number} is broken: {what}")]
+pub struct Broken {
+    pub number: &'static str,
+    pub what: String,
+}
+
+/// Fails with [`Broken`] if the invariant does not hold.
+pub(in crate::fs) fn ensure(number: &'static str, holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
+    if holds { Ok(()) } else { Err(Broken { number, what: what() }) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Name;
+
+    #[test]
+    fn a_name_is_what_the_kernel_would_allow() {
+        for bad in [&b""[..], b".", b"..", b"a/b", b"a\0", &[b'a'; 256]] {
+            assert!(Name::new(bad).is_err(), "{}", bad.escape_ascii());
+            let bytes = crate::codec::encode("name", &bad.to_vec()).ok();
+            assert!(crate::codec::decode::<Name>("name", &bytes.unwrap_or_default()).is_err());
+        }
+        for good in [&b"..."[..], b" ", b"\xff\n", &[b'a'; 255]] {
+            let name = Name::new(good).ok();
+            let bytes = crate::codec::encode("name", &name).unwrap_or_default();
+            assert_eq!(crate::codec::decode("name", &bytes), Ok(name));
+        }
+    }
+}

@@ -1,0 +1,313 @@
+//! Durations, sizes, times and quotas, as users type them.
+//!
+//! Decisions:
+//! * Every usual spelling that has one meaning is accepted: any letter case, white space, any order. Nothing is guessed, because a
+//!   wrong guess could delete a file: a time without a zone is refused, and so is a number that is no likely Unix time.
+//! * Durations and sizes have the same syntax everywhere, also on the command line and in mount options.
+
+use crate::fs::interface::command::{ExpiryChange, Quota};
+use crate::fs::interface::reply::Refusal;
+use std::time::UNIX_EPOCH;
+
+const SECOND_NS: u64 = 1_000_000_000;
+/// Numbers that can be meant as a Unix time: the years 2001 to 5138. Others are durations, years, dates, or milliseconds.
+const UNIX_TIMES: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
+/// The last second of the year 9999, which scripts use for "never".
+const UNIX_TIME_LAST: u64 = 253_402_300_799;
+
+/// Parse a duration to nanoseconds, rounded up; at most 584 years. Examples: `30` (seconds), `500ms`, `5m`, `2h`, `7d`, `2w`,
+/// `1.5h`, `1h30m`. The units are those of the crate `humantime`, whose own parser panics if the sum overflows.
+pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
+    let text = text.trim_ascii();
+    if let Some(seconds) = quantity(text, SECOND_NS) {
+        return Ok(seconds);
+    }
+    let (mut total, mut rest) = (0u64, text);
+    let (mut has_months, mut has_capitals) = (false, false);
+    loop {
+        let (number, remainder) = split_where(rest, |b| !is_numeric(b));
+        let (unit, remainder) = split_where(remainder.trim_ascii_start(), |b| b.is_ascii_digit() || is_separator(b));
+        has_months |= unit == b"M";
+        has_capitals |= unit != b"M" && unit.iter().any(u8::is_ascii_uppercase);
+        let part = time_unit_ns(unit).and_then(|unit_ns| quantity(number, unit_ns));
+        total = part.and_then(|ns| total.checked_add(ns)).ok_or(Refusal::Invalid)?;
+        rest = split_where(remainder, |b| !is_separator(b)).1;
+        if rest.is_empty() {
+            // Who writes `1H30M` hardly means months.
+            return if has_months && has_capitals { Err(Refusal::Invalid) } else { Ok(total) };
+        }
+    }
+}
+
+/// Parse a size to bytes. Examples: `4096`, `64K`, `4M` or `4 MiB` (multiples of 1024), `4MB` (of 1000).
+pub fn parse_size(text: &[u8]) -> Result<u64, Refusal> {
+    let (number, unit) = split_where(text.trim_ascii(), |b| !is_numeric(b));
+    let unit = unit.trim_ascii_start().to_ascii_lowercase();
+    let (power, base) = match unit.as_slice() {
+        b"" | b"b" | b"byte" | b"bytes" => (b'b', 1_u64),
+        [power] | [power, b'i'] | [power, b'i', b'b'] if *power != b'b' => (*power, 1024),
+        [power, b'b'] if *power != b'b' => (*power, 1000),
+        _ => return Err(Refusal::Invalid),
+    };
+    let power = (0..).zip(b"bkmgtp").find(|(_, letter)| **letter == power);
+    power.and_then(|(power, _)| quantity(number, base.checked_pow(power)?)).ok_or(Refusal::Invalid)
+}
+
+/// As in systemd, `m` is a minute and `M` a month. All other units may have any letter case.
+fn time_unit_ns(unit: &[u8]) -> Option<u64> {
+    let unit = if unit == b"M" { b"month".into() } else { unit.to_ascii_lowercase() };
+    Some(match unit.as_slice() {
+        b"ns" | b"nsec" | b"nanos" => 1,
+        b"us" | b"usec" | b"\xc2\xb5s" => 1_000,
+        b"ms" | b"msec" | b"millis" | b"millisecond" | b"milliseconds" => 1_000_000,
+        b"s" | b"sec" | b"secs" | b"second" | b"seconds" => SECOND_NS,
+        b"m" | b"min" | b"mins" | b"minute" | b"minutes" => 60 * SECOND_NS,
+        b"h" | b"hr" | b"hrs" | b"hour" | b"hours" => 3_600 * SECOND_NS,
+        b"d" | b"day" | b"days" => 86_400 * SECOND_NS,
+        b"w" | b"wk" | b"wks" | b"week" | b"weeks" => 604_800 * SECOND_NS,
+        b"month" | b"months" => 2_630_016 * SECOND_NS,
+        b"y" | b"yr" | b"yrs" | b"year" | b"years" => 31_557_600 * SECOND_NS,
+        _ => return None,
+    })
+}
+
+/// `number` times `unit`, rounded up. The number may have up to nine decimal places.
+fn quantity(number: &[u8], unit: u64) -> Option<u64> {
+    let (whole, fraction) = split_where(number, |b| b == b'.');
+    let whole = parse_decimal(whole).ok()?.checked_mul(unit)?;
+    let Some(fraction) = fraction.strip_prefix(b".") else { return Some(whole) };
+    let scale = 10u128.checked_pow(u32::try_from(fraction.len()).ok().filter(|digits| *digits <= 9)?)?;
+    let part = u128::from(parse_decimal(fraction).ok()?).checked_mul(unit.into())?.div_ceil(scale);
+    whole.checked_add(u64::try_from(part).ok()?)
+}
+
+fn is_numeric(b: u8) -> bool {
+    b.is_ascii_digit() || b == b'.'
+}
+
+fn is_separator(b: u8) -> bool {
+    b.is_ascii_whitespace() || b == b','
+}
+
+/// Split before the first byte for which `found` returns true.
+pub(super) fn split_where(text: &[u8], found: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
+    text.split_at(text.iter().position(|b| found(*b)).unwrap_or(text.len()))
+}
+
+/// Parse the value of `ttl=` and `user.keelfs.ttl`: a duration from now, or `0` for no deadline.
+pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
+    Ok(match parse_duration_ns(text)? {
+        0 => ExpiryChange::Clear,
+        ns => ExpiryChange::After { ns },
+    })
+}
+
+/// Parse the value of `user.keelfs.expires`: Unix seconds, a date (it begins at 00:00 UTC), or a date and a time with its zone.
+/// Fractions of a second are rounded up, so that nothing expires early.
+pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
+    let text = text.trim_ascii();
+    let unix_seconds = match parse_decimal(text.strip_prefix(b"@").unwrap_or(text)) {
+        Ok(0) => return Ok(ExpiryChange::Clear),
+        Ok(seconds) if UNIX_TIMES.contains(&seconds) || seconds == UNIX_TIME_LAST => i64::try_from(seconds).ok(),
+        Ok(_) => None,
+        Err(_) => parse_date(text).or_else(|| parse_time(text)),
+    };
+    Ok(ExpiryChange::At { unix_seconds: unix_seconds.ok_or(Refusal::Invalid)? })
+}
+
+/// Parse `SIZE`, `files=COUNT`, or both.
+pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
+    const FILES: &[u8] = b"files";
+    let text = text.to_ascii_lowercase();
+    let (size, files) = match text.windows(FILES.len()).position(|word| word == FILES) {
+        None => (text.clone(), None),
+        Some(at) => {
+            let (before, setting) = text.split_at(at);
+            let count = value_of(FILES, setting).ok_or(Refusal::Invalid)?;
+            let (count, after) = split_where(count, |b| !b.is_ascii_digit());
+            let size = match (without_separators(before), without_separators(after)) {
+                (size, b"") => size,
+                // Not `files=10k`, and not `files=100,000`.
+                (b"", size)
+                    if after.first().is_some_and(|b| is_separator(*b)) && !size.iter().all(u8::is_ascii_digit) =>
+                {
+                    size
+                }
+                (b"", size) if after.starts_with(b" ") && !size.starts_with(b"0") && size.len() > 3 => size,
+                _ => return Err(Refusal::Invalid),
+            };
+            (size.to_vec(), Some(parse_decimal(count)?))
+        }
+    };
+    let bytes = (!size.is_empty() || files.is_none()).then(|| parse_size(&size)).transpose()?;
+    Ok(Quota { bytes: bytes.filter(|limit| *limit > 0), files: files.filter(|limit| *limit > 0) })
+}
+
+/// What follows `KEY=`.
+pub(super) fn value_of<'a>(key: &[u8], setting: &'a [u8]) -> Option<&'a [u8]> {
+    let (start, rest) = setting.trim_ascii_start().split_at_checked(key.len())?;
+    let value = rest.trim_ascii_start().strip_prefix(b"=")?;
+    start.eq_ignore_ascii_case(key).then(|| value.trim_ascii_start())
+}
+
+fn without_separators(text: &[u8]) -> &[u8] {
+    let text = text.trim_ascii();
+    text.strip_prefix(b",").or_else(|| text.strip_suffix(b",")).unwrap_or(text).trim_ascii()
+}
+
+/// A quota as [`set_attribute`](super::syntax::set_attribute) accepts it.
+pub fn quota_text(quota: Quota) -> String {
+    let (bytes, files) =
+        (quota.bytes.map(|limit| limit.to_string()), quota.files.map(|limit| format!("files={limit}")));
+    bytes.into_iter().chain(files).collect::<Vec<_>>().join(" ")
+}
+
+/// A duration in whole seconds, rounded up.
+pub fn seconds_rounded_up(ns: u64) -> u64 {
+    ns.div_ceil(SECOND_NS)
+}
+
+/// Parse decimal digits. Unlike `str::parse`, this accepts no sign.
+pub(super) fn parse_decimal(digits: &[u8]) -> Result<u64, Refusal> {
+    if !digits.iter().all(u8::is_ascii_digit) {
+        return Err(Refusal::Invalid);
+    }
+    std::str::from_utf8(digits).ok().and_then(|text| text.parse().ok()).ok_or(Refusal::Invalid)
+}
+
+/// Parse `2027-12-25` to the Unix seconds of its beginning in UTC.
+pub fn parse_date(text: &[u8]) -> Option<i64> {
+    parse_utc(&[text.trim_ascii(), b"T00:00:00"].concat())
+}
+
+/// Parse a date and a time with its zone, as `date -Is`, `date --rfc-3339=ns` and `date '+%F %T %Z'` print them, to Unix seconds.
+fn parse_time(text: &[u8]) -> Option<i64> {
+    let (date, rest) = text.split_at_checked("2027-12-25".len())?;
+    let rest = rest.strip_prefix(b"T").or_else(|| rest.strip_prefix(b"t")).or_else(|| rest.strip_prefix(b" "))?;
+    let (time, zone) = split_where(rest.trim_ascii_start(), |b| !is_numeric(b) && b != b':' && b != b',');
+    let time: Vec<u8> = time.iter().map(|b| if *b == b',' { b'.' } else { *b }).collect();
+    let seconds: &[u8] = if time.len() == "18:00".len() { b":00" } else { b"" };
+    parse_utc(&[date, b"T", &time, seconds].concat())?.checked_sub(parse_zone(zone.trim_ascii())?)
+}
+
+/// Years 1970 to 9999.
+fn parse_utc(text: &[u8]) -> Option<i64> {
+    let since = humantime::parse_rfc3339_weak(std::str::from_utf8(text).ok()?).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    i64::try_from(since.as_secs()).ok()?.checked_add(i64::from(since.subsec_nanos() > 0))
+}
+
+/// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones have several meanings.
+fn parse_zone(zone: &[u8]) -> Option<i64> {
+    let (sign, hours, minutes) = match *zone.to_ascii_uppercase() {
+        [b'Z'] | [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => return Some(0),
+        [sign @ (b'+' | b'-'), h1, h2] => (sign, [h1, h2], *b"00"),
+        [sign @ (b'+' | b'-'), h1, h2, m1, m2] | [sign @ (b'+' | b'-'), h1, h2, b':', m1, m2] => {
+            (sign, [h1, h2], [m1, m2])
+        }
+        _ => return None,
+    };
+    let (hours, minutes) = (parse_decimal(&hours).ok()?, parse_decimal(&minutes).ok()?);
+    if hours > 23 || minutes > 59 {
+        return None;
+    }
+    let seconds = i64::try_from(hours.saturating_mul(60).saturating_add(minutes).saturating_mul(60)).ok()?;
+    Some(if sign == b'-' { seconds.saturating_neg() } else { seconds })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BAD: Refusal = Refusal::Invalid;
+
+    #[test]
+    fn durations_are_numbers_with_units_and_a_bare_one_is_seconds() {
+        let good = [
+            ("0", 0),
+            ("30", 30),
+            ("007", 7),
+            ("30s", 30),
+            ("5m", 300),
+            ("5min", 300),
+            ("2h", 7_200),
+            ("7d", 604_800),
+            ("1w", 604_800),
+            ("1h30m", 5_400),
+            ("1h 30min", 5_400),
+            ("2 days", 172_800),
+            ("1hour  12min 5s", 4_325),
+            ("1M", 2_630_016),
+            ("1.5h", 5_400),
+            ("2000ms", 2),
+            (" 30\n", 30),
+            ("30 S ", 30),
+            ("5 Min", 300),
+            ("30min 1H", 5_400),
+            ("1 hour, 30 minutes", 5_400),
+            ("1h30M", 3_600 + 30 * 2_630_016),
+        ];
+        for (text, seconds) in good {
+            assert_eq!(parse_duration_ns(text.as_bytes()), Ok(seconds * SECOND_NS), "{text}");
+        }
+        assert_eq!(parse_duration_ns(b"18446744073"), Ok(18_446_744_073 * SECOND_NS));
+        assert_eq!(parse_duration_ns(b"300ms"), Ok(300_000_000));
+        assert_eq!(parse_duration_ns(b"0.000000001s"), Ok(1));
+        let bad = [
+            "",
+            "s",
+            "-1",
+            "+1",
+            "1e9y",
+            "1.2.3h",
+            ".5h",
+            "1.",
+            "1h30",
+            "30 40s",
+            "1H30M",
+            "1,5h",
+            "18446744073s 1000000000ns",
+            "0x10",
+            "٣",
+            "18446744074",
+            "300000000000000d",
+            "99999999999999999999999999",
+            "30\0",
+        ];
+        for text in bad {
+            assert_eq!(parse_duration_ns(text.as_bytes()), Err(BAD), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn sizes_are_bytes_or_have_one_unit() {
+        let good = [
+            ("0", 0),
+            ("4096", 4096),
+            ("64K", 64 << 10),
+            ("4M", 4 << 20),
+            ("4MiB", 4 << 20),
+            ("4m", 4 << 20),
+            ("4MB", 4_000_000),
+            ("1.5G", 3 << 29),
+            (" 4 M\n", 4 << 20),
+            ("4mi", 4 << 20),
+            ("4 gb", 4_000_000_000),
+            ("7 Bytes", 7),
+            ("18446744073709551615", u64::MAX),
+        ];
+        for (text, bytes) in good {
+            assert_eq!(parse_size(text.as_bytes()), Ok(bytes), "{text}");
+        }
+        for text in ["", "M", "-1", "4 4", "4M/s", "4bb", "1,5G", "4X", "4M4K", "18446744073709551616", "99999999T"] {
+            assert_eq!(parse_size(text.as_bytes()), Err(BAD), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn durations_are_rounded_up_to_whole_seconds() {
+        let table = [(0, 0), (1, 1), (SECOND_NS, 1), (SECOND_NS + 1, 2), (u64::MAX, 18_446_744_074)];
+        for (ns, seconds) in table {
+            assert_eq!(seconds_rounded_up(ns), seconds);
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Lists for people: which clients are connected, and which locks they hold or wait for.
+//!
+//! Each answer is bounded in size and in work, whatever the tree looks like: a client asks for the next one where the last one
+//! ended. Answers of different states may be combined, so a lock that moves meanwhile may appear twice or not at all.
+
+use crate::fs::state::State;
+use crate::fs::state::locks::InodeLocks;
+use crate::fs::state::records::Session;
+use crate::fs::{Answer, Ino, LockEntry, LockStanding, LockedFile, Refusal, SessionEntry, SessionId};
+use crate::limits::{
+    LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCK_ANSWER_STEPS_MAX, SESSION_ANSWER_ENTRIES_MAX,
+    SESSION_FILES_COUNTED_MAX, SYMLINK_BYTES_MAX,
+};
+use bytes::Bytes;
+
+/// The most paths of one file in an answer.
+const PATHS_MAX: usize = 4;
+/// The most names of one file that are examined, and the most directories above each.
+const NAMES_MAX: usize = 100;
+const LEVELS_MAX: usize = PATH_BYTES_MAX / 2;
+/// The longest path in an answer, in bytes. Programs cannot use longer ones either (`PATH_MAX`).
+const PATH_BYTES_MAX: usize = SYMLINK_BYTES_MAX;
+
+/// How much an answer contains so far, and how much work it took.
+#[derive(Default)]
+struct Extent {
+    locks: usize,
+    path_bytes: usize,
+    steps: usize,
+}
+
+impl Extent {
+    fn is_full(&self, limit: usize) -> bool {
+        let Extent { locks, path_bytes, steps } = *self;
+        locks >= limit || path_bytes >= LOCK_ANSWER_PATH_BYTES_MAX || steps >= LOCK_ANSWER_STEPS_MAX
+    }
+}
+
+/// The paths of an inode that lead through a directory.
+struct Found {
+    is_within: bool,
+    paths: Vec<Bytes>,
+}
+
+impl State {
+    pub(super) fn list_sessions(&self, after: SessionId, limit: u32) -> Vec<SessionEntry> {
+        let limit = (limit as usize).min(SESSION_ANSWER_ENTRIES_MAX);
+        let Some(first) = after.0.checked_add(1) else { return Vec::new() };
+        let sessions = self.sessions.range(SessionId(first)..).take(limit);
+        sessions.map(|(id, session)| self.session_entry(*id, session)).collect()
+    }
+
+    fn session_entry(&self, id: SessionId, session: &Session) -> SessionEntry {
+        let all = (id, Ino(0))..=(id, Ino(u64::MAX));
+        SessionEntry {
+            session: id,
+            label: session.label.to_string(),
+            idle_ns: self.cluster.0.saturating_sub(session.last_seen.0),
+            locked: count(self.locks.inodes_of(id)),
+            ephemeral: count(self.derived.ephemerals.range(all.clone())),
+            nameless: count(self.holds.range(all)),
+        }
+    }
+
+    pub(super) fn list_locks(&self, under: Ino, after: Ino, limit: u32) -> Result<Answer, Refusal> {
+        self.inode(under)?;
+        let limit = (limit as usize).clamp(1, LOCK_ANSWER_ENTRIES_MAX);
+        let (mut files, mut extent) = (Vec::new(), Extent::default());
+        let Some(first) = after.0.checked_add(1) else { return Ok(Answer::Locks { files, next: None }) };
+        for (ino, locks) in self.locks.from(Ino(first)) {
+            extent.steps = extent.steps.saturating_add(1);
+            // Others have only a generation.
+            if !locks.held().is_empty() || !locks.waiting().is_empty() {
+                files.extend(self.locked_file(ino, locks, under, &mut extent));
+            }
+            if extent.is_full(limit) {
+                return Ok(Answer::Locks { files, next: Some(ino) });
+            }
+        }
+        Ok(Answer::Locks { files, next: None })
+    }
+
+    /// `None`: the file is not within `under`.
+    fn locked_file(&self, ino: Ino, locks: &InodeLocks, under: Ino, extent: &mut Extent) -> Option<LockedFile> {
+        let Found { is_within, paths } = self.paths_within(ino, under, extent);
+        if !is_within {
+            return None;
+        }
+        let held = locks.held().iter();
+        let held = held
+            .map(|held| LockEntry { lock: held.lock, standing: LockStanding::Held { generation: held.generation } });
+        let waiting = locks.waiting().iter().map(|lock| LockEntry { lock: *lock, standing: LockStanding::Waiting });
+        let locks: Vec<LockEntry> = held.chain(waiting).collect();
+        extent.locks = extent.locks.saturating_add(locks.len());
+        extent.path_bytes = paths.iter().fold(extent.path_bytes, |sum, path| sum.saturating_add(path.len()));
+        let inode = self.inode(ino).ok()?;
+        let names = if inode.is_directory() { u32::from(inode.is_linked()) } else { inode.nlink };
+        Some(LockedFile { ino, paths, names, locks })
+    }
+
+    /// An inode is within itself and within the root, also without a name.
+    fn paths_within(&self, ino: Ino, under: Ino, extent: &mut Extent) -> Found {
+        let mut found = Found { is_within: ino == under || under == Ino::ROOT, paths: Vec::new() };
+        if ino == Ino::ROOT {
+            found.paths.push(Bytes::from_static(b"/"));
+            return found;
+        }
+        for (parent, name) in self.links_of(ino).take(NAMES_MAX) {
+            let mut names = vec![name];
+            let mut at = parent;
+            let mut is_within = found.is_within || at == under;
+            while at != Ino::ROOT && names.len() < LEVELS_MAX {
+                let Some((above, name)) = self.links_of(at).next() else { break };
+                names.push(name);
+                at = above;
+                is_within |= at == under;
+            }
+            extent.steps = extent.steps.saturating_add(names.len());
+            found.is_within |= is_within;
+            let path = names.iter().rev().flat_map(|name| [b"/", name.as_bytes()].concat()).collect::<Bytes>();
+            if is_within && at == Ino::ROOT && path.len() <= PATH_BYTES_MAX && found.paths.len() < PATHS_MAX {
+                found.paths.push(path);
+            }
+        }
+        found
+    }
+}
+
+fn count(files: impl Iterator) -> u32 {
+    u32::try_from(files.take(SESSION_FILES_COUNTED_MAX).count()).unwrap_or(u32::MAX)
+}

@@ -1,0 +1,8 @@
+//! How the state is read. [`answers`] calls the file for each query.
+
+pub mod answers;
+pub mod listings;
+pub mod paths;
+pub mod space;
+pub mod subtree;
+pub mod virtuals;

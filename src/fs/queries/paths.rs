@@ -1,0 +1,33 @@
+//! Paths of inodes, for messages and lists.
+
+use crate::fs::state::State;
+use crate::fs::{Ino, LogIndex, Name};
+use crate::limits::PATH_BYTES_MAX;
+use std::collections::BTreeSet;
+
+impl State {
+    /// Paths of at most `count` files with data in the body of this entry. A file with several names is listed once; a file
+    /// without a name as `<inode N>`. O(n) in extents.
+    pub fn files_of_body(&self, index: LogIndex, count: usize) -> Vec<Vec<u8>> {
+        let inodes = self.extents.iter().filter(|(_, extent)| extent.index == index).map(|((ino, _), _)| *ino);
+        let inodes: BTreeSet<Ino> = inodes.collect();
+        inodes.into_iter().take(count).map(|ino| self.path_of(ino)).collect()
+    }
+
+    /// One path of an inode; `<inode N>` if it has no name, or the path is too long.
+    pub(super) fn path_of(&self, ino: Ino) -> Vec<u8> {
+        let (mut names, mut bytes) = (Vec::new(), 0);
+        let mut at = ino;
+        while bytes <= PATH_BYTES_MAX {
+            if at == Ino::ROOT {
+                let joined = names.iter().rev().flat_map(|name: &Name| [b"/", name.as_bytes()].concat());
+                return if names.is_empty() { b"/".into() } else { joined.collect() };
+            }
+            let Some((parent, name)) = self.links_of(at).next() else { break };
+            bytes = bytes.saturating_add(name.as_bytes().len()).saturating_add(1);
+            names.push(name);
+            at = parent;
+        }
+        format!("<inode {}>", ino.0).into_bytes()
+    }
+}

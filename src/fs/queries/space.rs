@@ -1,0 +1,53 @@
+//! What quotas leave: for `statfs(2)`, and for the list of all quotas.
+
+use crate::fs::state::State;
+use crate::fs::state::derived::Branch;
+use crate::fs::state::totals::Total;
+use crate::fs::{Ino, Quota, QuotaUse, Refusal, Room, Space, Usage};
+use crate::limits::QUOTAS_ANSWER_MAX;
+
+impl State {
+    pub(in crate::fs) fn usage(&self) -> Usage {
+        Usage { inodes: self.inodes.len() as u64, bytes: self.derived.allocated }
+    }
+
+    /// Of all quotas that apply to an inode, those count that leave the least room.
+    pub(in crate::fs) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
+        self.inode(ino)?;
+        let quota = |at: Ino| Some((*self.quotas.get(&at)?, self.derived.total(at)));
+        let quotas: Vec<(Quota, Total)> = self.derived.upwards(ino).filter_map(quota).collect();
+        let bytes = quotas.iter().filter_map(|(quota, used)| Some(room(quota.bytes?, used.bytes)));
+        let files = quotas.iter().filter_map(|(quota, used)| Some(room(quota.files?, used.files)));
+        let least = |room: &Room| room.available;
+        Ok(Space { usage: self.usage(), bytes: bytes.min_by_key(least), files: files.min_by_key(least) })
+    }
+
+    pub(super) fn quotas_below(&self, below: Ino, after: Ino, limit: u32) -> Result<Vec<QuotaUse>, Refusal> {
+        self.inode(below)?;
+        let later = self.quotas.range(Ino(after.0.saturating_add(1))..);
+        let branch = Branch::new(&self.derived, below);
+        let found = later.filter(|(ino, _)| branch.contains(**ino));
+        Ok(found.take(QUOTAS_ANSWER_MAX.min(limit as usize)).map(|(ino, quota)| self.quota_use(*ino, *quota)).collect())
+    }
+
+    /// For each quota, the share of it that is used: of the bytes or of the files, whichever is larger. In thousandths.
+    pub fn quota_shares(&self) -> impl Iterator<Item = u64> + '_ {
+        let share = |used: u64, limit: Option<u64>| {
+            let share = u128::from(used).saturating_mul(1000).checked_div(limit?.into())?;
+            Some(u64::try_from(share).unwrap_or(u64::MAX))
+        };
+        self.quotas.iter().filter(|(ino, _)| self.linked_directory(**ino).is_ok()).map(move |(ino, quota)| {
+            let used = self.derived.total(*ino);
+            share(used.bytes, quota.bytes).max(share(used.files, quota.files)).unwrap_or(0)
+        })
+    }
+
+    fn quota_use(&self, ino: Ino, quota: Quota) -> QuotaUse {
+        let (path, Total { files, bytes }) = (self.path_of(ino), self.derived.total(ino));
+        QuotaUse { ino, path: path.into(), quota, bytes, files }
+    }
+}
+
+fn room(limit: u64, used: u64) -> Room {
+    Room { limit, available: limit.saturating_sub(used) }
+}

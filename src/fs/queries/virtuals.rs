@@ -1,0 +1,145 @@
+//! Virtual attributes: `user.keelfs.*` and the alias `keelfs.*`, computed when they are read.
+//!
+//! They are not listed, so that programs that copy attributes neither copy a version nor execute a `cas`. Remaining times are
+//! measured from the last applied entry, because this room has no clock.
+
+use crate::fs::commands::rename::MOVES_FORMAT;
+use crate::fs::state::State;
+use crate::fs::state::inode::{Inode, InodeKind};
+use crate::fs::syntax::{self, Virtual};
+use crate::fs::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
+use crate::limits::XATTR_VALUE_BYTES_MAX;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+const SECOND_NS: i128 = 1_000_000_000;
+const HALF_SECOND_NS: i128 = SECOND_NS / 2;
+/// Leaves room for the other fields of `info`.
+const LOCK_LINES_BYTES_MAX: usize = XATTR_VALUE_BYTES_MAX - 4096;
+
+impl State {
+    /// `part`: the name without the prefix.
+    pub(super) fn virtual_attribute(&self, ino: Ino, inode: &Inode, part: &[u8]) -> Result<Bytes, Refusal> {
+        let text = match Virtual::named(part).ok_or(Refusal::Invalid)? {
+            Virtual::Version => Some(inode.version.0.to_string()),
+            Virtual::Change => Some(inode.change.0.to_string()),
+            Virtual::Cas => None,
+            Virtual::ReplaceIf => inode.replace_if().map(|version| version.0.to_string()),
+            Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
+            Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
+            Virtual::DefaultTtl => default_ttl(inode).map(|seconds| seconds.to_string()),
+            Virtual::Ephemeral => inode.ephemeral.map(|_| "session".to_string()),
+            Virtual::Quota => self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
+            Virtual::Owner => self.owner(ino, inode),
+            Virtual::LockGen => Some(self.locks.generation(ino).to_string()),
+            Virtual::Locks => Some(self.lock_lines(ino).iter().map(|line| format!("{line}\n")).collect()),
+            Virtual::Info => Some(self.info(ino, inode).to_string()),
+        };
+        text.map(Bytes::from).ok_or(Refusal::NoSuchXattr)
+    }
+
+    /// What a copy of an inode needs, beside its attributes and its content.
+    pub(in crate::fs) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
+        let inode = self.inode(ino)?;
+        let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
+        // 0 would mean that the copy never expires.
+        let expires = self.expires(inode).map(|seconds| ("user.keelfs.expires", seconds.max(1).to_string()));
+        let default_ttl = match inode.kind {
+            InodeKind::Directory { default_ttl_ns: Some(ns), .. } => {
+                Some(("user.keelfs.default-ttl", format!("{ns}ns")))
+            }
+            _ => None,
+        };
+        let quota = self.quotas.get(&ino).map(|quota| ("user.keelfs.quota", syntax::quota_text(*quota)));
+        let settable = expires
+            .into_iter()
+            .chain(default_ttl)
+            .chain(quota)
+            .map(|(name, value)| (Bytes::from(name), Bytes::from(value)));
+        // Before that format nobody knows what was moved, so everything may have been.
+        let moved = if self.format < MOVES_FORMAT { self.applied } else { inode.moved() };
+        Ok(Details { xattrs: stored.chain(settable).collect(), moved })
+    }
+
+    /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending or the inode
+    /// is a directory with entries.
+    fn seconds_left(&self, inode: &Inode) -> Option<u64> {
+        Some(syntax::seconds_rounded_up(inode.deadline?.0.saturating_sub(self.cluster.0)).max(1))
+    }
+
+    /// Unix seconds, rounded to the nearest, so that users read the value they have set.
+    fn expires(&self, inode: &Inode) -> Option<i128> {
+        let nanos = self.wall_time_of(inode.deadline?);
+        Some(nanos.saturating_add(HALF_SECOND_NS).div_euclid(SECOND_NS))
+    }
+
+    /// The session with an exclusive lock, or else the one that created the inode.
+    fn owner(&self, ino: Ino, inode: &Inode) -> Option<String> {
+        let holder = self.locks.held(ino).find(|lock| lock.mode == LockMode::Exclusive).map(|lock| lock.session);
+        match holder.unwrap_or(inode.creator) {
+            SessionId(0) => None,
+            session => Some(self.session_text(session)),
+        }
+    }
+
+    fn session_text(&self, id: SessionId) -> String {
+        match self.sessions.get(&id) {
+            Some(session) => format!("{} session {}", session.label, id.0),
+            None => format!("session {} (ended)", id.0),
+        }
+    }
+
+    /// The locks on the inode, as many as fit into the value of an attribute.
+    fn lock_lines(&self, ino: Ino) -> Vec<Value> {
+        let held = self.locks.held(ino).map(|lock| self.lock_line(&lock, "held"));
+        let waiting = self.locks.waiting(ino).map(|lock| self.lock_line(&lock, "waiting"));
+        let mut bytes = 0;
+        let fits = |line: &Value| {
+            bytes = line.to_string().len().saturating_add(1).saturating_add(bytes);
+            bytes <= LOCK_LINES_BYTES_MAX
+        };
+        held.chain(waiting).take_while(fits).collect()
+    }
+
+    fn lock_line(&self, lock: &LockHolder, state: &str) -> Value {
+        let (family, owner) = match lock.owner {
+            LockOwner::Posix(owner) => ("posix", owner),
+            LockOwner::Flock(owner) => ("flock", owner),
+        };
+        let mode = match lock.mode {
+            LockMode::Shared => "shared",
+            LockMode::Exclusive => "exclusive",
+            LockMode::Unlock => "unlock",
+        };
+        let end = if lock.range.end == u64::MAX { Value::Null } else { lock.range.end.into() };
+        json!({
+            "state": state, "family": family, "mode": mode, "start": lock.range.start, "end": end,
+            "owner": self.session_text(lock.session), "session": lock.session.0, "lock_owner": owner, "pid": lock.pid,
+        })
+    }
+
+    /// All virtual attributes as one object. Absent ones are null.
+    fn info(&self, ino: Ino, inode: &Inode) -> Value {
+        json!({
+            "ino": ino.0,
+            "version": inode.version.0,
+            "change": inode.change.0,
+            "replace-if": inode.replace_if().map(|version| version.0),
+            "ttl": self.seconds_left(inode),
+            "expires": self.expires(inode).and_then(|seconds| i64::try_from(seconds).ok()),
+            "default-ttl": default_ttl(inode),
+            "ephemeral": inode.ephemeral.map(|_| "session"),
+            "quota": self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
+            "owner": self.owner(ino, inode),
+            "lock-gen": self.locks.generation(ino),
+            "locks": self.lock_lines(ino),
+        })
+    }
+}
+
+fn default_ttl(inode: &Inode) -> Option<u64> {
+    match inode.kind {
+        InodeKind::Directory { default_ttl_ns: Some(ns), .. } => Some(syntax::seconds_rounded_up(ns)),
+        _ => None,
+    }
+}

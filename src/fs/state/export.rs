@@ -1,0 +1,227 @@
+//! Export of the whole state as a sequence of bounded items, and import.
+//!
+//! ```text
+//! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?, End
+//! ```
+//!
+//! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on demand.
+//! Derived indexes are not exported. The header contains the fields of the state that are not in maps, and the expected hash.
+//!
+//! I15 An export has a format that this build supports, starts with its header and finishes with `End`. The imported state has
+//!     the hash that the header names.
+
+use super::State;
+use super::inode::Inode;
+use super::locks::InodeLocks;
+use super::records::{Dentry, Extent, NodeRecord, Session};
+use crate::fs::{
+    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Name, Outcome, Quota, Sequence, SessionId, Timestamp,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::iter::{Peekable, once};
+use std::sync::Arc;
+
+/// Limit of the data in one item, by an upper estimate of its encoded size. A single element may exceed it.
+const ITEM_BYTES: usize = 512 << 10;
+/// Upper estimate of the encoded size of one element, in bytes, without names and values.
+const FIXED_BYTES: usize = 256;
+
+/// One bounded part of an exported state.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Item {
+    Header(Header),
+    Inodes(Vec<(Ino, Inode)>),
+    Dentries(Vec<(Ino, Name, Dentry)>),
+    Extents(Vec<(Ino, u64, Extent)>),
+    Xattrs(Vec<(Ino, Bytes, Bytes)>),
+    Sessions(Vec<(SessionId, Session)>),
+    Replies(Vec<(SessionId, Sequence, Outcome)>),
+    Orphans(Vec<(Ino, u32)>),
+    Holds(Vec<(SessionId, Ino)>),
+    Nodes(Vec<(u64, NodeRecord)>),
+    Locks(Vec<(Ino, InodeLocks)>),
+    End,
+    /// Since format 5.
+    Quotas(Vec<(Ino, Quota)>),
+    /// The fencing token of the next exclusive lock. Since format 6.
+    NextToken(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Header {
+    format: u32,
+    applied: LogIndex,
+    cluster: ClusterTime,
+    wall: Timestamp,
+    next_ino: u64,
+    next_node: u64,
+    hash: u128,
+}
+
+impl State {
+    /// The whole state as a sequence of bounded items, in a fixed order.
+    pub fn export(&self) -> impl Iterator<Item = Item> + '_ {
+        let inodes = self.inodes.iter().map(|(ino, inode)| (*ino, Inode::clone(inode)));
+        let dentries = self.dentries.iter().map(|((parent, name), dentry)| (*parent, name.clone(), *dentry));
+        let extents = self.extents.iter().map(|((ino, offset), extent)| (*ino, *offset, *extent));
+        let xattrs = self.xattrs.iter().map(|((ino, name), value)| (*ino, name.clone(), value.clone()));
+        let sessions = self.sessions.iter().map(|(id, session)| (*id, session.clone()));
+        let replies = self.replies.iter().map(|((id, sequence), outcome)| (*id, *sequence, outcome.clone()));
+        let orphans = self.orphans.iter().map(|(ino, holders)| (*ino, *holders));
+        let holds = self.holds.iter().map(|(key, ())| *key);
+        let nodes = self.nodes.iter().map(|(node, record)| (*node, record.clone()));
+        let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
+        let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
+        let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
+        once(Item::Header(self.header()))
+            .chain(batches(inodes, |(_, inode)| inode.target_bytes()).map(Item::Inodes))
+            .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
+            .chain(batches(extents, |_| 0).map(Item::Extents))
+            .chain(batches(xattrs, |(_, name, value)| name.len().saturating_add(value.len())).map(Item::Xattrs))
+            .chain(batches(sessions, |(_, session)| session.label.len()).map(Item::Sessions))
+            .chain(batches(replies, |_| 0).map(Item::Replies))
+            .chain(batches(orphans, |_| 0).map(Item::Orphans))
+            .chain(batches(holds, |_| 0).map(Item::Holds))
+            .chain(batches(nodes, |_| 0).map(Item::Nodes))
+            .chain(batches(locks, |(_, locks)| locks_bytes(locks)).map(Item::Locks))
+            .chain(batches(quotas, |_| 0).map(Item::Quotas))
+            .chain(next_token.map(Item::NextToken))
+            .chain(once(Item::End))
+    }
+
+    fn header(&self) -> Header {
+        Header {
+            format: self.format,
+            applied: self.applied,
+            cluster: self.cluster,
+            wall: self.wall,
+            next_ino: self.next_ino,
+            next_node: self.next_node,
+            hash: self.hash(),
+        }
+    }
+}
+
+/// Upper estimate of the encoded size of one lock, in bytes.
+const LOCK_BYTES: usize = 64;
+
+fn locks_bytes(locks: &InodeLocks) -> usize {
+    locks.held().len().saturating_add(locks.waiting().len()).saturating_mul(LOCK_BYTES)
+}
+
+/// Group elements into batches of about `ITEM_BYTES`. `bytes` returns the size of an element without its fixed part.
+fn batches<I: Iterator>(items: I, bytes: impl Fn(&I::Item) -> usize) -> impl Iterator<Item = Vec<I::Item>> {
+    let mut items = items.peekable();
+    std::iter::from_fn(move || next_batch(&mut items, &bytes))
+}
+
+fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> usize) -> Option<Vec<I::Item>> {
+    let mut batch = vec![items.next()?];
+    let mut weight = batch.first().map_or(0, &bytes);
+    while let Some(item) = items.next_if(|item| {
+        weight = weight.saturating_add(bytes(item)).saturating_add(FIXED_BYTES);
+        weight <= ITEM_BYTES
+    }) {
+        batch.push(item);
+    }
+    Some(batch)
+}
+
+/// Builds a state from exported items. `finish` checks that the export is complete and that the hash matches.
+pub struct Importer {
+    state: State,
+    header: Option<Header>,
+    ended: bool,
+}
+
+impl Default for Importer {
+    fn default() -> Importer {
+        Importer::new()
+    }
+}
+
+impl Importer {
+    pub fn new() -> Importer {
+        Importer { state: State::without_root(), header: None, ended: false }
+    }
+
+    pub fn add(&mut self, item: Item) -> Result<(), Broken> {
+        if self.ended {
+            return Err(broken("an item after the end"));
+        }
+        match (item, self.header) {
+            (Item::Header(header), None) => return self.begin(header),
+            (Item::Header(_), Some(_)) => return Err(broken("a second header")),
+            (_, None) => return Err(broken("the header is not the first item")),
+            (Item::End, _) => self.ended = true,
+            (item, _) => self.state.import(item)?,
+        }
+        Ok(())
+    }
+
+    fn begin(&mut self, header: Header) -> Result<(), Broken> {
+        if !(FORMAT_MIN..=FORMAT).contains(&header.format) {
+            return Err(broken(&format!(
+                "state format {}, this build supports {FORMAT_MIN} to {FORMAT}",
+                header.format
+            )));
+        }
+        self.header = Some(header);
+        self.state.format = header.format;
+        self.state.applied = header.applied;
+        self.state.cluster = header.cluster;
+        self.state.wall = header.wall;
+        self.state.clock = header.wall;
+        self.state.next_ino = header.next_ino;
+        self.state.next_node = header.next_node;
+        Ok(())
+    }
+
+    pub fn finish(self) -> Result<State, Broken> {
+        let Importer { mut state, header, ended } = self;
+        let hash = match header {
+            Some(header) if ended => header.hash,
+            _ => return Err(broken("the export is incomplete")),
+        };
+        if state.hash() != hash {
+            return Err(broken(&format!("the hash is {:032x}, expected {hash:032x}", state.hash())));
+        }
+        state.derived = state.compute_derived();
+        Ok(state)
+    }
+}
+
+impl State {
+    /// Add the data of an item to its map. The derived indexes are computed at the end.
+    fn import(&mut self, item: Item) -> Result<(), Broken> {
+        match item {
+            Item::Header(_) | Item::End => {}
+            Item::Inodes(items) => self.inodes.extend(items.into_iter().map(|(ino, inode)| (ino, Arc::new(inode)))),
+            Item::Dentries(items) => self.dentries.extend(items.into_iter().map(|(ino, name, to)| ((ino, name), to))),
+            Item::Extents(items) => self.extents.extend(items.into_iter().map(|(ino, at, extent)| ((ino, at), extent))),
+            Item::Xattrs(items) => {
+                self.xattrs.extend(items.into_iter().map(|(ino, name, value)| ((ino, name), value)));
+            }
+            Item::Sessions(items) => self.sessions.extend(items.into_iter()),
+            Item::Replies(items) => {
+                self.replies.extend(items.into_iter().map(|(id, seq, outcome)| ((id, seq), outcome)))
+            }
+            Item::Orphans(items) => self.orphans.extend(items.into_iter()),
+            Item::Holds(items) => self.holds.extend(items.into_iter().map(|key| (key, ()))),
+            Item::Nodes(items) => self.nodes.extend(items.into_iter()),
+            Item::Quotas(items) => self.quotas.extend(items.into_iter()),
+            Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
+            Item::Locks(items) => {
+                for (ino, locks) in items {
+                    self.locks.import(ino, locks)?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn broken(what: &str) -> Broken {
+    Broken { number: "I15", what: what.to_string() }
+}

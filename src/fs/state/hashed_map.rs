@@ -1,0 +1,82 @@
+//! A persistent ordered map that maintains a hash of its contents.
+//!
+//! The hash is the wrapping sum of the hashes of the items. It does not depend on the order of changes, and an insertion or
+//! removal hashes one or two items. This is incremental multiset hashing by addition (Bellare and Micciancio 1997), without the
+//! protection against an adversary: it has to detect errors of replicas, not attacks.
+//!
+//! A clone shares all data with its original. Changes of one do not affect the other.
+
+use super::hash::hash_of;
+use imbl::OrdMap;
+use imbl::ordmap::{Iter, RangedIter};
+use imbl::shared_ptr::DefaultSharedPtr;
+use serde::Serialize;
+use std::ops::RangeBounds;
+
+/// I11 `sum` is the wrapping sum of the hashes of all items.
+#[derive(Clone)]
+pub(in crate::fs) struct Summed<K, V> {
+    map: OrdMap<K, V>,
+    sum: u128,
+}
+
+impl<K, V> Default for Summed<K, V> {
+    fn default() -> Self {
+        Summed { map: OrdMap::new(), sum: 0 }
+    }
+}
+
+impl<K: Ord + Clone + Serialize, V: Clone + Serialize> Summed<K, V> {
+    pub(in crate::fs) fn get(&self, key: &K) -> Option<&V> {
+        self.map.get(key)
+    }
+
+    pub(in crate::fs) fn contains(&self, key: &K) -> bool {
+        self.map.contains_key(key)
+    }
+
+    /// Insert an item. Returns the value that it replaced.
+    pub(in crate::fs) fn insert(&mut self, key: K, value: V) -> Option<V> {
+        self.sum = self.sum.wrapping_add(hash_of(&(&key, &value)));
+        let old = self.map.insert(key.clone(), value);
+        if let Some(old) = &old {
+            self.sum = self.sum.wrapping_sub(hash_of(&(&key, old)));
+        }
+        old
+    }
+
+    pub(in crate::fs) fn remove(&mut self, key: &K) -> Option<V> {
+        let old = self.map.remove(key)?;
+        self.sum = self.sum.wrapping_sub(hash_of(&(key, &old)));
+        Some(old)
+    }
+
+    pub(in crate::fs) fn extend(&mut self, items: impl Iterator<Item = (K, V)>) {
+        for (key, value) in items {
+            self.insert(key, value);
+        }
+    }
+
+    pub(in crate::fs) fn iter(&self) -> Iter<'_, K, V, DefaultSharedPtr> {
+        self.map.iter()
+    }
+
+    /// The items in a range of keys, in order. The start of the range must not be above its end.
+    pub(in crate::fs) fn range<R: RangeBounds<K>>(&self, range: R) -> RangedIter<'_, K, V, DefaultSharedPtr> {
+        self.map.range(range)
+    }
+
+    pub(in crate::fs) fn len(&self) -> usize {
+        self.map.len()
+    }
+
+    /// The contribution of this map to the hash of the state.
+    pub(in crate::fs) fn digest(&self) -> (u64, u128) {
+        (self.map.len() as u64, self.sum)
+    }
+
+    /// Whether `sum` is correct. O(n).
+    pub(in crate::fs) fn sum_is_correct(&self) -> bool {
+        self.sum == self.map.iter().fold(0, |sum, item| sum.wrapping_add(hash_of(&item)))
+    }
+}

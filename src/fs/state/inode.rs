@@ -1,0 +1,197 @@
+//! One inode. Its names, extents, extended attributes and locks are in maps of their own.
+//!
+//! An inode is small and of fixed size (except for the target of a symlink), because every change copies and hashes it.
+
+use crate::fs::{Attributes, ClusterTime, Credentials, FileKind, Ino, LogIndex, SessionId, Timestamp};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+pub(super) const SETUID: u32 = 0o4000;
+pub(in crate::fs) const SETGID: u32 = 0o2000;
+const GROUP_EXECUTE: u32 = 0o010;
+/// All mode bits that can be set.
+pub(in crate::fs) const MODE_BITS: u32 = 0o7777;
+
+/// Cookie of the first entry of a directory. 0 stands for the position before it, where a listing starts.
+pub(super) const COOKIE_FIRST: u64 = 1;
+/// The size of a directory, as shown to users: one block for each started group of entries.
+const DIRECTORY_BLOCK_BYTES: u64 = 4096;
+const DIRECTORY_BLOCK_ENTRIES: u64 = 64;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inode {
+    pub(in crate::fs) kind: InodeKind,
+    pub(in crate::fs) mode: u32,
+    pub(in crate::fs) nlink: u32,
+    pub(in crate::fs) uid: u32,
+    pub(in crate::fs) gid: u32,
+    pub(in crate::fs) atime: Timestamp,
+    pub(in crate::fs) mtime: Timestamp,
+    pub(in crate::fs) ctime: Timestamp,
+    pub(in crate::fs) btime: Timestamp,
+    pub(in crate::fs) version: LogIndex,
+    pub(in crate::fs) change: LogIndex,
+    /// The session that created the inode.
+    pub(in crate::fs) creator: SessionId,
+    /// Total length of the names and values of its extended attributes.
+    pub(in crate::fs) xattr_bytes: u32,
+    /// When the inode expires.
+    pub(in crate::fs) deadline: Option<ClusterTime>,
+    /// The inode is removed when this session ends.
+    pub(in crate::fs) ephemeral: Option<SessionId>,
+    /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next rename:
+    /// the version of the file that it replaces; 0: the new name is free.
+    pub(in crate::fs) replace_if: Option<LogIndex>,
+}
+
+/// Type of an inode, with the data that only this type has.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum InodeKind {
+    File {
+        size: u64,
+        /// Bytes covered by its extents.
+        allocated: u64,
+    },
+    Directory {
+        entries: u64,
+        /// Cookie of the next new entry; all existing entries have lower ones.
+        cookie_next: u64,
+        default_ttl_ns: Option<u64>,
+    },
+    Symlink {
+        target: Bytes,
+    },
+    Fifo,
+    Socket,
+    CharDevice {
+        rdev: u32,
+    },
+    BlockDevice {
+        rdev: u32,
+    },
+}
+
+impl InodeKind {
+    pub(in crate::fs) const EMPTY_FILE: InodeKind = InodeKind::File { size: 0, allocated: 0 };
+    pub(in crate::fs) const EMPTY_DIRECTORY: InodeKind =
+        InodeKind::Directory { entries: 0, cookie_next: COOKIE_FIRST, default_ttl_ns: None };
+}
+
+impl Inode {
+    pub(super) fn file_kind(&self) -> FileKind {
+        match self.kind {
+            InodeKind::File { .. } => FileKind::File,
+            InodeKind::Directory { .. } => FileKind::Directory,
+            InodeKind::Symlink { .. } => FileKind::Symlink,
+            InodeKind::Fifo => FileKind::Fifo,
+            InodeKind::Socket => FileKind::Socket,
+            InodeKind::CharDevice { .. } => FileKind::CharDevice,
+            InodeKind::BlockDevice { .. } => FileKind::BlockDevice,
+        }
+    }
+
+    pub(in crate::fs) fn is_directory(&self) -> bool {
+        matches!(self.kind, InodeKind::Directory { .. })
+    }
+
+    /// The precondition of the next rename. A directory has none.
+    pub(in crate::fs) fn replace_if(&self) -> Option<LogIndex> {
+        self.replace_if.filter(|_| !self.is_directory())
+    }
+
+    /// Of a directory: the last entry that gave it another name or other entries as a whole. All that is below it counts as
+    /// changed by that entry, although the inodes there were not. Of the root, it is at least the entry since which this is
+    /// recorded (format 5).
+    pub(in crate::fs) fn moved(&self) -> LogIndex {
+        self.replace_if.filter(|_| self.is_directory()).unwrap_or_default()
+    }
+
+    /// Whether the inode has a name. Inodes without a name are orphans.
+    pub(in crate::fs) fn is_linked(&self) -> bool {
+        self.nlink > 0
+    }
+
+    pub(in crate::fs) fn entries(&self) -> u64 {
+        match self.kind {
+            InodeKind::Directory { entries, .. } => entries,
+            _ => 0,
+        }
+    }
+
+    pub(in crate::fs) fn cookie_next(&self) -> u64 {
+        match self.kind {
+            InodeKind::Directory { cookie_next, .. } => cookie_next,
+            _ => 0,
+        }
+    }
+
+    /// Size as returned by `stat(2)`.
+    pub(in crate::fs) fn size(&self) -> u64 {
+        match &self.kind {
+            InodeKind::File { size, .. } => *size,
+            InodeKind::Symlink { target } => target.len() as u64,
+            InodeKind::Directory { entries, .. } => {
+                let blocks = entries.div_ceil(DIRECTORY_BLOCK_ENTRIES).max(1);
+                blocks.saturating_mul(DIRECTORY_BLOCK_BYTES)
+            }
+            _ => 0,
+        }
+    }
+
+    /// Length of a symlink's target, the only part of an inode that has no fixed size.
+    pub(super) fn target_bytes(&self) -> usize {
+        match &self.kind {
+            InodeKind::Symlink { target } => target.len(),
+            _ => 0,
+        }
+    }
+
+    pub(in crate::fs) fn allocated(&self) -> u64 {
+        match self.kind {
+            InodeKind::File { allocated, .. } => allocated,
+            _ => 0,
+        }
+    }
+
+    fn rdev(&self) -> u32 {
+        match self.kind {
+            InodeKind::CharDevice { rdev } | InodeKind::BlockDevice { rdev } => rdev,
+            _ => 0,
+        }
+    }
+
+    /// When the inode is due to expire. `None` while it has no name, or is a directory with entries.
+    pub(in crate::fs) fn effective_deadline(&self) -> Option<ClusterTime> {
+        if self.is_linked() && self.entries() == 0 { self.deadline } else { None }
+    }
+
+    /// Clear setuid and setgid bits after a change of the content or the owner. Setgid is cleared if the group may execute the
+    /// file, or if `who` could not have set the bit (Linux, fs/attr.c, `setattr_should_drop_sgid`). Supplementary groups are not
+    /// known here, so membership in one does not keep the bit.
+    pub(in crate::fs) fn drop_privileges(&mut self, who: Credentials) {
+        self.mode &= !SETUID;
+        if self.mode & GROUP_EXECUTE != 0 || (who.uid != 0 && who.gid != self.gid) {
+            self.mode &= !SETGID;
+        }
+    }
+
+    pub(in crate::fs) fn attributes(&self, ino: Ino) -> Attributes {
+        Attributes {
+            ino,
+            kind: self.file_kind(),
+            mode: self.mode,
+            nlink: self.nlink,
+            uid: self.uid,
+            gid: self.gid,
+            rdev: self.rdev(),
+            size: self.size(),
+            allocated: self.allocated(),
+            atime: self.atime,
+            mtime: self.mtime,
+            ctime: self.ctime,
+            btime: self.btime,
+            version: self.version,
+            change: self.change,
+        }
+    }
+}

@@ -1,0 +1,312 @@
+//! Replicated advisory locks: `flock(2)`, `fcntl(2)` record locks and open file description locks, over all inodes.
+//!
+//! A lock belongs to an owner within a session, covers a range of one inode, and is shared or exclusive. The two families (POSIX
+//! and flock) never conflict. A request that conflicts is refused or queued. A command that releases a lock also grants the
+//! queued requests that it unblocks, in order, so every replica grants the same ones.
+//!
+//! Deliberately absent: time. A lock ends when its owner releases it or its session ends; only sessions time out.
+//!
+//! Decisions:
+//! * A new request is checked against held locks only, not against the queue, as on Linux. Only among waiters does the earlier
+//!   one go first. Otherwise a program that takes a shared lock twice, through two descriptors, would hang as soon as a writer
+//!   queues in between. Cost: readers that keep overlapping can starve a writer.
+//! * During the conversion of a flock, the old mode is kept until the new one is granted or queued, and is lost only if the
+//!   request has to wait. A refused request thus changes nothing. (`flock(2)`, section NOTES, allows the lock to be lost in both
+//!   cases.)
+//! * Deadlocks are detected among POSIX owners, over all inodes, when a request is about to wait (`fcntl(2)`, EDEADLK). An owner
+//!   is a process, so its threads are not distinguished, as on Linux. Earlier waiters block like holders, because the queue keeps
+//!   its order. A request is therefore refused if it would queue behind one that waits for the same process. Linux lets it wait:
+//!   there, the first waiter to wake up gets the lock, so only holders count.
+//! * `generation`, the fencing token of an exclusive grant, is the index of its entry, or the successor of the last token if that
+//!   is larger: one entry can grant many locks. The last token is that of the whole file system, so that tokens also rise when
+//!   another inode takes the name of a lock file. Before [`TOKENS_FORMAT`], each inode counts its own grants. When ranges are
+//!   merged, the highest generation applies.
+//! * The locks of an inode are one small vector, copied on change. Cost: with thousands of locks on an inode, every change copies
+//!   all of them; [`LOCKS_PER_INODE_MAX`](crate::limits::LOCKS_PER_INODE_MAX) limits that.
+
+mod inode;
+#[cfg(test)]
+#[expect(clippy::unwrap_used, clippy::indexing_slicing, clippy::arithmetic_side_effects, reason = "tests may panic")]
+mod model;
+
+pub use inode::InodeLocks;
+
+use super::hash::hash_of;
+use crate::fs::{
+    Broken, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStanding, LogIndex, Outcome, Refusal, Reply,
+    SessionId, ensure,
+};
+use imbl::{OrdMap, OrdSet};
+use inode::Holder;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// From this format of the state on, fencing tokens rise over all inodes. They begin above all earlier counts, because each
+/// grant was requested by an entry of its own.
+pub const TOKENS_FORMAT: u32 = 6;
+
+/// All locks of the file system. Cloning copies a few references.
+///
+/// L7  `sessions` contains exactly the sessions with a lock or request on an inode, `waits` exactly the owners with a request on
+///     an inode.
+/// L8  `hash` is the sum of the hashes of all inodes' locks.
+#[derive(Clone, Debug, Default)]
+pub struct Locks {
+    /// Every inode that has a lock or once had an exclusive one.
+    inodes: OrdMap<Ino, Arc<InodeLocks>>,
+    sessions: OrdSet<(SessionId, Ino)>,
+    waits: OrdSet<(Holder, Ino)>,
+    hash: u128,
+    /// The fencing token of the next exclusive grant. 0 before [`TOKENS_FORMAT`].
+    next_token: u64,
+}
+
+impl Locks {
+    pub fn next_token(&self) -> u64 {
+        self.next_token
+    }
+
+    /// Later exclusive grants get at least this index as their token.
+    pub fn raise_tokens(&mut self, index: LogIndex) {
+        self.next_token = self.next_token.max(index.0);
+    }
+
+    /// [`Command::Lock`](crate::fs::Command::Lock) on an existing inode. Returns `Locked`, `Waiting`, or `Done` for an unlock.
+    pub fn lock(&mut self, ino: Ino, request: LockHolder, wait: bool) -> Outcome {
+        let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
+        if request.mode == LockMode::Unlock {
+            return self.unlock(ino, &request);
+        }
+        let blocked = self.get(ino).is_some_and(|locks| locks.conflict(&request).is_some());
+        if blocked && !wait {
+            return Err(Refusal::LockConflict);
+        }
+        if blocked && self.would_deadlock(ino, &request) {
+            return Err(Refusal::Deadlock);
+        }
+        if self.get(ino).is_some_and(|locks| !locks.has_room()) {
+            return Err(Refusal::TooManyLocks);
+        }
+        let next_token = self.next_token;
+        Ok(self.change(ino, |locks| match blocked {
+            true => {
+                locks.queue(&request);
+                Reply::Waiting
+            }
+            false => Reply::Locked { generation: locks.grant(&request, next_token) },
+        }))
+    }
+
+    fn unlock(&mut self, ino: Ino, request: &LockHolder) -> Outcome {
+        match self.get(ino) {
+            None => {}
+            Some(locks) if locks.cannot_split(request) => return Err(Refusal::TooManyLocks),
+            Some(_) => self.change(ino, |locks| locks.unlock(request)),
+        }
+        Ok(Reply::Done)
+    }
+
+    /// [`Command::CancelLock`](crate::fs::Command::CancelLock). Returns `Locked` if the lock was granted before, else `Done`. This
+    /// cancels all requests of the owner for the range. Other threads that wait for it find theirs cancelled and send a new one.
+    pub fn cancel(&mut self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Outcome {
+        let range = normalized_range(owner, range)?;
+        let holder = Holder { session, owner };
+        if self.get(ino).is_some_and(|locks| locks.waits(holder, range)) {
+            self.change(ino, |locks| locks.cancel(holder, range));
+            return Ok(Reply::Done);
+        }
+        let granted = self.get(ino).and_then(|locks| locks.covered(holder, range));
+        Ok(granted.map_or(Reply::Done, |generation| Reply::Locked { generation }))
+    }
+
+    /// [`Command::ReleaseOwner`](crate::fs::Command::ReleaseOwner): release all locks of the owner on the inode.
+    pub fn release_owner(&mut self, ino: Ino, session: SessionId, owner: LockOwner) {
+        if self.get(ino).is_some() {
+            self.change(ino, |locks| locks.release(Holder { session, owner }));
+        }
+    }
+
+    /// Remove the locks and requests of a session that has ended, on all inodes.
+    pub fn end_session(&mut self, session: SessionId) {
+        for ino in self.inodes_of(session).collect::<Vec<_>>() {
+            self.change(ino, |locks| locks.end_session(session));
+        }
+    }
+
+    pub fn locked_files(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub fn waiters(&self) -> usize {
+        self.waits.len()
+    }
+
+    /// Remove all data about an inode that was deleted.
+    pub fn forget(&mut self, ino: Ino) {
+        if self.get(ino).is_some() {
+            self.change(ino, |locks| *locks = InodeLocks::default());
+        }
+    }
+
+    /// [`Query::TestLock`](crate::fs::Query::TestLock): the first held lock that conflicts. `None` if the request would be granted.
+    pub fn test(&self, ino: Ino, request: LockHolder) -> Result<Option<LockHolder>, Refusal> {
+        let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
+        Ok(self.get(ino).and_then(|locks| locks.conflict(&request)).map(|held| held.lock))
+    }
+
+    /// [`Query::LockStanding`](crate::fs::Query::LockStanding). An owner that waits to convert a held lock is `Waiting`.
+    pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStanding {
+        let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {
+            return LockStanding::Gone;
+        };
+        let holder = Holder { session, owner };
+        if locks.waits(holder, range) {
+            return LockStanding::Waiting;
+        }
+        locks.covered(holder, range).map_or(LockStanding::Gone, |generation| LockStanding::Held { generation })
+    }
+
+    /// The fencing token of the last exclusive grant on the inode. 0: there was none.
+    pub fn generation(&self, ino: Ino) -> u64 {
+        self.get(ino).map_or(0, InodeLocks::generation)
+    }
+
+    /// Held locks on the inode, by start.
+    pub fn held(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
+        self.get(ino).into_iter().flat_map(|locks| locks.held().iter().map(|h| h.lock))
+    }
+
+    /// Waiting requests on the inode, in order.
+    pub fn waiting(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
+        self.get(ino).into_iter().flat_map(|locks| locks.waiting().iter().copied())
+    }
+
+    /// The inodes on which a session holds a lock or waits for one.
+    pub fn inodes_of(&self, session: SessionId) -> impl Iterator<Item = Ino> + '_ {
+        self.sessions.range((session, Ino(0))..=(session, Ino(u64::MAX))).map(|(_, ino)| *ino)
+    }
+
+    /// All inodes from this number on with locks, waiters or a generation, by number.
+    pub fn from(&self, first: Ino) -> impl Iterator<Item = (Ino, &InodeLocks)> {
+        self.inodes.range(first..).map(|(ino, locks)| (*ino, &**locks))
+    }
+
+    /// Hash of all locks, maintained incrementally. Equal contents have equal hashes, whatever changes led to them.
+    pub fn hash(&self) -> u128 {
+        self.hash
+    }
+
+    /// All inodes with locks, waiters or a generation, by number.
+    pub fn export(&self) -> impl Iterator<Item = (Ino, &InodeLocks)> {
+        self.inodes.iter().map(|(ino, locks)| (*ino, &**locks))
+    }
+
+    /// Add an exported inode. Fails if it violates an invariant or was added before.
+    pub fn import(&mut self, ino: Ino, locks: InodeLocks) -> Result<(), Broken> {
+        locks.check()?;
+        if self.get(ino).is_some() {
+            return Err(Broken { number: "L7", what: format!("duplicate locks of inode {}", ino.0) });
+        }
+        self.change(ino, |empty| *empty = locks);
+        Ok(())
+    }
+
+    /// Check L1 to L8. O(n).
+    pub fn check(&self) -> Result<(), Broken> {
+        let mut computed = Locks::default();
+        for (ino, locks) in self.export() {
+            computed
+                .import(ino, locks.clone())
+                .map_err(|broken| Broken { what: format!("inode {}: {}", ino.0, broken.what), ..broken })?;
+        }
+        let indexed = computed.sessions == self.sessions && computed.waits == self.waits;
+        ensure("L7", indexed, || "the indexes of sessions and waiters do not match the locks".into())?;
+        ensure("L8", computed.hash == self.hash, || "the hash does not match the locks".into())
+    }
+
+    fn get(&self, ino: Ino) -> Option<&InodeLocks> {
+        self.inodes.get(&ino).map(|locks| &**locks)
+    }
+
+    /// All changes of an inode's locks go through here, which grants unblocked requests, and updates the indexes and the hash.
+    fn change<R>(&mut self, ino: Ino, edit: impl FnOnce(&mut InodeLocks) -> R) -> R {
+        let before = self.inodes.get(&ino).cloned().unwrap_or_default();
+        let mut after = InodeLocks::clone(&before);
+        let result = edit(&mut after);
+        after.grant_waiters(self.next_token);
+        if self.next_token > 0 {
+            self.next_token = self.next_token.max(after.generation().saturating_add(1));
+        }
+        self.reindex(ino, &before, &after);
+        self.hash = self.hash.wrapping_sub(hash_of_inode(ino, &before)).wrapping_add(hash_of_inode(ino, &after));
+        match after == InodeLocks::default() {
+            true => self.inodes.remove(&ino),
+            false => self.inodes.insert(ino, Arc::new(after)),
+        };
+        result
+    }
+
+    fn reindex(&mut self, ino: Ino, before: &InodeLocks, after: &InodeLocks) {
+        let (old, new) = (sessions_of(before), sessions_of(after));
+        for session in old.difference(&new) {
+            self.sessions.remove(&(*session, ino));
+        }
+        for session in new.difference(&old) {
+            self.sessions.insert((*session, ino));
+        }
+        let (old, new) = (waiters_of(before), waiters_of(after));
+        for holder in old.difference(&new) {
+            self.waits.remove(&(*holder, ino));
+        }
+        for holder in new.difference(&old) {
+            self.waits.insert((*holder, ino));
+        }
+    }
+
+    /// Whether this request, if queued, would wait for its own owner. Only POSIX owners are checked.
+    fn would_deadlock(&self, ino: Ino, request: &LockHolder) -> bool {
+        let requester = Holder::of(request);
+        let mut pending = self.get(ino).map(|locks| locks.blockers(request)).unwrap_or_default();
+        let mut seen: BTreeSet<Holder> = pending.iter().copied().collect();
+        while let Some(holder) = pending.pop() {
+            if holder == requester {
+                return true;
+            }
+            if matches!(holder.owner, LockOwner::Posix(_)) {
+                pending.extend(self.blockers_of(holder).filter(|blocker| seen.insert(*blocker)));
+            }
+        }
+        false
+    }
+
+    /// The owners that block any request of this owner, over all inodes: the edges of the wait-for graph.
+    fn blockers_of(&self, holder: Holder) -> impl Iterator<Item = Holder> + '_ {
+        let inodes = self.waits.range((holder, Ino(0))..).take_while(move |(h, _)| *h == holder);
+        inodes.filter_map(|(_, ino)| self.get(*ino)).flat_map(move |locks| locks.blockers_of(holder))
+    }
+}
+
+/// The effective range of a request: that of a flock is the whole file.
+fn normalized_range(owner: LockOwner, range: LockRange) -> Result<LockRange, Refusal> {
+    match owner {
+        LockOwner::Flock(_) => Ok(LockRange { start: 0, end: u64::MAX }),
+        LockOwner::Posix(_) if range.start <= range.end => Ok(range),
+        LockOwner::Posix(_) => Err(Refusal::Invalid),
+    }
+}
+
+fn sessions_of(locks: &InodeLocks) -> BTreeSet<SessionId> {
+    locks.held().iter().map(|h| h.lock.session).chain(locks.waiting().iter().map(|w| w.session)).collect()
+}
+
+fn waiters_of(locks: &InodeLocks) -> BTreeSet<Holder> {
+    locks.waiting().iter().map(Holder::of).collect()
+}
+
+/// 0 for an inode without locks, so that the sum does not depend on which inodes had locks before.
+fn hash_of_inode(ino: Ino, locks: &InodeLocks) -> u128 {
+    if *locks == InodeLocks::default() {
+        return 0;
+    }
+    hash_of(&(ino, locks))
+}

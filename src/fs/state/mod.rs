@@ -1,0 +1,426 @@
+//! The whole file system at one log index: the data, its invariants, and the functions that change a single item.
+//!
+//! All maps are persistent, so a clone of the state is a snapshot: it copies a few references, and later changes do not affect
+//! it. The other files of this room change inodes, dentries, extents and sessions only through `put_*`, `remove_*` and
+//! `update_*` below, which also update the derived indexes. Each map maintains its own hash.
+//!
+//! Decision: maps over the whole tree (dentries by directory and name, extents by file and offset) instead of maps in each
+//! inode. With a million small files, the latter would mean a million nearly empty tree nodes of half a kilobyte each; and an
+//! export is a plain iteration. Cost: a lookup compares pairs, and its depth is that of the whole tree.
+
+pub mod derived;
+pub mod export;
+pub mod hash;
+pub mod hashed_map;
+pub mod inode;
+pub mod last_parents;
+pub mod locks;
+pub mod records;
+pub mod totals;
+pub mod touched;
+
+use crate::fs::{
+    Attributes, ClusterTime, Credentials, FORMAT_MIN, FileKind, Ino, LogIndex, Name, Outcome, Quota, Refusal, Reply,
+    Sequence, SessionId, Timestamp,
+};
+use bytes::Bytes;
+use derived::Derived;
+use hash::hash_of;
+use hashed_map::Summed;
+use inode::{Inode, InodeKind};
+use last_parents::LastPlaces;
+use locks::Locks;
+use records::{Dentry, Extent, NodeRecord, Session};
+use std::sync::Arc;
+use totals::{Counted, Total, Totals};
+
+/// The whole file system at one log index. Cloning copies a few references (persistent maps).
+///
+/// I1  Every dentry is in an existing directory and refers to an existing inode.
+/// I2  The `nlink` of a file is the number of its dentries. A directory with a name has exactly one dentry (the root none), and
+///     its `nlink` is two plus the number of its subdirectories. A directory without a name has `nlink` 0 and no dentry.
+/// I3  The root can be reached from every directory that has a name, by following parents.
+/// I4  Every inode number is below `next_ino`, which only rises. The root exists.
+/// I5  A directory counts its entries. Their cookies are unique and below the directory's next cookie.
+/// I6  Extents belong to files, are not empty, do not overlap, and end within the file. A file counts the bytes they cover.
+/// I7  An inode without a name is an orphan. It counts the sessions that hold it; these exist, and there is at least one.
+/// I8  Kept replies belong to existing sessions, are not below `first_outstanding`, and are counted and bounded.
+/// I9  `version` ≤ `change` ≤ the applied index, for each inode.
+/// I10 The derived indexes equal those computed from the replicated maps (see `derived`).
+/// I11 The sum of every map is that of its items (see `summed`).
+/// I12 Extended attributes belong to existing inodes, which count their bytes, and are within the limits.
+/// I13 Locks are on existing inodes, belong to existing sessions, and satisfy L1 to L8 (see `locks`).
+/// I14 The session of an ephemeral inode exists. The root neither expires nor is ephemeral.
+/// I15 Rules for exported states (see `export`).
+/// I16 A stored access control list is valid and in canonical form. An access list is not equivalent to a mode, and agrees with
+///     the mode of its inode. A default list belongs to a directory.
+/// I17 Every allocated node id is below `next_node`, which only rises.
+/// I18 No two regular files have the same version.
+/// I19 Quotas belong to existing directories, and limit something.
+#[derive(Clone)]
+pub struct State {
+    /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that came with
+    /// format N apply only if `format >= N`, so that nodes with different builds get equal results.
+    pub(super) format: u32,
+    pub(super) applied: LogIndex,
+    pub(super) cluster: ClusterTime,
+    pub(super) wall: Timestamp,
+    /// The wall clock of the leader that proposed the last entry, unadjusted. Only queries use it; it is neither hashed nor
+    /// exported.
+    pub(super) clock: Timestamp,
+    pub(super) next_ino: u64,
+    pub(super) next_node: u64,
+    pub(super) inodes: Summed<Ino, Arc<Inode>>,
+    pub(super) dentries: Summed<(Ino, Name), Dentry>,
+    pub(super) extents: Summed<(Ino, u64), Extent>,
+    pub(super) xattrs: Summed<(Ino, Bytes), Bytes>,
+    pub(super) sessions: Summed<SessionId, Session>,
+    pub(super) replies: Summed<(SessionId, Sequence), Outcome>,
+    /// Number of sessions that may have each orphan open.
+    pub(super) orphans: Summed<Ino, u32>,
+    /// Which session may have which orphan open.
+    pub(super) holds: Summed<(SessionId, Ino), ()>,
+    pub(super) nodes: Summed<u64, NodeRecord>,
+    pub(super) locks: Locks,
+    /// Since format 5.
+    pub(super) quotas: Summed<Ino, Quota>,
+    pub(super) derived: Derived,
+    pub(super) last_places: LastPlaces,
+}
+
+/// The log entry that is being applied: its position, its times, and who sent the request.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Entry {
+    pub(super) index: LogIndex,
+    /// Cluster time, adjusted: it never falls.
+    pub(super) now: ClusterTime,
+    /// Wall time, adjusted: it strictly rises.
+    pub(super) wall: Timestamp,
+    /// The leader's wall clock, unadjusted. Used only to convert wall times that users set to cluster time.
+    pub(super) clock: Timestamp,
+    pub(super) session: SessionId,
+    pub(super) credentials: Credentials,
+}
+
+impl Entry {
+    pub(super) fn deadline_after(&self, ns: u64) -> ClusterTime {
+        ClusterTime(self.now.0.saturating_add(ns))
+    }
+
+    /// Set version, change index and times after a change of the content of a file or the entries of a directory.
+    pub(super) fn mark_content(&self, inode: &mut Inode) {
+        inode.version = self.index;
+        inode.change = self.index;
+        inode.mtime = self.wall;
+        inode.ctime = self.wall;
+    }
+}
+
+impl Default for State {
+    fn default() -> State {
+        State::new()
+    }
+}
+
+impl State {
+    /// An empty file system at index 0: only the root directory, with mode 0755 and owner 0:0.
+    pub fn new() -> State {
+        let mut state = State::without_root();
+        state.next_ino = Ino::ROOT.0.saturating_add(1);
+        state.next_node = 1;
+        state.put_inode(Ino::ROOT, root());
+        state
+    }
+
+    /// A state without any inode, for import.
+    pub(super) fn without_root() -> State {
+        State {
+            format: FORMAT_MIN,
+            applied: LogIndex(0),
+            cluster: ClusterTime(0),
+            wall: Timestamp::default(),
+            clock: Timestamp::default(),
+            next_ino: 0,
+            next_node: 0,
+            inodes: Summed::default(),
+            dentries: Summed::default(),
+            extents: Summed::default(),
+            xattrs: Summed::default(),
+            sessions: Summed::default(),
+            replies: Summed::default(),
+            orphans: Summed::default(),
+            holds: Summed::default(),
+            nodes: Summed::default(),
+            locks: Locks::default(),
+            quotas: Summed::default(),
+            derived: Derived::default(),
+            last_places: LastPlaces::default(),
+        }
+    }
+
+    /// The format whose rules apply. If it is above [`FORMAT`](super::FORMAT), this build must not apply further entries.
+    pub fn format(&self) -> u32 {
+        self.format
+    }
+
+    /// Whether no file was ever created, and no client is connected.
+    pub fn is_unused(&self) -> bool {
+        self.next_ino == Ino::ROOT.0.saturating_add(1) && self.sessions.len() == 0
+    }
+
+    /// Index of the last entry applied.
+    pub fn applied(&self) -> LogIndex {
+        self.applied
+    }
+
+    /// Cluster time of the last entry applied.
+    pub fn cluster_time(&self) -> ClusterTime {
+        self.cluster
+    }
+
+    /// Wall time of the last entry applied, adjusted so that it strictly rises.
+    pub fn wall_time(&self) -> Timestamp {
+        self.wall
+    }
+
+    /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
+    pub fn hash(&self) -> u128 {
+        match self.format {
+            FORMAT_MIN => self.hash_of_items(),
+            format @ 3..=4 => hash_of(&(self.hash_of_items(), format)),
+            format @ 5 => hash_of(&(self.hash_of_items(), format, self.quotas.digest())),
+            format => hash_of(&(self.hash_of_items(), format, self.quotas.digest(), self.locks.next_token())),
+        }
+    }
+
+    fn hash_of_items(&self) -> u128 {
+        hash_of(&(
+            (self.applied, self.cluster, self.wall, self.next_ino, self.next_node),
+            [
+                self.inodes.digest(),
+                self.dentries.digest(),
+                self.extents.digest(),
+                self.xattrs.digest(),
+                self.sessions.digest(),
+                self.replies.digest(),
+                self.orphans.digest(),
+                self.holds.digest(),
+                self.nodes.digest(),
+            ],
+            self.locks.hash(),
+        ))
+    }
+
+    // --- lookups
+
+    pub(super) fn inode(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+        self.inodes.get(&ino).ok_or(Refusal::NoSuchInode)
+    }
+
+    pub(super) fn directory(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+        let inode = self.inode(ino)?;
+        if inode.is_directory() { Ok(inode) } else { Err(Refusal::NotDirectory) }
+    }
+
+    /// A directory in which entries can be created: it must not have been removed.
+    pub(super) fn linked_directory(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+        let inode = self.directory(ino)?;
+        if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchName) }
+    }
+
+    /// An inode that still has a name. Commands that act on the file at a name treat one without a name as deleted.
+    pub(super) fn linked_inode(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+        let inode = self.inode(ino)?;
+        if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchInode) }
+    }
+
+    /// A regular file.
+    pub(super) fn file(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+        let inode = self.inode(ino)?;
+        match inode.file_kind() {
+            FileKind::File => Ok(inode),
+            FileKind::Directory => Err(Refusal::IsDirectory),
+            _ => Err(Refusal::WrongKind),
+        }
+    }
+
+    pub(super) fn dentry(&self, parent: Ino, name: &Name) -> Option<Dentry> {
+        self.dentries.get(&(parent, name.clone())).copied()
+    }
+
+    pub(super) fn attributes(&self, ino: Ino) -> Result<Attributes, Refusal> {
+        Ok(self.inode(ino)?.attributes(ino))
+    }
+
+    /// The reply of a command that changed this inode.
+    pub(super) fn attributes_reply(&self, ino: Ino) -> Outcome {
+        self.attributes(ino).map(Reply::Attributes)
+    }
+
+    /// Whether any file, orphans included, has data in the body of this entry.
+    pub fn refers_to(&self, index: LogIndex) -> bool {
+        self.derived.bodies.contains_key(&index)
+    }
+
+    /// Indexes, from `from` on and ascending, of all entries whose bodies hold data of files.
+    pub fn live_bodies(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
+        self.derived.bodies.range(from..).map(|(index, _)| *index)
+    }
+
+    /// The derived indexes, computed from the replicated maps. O(n).
+    pub(super) fn compute_derived(&self) -> Derived {
+        let mut derived = Derived::default();
+        self.inodes.iter().for_each(|(ino, inode)| derived.add_inode(*ino, inode));
+        self.dentries.iter().for_each(|((parent, name), dentry)| derived.add_dentry(*parent, name, *dentry));
+        self.extents.iter().for_each(|(_, extent)| derived.add_extent(extent));
+        self.sessions.iter().for_each(|(id, session)| derived.add_session(*id, session));
+        derived.totals = (self.quotas.len() > 0).then(|| self.count_totals());
+        derived
+    }
+
+    fn count_totals(&self) -> Totals {
+        Totals::count(self.dentries.iter().filter_map(|((directory, _), dentry)| {
+            let (ino, inode) = (dentry.ino, self.inodes.get(&dentry.ino)?);
+            Some(Counted { directory: *directory, ino, is_directory: inode.is_directory(), bytes: inode.allocated() })
+        }))
+    }
+
+    /// What a name of this inode adds to the total of its directory.
+    pub(super) fn weight(&self, ino: Ino) -> Total {
+        let bytes = self.inodes.get(&ino).map_or(0, |inode| inode.allocated());
+        Total::file(bytes).plus(self.derived.total(ino))
+    }
+
+    // --- changes of one item
+
+    /// Apply an entry without a command. Only the applied index changes.
+    pub fn skip(&mut self, index: LogIndex) {
+        self.applied = self.applied.max(index);
+    }
+
+    pub(super) fn put_inode(&mut self, ino: Ino, inode: Inode) {
+        let inode = Arc::new(inode);
+        match self.inodes.insert(ino, inode.clone()) {
+            Some(old) => self.derived.replace_inode(ino, &old, &inode),
+            None => self.derived.add_inode(ino, &inode),
+        }
+    }
+
+    pub(super) fn remove_inode(&mut self, ino: Ino) {
+        if let Some(old) = self.inodes.remove(&ino) {
+            self.derived.drop_inode(ino, &old);
+        }
+    }
+
+    /// Change an inode. Does nothing if it does not exist.
+    pub(super) fn update_inode(&mut self, ino: Ino, change: impl FnOnce(&mut Inode)) {
+        if let Some(inode) = self.inodes.get(&ino) {
+            let mut inode = Inode::clone(inode);
+            change(&mut inode);
+            self.put_inode(ino, inode);
+        }
+    }
+
+    /// Change metadata of an inode, and with it the change index and the ctime.
+    pub(super) fn update_metadata(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut Inode)) {
+        self.update_inode(ino, |inode| {
+            change(inode);
+            inode.change = entry.index;
+            inode.ctime = entry.wall;
+        });
+    }
+
+    pub(super) fn put_dentry(&mut self, parent: Ino, name: &Name, dentry: Dentry) {
+        let old = self.dentries.insert((parent, name.clone()), dentry);
+        if let Some(old) = old {
+            self.derived.drop_dentry(parent, old);
+        }
+        self.derived.add_dentry(parent, name, dentry);
+        self.recount_name(parent, old, Some(dentry));
+    }
+
+    pub(super) fn remove_dentry(&mut self, parent: Ino, name: &Name) {
+        if let Some(old) = self.dentries.remove(&(parent, name.clone())) {
+            self.derived.drop_dentry(parent, old);
+            self.recount_name(parent, Some(old), None);
+        }
+    }
+
+    fn recount_name(&mut self, parent: Ino, old: Option<Dentry>, new: Option<Dentry>) {
+        if self.derived.totals.is_some() {
+            let total = |dentry: Option<Dentry>| dentry.map_or(Total::ZERO, |dentry| self.weight(dentry.ino));
+            let (old, new) = (total(old), total(new));
+            self.derived.recount(parent, old, new);
+        }
+    }
+
+    /// Change many names without a walk to the root for each one. The caller updates the totals.
+    pub(super) fn without_totals(&mut self, change: impl FnOnce(&mut State)) {
+        let totals = self.derived.totals.take();
+        change(self);
+        self.derived.totals = totals;
+    }
+
+    /// Set the quota of a directory, or remove it with `None`.
+    pub(super) fn put_quota(&mut self, ino: Ino, quota: Option<Quota>) {
+        match quota {
+            Some(quota) => drop(self.quotas.insert(ino, quota)),
+            None => drop(self.quotas.remove(&ino)),
+        }
+        match (self.quotas.len(), self.derived.totals.is_some()) {
+            (0, true) => self.derived.totals = None,
+            (1.., false) => self.derived.totals = Some(self.count_totals()),
+            _ => {}
+        }
+    }
+
+    pub(super) fn put_extent(&mut self, ino: Ino, offset: u64, extent: Extent) {
+        if let Some(old) = self.extents.insert((ino, offset), extent) {
+            self.derived.drop_extent(&old);
+        }
+        self.derived.add_extent(&extent);
+    }
+
+    pub(super) fn remove_extent(&mut self, ino: Ino, offset: u64) {
+        if let Some(old) = self.extents.remove(&(ino, offset)) {
+            self.derived.drop_extent(&old);
+        }
+    }
+
+    pub(super) fn put_session(&mut self, id: SessionId, session: Session) {
+        let last_seen = session.last_seen;
+        match self.sessions.insert(id, session) {
+            Some(old) if old.last_seen == last_seen => return,
+            Some(old) => self.derived.drop_session(id, &old),
+            None => {}
+        }
+        self.derived.sessions_by_last_seen.insert((last_seen, id));
+    }
+
+    pub(super) fn remove_session(&mut self, id: SessionId) {
+        if let Some(session) = self.sessions.remove(&id) {
+            self.derived.drop_session(id, &session);
+        }
+    }
+}
+
+fn root() -> Inode {
+    Inode {
+        kind: InodeKind::EMPTY_DIRECTORY,
+        mode: 0o755,
+        nlink: 2,
+        uid: 0,
+        gid: 0,
+        atime: Timestamp::default(),
+        mtime: Timestamp::default(),
+        ctime: Timestamp::default(),
+        btime: Timestamp::default(),
+        version: LogIndex(0),
+        change: LogIndex(0),
+        creator: SessionId(0),
+        xattr_bytes: 0,
+        deadline: None,
+        ephemeral: None,
+        replace_if: None,
+    }
+}

@@ -1,0 +1,93 @@
+//! How much is below each directory: the basis of quotas.
+//!
+//! Each name counts, so a file with three names counts three times. The total of a directory is then the sum of its entries and
+//! of the totals of its subdirectories, and a directory that is moved takes its total along. The cost of a change depends on the
+//! depth of the tree, and not on its size.
+
+use crate::fs::Ino;
+use imbl::OrdMap;
+use std::collections::BTreeMap;
+
+/// A number of names, and the bytes of data behind them; holes do not count. The numbers wrap around, so that a sum that was added
+/// can always be subtracted again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(in crate::fs) struct Total {
+    pub(in crate::fs) files: u64,
+    pub(in crate::fs) bytes: u64,
+}
+
+impl Total {
+    pub(in crate::fs) const ZERO: Total = Total { files: 0, bytes: 0 };
+
+    /// One name of a file with so many bytes.
+    pub(in crate::fs) fn file(bytes: u64) -> Total {
+        Total { files: 1, bytes }
+    }
+
+    pub(in crate::fs) fn plus(self, other: Total) -> Total {
+        Total { files: self.files.wrapping_add(other.files), bytes: self.bytes.wrapping_add(other.bytes) }
+    }
+
+    pub(in crate::fs) fn times(self, factor: u64) -> Total {
+        Total { files: self.files.wrapping_mul(factor), bytes: self.bytes.wrapping_mul(factor) }
+    }
+
+    pub(in crate::fs) fn minus(self, other: Total) -> Total {
+        Total { files: self.files.wrapping_sub(other.files), bytes: self.bytes.wrapping_sub(other.bytes) }
+    }
+}
+
+/// A directory entry, as [`Totals::count`] needs it.
+pub(in crate::fs) struct Counted {
+    pub(in crate::fs) directory: Ino,
+    pub(in crate::fs) ino: Ino,
+    pub(in crate::fs) is_directory: bool,
+    pub(in crate::fs) bytes: u64,
+}
+
+/// The totals of all directories that are not empty.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::fs) struct Totals(OrdMap<Ino, Total>);
+
+impl Totals {
+    pub(in crate::fs) fn get(&self, directory: Ino) -> Total {
+        self.0.get(&directory).copied().unwrap_or_default()
+    }
+
+    pub(in crate::fs) fn set(&mut self, directory: Ino, total: Total) {
+        match total {
+            Total::ZERO => self.0.remove(&directory),
+            _ => self.0.insert(directory, total),
+        };
+    }
+
+    /// Count all entries of a tree.
+    pub(in crate::fs) fn count(entries: impl Iterator<Item = Counted>) -> Totals {
+        let (mut totals, mut above) = (BTreeMap::<Ino, Total>::new(), BTreeMap::<Ino, Ino>::new());
+        // How many subdirectories of each directory have not been added to it yet.
+        let mut missing = BTreeMap::<Ino, u64>::new();
+        let add = |totals: &mut BTreeMap<Ino, Total>, directory, more| {
+            let total = totals.entry(directory).or_default();
+            *total = total.plus(more);
+        };
+        for entry in entries {
+            add(&mut totals, entry.directory, Total::file(entry.bytes));
+            if entry.is_directory {
+                above.insert(entry.ino, entry.directory);
+                let missing = missing.entry(entry.directory).or_default();
+                *missing = missing.saturating_add(1);
+            }
+        }
+        let mut complete: Vec<Ino> = above.keys().filter(|ino| !missing.contains_key(ino)).copied().collect();
+        while let Some(directory) = complete.pop() {
+            let Some(parent) = above.get(&directory).copied() else { continue };
+            let total = totals.get(&directory).copied().unwrap_or_default();
+            add(&mut totals, parent, total);
+            match missing.get_mut(&parent) {
+                Some(count) if *count > 1 => *count = count.saturating_sub(1),
+                _ => complete.push(parent),
+            }
+        }
+        Totals(totals.into_iter().collect())
+    }
+}

@@ -1,0 +1,7 @@
+//! The kernel's types and numbers, and what `/proc` says about a caller.
+
+pub mod caller;
+pub mod errno;
+pub mod translate;
+pub mod waiting;
+pub mod wire;

@@ -1,0 +1,278 @@
+//! What the kernel has of each inode, as far as the mount can tell. [`coherence`](crate::fuse::operations::coherence) explains why that matters,
+//! and acts on it.
+
+use crate::fs::{Attributes, FileKind, Ino, LogIndex};
+use crate::fuse::mount::root::Root;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How long a thread is given to process a reply, where a mistake costs one answer of `access(2)`.
+pub const PROCESS_TIME: Duration = Duration::from_millis(20);
+/// The same, where a mistake would leave old pages.
+const LATE_TIME: Duration = Duration::from_secs(1);
+/// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier replies.
+const SETTLE_TIME: Duration = Duration::from_millis(250);
+const PAGE_BYTES: u64 = 4096;
+
+pub struct KernelInodes {
+    /// The kernel never forgets it.
+    root: Arc<Root>,
+    inodes: Mutex<HashMap<Ino, Box<KernelInode>>>,
+}
+
+pub struct KernelInode {
+    /// The newest attributes that the mount has seen. It never replies with older ones.
+    pub newest: Attributes,
+    /// When a reply with them was first sent that nothing can have overtaken.
+    sent: Option<Instant>,
+    /// All replies that update the kernel's copy, and those from before the newest attributes.
+    replies: Unprocessed,
+    outdated: Unprocessed,
+    /// The kernel has them, and no older access list.
+    is_settled: bool,
+    /// The kernel may cache them. This is the end of the lease under which it got them.
+    pub granted: Option<Instant>,
+    accepted: Accepted,
+    /// Somebody else has changed the mode or the owner since the kernel first got the inode.
+    pub has_new_permissions: bool,
+    /// A notification that raises the size is being sent.
+    pub is_extending: bool,
+    /// No cached page is older than this version. `None`: there are no pages.
+    pages: Option<LogIndex>,
+    /// Replies and notifications that make the kernel discard the replies in flight.
+    overtaking: Unprocessed,
+    /// Replies that the kernel must not discard.
+    pub protected: Unprocessed,
+    /// Replies after which the kernel lowers the number of links.
+    pub unlinking: Unprocessed,
+    /// Held while the kernel is being updated, and while a link is being removed.
+    pub turn: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The attributes on which the kernel bases its own decisions.
+#[derive(Clone, Copy)]
+struct Accepted {
+    permissions: (u32, u32, u32),
+    nlink: u32,
+    size: u64,
+}
+
+/// The thread that waits for a reply.
+#[derive(Clone, Copy)]
+pub struct Asker {
+    /// 0: unknown.
+    pub tid: u32,
+    pub arrived: Instant,
+}
+
+/// What the kernel is about to do with the attributes that it asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// `stat`, a lookup, or a check of permissions.
+    Unknown,
+    SeekEnd,
+    /// Read cached pages, or seek to the end.
+    ReadPages,
+}
+
+/// Replies that their threads may not have processed yet.
+#[derive(Clone, Copy, Default)]
+pub struct Unprocessed {
+    until: Option<Instant>,
+    /// The thread that has got all of them; 0: several, or an unknown one.
+    tid: u32,
+}
+
+/// What a notification must tell the kernel about a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Update {
+    /// Drop the pages from this offset on.
+    pub drop_from: Option<u64>,
+    /// Then raise the size to this.
+    pub extend_to: Option<u64>,
+}
+
+impl KernelInodes {
+    pub fn new(root: Arc<Root>) -> Arc<KernelInodes> {
+        Arc::new(KernelInodes { root, inodes: Mutex::default() })
+    }
+
+    /// Record attributes that the kernel is about to get. It must already know the inode, or a lookup of it must be counted.
+    pub fn learn<T>(&self, found: &Attributes, then: impl FnOnce(&mut KernelInode) -> T) -> T {
+        let mut inodes = self.inodes.lock();
+        let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found)));
+        inode.learn(found);
+        then(inode)
+    }
+
+    /// `None`: the kernel does not know the inode.
+    pub fn with<T>(&self, ino: Ino, then: impl FnOnce(&mut KernelInode) -> T) -> Option<T> {
+        self.inodes.lock().get_mut(&ino).map(|inode| then(inode))
+    }
+
+    pub fn forget(&self, ino: Ino) {
+        if ino != self.root.ino() {
+            self.inodes.lock().remove(&ino);
+        }
+    }
+}
+
+impl KernelInode {
+    fn new(found: &Attributes) -> KernelInode {
+        KernelInode {
+            newest: *found,
+            sent: None,
+            replies: Unprocessed::default(),
+            outdated: Unprocessed::default(),
+            is_settled: false,
+            granted: None,
+            accepted: Accepted::of(found),
+            has_new_permissions: false,
+            is_extending: false,
+            pages: None,
+            overtaking: Unprocessed::default(),
+            protected: Unprocessed::default(),
+            unlinking: Unprocessed::default(),
+            turn: Arc::default(),
+        }
+    }
+
+    pub fn learn(&mut self, found: &Attributes) {
+        if found.change >= self.newest.change && *found != self.newest {
+            (self.newest, self.sent, self.is_settled) = (*found, None, false);
+            self.outdated = self.replies;
+        }
+    }
+
+    /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel dropped its
+    /// access lists before the request, which it does not always do for a lookup.
+    pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, asker: Asker) -> bool {
+        if *replied != self.newest {
+            return false;
+        }
+        if self.outdated.until(asker).or(self.overtaking.until(asker)).is_none() && !self.needs_reply() {
+            let sent = *self.sent.get_or_insert_with(Instant::now);
+            self.is_settled |= drops_acls && asker.arrived >= sent + SETTLE_TIME;
+        }
+        self.is_settled && !self.has_outdated_pages()
+    }
+
+    pub fn note_page_read(&mut self) {
+        self.pages.get_or_insert(self.newest.version);
+    }
+
+    /// The kernel has pages with bytes that the file does not have.
+    pub fn note_lost_pages(&mut self) {
+        self.pages = Some(LogIndex(0));
+    }
+
+    /// Whether the kernel may still have older permissions than the newest ones.
+    pub fn is_in_doubt(&self) -> bool {
+        self.has_new_permissions && !self.is_settled
+    }
+
+    pub fn has_pages(&self) -> bool {
+        self.pages.is_some()
+    }
+
+    pub fn has_outdated_pages(&self) -> bool {
+        self.pages.is_some_and(|version| version < self.newest.version)
+    }
+
+    /// Whether the kernel lacks something that no notification can tell it.
+    fn needs_reply(&self) -> bool {
+        let (old, new) = (self.accepted, Accepted::of(&self.newest));
+        old.permissions != new.permissions || old.nlink != new.nlink || old.size > new.size
+    }
+
+    /// The notification that must precede a reply with the newest attributes.
+    pub fn update(&self, asker: Asker, is_open: bool, purpose: Purpose) -> Option<Update> {
+        let size = Accepted::of(&self.newest).size;
+        // A reply with a new size drops the pages too, unless a reply to another thread makes the kernel discard it.
+        let leaves_no_old_pages =
+            !self.has_outdated_pages() || (size != self.accepted.size && self.replies.until(asker).is_none());
+        // A notification would make the kernel discard the reply.
+        let is_reply_enough = match purpose {
+            Purpose::Unknown => self.needs_reply() && leaves_no_old_pages,
+            Purpose::SeekEnd => size < self.accepted.size,
+            Purpose::ReadPages => size < self.accepted.size && leaves_no_old_pages,
+        };
+        if is_reply_enough && self.overtaking.until(asker).is_none() {
+            return None;
+        }
+        let drop_from = self.has_outdated_pages().then_some(0);
+        let is_needed = drop_from.is_some() || (is_open && size > self.accepted.size);
+        is_needed.then_some(Update { drop_from, extend_to: Some(size) })
+    }
+
+    /// The notification that must precede the reply to a change, after which the kernel takes the file to have at least this size.
+    /// The page at the former end has zeros in place of what others have appended since.
+    pub fn update_before_growth(&self, size: u64) -> Option<Update> {
+        let end = self.accepted.size;
+        let is_needed = self.has_pages() && size > end && !end.is_multiple_of(PAGE_BYTES);
+        is_needed.then_some(Update { drop_from: Some(end), extend_to: None })
+    }
+
+    /// This notification is about to be sent.
+    pub fn note_update(&mut self, update: Update, asker: Asker) {
+        if update.drop_from == Some(0) {
+            self.pages = None;
+        }
+        self.note_change(update.extend_to.unwrap_or(0), asker);
+    }
+
+    /// The kernel is about to discard the replies in flight, and to take the file to have at least this size.
+    pub fn note_change(&mut self, size: u64, asker: Asker) {
+        self.accepted.size = self.accepted.size.max(size);
+        self.overtaking.add(asker.tid, Instant::now() + PROCESS_TIME);
+        self.replies.add(asker.tid, Instant::now() + LATE_TIME);
+    }
+
+    /// The kernel is about to get these attributes in a reply that it never discards.
+    pub fn accept(&mut self, replied: &Attributes) {
+        self.accepted = Accepted::of(replied);
+    }
+
+    /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the time after
+    /// which it will accept the reply to the asker's next request.
+    pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
+        self.replies.add(asker.tid, Instant::now() + LATE_TIME);
+        let new = Accepted::of(&self.newest);
+        if !self.needs_reply() {
+            self.accepted = new;
+            return None;
+        }
+        self.has_new_permissions |= self.accepted.permissions != new.permissions;
+        let quiet = self.overtaking.until(asker);
+        self.protected.add(asker.tid, Instant::now().max(quiet.unwrap_or(asker.arrived)) + PROCESS_TIME);
+        if quiet.is_none() && !is_discarded {
+            self.accepted = new;
+        }
+        quiet
+    }
+}
+
+impl Accepted {
+    fn of(inode: &Attributes) -> Accepted {
+        // The kernel does nothing with the size and the links of a directory, which change with each entry.
+        let nlink = if inode.kind == FileKind::Directory { 0 } else { inode.nlink };
+        let size = if inode.kind == FileKind::File { inode.size } else { 0 };
+        Accepted { permissions: (inode.mode, inode.uid, inode.gid), nlink, size }
+    }
+}
+
+impl Unprocessed {
+    /// This thread gets a reply, and will have processed it by this time.
+    pub fn add(&mut self, tid: u32, processed: Instant) {
+        let is_alone = self.tid == tid || self.until.is_none_or(|until| until <= Instant::now());
+        self.tid = if is_alone { tid } else { 0 };
+        self.until = self.until.max(Some(processed));
+    }
+
+    /// `None`: all replies were processed when the asker's request arrived. A thread that asks has processed its own ones.
+    pub fn until(&self, asker: Asker) -> Option<Instant> {
+        self.until.filter(|until| *until > asker.arrived && (asker.tid == 0 || asker.tid != self.tid))
+    }
+}

@@ -1,0 +1,6 @@
+//! What the kernel may cache, and how it loses what has changed. docs/kernel.md has the rules.
+
+pub mod attributes;
+pub mod expiring;
+pub mod inodes;
+pub mod notifier;

@@ -1,0 +1,86 @@
+//! Notifications to the kernel.
+//!
+//! fuser 0.19 lacks one of them, hides the result of another, and cannot send a third without data.
+
+use crate::fs::Ino;
+use crate::fuse::mount::root::Root;
+use fuser::{INodeNo, Version};
+use rustix::io::Errno;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::Arc;
+
+/// The first version of the kernel's protocol that has `FUSE_NOTIFY_PRUNE` (Linux 6.18).
+pub const PRUNES_SINCE: Version = Version(7, 45);
+/// From linux/fuse.h.
+const NOTIFY_INVAL_INODE: u32 = 2;
+const NOTIFY_STORE: u32 = 4;
+const NOTIFY_PRUNE: u32 = 9;
+/// `struct fuse_out_header`, in bytes.
+const HEADER_BYTES: usize = 16;
+/// Limit of inodes in one message.
+const INODES_MAX: usize = 4096;
+/// Limit of the bytes that one message claims to store. A system call writes less than 2 GiB.
+const STORE_BYTES_MAX: u64 = 1 << 30;
+
+pub struct Notifier {
+    pub device: OwnedFd,
+    pub root: Arc<Root>,
+}
+
+impl Notifier {
+    /// Drop the attributes and access lists of an inode. `false`: the kernel does not know the inode.
+    pub fn drop_attributes(&self, ino: Ino) -> bool {
+        // With the offset -1, the kernel leaves the pages alone.
+        self.invalidate(ino, u64::MAX) != Err(Errno::NOENT)
+    }
+
+    /// Drop the attributes of a file, and its pages from this offset on. Blocks until the pages that are being read have arrived,
+    /// and the dirty ones are written back.
+    pub fn drop_pages(&self, ino: Ino, offset: u64) {
+        // An error means that the kernel has forgotten the file, or that the mount has ended.
+        let _ = self.invalidate(ino, offset);
+    }
+
+    fn invalidate(&self, ino: Ino, offset: u64) -> Result<usize, Errno> {
+        let number = if ino == self.root.ino() { INodeNo::ROOT.0 } else { ino.0 };
+        self.send(NOTIFY_INVAL_INODE, &[number, offset, 0].map(u64::to_ne_bytes).concat())
+    }
+
+    /// Tell the kernel that a file has at least this size. May block until a page that is being read has arrived.
+    ///
+    /// The notification claims to store bytes that end there, from an address that cannot be read. The kernel raises the size,
+    /// locks the first page, and fails without changing it.
+    pub fn extend(&self, ino: Ino, size: u64) {
+        let length = size.min(STORE_BYTES_MAX) as usize;
+        // `struct fuse_notify_store_out`: the inode, the offset, the length, and padding.
+        let mut body = [ino.0, size - length as u64].map(u64::to_ne_bytes).concat();
+        body.extend([length as u32, 0].into_iter().flat_map(u32::to_ne_bytes));
+        let mut message = [header(NOTIFY_STORE, body.len() + length), body].concat();
+        let parts = [
+            libc::iovec { iov_base: message.as_mut_ptr().cast(), iov_len: message.len() },
+            libc::iovec { iov_base: std::ptr::null_mut(), iov_len: length },
+        ];
+        // SAFETY: the kernel only reads these addresses, and reports an error for the second one.
+        unsafe { libc::writev(self.device.as_raw_fd(), parts.as_ptr(), 2) };
+    }
+
+    /// Drop those names of these inodes that no process uses. The kernel sends `forget` for an inode that has no names left.
+    pub fn prune(&self, inodes: &[Ino]) {
+        for inodes in inodes.chunks(INODES_MAX) {
+            let mut body = [inodes.len() as u32, 0, 0, 0].map(u32::to_ne_bytes).concat();
+            body.extend(inodes.iter().flat_map(|ino| ino.0.to_ne_bytes()));
+            if let Err(errno) = self.send(NOTIFY_PRUNE, &body) {
+                tracing::debug!("cannot ask the kernel to forget {} inodes: {errno}", inodes.len());
+            }
+        }
+    }
+
+    fn send(&self, code: u32, body: &[u8]) -> Result<usize, Errno> {
+        rustix::io::write(&self.device, &[&header(code, body.len()), body].concat())
+    }
+}
+
+/// A notification has the request number 0, and its code in the field that holds the error of a reply.
+fn header(code: u32, body_bytes: usize) -> Vec<u8> {
+    [(HEADER_BYTES + body_bytes) as u32, code, 0, 0].map(u32::to_ne_bytes).concat()
+}

@@ -1,0 +1,339 @@
+//! Mounting and unmounting.
+//!
+//! keelfs mounts itself and passes the open device to fuser, because the `mnt` module of fuser 0.19 cannot set the file system
+//! type `fuse.keelfs` when it mounts as root. Root uses `mount(2)`. Other users need the setuid program `fusermount3`.
+//!
+//! The kernel's table ([`table`]) shows which mounts are keelfs mounts, by the type `fuse.keelfs`. If the process of such
+//! a mount was killed, every access fails with ENOTCONN. This dead mount is removed before a new one is made. Mounts of other
+//! file systems are never removed.
+
+pub mod kernel;
+pub mod namespace;
+pub mod options;
+pub mod root;
+pub mod table;
+
+use options::MountOptions;
+use rustix::mount::{MountFlags, UnmountFlags};
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
+use std::ffi::CString;
+use std::fs::File;
+use std::io::{Error, ErrorKind, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::time::Duration;
+use table::{FILE_SYSTEM_TYPE, is_automounted, mounted_at};
+
+const SUBTYPE: &str = "keelfs";
+const DEVICE: &str = "/dev/fuse";
+const SELINUX: &str = "/sys/fs/selinux/enforce";
+/// `MS_NOSYMFOLLOW` of linux/mount.h. Linux supports it from 5.10 on.
+const NO_SYMLINKS: MountFlags = MountFlags::from_bits_retain(256);
+const FUSERMOUNT: &str = "fusermount3";
+/// How long an existing mount may take to respond.
+const PROBE_TIME: Duration = Duration::from_secs(5);
+/// Limit of dead mounts that are removed from one path.
+const STALE_MAX: usize = 16;
+
+/// Why a mount or unmount failed, and what to do about it. The message does not contain the mount point; callers add it.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    #[error("{why}; use an existing directory, or create it (mkdir -p {path})")]
+    NoDirectory { path: String, why: String },
+    #[error("keelfs is already mounted there; unmount it first (keelfs umount {path})")]
+    Mounted { path: String },
+    #[error(
+        "a file system of type {fs_type} is mounted there and does not respond ({why}); unmount it, or use another directory"
+    )]
+    ForeignBroken { fs_type: String, why: String },
+    #[error(
+        "{DEVICE} is missing; load the kernel module (modprobe fuse), or start the container with --device {DEVICE} \
+         --cap-add SYS_ADMIN"
+    )]
+    NoDevice,
+    #[error("cannot open {DEVICE}: {why}; run as root, or change its permissions")]
+    DeviceDenied { why: String },
+    #[error("{FUSERMOUNT} is missing, which users other than root need; install the package fuse3, or run as root")]
+    NoFusermount,
+    #[error("{FUSERMOUNT} failed: {why}")]
+    Fusermount { why: String },
+    #[error("{why}")]
+    Refused { why: String },
+    #[error("cannot start the FUSE session: {why}")]
+    Session { why: String },
+}
+
+/// The path as it is in the kernel's table. For a dead mount only the parent can be resolved.
+pub fn canonical(path: &Path) -> Result<PathBuf, MountError> {
+    match path.canonicalize() {
+        Err(error) if error.raw_os_error() == Some(libc::ENOTCONN) => match (path.parent(), path.file_name()) {
+            (Some(parent), Some(name)) => {
+                let parent = if parent.as_os_str().is_empty() { Path::new(".") } else { parent };
+                parent.canonicalize().map(|parent| parent.join(name)).map_err(|error| no_directory(path, &error))
+            }
+            _ => Err(no_directory(path, &error)),
+        },
+        other => other.map_err(|error| no_directory(path, &error)),
+    }
+}
+
+fn no_directory(path: &Path, why: &dyn std::fmt::Display) -> MountError {
+    MountError::NoDirectory { path: path.display().to_string(), why: why.to_string() }
+}
+
+/// Prepare the path for a mount. Dead keelfs mounts there are removed. A live keelfs mount is an error, and so is a dead mount of
+/// another file system. A live mount of another file system counts as an ordinary directory.
+pub fn clear(path: &Path) -> Result<(), MountError> {
+    let shown = || path.display().to_string();
+    for _ in 0..STALE_MAX {
+        let Some(entry) = mounted_at(path) else { break };
+        let is_ours = entry.is_ours();
+        match probe(path) {
+            Ok(()) if is_ours => return Err(MountError::Mounted { path: shown() }),
+            Ok(()) => break,
+            Err(error) if is_ours && error.raw_os_error() == Some(libc::ENOTCONN) => {
+                tracing::info!("removing a dead keelfs mount at {}", path.display());
+                detach(path)
+                    .map_err(|error| refused(&format!("cannot remove the dead keelfs mount there: {error}")))?;
+            }
+            Err(_) if is_ours => return Err(MountError::Mounted { path: shown() }),
+            Err(error) => {
+                let (fs_type, why) = (entry.fs_type, error.to_string());
+                return Err(MountError::ForeignBroken { fs_type, why });
+            }
+        }
+    }
+    // A metadata request here would block until the mount exists.
+    if is_automounted(path) {
+        return Ok(());
+    }
+    match path.metadata() {
+        Ok(metadata) if metadata.is_dir() => Ok(()),
+        Ok(_) => Err(no_directory(path, &"it is not a directory")),
+        Err(error) => Err(no_directory(path, &error)),
+    }
+}
+
+/// Check that the mount here responds. This uses a thread of its own, because a broken file system may block it permanently.
+fn probe(path: &Path) -> Result<(), Error> {
+    let (path, (sender, receiver)) = (path.to_owned(), mpsc::sync_channel(1));
+    std::thread::spawn(move || {
+        // The receiver may have timed out.
+        let _ = sender.send(path.metadata().map(drop));
+    });
+    receiver.recv_timeout(PROBE_TIME).unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()))
+}
+
+/// The device for a mount by root. Other users get theirs from `fusermount3`, so this is `None`.
+pub fn device() -> Result<Option<File>, MountError> {
+    rustix::process::geteuid().is_root().then(open_device).transpose()
+}
+
+/// Mount at a canonical path. Returns the device that delivers the kernel's requests.
+pub fn mount(path: &Path, options: &MountOptions, device: Option<File>) -> Result<OwnedFd, MountError> {
+    match device {
+        Some(device) => mount_as_root(path, options, device),
+        None => mount_as_user(path, options),
+    }
+}
+
+fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<OwnedFd, MountError> {
+    let user = format!("user_id={},group_id={}", rustix::process::getuid(), rustix::process::getgid());
+    let other = if options.allow_other { ",allow_other" } else { "" };
+    let labels: String = labels(options).iter().map(|label| format!(",{label}")).collect();
+    // 40000 is the octal file type of a directory. The kernel requests the other attributes of the root.
+    let data = format!("fd={},rootmode=40000,{user},default_permissions{other}{labels}", device.as_raw_fd());
+    let data = CString::new(data).map_err(|error| refused(&error))?;
+    let source = sanitized(&options.source);
+    rustix::mount::mount(source, path, FILE_SYSTEM_TYPE, flags(options), Some(data.as_c_str())).map_err(|errno| {
+        match errno {
+            rustix::io::Errno::PERM => refused(&"permission denied; mounting needs the capability SYS_ADMIN"),
+            rustix::io::Errno::NODEV => refused(&"the kernel does not support FUSE; load the module (modprobe fuse)"),
+            other => refused(&other),
+        }
+    })?;
+    Ok(device.into())
+}
+
+/// The SELinux labels of the options. Without SELinux the kernel would refuse them, so they are left out.
+fn labels(options: &MountOptions) -> &[String] {
+    match Path::new(SELINUX).exists() {
+        true => &options.labels,
+        false => {
+            options.labels.iter().for_each(|label| warn_without_effect(label, "this machine does not use SELinux"));
+            &[]
+        }
+    }
+}
+
+pub fn warn_without_effect(option: &str, why: &str) {
+    tracing::warn!("mount option '{option}' has no effect: {why}");
+}
+
+/// The flags of a keelfs mount, for [`remount`]. All other options have their defaults.
+pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
+    let entry = mounted_at(&canonical(path)?).filter(|entry| entry.is_ours());
+    let entry = entry.ok_or_else(|| refused(&"keelfs is not mounted there"))?;
+    Ok(MountOptions {
+        read_only: entry.has("ro"),
+        setuid: !entry.has("nosuid"),
+        devices: !entry.has("nodev"),
+        execute: !entry.has("noexec"),
+        follow_links: !entry.has("nosymfollow"),
+        ..MountOptions::default()
+    })
+}
+
+/// Change the flags of a keelfs mount: read-only, devices, setuid bits, execution, symbolic links.
+pub fn remount(path: &Path, options: &MountOptions) -> Result<(), MountError> {
+    let path = canonical(path)?;
+    if !mounted_at(&path).is_some_and(|entry| entry.is_ours()) {
+        return Err(refused(&"keelfs is not mounted there"));
+    }
+    rustix::mount::mount_remount(&path, flags(options), c"").map_err(|errno| refused(&errno))
+}
+
+fn flags(options: &MountOptions) -> MountFlags {
+    let wanted = [
+        (options.read_only, MountFlags::RDONLY),
+        (!options.setuid, MountFlags::NOSUID),
+        (!options.devices, MountFlags::NODEV),
+        (!options.execute, MountFlags::NOEXEC),
+        (!options.follow_links, NO_SYMLINKS),
+    ];
+    wanted.into_iter().filter(|(is_set, _)| *is_set).map(|(_, flag)| flag).collect()
+}
+
+fn open_device() -> Result<File, MountError> {
+    File::options().read(true).write(true).open(DEVICE).map_err(|error| match error.kind() {
+        ErrorKind::NotFound => MountError::NoDevice,
+        _ => MountError::DeviceDenied { why: error.to_string() },
+    })
+}
+
+/// `fusermount3` mounts, and returns the device over the socket that `_FUSE_COMMFD` names. Here this is its standard input.
+fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
+    let (ours, theirs) = UnixStream::pair().map_err(|error| refused(&error))?;
+    if options.devices || options.setuid {
+        return Err(refused(&"only root can use the mount options allow_dev and allow_suid; omit them"));
+    }
+    let ignored = options.labels.iter().map(String::as_str).chain((!options.follow_links).then_some("nosymfollow"));
+    ignored.for_each(|option| warn_without_effect(option, "only root can use it"));
+    // A comma would end the option.
+    let source = sanitized(&options.source).replace(',', "_");
+    let mut words = format!("fsname={source},subtype={SUBTYPE},default_permissions,nosuid,nodev");
+    words.push_str(if options.allow_other { ",allow_other" } else { "" });
+    words.push_str(if options.read_only { ",ro" } else { "" });
+    words.push_str(if options.execute { "" } else { ",noexec" });
+    let child = Command::new(FUSERMOUNT)
+        .args(["-o", &words, "--"])
+        .arg(path)
+        .env("_FUSE_COMMFD", "0")
+        .stdin(OwnedFd::from(theirs))
+        .stdout(Stdio::null())
+        .stderr(Stdio::piped())
+        .spawn()
+        .map_err(|error| no_fusermount(&error))?;
+    let device = receive_device(&ours);
+    let output = child.wait_with_output().map_err(|error| refused(&error))?;
+    match device {
+        Ok(Some(device)) if output.status.success() => Ok(device),
+        _ => Err(MountError::Fusermount { why: message(&output.stderr) }),
+    }
+}
+
+fn receive_device(socket: &UnixStream) -> rustix::io::Result<Option<OwnedFd>> {
+    let mut byte = [0u8];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let flags = RecvFlags::CMSG_CLOEXEC;
+    rustix::io::retry_on_intr(|| rustix::net::recvmsg(socket, &mut [IoSliceMut::new(&mut byte)], &mut control, flags))?;
+    let devices = control.drain().filter_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(files) => Some(files),
+        _ => None,
+    });
+    Ok(devices.flatten().next())
+}
+
+/// Unmount. If processes still use the mount, it is detached now, and ends when the last of them does.
+pub fn unmount(path: &Path) -> Result<(), MountError> {
+    if !rustix::process::geteuid().is_root() {
+        return fusermount_unmount(path, &["-u"]).or_else(|_| detach(path));
+    }
+    match rustix::mount::unmount(path, UnmountFlags::NOFOLLOW) {
+        Ok(()) => Ok(()),
+        Err(rustix::io::Errno::BUSY) => {
+            tracing::warn!(
+                "{} is in use: the mount is detached, and ends with the last process that uses it",
+                path.display()
+            );
+            detach(path)
+        }
+        Err(errno) => Err(refused(&errno)),
+    }
+}
+
+/// Remove the mount from the directory tree now. It ends with the last process that uses it.
+fn detach(path: &Path) -> Result<(), MountError> {
+    match rustix::process::geteuid().is_root() {
+        true => {
+            rustix::mount::unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).map_err(|errno| refused(&errno))
+        }
+        false => fusermount_unmount(path, &["-u", "-z"]),
+    }
+}
+
+fn fusermount_unmount(path: &Path, how: &[&str]) -> Result<(), MountError> {
+    let output = Command::new(FUSERMOUNT).args(how).arg("--").arg(path).stdin(Stdio::null()).output();
+    match output {
+        Ok(output) if output.status.success() => Ok(()),
+        Ok(output) => Err(refused(&message(&output.stderr))),
+        Err(error) => Err(no_fusermount(&error)),
+    }
+}
+
+/// The error message of `fusermount3`, without its name.
+fn message(stderr: &[u8]) -> String {
+    String::from_utf8_lossy(stderr).trim().trim_start_matches("fusermount3: ").to_owned()
+}
+
+fn no_fusermount(error: &Error) -> MountError {
+    match error.kind() {
+        ErrorKind::NotFound => MountError::NoFusermount,
+        _ => MountError::Fusermount { why: error.to_string() },
+    }
+}
+
+pub fn refused(why: &dyn std::fmt::Display) -> MountError {
+    MountError::Refused { why: why.to_string() }
+}
+
+/// Replace control characters and backslashes, which have a meaning in the kernel's table.
+fn sanitized(source: &str) -> String {
+    source.chars().map(|c| if c == '\\' || c.is_control() { '_' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::table;
+    use super::*;
+
+    #[test]
+    fn a_source_cannot_add_lines_to_the_table() {
+        assert_eq!(sanitized("a:1,b:2\n\\x"), "a:1,b:2__x");
+    }
+
+    #[test]
+    fn mounts_of_other_file_systems_and_missing_directories_are_not_changed() {
+        let before = table::mounts();
+        clear(Path::new("/proc")).unwrap();
+        assert_eq!(table::mounts(), before);
+        let missing = canonical(Path::new("/nowhere/at/all")).unwrap_err();
+        assert!(missing.to_string().contains("mkdir -p /nowhere/at/all"), "{missing}");
+        assert!(clear(Path::new("/proc/version")).unwrap_err().to_string().contains("not a directory"));
+    }
+}

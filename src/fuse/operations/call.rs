@@ -1,0 +1,189 @@
+//! The context of one request: the caller, the deadline, and the calls to the volume.
+
+use crate::fs::{Answer, Attributes, Command, Credentials, FileKind, Ino, Query, Reply, SessionId};
+use crate::fuse::abi::errno::{Kind, of_failure};
+use crate::fuse::kernel_cache::attributes::CachedAttributes;
+use crate::fuse::kernel_cache::expiring::Expiring;
+use crate::fuse::kernel_cache::inodes::KernelInodes;
+use crate::fuse::kernel_cache::notifier::Notifier;
+use crate::fuse::mount::root::Root;
+use crate::fuse::state::activity::Activity;
+use crate::fuse::state::handles::Handles;
+use crate::fuse::state::lock_table::LockTable;
+use crate::fuse::state::overlay::Overlay;
+use crate::fuse::state::prefetch::Prefetch;
+use crate::telemetry::repeated::Repeated;
+use crate::volume::{Failure, Freshness, Volume};
+use bytes::Bytes;
+use fuser::{Errno, INodeNo};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::Semaphore;
+
+/// What all requests of one mount share.
+pub struct Mounted {
+    pub volume: Volume,
+    pub root: Arc<Root>,
+    pub handles: Arc<Handles>,
+    pub notifier: Arc<Notifier>,
+    pub cached_attributes: CachedAttributes,
+    pub inodes: Arc<KernelInodes>,
+    /// Directory, thread and user: the kernel may have checked this search with old permissions.
+    pub doubts: Mutex<Expiring<(Ino, u32, u32), ()>>,
+    pub prefetch: Prefetch,
+    pub locks: Arc<LockTable>,
+    pub overlay: Arc<Overlay>,
+    pub runtime: tokio::runtime::Handle,
+    /// Limits the bytes of mapped pages that are being written back.
+    pub write_back: Semaphore,
+    /// What reads and lookups may return. Changes do not depend on it.
+    pub freshness: Freshness,
+    pub activity: Arc<Activity>,
+    pub warnings: Repeated,
+    /// The mount option `pages`.
+    pub reads_pages: bool,
+}
+
+impl Mounted {
+    /// The inode of a number that the kernel sent. The kernel gives the root of every mount the same number.
+    pub fn ino(&self, number: INodeNo) -> Ino {
+        if number == INodeNo::ROOT { self.root.ino() } else { Ino(number.0) }
+    }
+}
+
+/// One request.
+#[derive(Clone)]
+pub struct Call {
+    pub mounted: Arc<Mounted>,
+    pub credentials: Credentials,
+    /// The thread id of the caller; 0 if the caller is in a pid namespace that this process cannot see.
+    pub tid: u32,
+    pub arrived: Instant,
+    pub deadline: Instant,
+}
+
+impl Call {
+    pub fn ino(&self, number: INodeNo) -> Ino {
+        self.mounted.ino(number)
+    }
+
+    /// The same. If this is the root of a mount of a subdirectory, it is [looked up](crate::fuse::mount::root) again.
+    pub async fn current_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
+        let (root, mut at) = (&self.mounted.root, Ino::ROOT);
+        if number != INodeNo::ROOT || root.path.is_empty() {
+            return Ok(self.ino(number));
+        }
+        let path = || root.path.iter().map(|name| format!("/{}", name.as_bytes().escape_ascii())).collect::<String>();
+        for name in &root.path {
+            match self.query(Query::Lookup { parent: at, name: name.clone() }).await.and_then(attributes_of) {
+                Ok(found) if found.kind == FileKind::Directory => at = found.ino,
+                Err(errno) if ![Errno::ENOENT, Errno::ESTALE].contains(&errno) => return Err(errno),
+                _ => {
+                    let message = format!(
+                        "the mounted directory {} was moved or deleted; if it is created again, the mount shows the new one",
+                        path()
+                    );
+                    self.mounted.warnings.warn("root", message);
+                    return Ok(root.ino());
+                }
+            }
+        }
+        if root.set(at) {
+            tracing::warn!("the mounted directory {} was replaced: the mount shows the new one", path());
+        }
+        Ok(at)
+    }
+
+    pub fn volume(&self) -> &Volume {
+        &self.mounted.volume
+    }
+
+    /// Submit a command without a body. For callers that handle some refusals themselves.
+    pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
+        self.volume().submit(self.credentials, command, Bytes::new(), self.deadline).await
+    }
+
+    pub async fn submit(&self, command: Command) -> Result<Reply, Errno> {
+        self.submit_with(command, Bytes::new()).await
+    }
+
+    pub async fn submit_with(&self, command: Command, body: Bytes) -> Result<Reply, Errno> {
+        let reply = self.volume().submit(self.credentials, command, body, self.deadline).await;
+        reply.map_err(|failure| of_failure(&failure, Kind::Change))
+    }
+
+    /// As [`Call::submit_with`], but only in this session: the holder of a lock must not write after it has lost the lock.
+    pub async fn submit_within(&self, session: SessionId, command: Command, body: Bytes) -> Result<Reply, Errno> {
+        let reply = self.volume().submit_within(session, self.credentials, command, body, self.deadline).await;
+        reply.map_err(|failure| of_failure(&failure, Kind::Change))
+    }
+
+    /// Run a query with the consistency that the mount options chose.
+    pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
+        match self.cached(&query) {
+            Some(answer) => answer,
+            // Boxed: this future is large, and most requests do not need it.
+            None => Box::pin(self.query_node(query)).await,
+        }
+    }
+
+    /// The answer, if this mount has it in memory.
+    pub fn cached(&self, query: &Query) -> Option<Result<Answer, Errno>> {
+        let answer = self.volume().cached(query).filter(|_| self.mounted.freshness != Freshness::Confirmed)?;
+        Some(answer.map_err(|refusal| of_failure(&refusal.into(), Kind::Query)))
+    }
+
+    async fn query_node(&self, query: Query) -> Result<Answer, Errno> {
+        let answer = match self.mounted.freshness {
+            Freshness::Linearizable => self.volume().query(query, self.deadline).await,
+            Freshness::Nearest => self.volume().peek(query, self.deadline).await,
+            Freshness::Confirmed => self.volume().confirmed_query(query, self.deadline).await,
+        };
+        answer.map_err(|failure| of_failure(&failure, Kind::Query))
+    }
+
+    /// Run a linearizable query that prepares a change. If there is no majority, it fails as the change would.
+    pub async fn query_for_change(&self, query: Query) -> Result<Answer, Errno> {
+        let answer = self.volume().query(query, self.deadline).await;
+        answer.map_err(|failure| of_failure(&failure, Kind::Change))
+    }
+
+    pub async fn attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
+        attributes_of(self.query(Query::Attributes { ino }).await?)
+    }
+
+    pub fn is_past_deadline(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+}
+
+/// The attributes in an answer.
+pub fn attributes_of(answer: Answer) -> Result<Attributes, Errno> {
+    match answer {
+        Answer::Attributes(attributes) => Ok(attributes),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// The bytes in an answer.
+pub fn bytes_of(answer: Answer) -> Result<Bytes, Errno> {
+    match answer {
+        Answer::Bytes(bytes) => Ok(bytes),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// The attributes in a reply.
+pub fn changed_attributes(reply: Reply) -> Result<Attributes, Errno> {
+    match reply {
+        Reply::Attributes(attributes) => Ok(attributes),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// The error for an answer or reply of the wrong type: a defect of keelfs, not of the caller.
+pub fn unexpected(got: &impl std::fmt::Debug) -> Errno {
+    tracing::error!(?got, "the cluster returned a response of the wrong type");
+    Errno::EIO
+}

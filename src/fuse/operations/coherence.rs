@@ -1,0 +1,160 @@
+//! Keeps the kernel's copy of an inode current.
+//!
+//! `stat` returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and `copy_file_range`
+//! use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since the request began: a write,
+//! an unlink, a notification, or another reply, even an older one. docs/kernel.md has the facts with their sources, and
+//! `tests/kernel/model.rs` searches a model of them. So the mount does not rely on replies alone:
+//!
+//! | what has changed | how the kernel learns it |
+//! |---|---|
+//! | the content | a notification drops the pages, before anything raises the size |
+//! | an open file has grown | a notification raises the size. Nothing can discard that |
+//! | mode, owner, links, a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
+//! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
+//!
+//! The last two rows rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed its reply. So the
+//! mount [checks permissions again](super::permissions) where they have changed.
+//!
+//! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs until
+//! `umount -f`. So they are sent when no page is being read, if possible.
+
+use super::call::Call;
+use crate::fs::{Attributes, FileKind, Ino};
+use crate::fuse::kernel_cache::inodes::{Asker, PROCESS_TIME, Purpose, Update};
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{sleep, sleep_until, timeout};
+
+/// How long reads into pages are awaited before a notification is sent nevertheless.
+const PAGE_READS_TIME: Duration = Duration::from_millis(100);
+/// How long a truncation waits for a notification that raises the size. One that takes longer has done so, and waits for a page.
+const EXTEND_TIME: Duration = Duration::from_millis(200);
+const EXTEND_POLL: Duration = Duration::from_millis(1);
+/// How long a reply or a notification gives way to protected replies.
+const GIVE_WAY_TIME: Duration = PROCESS_TIME.saturating_mul(3);
+
+/// While this exists, no other request updates the kernel's copy of the inode.
+type Turn = OwnedMutexGuard<()>;
+
+impl Call {
+    pub fn asker(&self) -> Asker {
+        Asker { tid: self.tid, arrived: self.arrived }
+    }
+
+    /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones.
+    pub async fn for_kernel(&self, found: Attributes, purpose: Purpose) -> Attributes {
+        let (inodes, asker) = (&self.mounted.inodes, self.asker());
+        let is_open = found.kind == FileKind::File && self.mounted.handles.is_open(found.ino);
+        let (turn, update) = inodes.learn(&found, |it| (it.turn.clone(), it.update(asker, is_open, purpose)));
+        if update.is_some() {
+            self.give_way(found.ino).await;
+        }
+        let turn = turn.lock_owned().await;
+        let (newest, update, until) = inodes.learn(&found, |inode| {
+            let update = inode.update(asker, is_open, purpose);
+            update.inspect(|update| inode.note_update(*update, asker));
+            (inode.newest, update, inode.note_reply(asker, update.is_some()).max(inode.unlinking.until(asker)))
+        });
+        self.notify(found.ino, update, turn).await;
+        if let Some(until) = until {
+            sleep_until(until.into()).await;
+        }
+        newest
+    }
+
+    /// Prepare the kernel for the reply to a change of a file, after which it takes the file to have at least this size.
+    pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
+        self.give_way(ino).await;
+        let Some(turn) = self.turn(ino).await else { return };
+        let update = self.mounted.inodes.with(ino, |inode| {
+            changed.inspect(|changed| inode.learn(changed));
+            let update = inode.update_before_growth(size);
+            inode.note_change(size, self.asker());
+            update
+        });
+        self.notify(ino, update.flatten(), turn).await;
+    }
+
+    /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns those to reply with.
+    pub async fn after_set_attributes(&self, changed: Attributes, is_truncation: bool) -> Attributes {
+        let inodes = &self.mounted.inodes;
+        let (newest, end) = (inodes.learn(&changed, |inode| inode.newest), Instant::now() + EXTEND_TIME);
+        let replied = if is_truncation { changed } else { newest };
+        if is_truncation {
+            // Not the turn: its holder may wait for pages, and the kernel writes none back during a truncation.
+            while inodes.learn(&changed, |inode| inode.is_extending) && Instant::now() < end {
+                sleep(EXTEND_POLL).await;
+            }
+        } else {
+            self.after_change(changed.ino, None, replied.size).await;
+        }
+        inodes.learn(&changed, |inode| inode.accept(&replied));
+        replied
+    }
+
+    /// Have the kernel write back what programs have stored through mappings of this file.
+    pub async fn write_back_pages(&self, ino: Ino) {
+        // First the turn: its holder may be writing them back.
+        let Some(turn) = self.turn(ino).await else { return };
+        let update = self.mounted.inodes.with(ino, |inode| {
+            let update = inode.has_pages().then_some(Update { drop_from: Some(0), extend_to: None });
+            update.inspect(|update| inode.note_update(*update, self.asker()))
+        });
+        self.notify(ino, update.flatten(), turn).await;
+        // Older kernels write copies of pages back, and do not wait for those that were on their way already.
+        let ticket = self.mounted.overlay.write_arrived(ino, None);
+        ticket.wait_turn().await;
+    }
+
+    /// Run a change that removes a name of this inode.
+    pub async fn unlinking<T, E>(&self, seen: &Attributes, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        if seen.kind == FileKind::Directory || seen.nlink == 1 {
+            self.mounted.handles.note_removal(seen.ino);
+            return change.await;
+        }
+        let _turn = self.turn(seen.ino).await;
+        let changed = change.await?;
+        self.mounted.inodes.with(seen.ino, |inode| inode.unlinking.add(self.tid, Instant::now() + PROCESS_TIME));
+        Ok(changed)
+    }
+
+    /// `None`: the kernel does not know the inode.
+    async fn turn(&self, ino: Ino) -> Option<Turn> {
+        Some(self.mounted.inodes.with(ino, |inode| inode.turn.clone())?.lock_owned().await)
+    }
+
+    /// Wait until the kernel has processed the replies that it must not discard.
+    async fn give_way(&self, ino: Ino) {
+        let end = Instant::now() + GIVE_WAY_TIME;
+        let protected = || self.mounted.inodes.with(ino, |inode| inode.protected.until(self.asker())).flatten();
+        while let Some(until) = protected().map(|until| until.min(end)).filter(|until| *until > Instant::now()) {
+            sleep_until(until.into()).await;
+        }
+    }
+
+    /// The notification is already recorded as sent, so it has a task of its own: this one ends if its caller is killed.
+    async fn notify(&self, ino: Ino, update: Option<Update>, turn: Turn) {
+        let Some(Update { drop_from, extend_to }) = update else { return };
+        let (overlay, mounted, asker) = (self.mounted.overlay.clone(), self.mounted.clone(), self.asker());
+        let send = move || {
+            drop_from.inspect(|offset| mounted.notifier.drop_pages(ino, *offset));
+            // The file may have been truncated meanwhile.
+            let size = mounted.inodes.with(ino, |inode| {
+                inode.is_extending = extend_to.is_some();
+                extend_to.unwrap_or(0).min(inode.newest.size)
+            });
+            size.filter(|size| *size > 0).inspect(|size| mounted.notifier.extend(ino, *size));
+            mounted.inodes.with(ino, |inode| {
+                inode.is_extending = false;
+                inode.note_change(size.unwrap_or(0), asker);
+            });
+            drop(turn);
+        };
+        let sent = self.mounted.runtime.spawn(async move {
+            let _ = timeout(PAGE_READS_TIME, overlay.page_reads_ended(ino)).await;
+            tokio::task::spawn_blocking(send).await
+        });
+        // An error means that the mount is ending.
+        let _ = sent.await;
+    }
+}

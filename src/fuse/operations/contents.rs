@@ -1,0 +1,320 @@
+//! File contents: read, write, allocate, seek, copy.
+//!
+//! A completed write is durable on a majority, so `fsync` has nothing to do. A write with `O_APPEND` becomes an `Append` command,
+//! whose offset is determined when it is applied: the offset that the kernel sends is only the size that this mount last saw.
+//! Pages of a shared mapping are never appended, whatever handle the kernel writes them back with.
+
+use super::call::{Call, changed_attributes, unexpected};
+use crate::fs::{
+    AllocateMode, Answer, AttributeChanges, Attributes, Command, Ino, Query, Refusal, Reply, Space, TimeChange,
+};
+use crate::fuse::abi::errno::{Kind, of_failure};
+use crate::fuse::abi::translate;
+use crate::fuse::kernel_cache::inodes::Purpose;
+use crate::fuse::respond::{READS_PAGES, Reported};
+use crate::fuse::state::overlay::{Overlay, PageRead, Ticket};
+use crate::volume::{Capacity, Failure};
+use bytes::Bytes;
+use fuser::Errno;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// The most bytes that one copy reply can report, in whole pages.
+const COPY_BYTES_MAX: u64 = !4095u32 as u64;
+/// Allocations of at least this size are checked against the free space.
+const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
+/// How long `statfs(2)` waits for a majority. This is longer than a read takes. It is short because `df` is often used to examine
+/// a cluster that has failed.
+const STATFS_TIME: Duration = Duration::from_secs(2);
+/// How much later than others a read of pages after the end of the file is answered.
+const AFTER_END_TIME: Duration = Duration::from_millis(20);
+/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in flight, so
+/// that other requests can proceed.
+pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
+/// How long one try to write pages back may take. It needs an end: after a request with an unknown outcome, the client does not take
+/// it for an answer that a node does not know the command.
+const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
+/// The pause before pages are sent again after a failure.
+const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
+
+/// Where a write goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Target {
+    At(u64),
+    End,
+    /// Pages of a mapping that the kernel writes back.
+    Pages(u64),
+}
+
+impl Target {
+    pub fn of(offset: u64, open_flags: i32, is_write_back: bool) -> Target {
+        match open_flags & libc::O_APPEND {
+            _ if is_write_back => Target::Pages(offset),
+            0 => Target::At(offset),
+            _ => Target::End,
+        }
+    }
+
+    /// Register the write with the overlay. Must be called in the order of arrival.
+    pub fn register(self, overlay: &Arc<Overlay>, ino: Ino, length: usize) -> Ticket {
+        let range = |offset: u64| offset..offset.saturating_add(length as u64);
+        match self {
+            Target::At(offset) => overlay.write_arrived(ino, Some(range(offset))),
+            Target::End => overlay.write_arrived(ino, None),
+            Target::Pages(offset) => overlay.write_back_arrived(ino, range(offset)),
+        }
+    }
+}
+
+/// A position in a file.
+#[derive(Clone, Copy, Debug)]
+pub struct Position {
+    pub ino: Ino,
+    pub offset: u64,
+}
+
+impl Call {
+    /// `page_read`: set if the bytes go into the kernel's page cache instead of a buffer of the caller.
+    pub async fn read(
+        &self,
+        from: Position,
+        handle: u64,
+        length: u32,
+        page_read: Option<PageRead>,
+    ) -> Result<Bytes, Errno> {
+        let Position { ino, offset } = from;
+        self.lock_session(ino, handle).await?;
+        let read = self.volume().read_as(ino, offset, length, self.mounted.freshness, self.deadline).await;
+        let (head, bytes) = read.map_err(|failure| of_failure(&failure, Kind::Query))?;
+        if let Some(page_read) = page_read {
+            page_read.completed(offset, u64::from(length), &bytes, head.version);
+            if bytes.is_empty() {
+                // The kernel takes `offset` for the end of the file, and then ignores the answer that contains the real end, unless
+                // that comes first.
+                tokio::time::sleep(AFTER_END_TIME).await;
+            }
+        }
+        Ok(bytes)
+    }
+
+    /// `handle`: the kernel is about to use the size or the pages of this open file.
+    pub async fn get_attributes(&self, ino: Ino, handle: Option<u64>) -> Result<Reported, Errno> {
+        let purpose = match handle {
+            None => Purpose::Unknown,
+            Some(handle) if handle & READS_PAGES == 0 => Purpose::SeekEnd,
+            Some(handle) => {
+                // A handle that has lost its locks must not read cached pages either.
+                self.lock_session(ino, handle).await?;
+                Purpose::ReadPages
+            }
+        };
+        let attributes = self.for_kernel(self.attributes(ino).await?, purpose).await;
+        self.note_doubt(&attributes);
+        Ok(Reported { attributes, asker: self.asker() })
+    }
+
+    /// `at`: where the kernel takes the data to go. `ticket`: the result of [`Target::register`].
+    pub async fn write(
+        &self,
+        at: Position,
+        handle: u64,
+        target: Target,
+        data: Bytes,
+        ticket: Ticket,
+    ) -> Result<u32, Errno> {
+        let (ino, length) = (at.ino, u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?);
+        let turn = tokio::time::timeout_at(self.deadline.into(), ticket.wait_turn()).await;
+        turn.map_err(|_| of_failure(&Failure::NoMajority, Kind::Change))?;
+        let command = match target {
+            Target::At(offset) => Command::Write { ino, offset, length },
+            Target::End => Command::Append { ino, length },
+            Target::Pages(offset) => {
+                let pages = ticket.with_newer_writes(offset, data);
+                let written = self.write_back(Position { ino, offset }, pages).await;
+                return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
+            }
+        };
+        let written = changed_attributes(self.change(ino, Some(handle), command, data.clone()).await?)?;
+        let offset = if target == Target::End { written.size.saturating_sub(length.into()) } else { at.offset };
+        ticket.completed(offset, written.version, written.size, data);
+        self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
+        Ok(length)
+    }
+
+    /// Write back pages of a mapping, with retries until it succeeds. The kernel sends them with any handle of the file, so the
+    /// handle does not matter.
+    async fn write_back(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
+        // Acquired only after the turn has come. Otherwise pages that wait for their turn could block those that they wait for.
+        let permit = self.mounted.write_back.acquire_many(pages.len() as u32).await;
+        let _permit = permit.map_err(|_| Errno::EIO)?;
+        loop {
+            match self.overwrite(at, &pages).await {
+                // The pages may have been written, but writing them again is harmless: the mapping still shows these bytes.
+                Err(Failure::NoMajority | Failure::Unknown) if !self.is_past_deadline() => {
+                    tokio::time::sleep(WRITE_BACK_PAUSE).await;
+                }
+                written => return written.map_err(|failure| of_failure(&failure, Kind::Change)),
+            }
+        }
+    }
+
+    /// A store never extends a file. But the kernel cuts pages at the size that it knows, and another mount may have truncated the
+    /// file since.
+    async fn overwrite(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), Failure> {
+        let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
+        let submit = |command, body| self.volume().submit(self.credentials, command, body, deadline);
+        match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
+            Err(Failure::Refused(Refusal::Unsupported)) => {}
+            written => return written.map(drop),
+        }
+        // With nodes of earlier releases it takes two steps, between which a truncation can still come.
+        let size = match self.volume().query(Query::Attributes { ino }, deadline).await? {
+            Answer::Attributes(file) => file.size,
+            _ => u64::MAX,
+        };
+        let within = pages.slice(..size.saturating_sub(offset).min(pages.len() as u64) as usize);
+        submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await.map(drop)
+    }
+
+    /// The program that stored in these pages may have closed the file, and then never learns of the error.
+    fn note_lost_pages(&self, ino: Ino, errno: Errno) {
+        self.mounted.inodes.with(ino, |inode| inode.note_lost_pages());
+        let (why, number) = (std::io::Error::from_raw_os_error(errno.code()).to_string(), ino.0);
+        let message = format!(
+            "stores through a mapping of inode {number} are lost: {why}; `find -inum {number}` finds the file, and msync reports \
+             such errors to the program"
+        );
+        self.mounted.warnings.warn(&why, message);
+    }
+
+    /// Change any attributes, including the size.
+    pub async fn set_attributes(
+        &self,
+        ino: Ino,
+        handle: Option<u64>,
+        changes: AttributeChanges,
+    ) -> Result<Attributes, Errno> {
+        self.check_set_attributes(ino, &changes).await?;
+        let size = changes.size;
+        // Pages that are written back later would set the modification time again.
+        if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {
+            self.write_back_pages(ino).await;
+        }
+        let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
+        let attributes = changed_attributes(changed)?;
+        if let Some(size) = size {
+            self.mounted.overlay.cleared(ino, size..u64::MAX, attributes.version);
+        }
+        Ok(self.after_set_attributes(attributes, size.is_some()).await)
+    }
+
+    /// Submit a change that came through a handle. It fails if locks that were taken through the handle have been lost.
+    async fn change(&self, ino: Ino, handle: Option<u64>, command: Command, body: Bytes) -> Result<Reply, Errno> {
+        let lock_session = match handle {
+            Some(handle) => self.lock_session(ino, handle).await?,
+            None => None,
+        };
+        match lock_session {
+            Some(session) => self.submit_within(session, command, body).await,
+            None => self.submit_with(command, body).await,
+        }
+    }
+
+    pub async fn allocate(&self, ino: Ino, handle: u64, mode: i32, offset: u64, length: u64) -> Result<(), Errno> {
+        let end = if mode & libc::FALLOC_FL_KEEP_SIZE == 0 { offset.saturating_add(length) } else { 0 };
+        let mode = translate::allocate_mode(mode)?;
+        self.check_free_space(ino, mode, length).await?;
+        let command = Command::Allocate { ino, mode, offset, length };
+        let allocated = changed_attributes(self.change(ino, Some(handle), command, Bytes::new()).await?)?;
+        if matches!(mode, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. }) {
+            self.mounted.overlay.cleared(ino, offset..offset.saturating_add(length), allocated.version);
+        }
+        self.after_change(ino, Some(&allocated), end).await;
+        Ok(())
+    }
+
+    /// An allocation reserves nothing, but fails at once if it is larger than the free space.
+    async fn check_free_space(&self, ino: Ino, mode: AllocateMode, length: u64) -> Result<(), Errno> {
+        let needs_space = matches!(mode, AllocateMode::Extend | AllocateMode::KeepSize);
+        if !needs_space || length < CHECKED_ALLOCATION_BYTES {
+            return Ok(());
+        }
+        let capacity = self.volume().capacity(self.deadline).await;
+        let free = capacity.map_err(|failure| of_failure(&failure, Kind::Change))?.free_bytes;
+        // Space that the file already has, in this range or another, need not be free.
+        match free >= length || free.saturating_add(self.attributes(ino).await?.allocated) >= length {
+            true => Ok(()),
+            false => Err(Errno::ENOSPC),
+        }
+    }
+
+    pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
+        let hole = match whence {
+            libc::SEEK_DATA => false,
+            libc::SEEK_HOLE => true,
+            _ => return Err(Errno::EINVAL),
+        };
+        let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
+        match self.query(Query::Seek { ino, offset, hole }).await? {
+            Answer::Offset(Some(found)) => i64::try_from(found).map_err(|_| Errno::EOVERFLOW),
+            Answer::Offset(None) => Err(Errno::ENXIO),
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.
+    pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
+        let command = Command::CopyRange {
+            from: from.ino,
+            from_offset: from.offset,
+            to: to.ino,
+            to_offset: to.offset,
+            length: length.min(COPY_BYTES_MAX),
+        };
+        match self.change(to.ino, Some(to_handle), command, Bytes::new()).await? {
+            Reply::Copied(bytes) => {
+                let end = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
+                self.after_change(to.ino, None, end).await;
+                u32::try_from(bytes).map_err(|_| unexpected(&bytes))
+            }
+            other => Err(unexpected(&other)),
+        }
+    }
+
+    /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
+    pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
+        let query_error = |failure| of_failure(&failure, Kind::Query);
+        let space = match self.usage(Query::Space { ino }).await {
+            // Nodes of earlier releases have no quotas.
+            Err(Failure::Refused(Refusal::Unsupported)) => self.usage(Query::Usage).await,
+            answered => answered,
+        };
+        let space = match space.map_err(query_error)? {
+            Answer::Space(space) => space,
+            Answer::Usage(usage) => Space { usage, bytes: None, files: None },
+            other => return Err(unexpected(&other)),
+        };
+        Ok((self.volume().capacity(self.deadline).await.map_err(query_error)?, space))
+    }
+
+    /// Without a majority, the answer is that of the nearest state, so that `df` still works on a cluster that has failed.
+    async fn usage(&self, query: Query) -> Result<Answer, Failure> {
+        let soon = self.deadline.min(Instant::now() + STATFS_TIME);
+        match self.volume().query(query.clone(), soon).await {
+            Err(Failure::NoMajority) => self.volume().peek(query, self.deadline).await,
+            answered => answered,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn mapped_pages_are_never_appended() {
+        assert_eq!(Target::of(9, libc::O_APPEND | libc::O_WRONLY, false), Target::End);
+        assert_eq!(Target::of(9, libc::O_APPEND | libc::O_WRONLY, true), Target::Pages(9));
+        assert_eq!(Target::of(9, libc::O_WRONLY, false), Target::At(9));
+    }
+}

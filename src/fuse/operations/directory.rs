@@ -1,0 +1,231 @@
+//! Directory listings, in pages. A listing can resume at any offset.
+//!
+//! The offset of an entry is its cookie plus two; 1 is `.` and 2 is `..`. The cookie of an entry does not change when other
+//! entries do, so a listing can continue after a restart of a node. As POSIX allows, a listing may contain or miss entries that
+//! are added or removed while it runs. It ends at the last entry that existed when it began: a renamed entry moves to the end, so
+//! a program that renames each listed entry would otherwise never finish.
+
+use super::call::{Call, attributes_of, unexpected};
+use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Query};
+use crate::fuse::abi::translate::file_type;
+use crate::fuse::state::handles::Cursor;
+use fuser::{Errno, INodeNo, ReplyDirectory};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use tokio::sync::OwnedMutexGuard;
+
+const OFFSET_DOT: u64 = 1;
+const OFFSET_DOT_DOT: u64 = 2;
+/// Entries of one query. A reply buffer of 32 KiB holds some hundreds.
+const PAGE_ENTRIES: u32 = 256;
+
+/// The reply to a listing request, which is filled entry by entry.
+pub trait Listing {
+    /// `false`: the reply is full and the entry was not added.
+    fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool;
+}
+
+impl Listing for ReplyDirectory {
+    fn add(&mut self, offset: u64, name: &[u8], attributes: &Attributes) -> bool {
+        let ino = INodeNo(attributes.ino.0);
+        !ReplyDirectory::add(self, ino, offset, file_type(attributes.kind), OsStr::from_bytes(name))
+    }
+}
+
+impl Call {
+    /// Fill the reply with the entries after `offset`.
+    pub async fn list(&self, ino: Ino, handle: u64, offset: u64, listing: &mut impl Listing) -> Result<(), Errno> {
+        if offset < OFFSET_DOT_DOT && !self.list_dots(ino, offset, listing).await? {
+            return Ok(());
+        }
+        let (cursor, listed) = (self.mounted.handles.cursor(handle).filter(|_| offset != 0), cookie(offset));
+        let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
+        let turn = ahead.clone().lock_owned().await;
+        let first = cursor.as_ref().map_or(listed, |at| resume(at.page, listed, |page| self.cached_page(ino, page)));
+        let (mut after, mut listing_end, mut last) = (Some(first), cursor.map(|cursor| cursor.end), first);
+        // The kernel asks once more after the last entry, which needs no query.
+        while let Some(from) = after.filter(|after| listing_end.is_none_or(|end| listed.max(*after) + 1 < end)) {
+            let (page, end) = self.page(ino, from).await?;
+            let end = *listing_end.get_or_insert(end);
+            self.mounted.handles.set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
+            (after, last) = (fill(before(&page, end), listed, listing), from);
+        }
+        self.read_ahead(ino, last, turn);
+        Ok(())
+    }
+
+    /// Read the page after this one into the cache, while the program works on the reply. Without a lease, nothing is cached.
+    fn read_ahead(&self, ino: Ino, page: u64, turn: OwnedMutexGuard<()>) {
+        if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
+            && self.cached_page(ino, next).is_none()
+        {
+            let call = self.clone();
+            self.mounted.runtime.spawn(async move {
+                // The request that needs the page reports a failure.
+                let _ = call.page(ino, next).await;
+                drop(turn);
+            });
+        }
+    }
+
+    fn cached_page(&self, ino: Ino, after: u64) -> Option<Vec<DirectoryEntry>> {
+        self.cached(&page_query(ino, after))?.and_then(page_of).ok().map(|(entries, _)| entries)
+    }
+
+    /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::fuse::state::prefetch).
+    pub async fn prefetch(&self, directory: Ino) {
+        if let Some(after) = self.mounted.prefetch.missed(directory)
+            && let Ok((page, _)) = self.page(directory, after).await
+            && let Some(next) = next_page(&page)
+        {
+            self.mounted.prefetch.continues(directory, next);
+        }
+    }
+
+    /// Add `.` and `..`. `false`: the reply is full.
+    async fn list_dots(&self, ino: Ino, offset: u64, listing: &mut impl Listing) -> Result<bool, Errno> {
+        let own = self.attributes(ino).await?;
+        if offset < OFFSET_DOT && !listing.add(OFFSET_DOT, b".", &own) {
+            return Ok(false);
+        }
+        // The parent of a removed directory may be deleted, and the parent of the mount's root is outside the mount.
+        let parent = match ino == self.mounted.root.ino() {
+            true => None,
+            false => self.query(Query::Parent { ino }).await.and_then(attributes_of).ok(),
+        };
+        Ok(listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(&own)))
+    }
+
+    /// A page of entries, and a cookie that is greater than all current ones.
+    async fn page(&self, ino: Ino, after: u64) -> Result<(Vec<DirectoryEntry>, u64), Errno> {
+        page_of(self.query(page_query(ino, after)).await?)
+    }
+}
+
+fn page_query(ino: Ino, after: u64) -> Query {
+    Query::ReadDirectory { ino, after, limit: PAGE_ENTRIES }
+}
+
+fn page_of(answer: Answer) -> Result<(Vec<DirectoryEntry>, u64), Errno> {
+    match answer {
+        Answer::Directory { entries, end } => Ok((entries, end)),
+        other => Err(unexpected(&other)),
+    }
+}
+
+/// The cookie after which the next page begins, unless this page is the last one.
+fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
+    page.get(PAGE_ENTRIES as usize - 1).map(|last| last.cookie)
+}
+
+/// The page with which a listing continues after the cookie `listed`. A reply usually ends within a page. Its rest is used if it
+/// is still cached: otherwise the node would send most entries several times.
+fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
+    while page < listed
+        && let Some(entries) = cached(page)
+    {
+        match next_page(&entries) {
+            Some(next) if next <= listed => page = next,
+            _ => return page,
+        }
+    }
+    listed
+}
+
+/// The entries of a page whose cookies are below the end of the listing.
+fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
+    &page[..page.partition_point(|entry| entry.cookie < listing_end)]
+}
+
+/// Add the entries of a page after the cookie `listed`. Returns the next page, or `None` if the reply is full or the listing
+/// complete.
+fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
+    let mut entries = page.iter().filter(|entry| entry.cookie > listed);
+    let has_room = entries.all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
+    next_page(page).filter(|_| has_room)
+}
+
+fn offset(cookie: u64) -> u64 {
+    cookie.saturating_add(OFFSET_DOT_DOT)
+}
+
+fn cookie(offset: u64) -> u64 {
+    offset.saturating_sub(OFFSET_DOT_DOT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::Name;
+    use crate::fuse::tests::attributes;
+    use std::collections::BTreeSet;
+
+    /// A reply that is full with `capacity` entries.
+    struct Buffer {
+        capacity: usize,
+        entries: Vec<(u64, Vec<u8>)>,
+    }
+
+    impl Listing for Buffer {
+        fn add(&mut self, offset: u64, name: &[u8], _: &Attributes) -> bool {
+            if self.entries.len() == self.capacity {
+                return false;
+            }
+            self.entries.push((offset, name.to_vec()));
+            true
+        }
+    }
+
+    fn entry(cookie: u64) -> DirectoryEntry {
+        let name = Name::new(format!("f{cookie}").as_bytes()).unwrap();
+        DirectoryEntry { name, cookie, attributes: Attributes { ino: Ino(cookie + 100), ..attributes() } }
+    }
+
+    /// List as the kernel does: each request starts at the last offset that was returned. Returns the names, and the number of
+    /// different pages.
+    fn list(directory: &[DirectoryEntry], capacity: usize, caches: bool) -> (Vec<Vec<u8>>, usize) {
+        let page = |after: u64| -> Vec<_> {
+            directory.iter().filter(|entry| entry.cookie > after).take(PAGE_ENTRIES as usize).cloned().collect()
+        };
+        let (mut names, mut from, mut first, mut read) = (Vec::new(), OFFSET_DOT_DOT, 0, BTreeSet::new());
+        loop {
+            let mut buffer = Buffer { capacity, entries: Vec::new() };
+            first = resume(first, cookie(from), |after| (caches && read.contains(&after)).then(|| page(after)));
+            let mut next = Some(first);
+            while let Some(after) = next {
+                read.insert(after);
+                next = fill(&page(after), cookie(from), &mut buffer);
+            }
+            let Some((last, _)) = buffer.entries.last() else { return (names, read.len()) };
+            from = *last;
+            names.extend(buffer.entries.into_iter().map(|(_, name)| name));
+        }
+    }
+
+    #[test]
+    fn every_entry_is_listed_and_fetched_once_for_any_buffer_size() {
+        // More than two pages, with gaps between the cookies, as after removals.
+        let directory: Vec<_> = (1..=700).map(|n| entry(n * 3)).collect();
+        let expected: Vec<_> = directory.iter().map(|e| e.name.as_bytes().to_vec()).collect();
+        for capacity in [1, 7, 255, 256, 257, 699, 700, 5000] {
+            assert_eq!(list(&directory, capacity, false).0, expected, "{capacity} entries per reply");
+            assert_eq!(list(&directory, capacity, true), (expected.clone(), 3), "{capacity} entries per reply");
+        }
+        assert!(list(&[], 10, true).0.is_empty());
+    }
+
+    #[test]
+    fn a_listing_ends_with_the_entries_that_existed_when_it_began() {
+        let page: Vec<_> = (1..=4).map(entry).collect();
+        assert_eq!(before(&page, 3).len(), 2);
+        assert_eq!(before(&page, 1).len(), 0);
+        assert_eq!(before(&page, u64::MAX).len(), 4);
+    }
+
+    #[test]
+    fn the_offsets_of_dot_and_dot_dot_are_not_cookies() {
+        assert_eq!(cookie(offset(1)), 1);
+        assert!(offset(1) > OFFSET_DOT_DOT);
+        assert_eq!(cookie(0), 0);
+    }
+}

@@ -1,0 +1,71 @@
+//! Asks the kernel to forget unused inodes that have lost their names, or if it knows too many.
+//!
+//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::fuse::state::handles)), and the kernel keeps
+//! cached inodes until it needs the memory. So whenever the cluster asks about such inodes, the mount asks the kernel to drop
+//! them (`FUSE_NOTIFY_PRUNE`, since Linux 6.18). The kernel keeps those in use and sends `forget` for the others.
+//!
+//! A prune does not block, but it does not drop a directory in which the kernel still has a cached name, even of a file that does
+//! not exist. So these names are dropped first, with `FUSE_NOTIFY_INVAL_ENTRY`. That notification waits for the lock of the
+//! directory, whose holder may be waiting for a reply of this process. If this process is killed then, both hang permanently. So
+//! the notification is sent only for removed directories, which hardly any process uses, and is no replacement for
+//! `FUSE_NOTIFY_PRUNE` on older kernels.
+//!
+//! Each inode that the kernel knows takes memory of this process too. Above a limit, all unused ones are pruned.
+
+use super::call::Mounted;
+use crate::fs::Ino;
+use fuser::{INodeNo, Notifier};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause after all inodes were pruned. Those that are left may be in use.
+const PRUNE_PAUSE: Duration = Duration::from_secs(1);
+
+enum Prune {
+    Nameless(Vec<Ino>),
+    All,
+}
+
+/// Start the thread that does this until the mount has `ended`. It must not be one that serves requests.
+pub fn start(
+    mounted: Arc<Mounted>,
+    notifier: Notifier,
+    ended: impl Future<Output = Result<(), String>> + Send + 'static,
+) -> std::io::Result<()> {
+    let run = move || run(&mounted, &notifier, ended);
+    std::thread::Builder::new().name("fuse-forget".into()).spawn(run).map(drop)
+}
+
+fn run(mounted: &Mounted, notifier: &Notifier, ended: impl Future<Output = Result<(), String>>) {
+    let mut ended = std::pin::pin!(ended);
+    loop {
+        let task = mounted.runtime.block_on(async {
+            tokio::select! {
+                nameless = mounted.volume.nameless() => Some(Prune::Nameless(nameless)),
+                () = mounted.handles.crowded.notified() => Some(Prune::All),
+                _ = &mut ended => None,
+            }
+        });
+        match task {
+            Some(Prune::Nameless(inodes)) => prune_nameless(mounted, notifier, inodes),
+            Some(Prune::All) => {
+                mounted.notifier.prune(&mounted.handles.known());
+                std::thread::sleep(PRUNE_PAUSE);
+            }
+            None => return,
+        }
+    }
+}
+
+fn prune_nameless(mounted: &Mounted, notifier: &Notifier, nameless: Vec<Ino>) {
+    let unopened = mounted.handles.not_open(nameless);
+    for directory in &unopened {
+        for name in mounted.handles.take_names(*directory) {
+            // An error means that the kernel has already forgotten the name.
+            let _ = notifier.inval_entry(INodeNo(directory.0), OsStr::from_bytes(&name));
+        }
+    }
+    mounted.notifier.prune(&unopened);
+}

@@ -1,0 +1,406 @@
+//! Locks: `flock`, `fcntl` and open file description locks. The cluster keeps them all.
+//!
+//! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release` names the
+//! flock owner; nothing names the owner of open file description locks. So the mount records which owner took locks through which
+//! handle ([`lock_table`](crate::fuse::state::lock_table)), and releases the remaining ones with the handle. Closing an inode without locks
+//! needs no log entry.
+//!
+//! The reply to a close does not wait until the locks are released, because that needs a majority. The release continues in the
+//! background until it succeeds, and a new lock request on the same inode waits for it. So a program that locks right after a
+//! close does not conflict with the lock of the closed file.
+//!
+//! A wait for a lock has no deadline, except for callers whose signals this process cannot see. It ends with the grant or with a
+//! signal to the caller. If both happen at once, the caller may keep the lock, as POSIX allows. If the caller is killed, the lock
+//! that its request may have got is released.
+//!
+//! On some files, the locks of one mount exclude all other mounts ([`claims`]).
+//!
+//! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again, so that a
+//! program cannot continue as if it still held the lock.
+
+use super::call::{Call, Mounted, unexpected};
+use crate::fs::{
+    Answer, Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStanding, LogIndex, Query,
+    Refusal, Reply, SessionId,
+};
+use crate::fuse::abi::errno::{Kind, of_failure};
+use crate::fuse::abi::waiting;
+use crate::fuse::state::claims::{self, CLAIM_MODE, CLAIMANT, CLAIMED};
+use crate::fuse::state::lock_table::{Begin, Requester};
+use crate::volume::Failure;
+use bytes::Bytes;
+use fuser::Errno;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::task::JoinHandle;
+
+/// How often the signals of a caller that waits for a lock are checked.
+const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
+/// Minimum time between two queries whether a lock has been granted, however often the state changes.
+const QUERY_INTERVAL: Duration = Duration::from_millis(5);
+/// Time limit of one attempt to release locks or to queue for one, and the pause before the next release attempt.
+const ATTEMPT_TIME: Duration = Duration::from_secs(30);
+const RELEASE_PAUSE: Duration = Duration::from_secs(1);
+
+/// A request to lock or unlock a range.
+#[derive(Clone, Copy, Debug)]
+pub struct LockRequest {
+    pub ino: Ino,
+    pub handle: u64,
+    pub owner: LockOwner,
+    pub range: LockRange,
+    pub mode: LockMode,
+    pub pid: u32,
+    pub wait: bool,
+}
+
+impl LockRequest {
+    fn command(&self) -> Command {
+        let LockRequest { ino, owner, range, mode, pid, wait, .. } = *self;
+        Command::Lock { ino, owner, range, mode, pid, wait }
+    }
+
+    fn cancel(&self) -> Command {
+        let LockRequest { ino, owner, range, .. } = *self;
+        Command::CancelLock { ino, owner, range }
+    }
+}
+
+impl Call {
+    /// `fcntl(F_GETLK)`: the first conflicting lock. For a lock of another mount, the process id is 0, because the process may be
+    /// on another machine.
+    pub async fn test_lock(
+        &self,
+        ino: Ino,
+        owner: LockOwner,
+        range: LockRange,
+        mode: LockMode,
+    ) -> Result<Option<LockHolder>, Errno> {
+        // Locks of files that were closed on this mount do not count.
+        let released = tokio::time::timeout_at(self.deadline.into(), self.mounted.locks.wait_for_releases(ino)).await;
+        released.map_err(|_| Errno::ETIMEDOUT)?;
+        let session = self.volume().session(self.deadline).await;
+        let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
+        let test =
+            async |owner, range, mode| match self.query(Query::TestLock { ino, session, owner, range, mode }).await? {
+                Answer::Lock(holder) => Ok(holder),
+                other => Err(unexpected(&other)),
+            };
+        let holder = match self.mounted.locks.needs_claim(ino) {
+            false => test(owner, range, mode).await?,
+            true => {
+                let claim = test(CLAIMANT, CLAIMED, CLAIM_MODE).await?;
+                let holder = if claim.is_some() { claim } else { test(owner, claims::to_stored(range), mode).await? };
+                holder.map(|holder| LockHolder { range: claims::to_program(holder.range), ..holder })
+            }
+        };
+        Ok(holder.map(|holder| match holder.session == session {
+            true => holder,
+            false => LockHolder { pid: 0, ..holder },
+        }))
+    }
+
+    pub async fn lock(&self, request: LockRequest) -> Result<(), Errno> {
+        let request = match request.owner {
+            LockOwner::Posix(_) if self.mounted.locks.needs_claim(request.ino) => {
+                LockRequest { range: claims::to_stored(request.range), ..request }
+            }
+            _ => request,
+        };
+        match request.mode {
+            LockMode::Unlock => self.unlock(request).await,
+            LockMode::Shared | LockMode::Exclusive => self.acquire(request).await,
+        }
+    }
+
+    async fn unlock(&self, request: LockRequest) -> Result<(), Errno> {
+        let grants = self.mounted.locks.grants();
+        self.submit(request.command()).await?;
+        self.mounted.locks.unlocked(request.ino, request.owner, request.range, grants);
+        self.mounted.release_unused_claim(request.ino);
+        Ok(())
+    }
+
+    async fn acquire(&self, request: LockRequest) -> Result<(), Errno> {
+        loop {
+            self.wait_for_releases(request).await?;
+            match self.try_acquire(request).await {
+                Ok(Outcome::Held) => return Ok(()),
+                Ok(Outcome::Interrupted) => return Err(Errno::EINTR),
+                Ok(Outcome::Retry) => {}
+                Err(Failure::Refused(Refusal::LockConflict)) if self.mounted.locks.is_releasing(request.ino) => {}
+                // Another mount has claimed the file. The cluster has no queue for claims.
+                Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
+                    tokio::time::sleep(SIGNAL_INTERVAL).await;
+                }
+                Err(Failure::NoMajority | Failure::Unknown) if request.wait => {}
+                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+            }
+            if request.wait && waiting::interrupted(self.tid) {
+                return Err(Errno::EINTR);
+            }
+            tokio::time::sleep(QUERY_INTERVAL).await;
+        }
+    }
+
+    /// Wait until no release on the inode is in progress. Requests that do not wait for a lock wait here until the deadline.
+    async fn wait_for_releases(&self, request: LockRequest) -> Result<(), Errno> {
+        loop {
+            let until = if request.wait { Instant::now() + SIGNAL_INTERVAL } else { self.deadline };
+            let released = self.mounted.locks.wait_for_releases(request.ino);
+            match tokio::time::timeout_at(until.into(), released).await {
+                Ok(()) => return Ok(()),
+                Err(_) if !request.wait => return Err(Errno::ETIMEDOUT),
+                Err(_) if waiting::interrupted(self.tid) => return Err(Errno::EINTR),
+                Err(_) => {}
+            }
+        }
+    }
+
+    async fn try_acquire(&self, request: LockRequest) -> Result<Outcome, Failure> {
+        let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
+        let session = self.volume().session(deadline).await?;
+        let requester = Requester { owner: request.owner, handle: request.handle, session };
+        let cancels = self.mounted.locks.cancels();
+        match self.mounted.locks.begin(request.ino, requester) {
+            Begin::Counted => {}
+            Begin::Releasing => return Ok(Outcome::Retry),
+            Begin::Reused => {
+                self.mounted.release(request.ino, vec![request.owner]);
+                return Ok(Outcome::Retry);
+            }
+            Begin::Lapsed => return Err(Failure::Refused(Refusal::SessionEnded)),
+        }
+        let mut attempt = Attempt::start(self, request, requester, deadline);
+        let outcome = match attempt.reply().await {
+            Ok(Reply::Waiting) => self.await_grant(request, session, cancels).await,
+            Ok(_) => Ok(Outcome::Held),
+            // The next attempt finds out whether this handle held locks in that session.
+            Err(Failure::Refused(Refusal::SessionEnded)) => Ok(Outcome::Retry),
+            Err(failure) => Err(failure),
+        };
+        attempt.end(&outcome);
+        outcome
+    }
+
+    async fn await_grant(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<Outcome, Failure> {
+        let mut seen = LogIndex(0);
+        loop {
+            if waiting::interrupted(self.tid) {
+                return self.cancel(request, session, cancels).await;
+            }
+            match self.standing(request, session).await {
+                Some(LockStanding::Held { .. }) if self.mounted.locks.cancels() == cancels => {
+                    return Ok(Outcome::Held);
+                }
+                Some(LockStanding::Held { .. }) => return self.confirm(request, session, Outcome::Retry).await,
+                Some(LockStanding::Gone) => return Ok(Outcome::Retry),
+                Some(LockStanding::Waiting) | None => {}
+            }
+            tokio::time::sleep(QUERY_INTERVAL).await;
+            seen = self.volume().changed_since(seen, Instant::now() + SIGNAL_INTERVAL).await;
+        }
+    }
+
+    /// The state of a waiting request; `None`: no answer in time. If the nearest state still shows it as waiting, no linearizable
+    /// query is needed. But only a linearizable query can confirm the grant, because a stale state may show an older lock.
+    async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStanding> {
+        let LockRequest { ino, owner, range, .. } = request;
+        let query = Query::LockStanding { ino, session, owner, range };
+        let deadline = Instant::now() + SIGNAL_INTERVAL;
+        if let Ok(Answer::LockStanding(LockStanding::Waiting)) = self.volume().peek(query.clone(), deadline).await {
+            return Some(LockStanding::Waiting);
+        }
+        match self.volume().query(query, deadline).await {
+            Ok(Answer::LockStanding(standing)) => Some(standing),
+            Ok(other) => {
+                unexpected(&other);
+                None
+            }
+            // The inode was deleted, and its locks with it.
+            Err(Failure::Refused(_)) => Some(LockStanding::Gone),
+            Err(_) => None,
+        }
+    }
+
+    async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<Outcome, Failure> {
+        self.mounted.locks.count_cancel();
+        match self.submit_briefly(request.cancel(), session).await? {
+            Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(Outcome::Held),
+            Reply::Locked { .. } => self.confirm(request, session, Outcome::Interrupted).await,
+            _ => Ok(Outcome::Interrupted),
+        }
+    }
+
+    /// The wait has ended and its owner holds the range. But the wait may have been cancelled for another thread of the owner,
+    /// which held the range before, perhaps in another mode. So request the lock again without waiting. On a conflict this
+    /// returns `otherwise`.
+    async fn confirm(&self, request: LockRequest, session: SessionId, otherwise: Outcome) -> Result<Outcome, Failure> {
+        match self.submit_briefly(LockRequest { wait: false, ..request }.command(), session).await {
+            Ok(_) => Ok(Outcome::Held),
+            Err(Failure::Refused(Refusal::LockConflict)) => Ok(otherwise),
+            // The lock may be held nevertheless.
+            Err(_) => Err(Failure::Unknown),
+        }
+    }
+
+    /// Submit a command about a wait that the cluster already has. Even if the command fails, the lock may still be granted.
+    async fn submit_briefly(&self, command: Command, session: SessionId) -> Result<Reply, Failure> {
+        let deadline = Instant::now() + SIGNAL_INTERVAL * 5;
+        let reply = self.volume().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
+        reply.map_err(|failure| if failure == Failure::NoMajority { Failure::Unknown } else { failure })
+    }
+
+    /// The session in which locks were taken through this handle, if any. `EIO` if that session has ended.
+    pub async fn lock_session(&self, ino: Ino, handle: u64) -> Result<Option<SessionId>, Errno> {
+        let Some(taken_in) = self.mounted.locks.session(ino, handle) else { return Ok(None) };
+        let session = self.volume().session(self.deadline).await;
+        match session.map_err(|failure| of_failure(&failure, Kind::Query))? {
+            session if session == taken_in => Ok(Some(session)),
+            _ => Err(Errno::EIO),
+        }
+    }
+}
+
+/// The result of one attempt to get a lock.
+enum Outcome {
+    Held,
+    /// Cancelled because of a signal. No lock was granted.
+    Interrupted,
+    /// The lock is neither held nor queued.
+    Retry,
+}
+
+/// A lock command in flight. It runs to its end even if the caller is killed and the request dropped. Then this releases the lock
+/// that it got.
+struct Attempt {
+    mounted: Arc<Mounted>,
+    request: LockRequest,
+    requester: Requester,
+    task: Option<JoinHandle<Result<Reply, Failure>>>,
+    /// The outcome is recorded in the lock table.
+    ended: bool,
+}
+
+impl Attempt {
+    fn start(call: &Call, request: LockRequest, requester: Requester, deadline: Instant) -> Attempt {
+        let (mounted, credentials) = (call.mounted.clone(), call.credentials);
+        let shared = mounted.clone();
+        let task = mounted.runtime.spawn(async move {
+            if claims::is_stored(request.range) {
+                shared.claim(request.ino, requester.session, deadline).await?;
+            }
+            let command = request.command();
+            shared.volume.submit_within(requester.session, credentials, command, Bytes::new(), deadline).await
+        });
+        Attempt { mounted, request, requester, task: Some(task), ended: false }
+    }
+
+    /// Record the outcome in the lock table. If the outcome of a waiting request is unknown, nothing is recorded: another attempt
+    /// follows, and dropping this one undoes it first.
+    fn end(&mut self, outcome: &Result<Outcome, Failure>) {
+        let holds = match outcome {
+            Ok(Outcome::Held) => true,
+            Ok(Outcome::Interrupted | Outcome::Retry) => false,
+            Err(Failure::Refused(_) | Failure::NoMajority) => false,
+            Err(_) if self.request.wait => return,
+            Err(_) => true,
+        };
+        self.ended = true;
+        self.mounted.locks.end(self.request.ino, self.requester, holds.then_some(self.request.range));
+        self.mounted.release_unused_claim(self.request.ino);
+    }
+
+    async fn reply(&mut self) -> Result<Reply, Failure> {
+        let Some(task) = &mut self.task else { return Err(Failure::Unknown) };
+        let joined = task.await;
+        self.task = None;
+        joined.unwrap_or(Err(Failure::Unknown))
+    }
+}
+
+impl Drop for Attempt {
+    fn drop(&mut self) {
+        if self.ended {
+            return;
+        }
+        let (mounted, task) = (self.mounted.clone(), self.task.take());
+        let (request, requester) = (self.request, self.requester);
+        mounted.locks.release_started(request.ino);
+        mounted.locks.abandon(request.ino, requester);
+        let runtime = mounted.runtime.clone();
+        runtime.spawn(async move {
+            if let Some(task) = task {
+                // Only its end matters. The cancel that follows returns whether the lock is held.
+                let _ = task.await;
+            }
+            mounted.undo(request, requester).await;
+            mounted.release_unused_claim(request.ino);
+            mounted.locks.release_ended(request.ino);
+        });
+    }
+}
+
+impl Mounted {
+    /// Release all locks of these owners on the inode, in the background and with retries until it succeeds.
+    pub fn release(self: &Arc<Self>, ino: Ino, owners: Vec<LockOwner>) -> JoinHandle<()> {
+        let mounted = self.clone();
+        self.runtime.spawn(async move {
+            for owner in owners {
+                mounted.submit_until_done(Command::ReleaseOwner { ino, owner }).await;
+                mounted.locks.release_ended(ino);
+            }
+        })
+    }
+
+    /// Claim an inode for a counted request, so that programs of other mounts cannot lock it. Refused while they hold locks on
+    /// it.
+    async fn claim(&self, ino: Ino, session: SessionId, deadline: Instant) -> Result<(), Failure> {
+        if self.locks.claim_session(ino) == Some(session) {
+            return Ok(());
+        }
+        let claim = Command::Lock { ino, owner: CLAIMANT, range: CLAIMED, mode: CLAIM_MODE, pid: 0, wait: false };
+        let claimed = self.volume.submit_within(session, Credentials::default(), claim, Bytes::new(), deadline).await;
+        match claimed {
+            Ok(_) => self.locks.set_claimed(ino, Some(session)),
+            Err(Failure::Refused(_) | Failure::NoMajority) => {}
+            Err(_) => self.locks.set_claimed(ino, None),
+        }
+        claimed.map(drop)
+    }
+
+    fn release_unused_claim(self: &Arc<Self>, ino: Ino) {
+        if let Some(claimant) = self.locks.take_unused_claim(ino) {
+            self.release(ino, vec![claimant]);
+        }
+    }
+
+    /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
+    async fn undo(&self, request: LockRequest, requester: Requester) {
+        self.locks.count_cancel();
+        let is_held = matches!(self.submit_until_done(request.cancel()).await, Some(Reply::Locked { .. }));
+        if is_held && !self.locks.must_release(request.ino, requester, request.range) {
+            return;
+        }
+        if is_held {
+            let unlock = LockRequest { mode: LockMode::Unlock, wait: false, ..request };
+            self.submit_until_done(unlock.command()).await;
+        }
+        self.locks.abandoned_ended(request.ino, requester);
+    }
+
+    /// Submit a command until the cluster replies. Only for commands that may be executed more than once. `None`: the inode or
+    /// the session does not exist any more, and neither do the locks; or this process is stopping.
+    async fn submit_until_done(&self, command: Command) -> Option<Reply> {
+        loop {
+            let deadline = Instant::now() + ATTEMPT_TIME;
+            match self.volume.submit(Credentials::default(), command.clone(), Bytes::new(), deadline).await {
+                Ok(reply) => return Some(reply),
+                Err(Failure::Refused(_) | Failure::Stopped(_)) => return None,
+                Err(Failure::NoMajority | Failure::Unknown | Failure::Damaged(_)) => {
+                    tokio::time::sleep(RELEASE_PAUSE).await;
+                }
+            }
+        }
+    }
+}

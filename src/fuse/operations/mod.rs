@@ -1,0 +1,11 @@
+//! What the requests of the kernel do, as methods of [`call::Call`].
+
+pub mod call;
+pub mod coherence;
+pub mod contents;
+pub mod directory;
+pub mod forget;
+pub mod locks;
+pub mod names;
+pub mod permissions;
+pub mod xattrs;

@@ -1,0 +1,295 @@
+//! Names: lookup, create, remove, rename, link.
+//!
+//! A command that removes or replaces a name contains the inode that was seen at the name. So a retry cannot remove a newer file
+//! of the same name. The inode comes from the nearest state, which may be stale. If it was wrong, the cluster refuses the command
+//! as `Raced`; only then the name is looked up linearizably and the command sent again. A name that the nearest state does not
+//! have is looked up linearizably at once, because another mount may just have created it.
+
+use super::call::{Call, attributes_of, changed_attributes};
+use super::permissions::{mode_permits_open, wanted_by_open};
+use crate::fs::{
+    Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Place, Query, Refusal, RenameMode,
+};
+use crate::fuse::abi::errno::{Kind, of_failure};
+use crate::fuse::abi::translate::{self, CreateMode, RenameOptions};
+use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
+use crate::fuse::state::handles::{LookupGuard, OpenGuard};
+use crate::volume::{Failure, Freshness};
+use fuser::Errno;
+use std::ffi::OsStr;
+
+/// What a removal expects at the name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    File,
+    Directory,
+}
+
+/// An inode that a reply returns to the kernel.
+pub struct Entry {
+    pub attributes: Attributes,
+    /// The question that it answers. `None`: it was just changed.
+    pub query: Option<Query>,
+    pub lookup: LookupGuard,
+    pub asker: Asker,
+}
+
+/// An open file or directory.
+pub struct Opened {
+    pub attributes: Attributes,
+    /// The flags of `open(2)`.
+    pub flags: i32,
+    pub open: OpenGuard,
+}
+
+/// An open file that a reply returns to the kernel together with its inode.
+pub struct Created {
+    pub entry: Entry,
+    pub open: OpenGuard,
+}
+
+impl Call {
+    /// Requests for `.` and `..` come only from NFS export and `open_by_handle_at(2)`. In paths the kernel resolves them.
+    pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
+        let (query, found) = match name.as_encoded_bytes() {
+            b"." => (None, self.by_number(parent).await?),
+            b".." => (None, attributes_of(self.query(Query::Parent { ino: parent }).await?)?),
+            bytes => {
+                let name = translate::name(name)?;
+                self.check_lookup(parent).await?;
+                self.mounted.handles.note_name(parent, bytes);
+                let query = Query::Lookup { parent, name };
+                let found = attributes_of(self.lookup_and_prefetch(parent, &query).await?)?;
+                (Some(query), found)
+            }
+        };
+        self.mounted.locks.indexes.record(found.ino, name.as_encoded_bytes());
+        Ok(Entry { query, ..self.entry(found).await? })
+    }
+
+    async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
+        if let Some(answer) = self.cached(query) {
+            return answer;
+        }
+        let answer = self.query(query.clone()).await?;
+        // Without a lease, the listing would not be kept either.
+        if self.cached(query).is_some() {
+            self.prefetch(parent).await;
+        }
+        Ok(answer)
+    }
+
+    /// Count a lookup of this inode. The volume opens the session that this needs in the background, so a lookup does not wait
+    /// for it.
+    async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
+        // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
+        let lookup = self.mounted.handles.count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
+        Ok(Entry {
+            attributes: self.for_kernel(attributes, Purpose::Unknown).await,
+            query: None,
+            lookup,
+            asker: self.asker(),
+        })
+    }
+
+    /// An inode by the number in an NFS file handle. An inode without a name is found only while this mount uses it.
+    async fn by_number(&self, ino: Ino) -> Result<Attributes, Errno> {
+        let found = self.attributes(ino).await?;
+        let is_deleted = found.nlink == 0 && !self.mounted.handles.is_held(ino);
+        if is_deleted { Err(Errno::ESTALE) } else { Ok(found) }
+    }
+
+    pub async fn make(&self, parent: Ino, name: &OsStr, node: NewNode, mode: CreateMode) -> Result<Entry, Errno> {
+        let (name, CreateMode { mode, umask }) = (translate::name(name)?, mode);
+        self.entry(changed_attributes(self.submit(Command::Make { parent, name, node, mode, umask }).await?)?).await
+    }
+
+    pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
+        let name = translate::name(name)?;
+        // Only the kernel knows whether a file of `O_TMPFILE` may get a name. It sends no request if the file may not.
+        let command = match self.mounted.handles.is_nameless(ino) {
+            true => Command::LinkNameless { ino, parent, name },
+            false => Command::Link { ino, parent, name },
+        };
+        let linked = changed_attributes(self.submit(command).await?)?;
+        self.mounted.handles.set_named(ino);
+        self.entry(linked).await
+    }
+
+    /// `O_TMPFILE`.
+    pub async fn create_nameless(&self, parent: Ino, mode: CreateMode) -> Result<Created, Errno> {
+        let CreateMode { mode, umask } = mode;
+        while !self.is_past_deadline() {
+            let made = changed_attributes(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
+            // This fails if the cluster has already asked whether this mount uses the inode, and the answer was no.
+            if let Some(open) = self.mounted.handles.open_nameless(made.ino) {
+                return Ok(Created { entry: self.entry(made).await?, open });
+            }
+        }
+        Err(Errno::ETIMEDOUT)
+    }
+
+    pub async fn remove(&self, parent: Ino, name: &OsStr, removal: Removal) -> Result<(), Errno> {
+        let place = translate::place(parent, name)?;
+        let mut freshness = Freshness::Nearest;
+        loop {
+            let seen = self.find(&place, freshness).await?;
+            self.check_remove(parent, &seen).await?;
+            match self.unlinking(&seen, self.try_submit(remove_command(&place, seen.ino, removal))).await {
+                Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
+                    freshness = Freshness::Linearizable;
+                }
+                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Ok(_) => return Ok(()),
+            }
+        }
+    }
+
+    pub async fn rename(&self, from: Place, to: Place, options: RenameOptions) -> Result<(), Errno> {
+        let mut freshness = Freshness::Nearest;
+        loop {
+            let moved = self.find(&from, freshness).await?;
+            let replaced = self.find_replaced(&to, options, freshness).await?;
+            self.check_remove(from.parent, &moved).await?;
+            if let Some(Some(replaced)) = &replaced {
+                self.check_remove(to.parent, replaced).await?;
+            }
+            let command = Command::Rename {
+                from: from.clone(),
+                to: to.clone(),
+                mode: options.mode,
+                moved: Some(moved.ino),
+                replaced: replaced.map(|expected| expected.map(|found| found.ino)),
+            };
+            let renamed = match replaced.flatten().filter(|_| options.mode != RenameMode::Exchange) {
+                Some(replaced) => self.unlinking(&replaced, self.try_submit(command)).await,
+                None => self.try_submit(command).await,
+            };
+            match renamed {
+                Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
+                    freshness = Freshness::Linearizable;
+                }
+                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+                Ok(_) => return Ok(()),
+            }
+        }
+    }
+
+    /// Create a file and open it. Without `O_EXCL`, an existing file is opened.
+    pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
+        let (place, CreateMode { mode, umask }) = (translate::place(parent, name)?, mode);
+        let make = Command::Make { parent, name: place.name.clone(), node: NewNode::File, mode, umask };
+        match self.try_submit(make).await {
+            Err(Failure::Refused(Refusal::NameTaken)) if flags & libc::O_EXCL == 0 => {
+                self.open_existing(&place, flags).await
+            }
+            outcome => {
+                let reply = outcome.map_err(|failure| of_failure(&failure, Kind::Change))?;
+                let made = changed_attributes(reply)?;
+                self.mounted.locks.indexes.record(made.ino, place.name.as_bytes());
+                // If another mount has already removed the file, ESTALE makes the kernel create it again.
+                let open = self.count_open(made.ino).await?;
+                Ok(Created { entry: self.entry(made).await?, open })
+            }
+        }
+    }
+
+    /// The name did not exist when the kernel looked it up, but exists now. The kernel does not check permissions on the file
+    /// that `create` returns. So the file is opened only if the caller owns it and its mode permits the open. Otherwise `ESTALE`
+    /// makes the kernel look up the name again and check the permissions itself.
+    async fn open_existing(&self, place: &Place, flags: i32) -> Result<Created, Errno> {
+        let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
+        let found = self.query(query).await.and_then(attributes_of).map_err(|_| Errno::ESTALE)?;
+        // Files of other owners may have an access list, and the sysctl fs.protected_regular may apply to them.
+        let is_own = found.kind == FileKind::File && found.uid == self.credentials.uid;
+        if !is_own || !mode_permits_open(&found, self.credentials, flags) {
+            return Err(Errno::ESTALE);
+        }
+        self.mounted.locks.indexes.record(found.ino, place.name.as_bytes());
+        let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
+        Ok(Created { entry: self.entry(attributes).await?, open })
+    }
+
+    /// Open an inode whose permissions the kernel has checked.
+    pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
+        let opened = self.open(ino, flags).await?;
+        self.mounted.inodes.with(ino, |inode| inode.learn(&opened.attributes));
+        self.check_new_permissions(ino, wanted_by_open(flags)).await?;
+        Ok(opened)
+    }
+
+    /// Count an open, then check that the inode exists.
+    async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
+        let open = self.count_open(ino).await?;
+        // A file that has lost its name since the kernel looked it up can still be opened. The kernel resolves a path at most
+        // twice, so otherwise an open of a file that others keep replacing could fail with ESTALE.
+        let attributes = match flags & libc::O_TRUNC {
+            0 => self.attributes(ino).await?,
+            _ => {
+                let changes = AttributeChanges { size: Some(0), ..AttributeChanges::default() };
+                self.set_attributes(ino, None, changes).await?
+            }
+        };
+        Ok(Opened { attributes, flags, open })
+    }
+
+    async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {
+        // With stale reads allowed, files can be opened without a majority and so without a session. The cluster does not ask
+        // such a mount about orphans.
+        if self.mounted.freshness != Freshness::Nearest {
+            let session = self.volume().session(self.deadline).await;
+            session.map_err(|failure| of_failure(&failure, Kind::Query))?;
+        }
+        self.mounted.handles.open(ino).ok_or(Errno::ESTALE)
+    }
+
+    /// The inode at a name that a change is about to use. If the nearest state does not have the name, it is looked up
+    /// linearizably.
+    async fn find(&self, place: &Place, freshness: Freshness) -> Result<Attributes, Errno> {
+        if freshness == Freshness::Nearest
+            && let Some(found) = self.find_nearest(place).await
+        {
+            return Ok(found);
+        }
+        let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
+        attributes_of(self.query_for_change(query).await?)
+    }
+
+    async fn find_nearest(&self, place: &Place) -> Option<Attributes> {
+        let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
+        let answer = self.volume().peek(query, self.deadline).await.ok()?;
+        attributes_of(answer).ok()
+    }
+
+    /// What a rename expects at its target. `None`: nothing is checked here, because the state machine refuses `NoReplace`
+    /// itself. `Some(None)`: the name must not exist.
+    async fn find_replaced(
+        &self,
+        to: &Place,
+        options: RenameOptions,
+        freshness: Freshness,
+    ) -> Result<Option<Option<Attributes>>, Errno> {
+        let expected = match (options.mode, freshness) {
+            (RenameMode::NoReplace, _) => return Ok(None),
+            (RenameMode::Exchange, _) => Some(self.find(to, freshness).await?),
+            // If the name exists after all, the command is refused as `Raced`, and the name is looked up linearizably.
+            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) if options.no_replace => None,
+            (RenameMode::Replace | RenameMode::Whiteout, Freshness::Nearest) => self.find_nearest(to).await,
+            (RenameMode::Replace | RenameMode::Whiteout, _) => match self.find(to, freshness).await {
+                Ok(_) if options.no_replace => return Err(Errno::EEXIST),
+                Ok(found) => Some(found),
+                Err(Errno::ENOENT) => None,
+                Err(other) => return Err(other),
+            },
+        };
+        Ok(Some(expected))
+    }
+}
+
+fn remove_command(place: &Place, seen: Ino, removal: Removal) -> Command {
+    let (Place { parent, name }, expected) = (place.clone(), Some(seen));
+    match removal {
+        Removal::File => Command::Unlink { parent, name, expected },
+        Removal::Directory => Command::RemoveDirectory { parent, name, expected },
+    }
+}

@@ -1,0 +1,181 @@
+//! Permission checks that the kernel does not make, or makes with outdated attributes.
+//!
+//! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last accepted,
+//! and another mount may have changed them since.
+
+use super::call::{Call, attributes_of};
+use crate::fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
+use crate::fuse::abi::caller::{self, EXECUTE, READ, WRITE};
+use crate::fuse::abi::errno::{Kind, of_failure};
+use fuser::Errno;
+use std::ffi::OsStr;
+
+/// The id that the kernel assigns to no user.
+pub const NOBODY: u32 = u32::MAX;
+/// `__FMODE_EXEC` in linux/fs.h: `execve(2)` opens the file.
+const OPENS_TO_EXECUTE: i32 = 0x20;
+
+impl Call {
+    /// The caller gets these attributes. If they are those of a directory with new permissions, its next lookup there is checked
+    /// again. Other lookups are not: overlayfs repeats them as a user who may have no access to the layer.
+    pub fn note_doubt(&self, inode: &Attributes) {
+        if self.credentials.uid != 0
+            && inode.kind == FileKind::Directory
+            && self.mounted.inodes.with(inode.ino, |inode| inode.is_in_doubt()) == Some(true)
+        {
+            self.mounted.doubts.lock().insert((inode.ino, self.tid, self.credentials.uid), (), self.deadline);
+        }
+    }
+
+    pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
+        let doubt = self.mounted.doubts.lock().remove(&(directory, self.tid, self.credentials.uid));
+        if doubt.is_some() { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
+    }
+
+    /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply that said so
+    /// ([`coherence`](super::coherence)).
+    pub async fn check_new_permissions(&self, ino: Ino, wanted: u32) -> Result<(), Errno> {
+        if self.credentials.uid == 0 {
+            return Ok(());
+        }
+        let changed = self.mounted.inodes.with(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
+        let Some(inode) = changed.flatten() else { return Ok(()) };
+        let list = match self.xattr(ino, OsStr::new("system.posix_acl_access")).await {
+            Err(Errno::NO_XATTR) => None,
+            list => Some(list?),
+        };
+        match caller::may_access(self.tid, self.credentials, &inode, list.as_deref(), wanted) {
+            true => Ok(()),
+            false => Err(Errno::EACCES),
+        }
+    }
+
+    /// Let the write clear setuid and setgid bits, or keep them. The kernel decides this by the capability `CAP_FSETID`; the
+    /// state machine lets root alone keep the bits. So a root without the capability writes as [`NOBODY`].
+    pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
+        if !keeps_setuid && self.credentials.uid == 0 {
+            self.credentials.uid = NOBODY;
+        }
+        self
+    }
+
+    /// As [`Call::into_writer`], for requests in which the kernel does not send its decision.
+    pub fn into_checked_writer(self) -> Call {
+        let keeps_setuid = self.credentials.uid != 0 || caller::may_keep_setuid(self.tid);
+        self.into_writer(keeps_setuid)
+    }
+
+    /// Check a change of mode, owner or times. For an open descriptor, the kernel compares the caller with the owner that the
+    /// file had when its attributes were last read. Without this check, a former owner could still open the file to others.
+    pub async fn check_set_attributes(&self, ino: Ino, changes: &AttributeChanges) -> Result<(), Errno> {
+        let AttributeChanges { mode, uid, gid, size: _, atime, mtime } = changes;
+        let owner = uid.is_some() || gid.is_some();
+        let times = [atime, mtime].into_iter().any(|time| matches!(time, Some(TimeChange::To(_))));
+        if self.credentials.uid == 0 || !(owner || mode.is_some() || times) {
+            return Ok(());
+        }
+        let file = self.attributes(ino).await?;
+        match owner && caller::may_change_owner(self.tid, self.credentials, &file) {
+            true => Ok(()),
+            false => self.check_owner(&file),
+        }
+    }
+
+    /// `EPERM` unless the caller owns the file, or has the owner's rights. `file` must be the current attributes.
+    pub fn check_owner(&self, file: &Attributes) -> Result<(), Errno> {
+        let uid = self.credentials.uid;
+        let is_owner = uid == 0 || uid == file.uid || caller::may_act_as_owner(self.tid, self.credentials, file);
+        if is_owner { Ok(()) } else { Err(Errno::EPERM) }
+    }
+
+    /// Check a change of an attribute by its alias `keelfs.*`. The kernel restricts `user.*` on symbolic links, whose mode lets
+    /// everybody write, and in sticky directories, but it does not know the alias. There only the owner may change it. Otherwise
+    /// every user could let the links of others expire, or set a time to live for new files in `/tmp`.
+    pub async fn check_alias_change(&self, ino: Ino) -> Result<(), Errno> {
+        if self.credentials.uid == 0 {
+            return Ok(());
+        }
+        let attributes = self.attributes(ino).await?;
+        let is_open_to_all = match attributes.kind {
+            FileKind::Symlink => true,
+            FileKind::Directory => attributes.mode & libc::S_ISVTX != 0,
+            _ => false,
+        };
+        if is_open_to_all { self.check_owner(&attributes) } else { Ok(()) }
+    }
+
+    /// The state machine lets only root change a quota. As on other file systems, root in a container needs `CAP_SYS_ADMIN` too.
+    pub fn check_quota_change(&self, command: &Command) -> Result<(), Errno> {
+        match command {
+            Command::SetQuota { .. } if !caller::is_administrator(self.tid, self.credentials) => Err(Errno::EPERM),
+            _ => Ok(()),
+        }
+    }
+
+    /// Check that the caller may remove this file from a sticky directory. The kernel has checked the file that it saw at the
+    /// name; another mount may have replaced it since. `ESTALE` makes the kernel look up the name and check again, but only once.
+    /// So the nearest state is enough to permit the removal, and a refusal is confirmed with a linearizable query.
+    pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
+        let uid = self.credentials.uid;
+        if uid == 0 || uid == file.uid {
+            return Ok(());
+        }
+        let nearest = self.volume().peek(Query::Attributes { ino: directory }, self.deadline).await;
+        let nearest = nearest.map_err(|failure| of_failure(&failure, Kind::Change)).and_then(attributes_of)?;
+        if !is_restricted(&nearest, file, uid) || caller::may_override_sticky(self.tid, self.credentials, file) {
+            return Ok(());
+        }
+        let directory = attributes_of(self.query_for_change(Query::Attributes { ino: directory }).await?)?;
+        let file = attributes_of(self.query_for_change(Query::Attributes { ino: file.ino }).await?)?;
+        if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }
+    }
+}
+
+/// Whether the sticky bit of the directory prevents an unprivileged user from removing this file.
+fn is_restricted(directory: &Attributes, file: &Attributes, uid: u32) -> bool {
+    directory.mode & libc::S_ISVTX != 0 && ![directory.uid, file.uid].contains(&uid)
+}
+
+/// The permission bits that an open with these flags needs.
+pub fn wanted_by_open(flags: i32) -> u32 {
+    let wanted = match flags & libc::O_ACCMODE {
+        _ if flags & OPENS_TO_EXECUTE != 0 => EXECUTE,
+        libc::O_RDONLY => READ,
+        libc::O_WRONLY => WRITE,
+        _ => READ | WRITE,
+    };
+    wanted | if flags & libc::O_TRUNC != 0 { WRITE } else { 0 }
+}
+
+/// Whether the mode permits the open, whatever supplementary groups the caller has.
+pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> bool {
+    let wanted = wanted_by_open(flags);
+    let granted = |shift: u32| (file.mode >> shift) & wanted == wanted;
+    match () {
+        () if caller.uid == file.uid => granted(6),
+        () if caller.gid == file.gid => granted(3),
+        () => granted(3) && granted(0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fuse::tests::attributes;
+
+    /// A race must not open a file that the kernel would have refused.
+    #[test]
+    fn an_open_needs_a_mode_that_permits_it_for_all_groups() {
+        let file = |mode| Attributes { mode, uid: 10, gid: 20, ..attributes() };
+        let (owner, member, other) =
+            (Credentials { uid: 10, gid: 99 }, Credentials { uid: 11, gid: 20 }, Credentials { uid: 11, gid: 21 });
+        assert!(mode_permits_open(&file(0o600), owner, libc::O_RDWR));
+        assert!(!mode_permits_open(&file(0o066), owner, libc::O_RDONLY));
+        assert!(mode_permits_open(&file(0o640), member, libc::O_RDONLY));
+        assert!(!mode_permits_open(&file(0o640), member, libc::O_WRONLY));
+        assert!(!mode_permits_open(&file(0o606), other, libc::O_RDONLY), "may be a member of the refused group");
+        assert!(mode_permits_open(&file(0o644), other, libc::O_RDONLY));
+        let root = Credentials { uid: 0, gid: 0 };
+        assert!(!mode_permits_open(&file(0o600), root, libc::O_RDONLY), "root may lack the capability");
+    }
+}

@@ -1,0 +1,142 @@
+//! Extended attributes and the targets of symbolic links.
+//!
+//! `user.*`, `trusted.*` and `security.*` are stored; `user.keelfs.*` (alias `keelfs.*`) are computed. Other names are refused
+//! with `EOPNOTSUPP`, because a stored `system.*` attribute would have no effect.
+//!
+//! The kernel checks who may set `security.*` before it sends the request: this needs `CAP_SYS_ADMIN`, and `CAP_SETFCAP` for
+//! file capabilities. On a machine with a security module (SELinux, IMA), the module may refuse its own names. Elsewhere these
+//! attributes are plain data, as on a local disk.
+//!
+//! `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether they are
+//! valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
+
+use super::call::{Call, bytes_of};
+use crate::fs::syntax;
+use crate::fs::{AclKind, Command, Ino, Query, Refusal};
+use crate::fuse::abi::caller;
+use crate::fuse::abi::errno::of_refusal;
+use crate::fuse::abi::translate;
+use bytes::Bytes;
+use fuser::Errno;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::time::UNIX_EPOCH;
+
+/// The log shows at most so much of a value that was refused, in bytes.
+const SHOWN_BYTES_MAX: usize = 60;
+const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
+const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
+
+/// Whether attributes of this name are supported. The name is not that of an access list.
+pub fn is_supported(name: &OsStr) -> bool {
+    let name = name.as_bytes();
+    let is_stored = STORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
+    is_stored || syntax::virtual_name(name).is_some()
+}
+
+impl Call {
+    pub async fn set_xattr(&self, ino: Ino, name: &OsStr, value: Bytes, flags: i32) -> Result<(), Errno> {
+        if let Some(kind) = AclKind::named(name.as_bytes()) {
+            return self.set_acl(ino, kind, value).await;
+        }
+        let mode = translate::xattr_mode(flags)?;
+        let set = match syntax::set_attribute(ino, name.as_bytes(), &value, mode) {
+            Ok((Command::SetExpiry { .. }, _)) if is_past_date(&value) => Err(Refusal::Invalid),
+            set => set,
+        };
+        if set == Err(Refusal::Invalid) {
+            self.log_invalid(name, &value);
+        }
+        let (command, body) = set.map_err(|refusal| of_refusal(&refusal))?;
+        self.check_quota_change(&command)?;
+        self.check_xattr_change(ino, name).await?;
+        self.submit_with(command, body).await.map(drop)
+    }
+
+    /// The caller gets only an error number.
+    fn log_invalid(&self, name: &OsStr, value: &[u8]) {
+        // The rest of a `cas` is the content of a file.
+        let line = value.split(|byte| *byte == b'\n').next().unwrap_or_default();
+        let (shown, advice) = (line[..line.len().min(SHOWN_BYTES_MAX)].escape_ascii(), syntax::advice(name.as_bytes()));
+        let message = format!("cannot set {} to \"{shown}\": {advice}", name.as_bytes().escape_ascii());
+        self.mounted.warnings.warn(&message, &message);
+    }
+
+    pub async fn remove_xattr(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
+        if let Some(kind) = AclKind::named(name.as_bytes()) {
+            self.check_owner(&self.attributes(ino).await?)?;
+            return self.submit(Command::SetAcl { ino, kind, acl: None, keep_setgid: true }).await.map(drop);
+        }
+        let command = syntax::remove_attribute(ino, name.as_bytes()).map_err(|refusal| of_refusal(&refusal))?;
+        self.check_quota_change(&command)?;
+        self.check_xattr_change(ino, name).await?;
+        self.submit(command).await.map(drop)
+    }
+
+    /// A new access list clears the setgid bit, unless the caller is in the file's group or has the capability. The kernel
+    /// would send its decision only with SETXATTR_EXT, which fuser does not support.
+    async fn set_acl(&self, ino: Ino, kind: AclKind, value: Bytes) -> Result<(), Errno> {
+        let attributes = self.attributes(ino).await?;
+        self.check_owner(&attributes)?;
+        let keep_setgid = match kind {
+            AclKind::Access => {
+                attributes.mode & libc::S_ISGID != 0 && caller::may_keep_setgid(self.tid, self.credentials, &attributes)
+            }
+            AclKind::Default => true,
+        };
+        self.submit(Command::SetAcl { ino, kind, acl: Some(value), keep_setgid }).await.map(drop)
+    }
+
+    async fn check_xattr_change(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
+        let name = name.as_bytes();
+        let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
+        if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
+    }
+
+    pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
+        bytes_of(self.query(Query::Xattr { ino, name: full_name(name) }).await?)
+    }
+
+    /// All names, each followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read it,
+    /// because programs that copy files fail if they cannot read a listed attribute.
+    pub async fn xattr_names(&self, ino: Ino) -> Result<Bytes, Errno> {
+        let names = bytes_of(self.query(Query::ListXattrs { ino }).await?)?;
+        let public = without_trusted(&names);
+        // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each file.
+        Ok(if public == names || caller::is_administrator(self.tid, self.credentials) { names } else { public })
+    }
+
+    pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {
+        bytes_of(self.query(Query::ReadLink { ino }).await?)
+    }
+}
+
+/// A date begins at 00:00, so that of today would delete the file at once.
+fn is_past_date(value: &[u8]) -> bool {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    syntax::parse_date(value).is_some_and(|begins| begins.unsigned_abs() <= now)
+}
+
+/// The stored form of a name: an alias `keelfs.*` becomes `user.keelfs.*`, other names stay.
+fn full_name(name: &OsStr) -> Bytes {
+    match syntax::virtual_name(name.as_bytes()) {
+        Some(word) => Bytes::from([VIRTUAL_PREFIX, word].concat()),
+        None => Bytes::copy_from_slice(name.as_bytes()),
+    }
+}
+
+fn without_trusted(names: &[u8]) -> Bytes {
+    let kept = names.split_inclusive(|&byte| byte == 0).filter(|name| !name.starts_with(b"trusted."));
+    Bytes::from(kept.collect::<Vec<_>>().concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trusted_names_are_hidden_from_users() {
+        assert_eq!(without_trusted(b"user.a\0trusted.b\0user.trusted.c\0").as_ref(), b"user.a\0user.trusted.c\0");
+        assert_eq!(without_trusted(b"").as_ref(), b"");
+    }
+}

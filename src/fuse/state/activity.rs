@@ -1,0 +1,130 @@
+//! Counts what a mount does, for monitoring: requests of the kernel by type, and those that failed because of the cluster.
+//!
+//! Absent: requests that the kernel answers by itself, and those that the mount answers without any work, as `fsync` and `release`.
+
+use crate::fuse::abi::wire;
+use crate::telemetry::timings::{Histogram, Timings};
+use fuser::{Errno, Request};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::time::Instant;
+
+/// The types of requests by their number in the kernel (linux/fuse.h). Types without a name are not reported.
+const OPERATIONS: &[&str] = &[
+    "",
+    "lookup",
+    "",
+    "getattr",
+    "setattr",
+    "readlink",
+    "symlink",
+    "",
+    "mknod",
+    "mkdir",
+    "unlink",
+    "rmdir",
+    "rename",
+    "link",
+    "open",
+    "read",
+    "write",
+    "statfs",
+    "",
+    "",
+    "",
+    "setxattr",
+    "getxattr",
+    "listxattr",
+    "removexattr",
+    "flush",
+    "",
+    "opendir",
+    "readdir",
+    "",
+    "",
+    "getlk",
+    "setlk",
+    "setlkw",
+    "",
+    "create",
+    "",
+    "",
+    "",
+    "",
+    "",
+    "",
+    "",
+    "fallocate",
+    "readdirplus",
+    "",
+    "lseek",
+    "copy_file_range",
+    "",
+    "",
+    "",
+    "tmpfile",
+    "statx",
+];
+const RENAME: u32 = 12;
+/// A rename with flags.
+const RENAME2: u32 = 45;
+
+/// Errors that show a problem of the cluster: without a majority, queries fail with the first one and changes with the second.
+const FAILURES: [(Errno, &str); 3] = [(Errno::ETIMEDOUT, "ETIMEDOUT"), (Errno::EROFS, "EROFS"), (Errno::EIO, "EIO")];
+
+pub struct Activity {
+    requests: Timings,
+    failures: [AtomicU64; FAILURES.len()],
+}
+
+/// A request in progress.
+#[derive(Clone, Copy)]
+pub struct Begun {
+    operation: usize,
+    at: Instant,
+}
+
+impl Begun {
+    pub fn new(request: &Request, at: Instant) -> Begun {
+        let opcode = wire::opcode(request);
+        Begun { operation: if opcode == RENAME2 { RENAME } else { opcode } as usize, at }
+    }
+}
+
+impl Default for Activity {
+    fn default() -> Activity {
+        Activity { requests: Timings::new(OPERATIONS), failures: Default::default() }
+    }
+}
+
+impl Activity {
+    /// Call this before the reply, so that a program finds its own requests counted.
+    pub fn end<T>(&self, begun: Begun, outcome: &Result<T, Errno>) {
+        self.requests.record(begun.operation, begun.at.elapsed());
+        if let Err(errno) = outcome
+            && let Some(failure) = FAILURES.iter().position(|(failure, _)| failure == errno)
+        {
+            self.failures[failure].fetch_add(1, Relaxed);
+        }
+    }
+
+    pub fn requests(&self) -> impl Iterator<Item = (&'static str, Histogram)> {
+        self.requests.histograms()
+    }
+
+    pub fn failures(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        FAILURES.iter().zip(&self.failures).map(|((_, name), count)| (*name, count.load(Relaxed)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operations_have_the_numbers_of_the_kernel() {
+        let known = [(1, "lookup"), (15, "read"), (25, "flush"), (33, "setlkw"), (35, "create"), (44, "readdirplus")];
+        for (opcode, name) in known.into_iter().chain([(RENAME as usize, "rename"), (51, "tmpfile"), (52, "statx")]) {
+            assert_eq!(OPERATIONS[opcode], name);
+        }
+    }
+}

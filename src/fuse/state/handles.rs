@@ -1,0 +1,280 @@
+//! What the kernel of one mount refers to: the inodes that it knows, and the open files and directories.
+//!
+//! These references need no log entries. The volume only counts them, so that its session can answer when the cluster asks
+//! whether an inode that has lost its last name is still in use. An open must be counted before the inode is read, and a session
+//! must exist, because the cluster asks only sessions.
+//!
+//! The kernel knows an inode from the reply that returns it until it sends `forget`. In between, the inode may be in use without
+//! being open: as a working directory, through an `O_PATH` descriptor, or in a bind mount. But the kernel also knows inodes that
+//! it has merely cached, and keeps them until it needs the memory. So the mount asks the kernel to forget unused inodes
+//! ([`forget`](crate::fuse::operations::forget)). Kernels before Linux 6.18 do not support that, and forget by themselves only inodes whose last
+//! name was removed through this mount. There, only such inodes count as in use without being open.
+
+use super::overlay::Overlay;
+use crate::fs::Ino;
+use crate::fuse::kernel_cache::inodes::KernelInodes;
+use crate::volume::Volume;
+use fuser::FileHandle;
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::sync::Notify;
+
+pub struct Handles {
+    volume: Volume,
+    /// Notified of the last close of an inode.
+    overlay: Arc<Overlay>,
+    /// Notified when the kernel has forgotten an inode.
+    inodes: Arc<KernelInodes>,
+    next: AtomicU64,
+    held: Mutex<HashMap<Ino, Held>>,
+    /// The kernel forgets unused inodes on request.
+    forgets_on_request: AtomicBool,
+    /// The kernel should not know more inodes than this, and no more names are recorded.
+    known_max: usize,
+    /// Notified when it knows more.
+    pub crowded: Notify,
+    names: Mutex<Names>,
+    /// By handle of an open directory.
+    cursors: Mutex<HashMap<u64, Cursor>>,
+}
+
+/// The current listing of an open directory.
+#[derive(Clone)]
+pub struct Cursor {
+    /// The cookie after which the first page of the last reply begins.
+    pub page: u64,
+    /// The cookie at which the listing ends.
+    pub end: u64,
+    /// Locked while a page is read ahead.
+    pub ahead: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// Limit of names that are recorded for one directory. The kernel may keep a directory with more until it needs the memory.
+const NAMES_MAX: usize = 10_000;
+/// The kernel may know one inode for so many bytes of the mount option `memory`.
+const BYTES_PER_INODE: u64 = 2048;
+
+/// The names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it knows the directory.
+#[derive(Default)]
+struct Names {
+    by_directory: HashMap<Ino, HashSet<Box<[u8]>>>,
+    count: usize,
+}
+
+/// The kernel's references to one inode.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Held {
+    /// The number of replies that returned the inode and that the kernel has not forgotten.
+    lookups: u64,
+    opens: u32,
+    /// Its last name was removed through this mount, or is about to be.
+    is_removed_here: bool,
+    /// It was created without a name and has not got one yet.
+    is_nameless: bool,
+    /// The volume counts it as in use.
+    is_counted: bool,
+}
+
+impl Handles {
+    pub fn new(volume: Volume, overlay: Arc<Overlay>, inodes: Arc<KernelInodes>, memory_bytes: u64) -> Arc<Handles> {
+        Arc::new(Handles {
+            volume,
+            overlay,
+            inodes,
+            next: AtomicU64::new(1),
+            held: Mutex::default(),
+            forgets_on_request: AtomicBool::new(false),
+            known_max: (memory_bytes / BYTES_PER_INODE) as usize,
+            crowded: Notify::new(),
+            names: Mutex::default(),
+            cursors: Mutex::default(),
+        })
+    }
+
+    /// Record that the kernel forgets unused inodes on request. Must be called before the first lookup.
+    pub fn set_forgets_on_request(&self) {
+        self.forgets_on_request.store(true, Ordering::Relaxed);
+    }
+
+    fn forgets_on_request(&self) -> bool {
+        self.forgets_on_request.load(Ordering::Relaxed)
+    }
+
+    pub fn is_open(&self, ino: Ino) -> bool {
+        self.held.lock().get(&ino).is_some_and(|held| held.opens > 0)
+    }
+
+    /// The inodes that the kernel knows.
+    pub fn known(&self) -> Vec<Ino> {
+        self.held.lock().keys().copied().collect()
+    }
+
+    /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has lost its
+    /// names, and this session has already reported that it does not use it.
+    pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
+        self.change(ino, |held| held.opens += 1).then(|| OpenGuard { handles: Some(self.clone()), ino })
+    }
+
+    /// As [`Handles::open`], for a file that was created without a name.
+    pub fn open_nameless(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
+        let open = self.open(ino)?;
+        self.change(ino, |held| held.is_nameless = true);
+        Some(open)
+    }
+
+    pub fn is_nameless(&self, ino: Ino) -> bool {
+        self.held.lock().get(&ino).is_some_and(|held| held.is_nameless)
+    }
+
+    pub fn set_named(&self, ino: Ino) {
+        self.change(ino, |held| held.is_nameless = false);
+    }
+
+    /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply was sent.
+    /// `None` as in [`Handles::open`].
+    pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
+        self.change(ino, |held| held.lookups += 1).then(|| LookupGuard { handles: Some(self.clone()), ino })
+    }
+
+    /// The kernel has forgotten this many replies.
+    pub fn forget(&self, ino: Ino, lookups: u64) {
+        self.change(ino, |held| held.lookups = held.lookups.saturating_sub(lookups));
+    }
+
+    /// The last name of this inode is about to be removed through this mount.
+    pub fn note_removal(&self, ino: Ino) {
+        if !self.forgets_on_request() {
+            self.change(ino, |held| held.is_removed_here = true);
+        }
+    }
+
+    pub fn is_held(&self, ino: Ino) -> bool {
+        self.held.lock().get(&ino).is_some_and(|held| held.is_counted)
+    }
+
+    /// Record a name in this directory that is about to be returned to the kernel.
+    pub fn note_name(&self, directory: Ino, name: &[u8]) {
+        let Names { by_directory, count } = &mut *self.names.lock();
+        let names = by_directory.entry(directory).or_default();
+        if *count < self.known_max && names.len() < NAMES_MAX && !names.contains(name) {
+            names.insert(name.into());
+            *count += 1;
+        }
+    }
+
+    /// Remove and return the recorded names of this directory, which the kernel is about to forget.
+    pub fn take_names(&self, directory: Ino) -> HashSet<Box<[u8]>> {
+        let mut all = self.names.lock();
+        let names = all.by_directory.remove(&directory).unwrap_or_default();
+        all.count -= names.len();
+        names
+    }
+
+    /// Those of the inodes that the kernel knows and no process has open.
+    pub fn not_open(&self, inodes: Vec<Ino>) -> Vec<Ino> {
+        let held = self.held.lock();
+        inodes.into_iter().filter(|ino| held.get(ino).is_some_and(|held| held.opens == 0)).collect()
+    }
+
+    /// Count a close.
+    pub fn close(&self, ino: Ino) {
+        self.change(ino, |held| held.opens = held.opens.saturating_sub(1));
+    }
+
+    /// `false`: the change would make the inode count as in use, but the session has already reported that it does not use it.
+    /// Then nothing has changed.
+    fn change(&self, ino: Ino, change: impl FnOnce(&mut Held)) -> bool {
+        let mut all = self.held.lock();
+        let before = all.get(&ino).copied().unwrap_or_default();
+        let mut held = before;
+        change(&mut held);
+        let is_known = held.lookups > 0 && (held.is_removed_here || self.forgets_on_request());
+        match (before.is_counted, held.opens > 0 || is_known) {
+            (false, true) if !self.volume.opened(ino) => return false,
+            (true, false) => self.volume.closed(ino),
+            _ => {}
+        }
+        held.is_counted = held.opens > 0 || is_known;
+        if before.opens > 0 && held.opens == 0 {
+            // Under the lock, so that it comes before the next open.
+            self.overlay.closed(ino);
+        }
+        if held.opens > 0 || held.lookups > 0 {
+            if all.insert(ino, held).is_none() && all.len() > self.known_max && self.forgets_on_request() {
+                self.crowded.notify_one();
+            }
+        } else {
+            all.remove(&ino);
+            self.take_names(ino);
+            self.inodes.forget(ino);
+        }
+        true
+    }
+
+    pub fn cursor(&self, handle: u64) -> Option<Cursor> {
+        self.cursors.lock().get(&handle).cloned()
+    }
+
+    pub fn set_cursor(&self, handle: u64, cursor: Cursor) {
+        self.cursors.lock().insert(handle, cursor);
+    }
+
+    /// Count the close of a directory.
+    pub fn close_directory(&self, ino: Ino, handle: u64) {
+        self.cursors.lock().remove(&handle);
+        self.close(ino);
+    }
+
+    /// The mount has ended. Release all inodes that the kernel did not release or forget.
+    pub fn close_all(&self) {
+        let held = std::mem::take(&mut *self.held.lock());
+        held.into_iter().filter(|(_, held)| held.is_counted).for_each(|(ino, _)| self.volume.closed(ino));
+    }
+}
+
+/// A counted open that has not been returned to the kernel yet.
+pub struct OpenGuard {
+    handles: Option<Arc<Handles>>,
+    ino: Ino,
+}
+
+impl OpenGuard {
+    /// The handle for the reply. From here on the kernel is responsible for the release.
+    pub fn into_handle(mut self) -> FileHandle {
+        match self.handles.take() {
+            Some(handles) => FileHandle(handles.next.fetch_add(1, Ordering::Relaxed)),
+            None => FileHandle(0),
+        }
+    }
+}
+
+impl Drop for OpenGuard {
+    fn drop(&mut self) {
+        if let Some(handles) = self.handles.take() {
+            handles.close(self.ino);
+        }
+    }
+}
+
+/// A counted lookup whose reply has not been sent yet.
+pub struct LookupGuard {
+    handles: Option<Arc<Handles>>,
+    ino: Ino,
+}
+
+impl LookupGuard {
+    /// The reply is about to be sent. From here on the kernel is responsible for the `forget`.
+    pub fn sent(mut self) {
+        self.handles = None;
+    }
+}
+
+impl Drop for LookupGuard {
+    fn drop(&mut self) {
+        if let Some(handles) = self.handles.take() {
+            handles.forget(self.ino, 1);
+        }
+    }
+}

@@ -1,0 +1,8 @@
+//! What a mount remembers between requests.
+
+pub mod activity;
+pub mod claims;
+pub mod handles;
+pub mod lock_table;
+pub mod overlay;
+pub mod prefetch;

@@ -1,0 +1,261 @@
+//! All disk access of the log: one directory of files.
+//!
+//! The log uses the disk only through [`Disk`] and [`DiskFile`]. [`RealDisk`] is a directory of the host;
+//! [`simulated::SimulatedDisk`] is one in memory that can lose power. The traits promise no more than POSIX: a write
+//! is durable after `sync_data` of its file, a name after `sync_dir`; until then, any part of them may survive a crash.
+//!
+//! Deliberately absent: retries of a failed sync. After the first failure the kernel marks the pages clean, and a second
+//! sync succeeds without writing them. So after an error, the log is not written any more.
+
+pub mod lock;
+pub mod read_only;
+#[cfg(test)]
+pub mod rot;
+pub mod simulated;
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
+use std::ops::Range;
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use rustix::fs::{FallocateFlags, fallocate, fdatasync, statvfs};
+
+use super::error::StorageError;
+
+/// Maximum number of slices in one vectored write (`IOV_MAX`).
+const SLICES_MAX: usize = 1024;
+/// Alignment of offsets, lengths and addresses of direct reads. It suffices for all disks.
+const DIRECT_ALIGN: usize = 4096;
+
+/// A flat directory of files. Names contain no separators.
+pub trait Disk: Send + Sync + 'static {
+    /// Open an existing file for reading and writing.
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
+    /// Create an empty file. An existing file is truncated.
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
+    /// Atomic; replaces `to`.
+    fn rename(&self, from: &str, to: &str) -> io::Result<()>;
+    fn remove(&self, name: &str) -> io::Result<()>;
+    /// All names, sorted.
+    fn list(&self) -> io::Result<Vec<String>>;
+    /// Make creations, renames and removals durable.
+    fn sync_dir(&self) -> io::Result<()>;
+    /// Bytes that are free for new files.
+    fn free_bytes(&self) -> io::Result<u64>;
+    /// The path of a file for messages.
+    fn path_of(&self, name: &str) -> String;
+    /// An error that names the file; `operation` is a verb.
+    fn io_error(&self, operation: &'static str, name: &str, source: io::Error) -> StorageError {
+        StorageError::Io { operation, file: self.path_of(name), source }
+    }
+}
+
+/// An open file. It stays readable after its name is removed.
+pub trait DiskFile: Send + Sync {
+    /// Allocate `0..bytes` and extend the file to this length. Existing content is kept.
+    fn preallocate(&self, bytes: u64) -> io::Result<()>;
+    /// Write all slices, one after the other, from `offset` on.
+    fn write_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()>;
+    /// Fill `buffer` from `offset` on. An error if the file is shorter.
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()>;
+    fn sync_data(&self) -> io::Result<()>;
+    /// Release the blocks of this range, which then reads as zeros.
+    fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()>;
+    /// Like [`read_at`](Self::read_at), but from the disk itself. The content of the page cache does not change.
+    fn read_past_cache(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read_at(offset, buffer)
+    }
+    /// Length in bytes.
+    fn length(&self) -> io::Result<u64>;
+    /// Bytes that the file occupies on the disk.
+    fn allocated(&self) -> io::Result<u64>;
+    /// When the file was last written.
+    fn modified(&self) -> io::Result<SystemTime> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+}
+
+/// A directory of the host.
+pub struct RealDisk {
+    directory: PathBuf,
+}
+
+impl RealDisk {
+    /// Open `directory`. It is created if it is missing, but its parent is not.
+    pub fn open(directory: &Path) -> io::Result<RealDisk> {
+        if !directory.is_dir() {
+            std::fs::create_dir(directory)?;
+            sync_parent(directory)?;
+        }
+        Ok(RealDisk { directory: directory.to_path_buf() })
+    }
+}
+
+fn sync_parent(directory: &Path) -> io::Result<()> {
+    match directory.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
+        _ => File::open(".")?.sync_all(),
+    }
+}
+
+impl Disk for RealDisk {
+    fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        let file = OpenOptions::new().read(true).write(true).open(self.directory.join(name))?;
+        Ok(Arc::new(RealFile(file)))
+    }
+
+    fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        let path = self.directory.join(name);
+        let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
+        Ok(Arc::new(RealFile(file)))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        std::fs::rename(self.directory.join(from), self.directory.join(to))
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        std::fs::remove_file(self.directory.join(name))
+    }
+
+    fn list(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in std::fs::read_dir(&self.directory)? {
+            // The log uses only names that are valid UTF-8.
+            if let Ok(name) = entry?.file_name().into_string() {
+                names.push(name);
+            }
+        }
+        names.sort();
+        Ok(names)
+    }
+
+    fn sync_dir(&self) -> io::Result<()> {
+        File::open(&self.directory)?.sync_all()
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        let disk = statvfs(&self.directory)?;
+        Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+    }
+
+    fn path_of(&self, name: &str) -> String {
+        self.directory.join(name).display().to_string()
+    }
+}
+
+struct RealFile(File);
+
+impl DiskFile for RealFile {
+    fn preallocate(&self, bytes: u64) -> io::Result<()> {
+        match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
+            // File systems without fallocate work too; there, segments grow as they are written.
+            Err(rustix::io::Errno::OPNOTSUPP) if self.0.metadata()?.len() < bytes => self.0.set_len(bytes),
+            Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+            other => Ok(other?),
+        }
+    }
+
+    fn write_at(&self, mut offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        let mut rest = slices;
+        IoSlice::advance_slices(&mut rest, 0);
+        while !rest.is_empty() {
+            let count = rest.len().min(SLICES_MAX);
+            let written = match rustix::io::pwritev(&self.0, &rest[..count], offset) {
+                Err(rustix::io::Errno::INTR) => continue,
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                other => other?,
+            };
+            offset += written as u64;
+            IoSlice::advance_slices(&mut rest, written);
+        }
+        Ok(())
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.0.read_exact_at(buffer, offset)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        Ok(fdatasync(&self.0)?)
+    }
+
+    fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        match fallocate(&self.0, flags, offset, bytes) {
+            Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(offset, bytes),
+            other => Ok(other?),
+        }
+    }
+
+    /// On file systems without direct reads, drops the pages from the cache first.
+    fn read_past_cache(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        match self.read_directly(offset, buffer) {
+            Err(error) if error.raw_os_error() != Some(libc::EIO) => {
+                let pages = whole_pages(offset, buffer.len());
+                let length = NonZeroU64::new(pages.end - pages.start);
+                let _ = rustix::fs::fadvise(&self.0, pages.start, length, rustix::fs::Advice::DontNeed);
+                self.read_at(offset, buffer)
+            }
+            done => done,
+        }
+    }
+
+    fn length(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.len())
+    }
+
+    fn allocated(&self) -> io::Result<u64> {
+        Ok(self.0.metadata()?.blocks() * 512)
+    }
+
+    fn modified(&self) -> io::Result<SystemTime> {
+        self.0.metadata()?.modified()
+    }
+}
+
+fn whole_pages(offset: u64, length: usize) -> Range<u64> {
+    let align = DIRECT_ALIGN as u64;
+    offset - offset % align..(offset + length as u64).next_multiple_of(align)
+}
+
+impl RealFile {
+    /// Uses its own file descriptor, because the log is written through the page cache.
+    fn read_directly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
+        let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path)?;
+        let pages = whole_pages(offset, buffer.len());
+        let (before, length) = ((offset - pages.start) as usize, (pages.end - pages.start) as usize);
+        let mut memory = vec![0; length + DIRECT_ALIGN];
+        let aligned = memory.as_ptr().align_offset(DIRECT_ALIGN);
+        let read = &mut memory[aligned..aligned + length];
+        let mut done = 0;
+        while done < before + buffer.len() {
+            match file.read_at(&mut read[done..], pages.start + done as u64) {
+                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(bytes) => done += bytes,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        buffer.copy_from_slice(&read[before..before + buffer.len()]);
+        Ok(())
+    }
+
+    /// The substitute for a hole where the file system supports none. It frees no space.
+    fn write_zeros(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        let zeros = [0; 64 << 10];
+        let mut done = 0;
+        while done < bytes {
+            let piece = (bytes - done).min(zeros.len() as u64) as usize;
+            self.0.write_all_at(&zeros[..piece], offset + done)?;
+            done += piece as u64;
+        }
+        Ok(())
+    }
+}

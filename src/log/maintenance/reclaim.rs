@@ -1,0 +1,114 @@
+//! Frees the disk space of dead data: removes segments that are no longer needed, and punches holes for dead bodies.
+//!
+//! The work runs in the thread of the caller. It starts with a barrier in the queue of the writer, because a purge or a
+//! truncation that is not durable yet may be undone by a crash, and then the bodies are live again. The lock is held only for
+//! a limited number of bodies at a time.
+//!
+//! Holes are not recorded: if a large body does not verify and reads as zeros, it was reclaimed.
+
+use crate::log::Log;
+use crate::log::error::StorageError;
+use crate::log::memory::queue::{Memory, Shared};
+use crate::log::segment::format::{LARGE_BODY_BYTES, Place};
+use crate::log::space::with_slack;
+
+/// Number of bodies that are checked while the lock is held.
+const STEP_BODIES: usize = 1024;
+
+/// The limits of one reclaim. They are taken with the barrier, and are durable when it has passed.
+struct Cutoff {
+    /// Only bodies of entries below this index may be dead.
+    purged_next: u64,
+    /// Segments below this one hold no entry of the Raft log, and are not written any more.
+    unused_below: u32,
+    /// The active segment. Holes are punched only in older ones.
+    active: u32,
+    dead: Vec<Place>,
+}
+
+impl Log {
+    /// Free the space of everything up to the purge point that is not live: remove whole segments, punch holes for dead bodies,
+    /// and compact segments that are mostly dead. `is_live` must hold for a state at or after the purge point, and for every
+    /// snapshot that is kept. Waits until everything that is queued is durable; appends continue in the meantime. Returns
+    /// whether there is more to compact than one call does.
+    pub fn reclaim(&self, is_live: &dyn Fn(u64) -> bool) -> Result<bool, StorageError> {
+        let _one_at_a_time = self.runner.reclaims.lock();
+        let mut cutoff = None;
+        self.barrier(|memory| cutoff = Some(Cutoff::take(memory)))?;
+        let Some(cutoff) = cutoff else { return Ok(false) };
+        let unused_below = cutoff.unused_below;
+        match self.shared.reclaim(cutoff, is_live) {
+            // Compaction may still free space.
+            Err(error) if error.is_full() => tracing::warn!("cannot free all space: {error}"),
+            done => done?,
+        }
+        let more = self.compact(unused_below)?;
+        self.shared.remove_segments(unused_below)?;
+        Ok(more)
+    }
+}
+
+impl Cutoff {
+    /// Must be called in the same step that queues the barrier.
+    fn take(memory: &mut Memory) -> Cutoff {
+        Cutoff {
+            purged_next: memory.index.purged.map_or(0, |purged| purged.index + 1),
+            unused_below: memory.index.first_segment().unwrap_or(memory.active).min(memory.batch_segment),
+            active: memory.active,
+            dead: std::mem::take(&mut memory.index.dead),
+        }
+    }
+}
+
+impl Shared {
+    /// Free what is not live. Must be called after the barrier.
+    fn reclaim(&self, cutoff: Cutoff, is_live: &dyn Fn(u64) -> bool) -> Result<(), StorageError> {
+        let dropped = self.drop_dead_bodies(&cutoff, is_live);
+        let mut dead = cutoff.dead;
+        dead.extend(dropped);
+        let removed = self.remove_segments(cutoff.unused_below);
+        // Also after an error, because only this call has the list of dead bodies.
+        let punched = self.punch_holes(dead, cutoff.active);
+        removed.and(punched)
+    }
+
+    /// Remove dead bodies from the index and return their places. Bodies that other threads add to `index.dead` in the meantime
+    /// are not included, because the truncation or import that replaced them may not be durable yet.
+    fn drop_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Place> {
+        let (mut from, mut dropped) = (0, Vec::new());
+        loop {
+            let bodies = self.memory.lock().index.bodies(from, cutoff.purged_next, STEP_BODIES);
+            let Some((last, _)) = bodies.last() else { return dropped };
+            from = last + 1;
+            // Called without the lock, because `is_live` may take locks of the caller.
+            let dead: Vec<_> = bodies.into_iter().filter(|(index, _)| !is_live(*index)).collect();
+            let mut memory = self.memory.lock();
+            for (index, body) in dead {
+                if body.place.is_written() && memory.index.body(index) == Some(body) {
+                    dropped.extend(memory.index.take_body(index));
+                }
+            }
+        }
+    }
+
+    /// Punch a hole for each large dead body. Bodies that fail, or that lie in the active segment, are kept for the next call.
+    fn punch_holes(&self, dead: Vec<Place>, active: u32) -> Result<(), StorageError> {
+        let (mut later, mut result) = (Vec::new(), Ok(()));
+        for place in dead {
+            if place.segment >= active || result.is_err() {
+                later.push(place);
+                continue;
+            }
+            let segment = self.memory.lock().segments.get(&place.segment).cloned();
+            if let Some(segment) = segment.filter(|_| place.body >= LARGE_BODY_BYTES) {
+                let punch = || segment.file.punch_hole(place.body_at(), place.body as u64);
+                if let Err(error) = with_slack(&*self.disk, punch) {
+                    later.push(place);
+                    result = Err(segment.io("punch a hole into", error));
+                }
+            }
+        }
+        self.memory.lock().index.dead.extend(later);
+        result
+    }
+}

@@ -1,0 +1,160 @@
+//! Recovery: opens a log, also after a crash, and separates torn writes from corruption.
+//!
+//! All segments but the last were completely durable before the next one got its name. Their Seal records list what they hold,
+//! so recovery does not read their bodies. In the last segment it reads the headers of all records. They also prove up to which
+//! position the segment was durable.
+//!
+//! * After that position, a record that does not verify is a torn write, which was never acknowledged. Recovery cuts it off,
+//!   keeps a copy, and logs a warning.
+//! * Before it, damage is corruption of acknowledged data, and nothing is cut off. Missing entries must be covered by a valid
+//!   metadata snapshot, or other nodes must supply them. In both cases, no vote, truncation or purge may be lost with them, and
+//!   a later entry must show how many are missing. At the end of the log there is no later entry: there, other nodes must have
+//!   committed entries that fill the damaged range exactly.
+//!
+//! Data that the disk cannot read counts as damaged. There is one difference: if the log ends in an unreadable part, nothing is
+//! cut off and the node does not start. That part may have held the last acknowledged records together with the records that
+//! proved them durable, and after a power failure of all nodes no other copy may exist.
+//!
+//! Decision: everything that is not proven durable is written again and synced before the log is used. If a sync failed, the
+//! records are still in the page cache, readable but marked clean. After a restart without a power failure, another sync would
+//! succeed without writing them. Cost: the last batch is written twice.
+//!
+//! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records to
+//! separate crashes from corruption.
+
+mod controls;
+mod cut;
+mod replay;
+mod tail;
+
+pub use replay::FetchEntries;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::disk::Disk;
+use super::error::StorageError;
+use super::memory::index::Index;
+use super::memory::queue::{Job, Memory};
+use super::options::Options;
+use super::segment::format::{RecordedState, Row};
+use super::segment::scan::scan;
+use super::segment::seal::{read_seal, read_trailer, rows_of};
+use super::segment::{Segment, segment_name, segment_sequence};
+use super::snapshots::file::is_snapshot;
+use super::space::is_spare;
+use super::writer::Tail;
+use super::writer::create::create_segment;
+use replay::Replay;
+use tail::open_tail;
+
+/// Open the log on `disk`, or create it.
+pub fn recover(disk: &dyn Disk, options: &Options, fetch: &FetchEntries) -> Result<(Memory, Tail), StorageError> {
+    // The previous process may have ended between a rename and its sync. Files that are used from now on must keep their names.
+    disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", "", e))?;
+    let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
+    remove_unfinished(disk, &names)?;
+    let mut sequences: Vec<u32> = names.iter().filter_map(|name| segment_sequence(name)).collect();
+    sequences.sort_unstable();
+    let (mut memory, tail) = match sequences.split_last() {
+        None => create(disk, options, &names)?,
+        Some((last, sealed)) => reopen(disk, options, sealed, *last, fetch)?,
+    };
+    memory.active_free_bytes = tail.segment.free_bytes(tail.end, tail.rows.len());
+    memory.spares = usable_spares(disk, options)?;
+    Ok((memory, tail))
+}
+
+fn remove_unfinished(disk: &dyn Disk, names: &[String]) -> Result<(), StorageError> {
+    for name in names.iter().filter(|name| name.ends_with(".tmp")) {
+        disk.remove(name).map_err(|e| disk.io_error("remove", name, e))?;
+    }
+    Ok(())
+}
+
+/// The existing spares. Those with another size, or with blocks that are not allocated, are removed.
+fn usable_spares(disk: &dyn Disk, options: &Options) -> Result<Vec<String>, StorageError> {
+    let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
+    let (usable, useless): (Vec<_>, Vec<_>) =
+        names.into_iter().filter(|name| is_spare(name)).partition(|name| is_usable_spare(disk, name, options));
+    for name in &useless {
+        disk.remove(name).map_err(|e| disk.io_error("remove", name, e))?;
+    }
+    Ok(usable)
+}
+
+fn is_usable_spare(disk: &dyn Disk, name: &str, options: &Options) -> bool {
+    let bytes = disk.open(name).and_then(|file| Ok((file.length()?, file.allocated()?)));
+    bytes.is_ok_and(|(length, allocated)| length == options.segment_bytes && allocated >= length)
+}
+
+fn create(disk: &dyn Disk, options: &Options, names: &[String]) -> Result<(Memory, Tail), StorageError> {
+    if let Some(snapshot) = names.iter().find(|name| is_snapshot(name)) {
+        let what = "there is a snapshot, but no segment of the log".into();
+        return Err(StorageError::Damaged { file: disk.path_of(snapshot), offset: 0, index: None, what });
+    }
+    let recorded = RecordedState::default();
+    let (segment, end) = create_segment(disk, options, None, 1, &recorded)?;
+    let memory = Memory::new(Index::default(), BTreeMap::from([(1, segment.clone())]), 1, options);
+    let tail = Tail { segment, end, marked: end, controls: 1, rows: Vec::new(), recorded };
+    Ok((memory, tail))
+}
+
+fn reopen(
+    disk: &dyn Disk,
+    options: &Options,
+    sealed: &[u32],
+    last: u32,
+    fetch: &FetchEntries,
+) -> Result<(Memory, Tail), StorageError> {
+    let mut replay = Replay::default();
+    let mut segments = BTreeMap::new();
+    for sequence in sealed {
+        let segment = open_segment(disk, *sequence)?;
+        let rows = sealed_rows(&segment, &mut replay)?;
+        rows.iter().for_each(|row| segment.bounds.add(row));
+        replay.apply(&rows);
+        segments.insert(*sequence, segment);
+    }
+    let (mut tail, mut fetched) = open_tail(disk, open_segment(disk, last)?, &mut replay, fetch)?;
+    segments.insert(last, tail.segment.clone());
+    fetched.extend(replay.fetch_missing(disk, &tail.recorded, fetch)?);
+    let (index, moved_purge) = replay.into_index(disk, &mut tail.recorded)?;
+    let mut memory = Memory::new(index, segments, last, options);
+    fetched.into_iter().for_each(|entry| memory.repair(entry));
+    memory.vote = tail.recorded.vote.clone();
+    memory.committed = tail.recorded.committed;
+    memory.committed = memory.committed();
+    if let Some(upto) = moved_purge {
+        memory.push(Job::Purge { upto });
+    }
+    Ok((memory, tail))
+}
+
+fn open_segment(disk: &dyn Disk, sequence: u32) -> Result<Arc<Segment>, StorageError> {
+    let name = segment_name(sequence);
+    let file = disk.open(&name).map_err(|e| disk.io_error("open", &name, e))?;
+    let segment = Segment::open(file, disk.path_of(&name))?;
+    match segment.header.sequence == sequence {
+        true => Ok(Arc::new(segment)),
+        false => Err(segment.damaged(0, None, format!("the header is that of segment {}", segment.header.sequence))),
+    }
+}
+
+/// The rows of a sealed segment, from its Seal record. If that is damaged, the rows come from the headers; then the header of the
+/// Seal record or the trailer must show that no record after the last one is missing.
+fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<Row>, StorageError> {
+    if let Some(rows) = read_seal(segment)? {
+        return Ok(rows);
+    }
+    tracing::warn!(
+        file = segment.path,
+        "the Seal record of this segment is damaged; reading the record headers instead"
+    );
+    let scan = scan(segment)?;
+    if !scan.sealed && read_trailer(segment)? != Some(scan.end) {
+        return Err(segment.damaged(scan.end, None, "a record at the end of a sealed segment is not readable"));
+    }
+    replay.note_gaps(segment, &scan, scan.gaps.len())?;
+    Ok(rows_of(&scan))
+}

@@ -1,0 +1,433 @@
+//! The bytes of a segment file. All numbers are little-endian.
+//!
+//! ```text
+//! segment   header 64 │ State record │ records … │ Seal record │ unused … │ trailer 64 (only once sealed)
+//!
+//! header    0  8  "keelseg\0"               record    0  4  "kREC"
+//!           8  4  format version                      4  4  sequence of the segment
+//!          12  4  sequence of the segment             8  1  kind
+//!          16  8  salt                                9  7  zero
+//!          24  8  bytes of the file                  16  8  term  ┐
+//!          32  8  index that is expected next        24  8  node  ├ of an entry or repair; only the index of an import
+//!          40 20  zero                               32  8  index ┘
+//!          60  4  CRC32C of 0..60                    40  4  durable: bytes of this segment synced before this write
+//!                                                    44  4  bytes of the command
+//! trailer   0  8  "keelseal"                         48  4  bytes of the body
+//!           8  4  sequence                           52  4  CRC32C of the command
+//!          12  4  offset of the Seal record          56  4  control records in this segment, this one included
+//!          16 44  zero                               60  4  CRC32C of salt, sequence, offset, 0..60, table
+//!          60  4  CRC32C of salt, 0..60              64 4n  table: CRC32C of each 16 KiB of the body
+//!                                                           command │ zeros │ body │ zeros to 64
+//! ```
+//!
+//! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of 4 KiB,
+//! so that a hole can be punched in its place. As in SQLite's WAL, a random salt makes old records invalid: each new segment
+//! has another one, so neither the previous content of a recycled file nor record bytes that a user stored in a file ever
+//! have a valid checksum.
+//!
+//! Decision: `durable` is a position, not an index. It separates torn writes from corruption for all kinds of records,
+//! also for votes, and also if the damaged header no longer shows its index. With the number of control records, recovery
+//! proves that a damaged range held no vote, truncation or purge.
+
+use crate::limits::BODY_CHECKSUM_BYTES;
+use crate::log::entry::{Body, Entry, EntryId};
+use crate::log::error::StorageError;
+
+/// The segment and snapshot format that this build writes, and the only one that it reads.
+pub const FORMAT: u32 = 2;
+/// Bytes of a segment header, a record header and a trailer.
+pub const HEADER_BYTES: usize = 64;
+/// Records start at multiples of this number of bytes.
+pub const RECORD_ALIGN: u64 = 64;
+/// Bodies of at least this size are aligned, and their space is released when they are dead.
+pub const LARGE_BODY_BYTES: u32 = 64 << 10;
+const LARGE_BODY_ALIGN: u64 = 4 << 10;
+/// Bytes of one row of a Seal record.
+pub const ROW_BYTES: usize = 40;
+/// Largest segment, because offsets have 32 bits.
+pub const SEGMENT_BYTES_MAX: u64 = 1 << 31;
+
+/// Largest index that is accepted. No log reaches it, and arithmetic on smaller indexes does not overflow.
+const INDEX_MAX: u64 = 1 << 62;
+
+const SEGMENT_MAGIC: &[u8; 8] = b"keelseg\0";
+const TRAILER_MAGIC: &[u8; 8] = b"keelseal";
+const RECORD_MAGIC: &[u8; 4] = b"kREC";
+
+/// The kind of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub enum Kind {
+    /// An entry of the Raft log: command and body.
+    Entry = 1,
+    /// The body of an entry, received from a peer outside the Raft log.
+    Import = 2,
+    /// How far the log is known to be committed. Written after a sync, so it also shows how far the log is durable.
+    Mark = 3,
+    Vote = 4,
+    /// Removes the entries above the given one.
+    Truncate = 5,
+    /// Removes the entries up to the given one from the Raft log.
+    Purge = 6,
+    /// The first record of every segment: the current vote, commit, last entry and purge point, so that older segments can be
+    /// removed.
+    State = 7,
+    /// The last record of a full segment: a row for each entry, import, truncation and repair.
+    Seal = 8,
+    /// An intact copy of an entry of the Raft log, received from a peer. It replaces the damaged record of that entry.
+    Repair = 9,
+}
+
+impl Kind {
+    fn from_byte(byte: u8) -> Option<Kind> {
+        use Kind::*;
+        [Entry, Import, Mark, Vote, Truncate, Purge, State, Seal, Repair].into_iter().find(|kind| *kind as u8 == byte)
+    }
+
+    /// Whether the loss of such a record changes more than the entries that are missing.
+    pub fn is_control(self) -> bool {
+        !matches!(self, Kind::Entry | Kind::Import | Kind::Mark | Kind::Repair)
+    }
+}
+
+/// Identifies one use of a segment file, which may be recycled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentHeader {
+    pub sequence: u32,
+    pub salt: u64,
+    pub bytes: u64,
+    pub next_index: u64,
+}
+
+/// Why a file header is not accepted.
+#[derive(Debug, PartialEq, Eq)]
+pub enum HeaderError {
+    Invalid(&'static str),
+    Version(u32),
+}
+
+impl HeaderError {
+    pub fn into_error(self, file: String) -> StorageError {
+        match self {
+            HeaderError::Invalid(what) => StorageError::Damaged { file, offset: 0, index: None, what: what.into() },
+            HeaderError::Version(found) => StorageError::Format { file, found, reads: FORMAT },
+        }
+    }
+}
+
+impl SegmentHeader {
+    pub fn encode(&self) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
+        bytes[..8].copy_from_slice(SEGMENT_MAGIC);
+        put_u32(&mut bytes, 8, FORMAT);
+        put_u32(&mut bytes, 12, self.sequence);
+        put_u64(&mut bytes, 16, self.salt);
+        put_u64(&mut bytes, 24, self.bytes);
+        put_u64(&mut bytes, 32, self.next_index);
+        let crc = crc32c::crc32c(&bytes[..60]);
+        put_u32(&mut bytes, 60, crc);
+        bytes
+    }
+
+    /// Checks the checksum before the version, so that a flipped bit is reported as damage and not as another version.
+    pub fn decode(bytes: &[u8; HEADER_BYTES]) -> Result<SegmentHeader, HeaderError> {
+        if &bytes[..8] != SEGMENT_MAGIC {
+            return Err(HeaderError::Invalid("not a segment of keelfs"));
+        }
+        if get_u32(bytes, 60) != crc32c::crc32c(&bytes[..60]) {
+            return Err(HeaderError::Invalid("checksum mismatch in the segment header"));
+        }
+        match get_u32(bytes, 8) {
+            FORMAT => {}
+            found => return Err(HeaderError::Version(found)),
+        }
+        let header = SegmentHeader {
+            sequence: get_u32(bytes, 12),
+            salt: get_u64(bytes, 16),
+            bytes: get_u64(bytes, 24),
+            next_index: get_u64(bytes, 32),
+        };
+        match header.bytes {
+            bytes if bytes > SEGMENT_BYTES_MAX => Err(HeaderError::Invalid("invalid segment size")),
+            _ => Ok(header),
+        }
+    }
+
+    pub fn trailer(&self, seal_offset: u32) -> [u8; HEADER_BYTES] {
+        let mut bytes = [0; HEADER_BYTES];
+        bytes[..8].copy_from_slice(TRAILER_MAGIC);
+        put_u32(&mut bytes, 8, self.sequence);
+        put_u32(&mut bytes, 12, seal_offset);
+        let crc = self.trailer_crc(&bytes);
+        put_u32(&mut bytes, 60, crc);
+        bytes
+    }
+
+    /// The offset of the Seal record, if these bytes are a valid trailer of this segment.
+    pub fn read_trailer(&self, bytes: &[u8; HEADER_BYTES]) -> Option<u32> {
+        let is_valid = &bytes[..8] == TRAILER_MAGIC && get_u32(bytes, 60) == self.trailer_crc(bytes);
+        is_valid.then(|| get_u32(bytes, 12))
+    }
+
+    fn trailer_crc(&self, bytes: &[u8; HEADER_BYTES]) -> u32 {
+        crc32c::crc32c_append(crc32c::crc32c(&self.salt.to_le_bytes()), &bytes[..60])
+    }
+}
+
+/// Position of a record and the lengths of its parts. `segment` is 0 until the record is written.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Place {
+    pub segment: u32,
+    pub offset: u32,
+    pub command: u32,
+    pub body: u32,
+}
+
+impl Place {
+    /// The place of an entry that is not written yet.
+    pub fn unwritten(entry: &Entry) -> Place {
+        let body = match &entry.body {
+            Body::Bytes(body) => body.len() as u32,
+            Body::Absent(length) => *length,
+        };
+        Place { command: entry.command.len() as u32, body, ..Place::default() }
+    }
+
+    pub fn is_written(&self) -> bool {
+        self.segment != 0
+    }
+
+    /// Bytes of header and table.
+    pub fn head_bytes(&self) -> usize {
+        HEADER_BYTES + table_bytes(self.body)
+    }
+
+    pub fn command_at(&self) -> u64 {
+        self.offset as u64 + self.head_bytes() as u64
+    }
+
+    pub fn body_at(&self) -> u64 {
+        let end = self.command_at() + self.command as u64;
+        match self.body >= LARGE_BODY_BYTES {
+            true => end.next_multiple_of(LARGE_BODY_ALIGN),
+            false => end,
+        }
+    }
+
+    /// Where the next record starts.
+    pub fn end(&self) -> u64 {
+        (self.body_at() + self.body as u64).next_multiple_of(RECORD_ALIGN)
+    }
+}
+
+/// Bytes of the checksum table for a body of this length.
+pub fn table_bytes(body: u32) -> usize {
+    4 * (body as usize).div_ceil(BODY_CHECKSUM_BYTES)
+}
+
+/// A record header without its checksums.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordHeader {
+    pub kind: Kind,
+    pub id: EntryId,
+    pub durable: u32,
+    pub controls: u32,
+    pub command: u32,
+    pub body: u32,
+    pub command_crc: u32,
+}
+
+/// The id in the header of a record that has none.
+pub const NO_ID: EntryId = EntryId { term: 0, node: 0, index: 0 };
+
+/// Append the header and checksum table of a record at `offset` to `out`.
+pub fn encode_record(segment: &SegmentHeader, offset: u32, record: &RecordHeader, body: &[u8], out: &mut Vec<u8>) {
+    let start = out.len();
+    out.resize(start + HEADER_BYTES, 0);
+    for block in body.chunks(BODY_CHECKSUM_BYTES) {
+        out.extend_from_slice(&crc32c::crc32c(block).to_le_bytes());
+    }
+    let head = &mut out[start..];
+    head[..4].copy_from_slice(RECORD_MAGIC);
+    put_u32(head, 4, segment.sequence);
+    head[8] = record.kind as u8;
+    put_u64(head, 16, record.id.term);
+    put_u64(head, 24, record.id.node);
+    put_u64(head, 32, record.id.index);
+    put_u32(head, 40, record.durable);
+    put_u32(head, 44, record.command);
+    put_u32(head, 48, record.body);
+    put_u32(head, 52, record.command_crc);
+    put_u32(head, 56, record.controls);
+    let crc = record_crc(segment, offset, head);
+    put_u32(head, 60, crc);
+}
+
+fn record_crc(segment: &SegmentHeader, offset: u32, head: &[u8]) -> u32 {
+    let mut seed = [0; 16];
+    put_u64(&mut seed, 0, segment.salt);
+    put_u32(&mut seed, 8, segment.sequence);
+    put_u32(&mut seed, 12, offset);
+    let crc = crc32c::crc32c_append(crc32c::crc32c(&seed), &head[..60]);
+    crc32c::crc32c_append(crc, &head[HEADER_BYTES..])
+}
+
+/// Whether magic and segment number are those of a record of this segment. Verifies no checksum.
+pub fn has_record_magic(segment: &SegmentHeader, head: &[u8]) -> bool {
+    head.len() >= HEADER_BYTES && &head[..4] == RECORD_MAGIC && get_u32(head, 4) == segment.sequence
+}
+
+/// The position of the record with this header of 64 bytes, if it fits in the segment. Verifies no checksum.
+pub fn record_extent(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<Place> {
+    if !has_record_magic(segment, head) {
+        return None;
+    }
+    let place = Place { segment: segment.sequence, offset, command: get_u32(head, 44), body: get_u32(head, 48) };
+    (place.end() <= segment.bytes).then_some(place)
+}
+
+/// Verify and decode a record header with its checksum table; `head` holds exactly these two.
+pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<RecordHeader> {
+    let place = record_extent(segment, offset, head)?;
+    if head.len() != place.head_bytes() || get_u32(head, 60) != record_crc(segment, offset, head) {
+        return None;
+    }
+    let kind = Kind::from_byte(head[8])?;
+    Some(RecordHeader {
+        kind,
+        id: checked_id(kind, EntryId { term: get_u64(head, 16), node: get_u64(head, 24), index: get_u64(head, 32) })?,
+        durable: get_u32(head, 40),
+        controls: get_u32(head, 56),
+        command: place.command,
+        body: place.body,
+        command_crc: get_u32(head, 52),
+    })
+}
+
+/// The id, unless no writer could have written it.
+fn checked_id(kind: Kind, id: EntryId) -> Option<EntryId> {
+    let keeps_nothing = kind == Kind::Truncate && id.index == u64::MAX;
+    (id.index <= INDEX_MAX || keeps_nothing).then_some(id)
+}
+
+/// The first block that does not match the checksum table. `blocks` holds 16 KiB blocks of a body, from block `first` on.
+pub fn corrupt_block(head: &[u8], first: usize, blocks: &[u8]) -> Option<usize> {
+    let table = &head[HEADER_BYTES..];
+    (blocks.chunks(BODY_CHECKSUM_BYTES).enumerate())
+        .map(|(i, block)| (first + i, block))
+        .find(|(i, block)| table.get(4 * i..4 * i + 4).is_none_or(|crc| crc != crc32c::crc32c(block).to_le_bytes()))
+        .map(|(i, _)| i)
+}
+
+/// One row of a Seal record: 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command │ 32 4 body │ 36 1 kind │ 37 3 zero.
+/// The id of a truncation is the last entry that it keeps, with index `u64::MAX` if it keeps none.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Row {
+    pub kind: Kind,
+    pub id: EntryId,
+    pub place: Place,
+}
+
+impl Row {
+    pub fn encode(&self, out: &mut Vec<u8>) {
+        let mut bytes = [0; ROW_BYTES];
+        put_u64(&mut bytes, 0, self.id.index);
+        put_u64(&mut bytes, 8, self.id.term);
+        put_u64(&mut bytes, 16, self.id.node);
+        put_u32(&mut bytes, 24, self.place.offset);
+        put_u32(&mut bytes, 28, self.place.command);
+        put_u32(&mut bytes, 32, self.place.body);
+        bytes[36] = self.kind as u8;
+        out.extend_from_slice(&bytes);
+    }
+
+    pub fn decode(segment: &SegmentHeader, bytes: &[u8]) -> Option<Row> {
+        if bytes.len() != ROW_BYTES {
+            return None;
+        }
+        let place = Place {
+            segment: segment.sequence,
+            offset: get_u32(bytes, 24),
+            command: get_u32(bytes, 28),
+            body: get_u32(bytes, 32),
+        };
+        let id = EntryId { index: get_u64(bytes, 0), term: get_u64(bytes, 8), node: get_u64(bytes, 16) };
+        (place.end() <= segment.bytes).then_some(())?;
+        let kind = Kind::from_byte(bytes[36])?;
+        Some(Row { kind, id: checked_id(kind, id)?, place })
+    }
+}
+
+/// The state that the first record of every segment repeats. Encoded as three optional ids (1 + 24 bytes each), a byte that
+/// is 1 if there is a vote, and the vote.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RecordedState {
+    pub purged: Option<EntryId>,
+    pub committed: Option<EntryId>,
+    pub last: Option<EntryId>,
+    pub vote: Option<bytes::Bytes>,
+}
+
+/// Bytes of an optional id.
+pub const ID_BYTES: usize = 25;
+
+impl RecordedState {
+    pub fn encode(&self) -> Vec<u8> {
+        let mut out = Vec::with_capacity(4 * ID_BYTES);
+        for id in [self.purged, self.committed, self.last] {
+            out.extend_from_slice(&encode_id(id));
+        }
+        out.push(self.vote.is_some() as u8);
+        out.extend_from_slice(self.vote.as_deref().unwrap_or_default());
+        out
+    }
+
+    pub fn decode(bytes: &[u8]) -> Option<RecordedState> {
+        let (has_vote, vote) = bytes.get(3 * ID_BYTES..)?.split_first()?;
+        Some(RecordedState {
+            purged: decode_id(&bytes[..ID_BYTES])?,
+            committed: decode_id(&bytes[ID_BYTES..2 * ID_BYTES])?,
+            last: decode_id(&bytes[2 * ID_BYTES..3 * ID_BYTES])?,
+            vote: (*has_vote == 1).then(|| bytes::Bytes::copy_from_slice(vote)),
+        })
+    }
+}
+
+pub fn encode_id(id: Option<EntryId>) -> [u8; ID_BYTES] {
+    let mut bytes = [0; ID_BYTES];
+    if let Some(id) = id {
+        bytes[0] = 1;
+        put_u64(&mut bytes, 1, id.term);
+        put_u64(&mut bytes, 9, id.node);
+        put_u64(&mut bytes, 17, id.index);
+    }
+    bytes
+}
+
+/// `None` if these bytes are not a valid optional id.
+pub fn decode_id(bytes: &[u8]) -> Option<Option<EntryId>> {
+    match (bytes.len(), bytes.first()?) {
+        (ID_BYTES, 0) => Some(None),
+        (ID_BYTES, 1) => {
+            let id = EntryId { term: get_u64(bytes, 1), node: get_u64(bytes, 9), index: get_u64(bytes, 17) };
+            checked_id(Kind::Entry, id).map(Some)
+        }
+        _ => None,
+    }
+}
+
+pub fn put_u32(bytes: &mut [u8], at: usize, value: u32) {
+    bytes[at..at + 4].copy_from_slice(&value.to_le_bytes());
+}
+
+pub fn put_u64(bytes: &mut [u8], at: usize, value: u64) {
+    bytes[at..at + 8].copy_from_slice(&value.to_le_bytes());
+}
+
+pub fn get_u32(bytes: &[u8], at: usize) -> u32 {
+    u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+}
+
+pub fn get_u64(bytes: &[u8], at: usize) -> u64 {
+    get_u32(bytes, at) as u64 | (get_u32(bytes, at + 4) as u64) << 32
+}

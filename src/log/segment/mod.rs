@@ -1,0 +1,343 @@
+//! One segment file, and verified reads of its records.
+
+pub mod format;
+pub mod scan;
+pub mod seal;
+pub mod staged;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bytes::Bytes;
+
+use super::disk::DiskFile;
+use super::entry::EntryId;
+use super::error::StorageError;
+use crate::limits::BODY_CHECKSUM_BYTES;
+use format::{
+    HEADER_BYTES, Kind, LARGE_BODY_BYTES, Place, ROW_BYTES, RecordHeader, Row, SegmentHeader, corrupt_block,
+    decode_record,
+};
+
+/// Unreadable parts of a file are located in pieces of this size and alignment, the smallest unit that the kernel reads.
+pub const PIECE_BYTES: u64 = 4 << 10;
+/// Bytes that a scrub reads at a time.
+const AHEAD_BYTES: u64 = 256 << 10;
+
+/// Name of the segment with this sequence.
+pub fn segment_name(sequence: u32) -> String {
+    format!("{sequence:016}.seg")
+}
+
+/// The sequence number in the name of a segment; `None` for other files.
+pub fn segment_sequence(name: &str) -> Option<u32> {
+    let digits = name.strip_suffix(".seg")?;
+    let sequence = digits.parse().ok()?;
+    (segment_name(sequence) == name).then_some(sequence)
+}
+
+/// Whether the disk has lost the data, as opposed to another error of the read.
+fn is_unreadable(error: &std::io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EIO)
+}
+
+/// An open segment. Readers share it, so they can still read a segment that was removed.
+pub struct Segment {
+    pub header: SegmentHeader,
+    pub file: Arc<dyn DiskFile>,
+    /// For messages.
+    pub path: String,
+    pub bounds: IndexBounds,
+}
+
+/// The read-ahead buffer of a scrub. Most records are small, and a direct read for each would load the disk too much.
+#[derive(Default)]
+pub struct ReadAhead {
+    segment: u32,
+    from: u64,
+    bytes: Vec<u8>,
+}
+
+impl ReadAhead {
+    /// Bytes `from..to` of a segment. `None` if the disk cannot read them together with the bytes that are read ahead.
+    fn get(&mut self, segment: &Segment, from: u64, to: u64) -> Option<&[u8]> {
+        let is_here =
+            self.segment == segment.header.sequence && self.from <= from && to <= self.from + self.bytes.len() as u64;
+        if !is_here {
+            let end = to.max(from + AHEAD_BYTES).min(segment.header.bytes);
+            self.segment = 0;
+            self.bytes.resize(end.checked_sub(from)? as usize, 0);
+            segment.file.read_past_cache(from, &mut self.bytes).ok()?;
+            (self.segment, self.from) = (segment.header.sequence, from);
+        }
+        self.bytes.get((from - self.from) as usize..(to - self.from) as usize)
+    }
+}
+
+/// Which indexes the entries and truncations of a segment concern. A segment is removed only after the older segments whose
+/// entries it truncates.
+pub struct IndexBounds {
+    /// One more than the highest index of an entry.
+    entries_end: AtomicU64,
+    /// The lowest truncated index; `u64::MAX` without a truncation.
+    truncated_from: AtomicU64,
+}
+
+impl Default for IndexBounds {
+    fn default() -> IndexBounds {
+        IndexBounds { entries_end: AtomicU64::new(0), truncated_from: AtomicU64::new(u64::MAX) }
+    }
+}
+
+impl IndexBounds {
+    pub fn add(&self, row: &Row) {
+        let next = row.id.index.wrapping_add(1);
+        match row.kind {
+            Kind::Truncate => self.truncated_from.fetch_min(next, Ordering::Relaxed),
+            Kind::Entry | Kind::Repair => self.entries_end.fetch_max(next, Ordering::Relaxed),
+            _ => return,
+        };
+    }
+
+    pub fn entries_end(&self) -> u64 {
+        self.entries_end.load(Ordering::Relaxed)
+    }
+
+    pub fn truncates(&self) -> bool {
+        self.truncates_below(u64::MAX)
+    }
+
+    /// Whether it truncates entries of older segments, whose indexes are all below `older_end`.
+    pub fn truncates_below(&self, older_end: u64) -> bool {
+        self.truncated_from.load(Ordering::Relaxed) < older_end
+    }
+}
+
+impl Segment {
+    pub fn damaged(&self, offset: u64, index: Option<u64>, what: impl Into<String>) -> StorageError {
+        StorageError::Damaged { file: self.path.clone(), offset, index, what: what.into() }
+    }
+
+    pub fn io(&self, operation: &'static str, source: std::io::Error) -> StorageError {
+        StorageError::Io { operation, file: self.path.clone(), source }
+    }
+
+    /// Bytes that are free for records after `end`, with space for the trailer and a Seal record with `rows` rows.
+    pub fn free_bytes(&self, end: u64, rows: usize) -> u64 {
+        self.header.bytes.saturating_sub(end + (rows * ROW_BYTES + 3 * HEADER_BYTES) as u64)
+    }
+
+    /// Bytes `from..to` of the file.
+    pub fn read(&self, from: u64, to: u64) -> Result<Vec<u8>, StorageError> {
+        let mut buffer = vec![0; (to - from) as usize];
+        self.file.read_at(from, &mut buffer).map_err(|e| self.io("read", e))?;
+        Ok(buffer)
+    }
+
+    /// Like [`read`](Self::read), for a record of this index: a part that the disk cannot read is reported as damage.
+    fn read_record_bytes(&self, index: u64, from: u64, to: u64) -> Result<Vec<u8>, StorageError> {
+        self.read(from, to).map_err(|error| self.or_damaged(index, from, error))
+    }
+
+    fn or_damaged(&self, index: u64, from: u64, error: StorageError) -> StorageError {
+        match error {
+            StorageError::Io { source, .. } if is_unreadable(&source) => {
+                self.damaged(from, Some(index), format!("unreadable: {source}"))
+            }
+            other => other,
+        }
+    }
+
+    /// Like [`read`](Self::read), with zeros for the pieces that the disk cannot read. Their offsets are added to `unreadable`.
+    pub fn read_around(&self, from: u64, to: u64, unreadable: &mut BTreeSet<u64>) -> Result<Vec<u8>, StorageError> {
+        match self.read(from, to) {
+            Err(StorageError::Io { source, .. }) if is_unreadable(&source) => {}
+            other => return other,
+        }
+        let mut buffer = vec![0; (to - from) as usize];
+        let mut at = from;
+        while at < to {
+            let piece = at - at % PIECE_BYTES;
+            let next = (piece + PIECE_BYTES).min(to);
+            let bytes = &mut buffer[(at - from) as usize..(next - from) as usize];
+            match self.file.read_at(at, bytes) {
+                Err(error) if is_unreadable(&error) => {
+                    bytes.fill(0);
+                    unreadable.insert(piece);
+                }
+                other => other.map_err(|e| self.io("read", e))?,
+            }
+            at = next;
+        }
+        Ok(buffer)
+    }
+
+    /// The command of the record at `place`, and its body if `with_body` is set (else empty). Verifies both, and that the record
+    /// has this kind and id.
+    pub fn read_record(
+        &self,
+        place: &Place,
+        kind: Kind,
+        id: EntryId,
+        with_body: bool,
+    ) -> Result<(Bytes, Bytes), StorageError> {
+        let to =
+            if with_body { place.body_at() + place.body as u64 } else { place.command_at() + place.command as u64 };
+        let buffer = Bytes::from(self.read_record_bytes(id.index, place.offset as u64, to)?);
+        let head = &buffer[..place.head_bytes()];
+        let header = self.check_head(place, head, kind, id.index)?;
+        if kind == Kind::Entry && header.id != id {
+            return Err(self.damaged(place.offset as u64, Some(id.index), "record of another entry"));
+        }
+        let command = buffer.slice(place.head_bytes()..place.head_bytes() + place.command as usize);
+        if crc32c::crc32c(&command) != header.command_crc {
+            return Err(self.damaged(place.command_at(), Some(id.index), "checksum mismatch in the command"));
+        }
+        if !with_body {
+            return Ok((command, Bytes::new()));
+        }
+        let body = buffer.slice((place.body_at() - place.offset as u64) as usize..);
+        self.check_blocks(place, head, 0, &body, id.index)?;
+        Ok((command, body))
+    }
+
+    /// Bytes `from..to` of the body of the record at `place`, verified.
+    pub fn read_body(&self, place: &Place, kind: Kind, index: u64, from: u32, to: u32) -> Result<Bytes, StorageError> {
+        let (first, last) = (from as usize / BODY_CHECKSUM_BYTES, (to as usize).div_ceil(BODY_CHECKSUM_BYTES));
+        let start = first * BODY_CHECKSUM_BYTES;
+        let stop = (last * BODY_CHECKSUM_BYTES).min(place.body as usize);
+        let (head, blocks) = match place.body < LARGE_BODY_BYTES {
+            true => self.read_small_body(place, index, start, stop)?,
+            false => self.read_large_body(place, index, start, stop)?,
+        };
+        self.check_head(place, &head, kind, index)?;
+        self.check_blocks(place, &head, first, &blocks, index)?;
+        Ok(blocks.slice(from as usize - start..to as usize - start))
+    }
+
+    /// The head and a part of a small body, with one read.
+    fn read_small_body(
+        &self,
+        place: &Place,
+        index: u64,
+        start: usize,
+        stop: usize,
+    ) -> Result<(Bytes, Bytes), StorageError> {
+        let body = (place.body_at() - place.offset as u64) as usize;
+        let buffer = Bytes::from(self.read_record_bytes(index, place.offset as u64, place.body_at() + stop as u64)?);
+        Ok((buffer.slice(..place.head_bytes()), buffer.slice(body + start..body + stop)))
+    }
+
+    fn read_large_body(
+        &self,
+        place: &Place,
+        index: u64,
+        start: usize,
+        stop: usize,
+    ) -> Result<(Bytes, Bytes), StorageError> {
+        let head = self.read_record_bytes(index, place.offset as u64, place.command_at())?;
+        let blocks = self.read_record_bytes(index, place.body_at() + start as u64, place.body_at() + stop as u64)?;
+        Ok((head.into(), blocks.into()))
+    }
+
+    /// Header and checksum table of the record at `place`, verified.
+    pub fn read_head(&self, place: &Place, kind: Kind, index: u64) -> Result<Vec<u8>, StorageError> {
+        let head = self.read_record_bytes(index, place.offset as u64, place.command_at())?;
+        self.check_head(place, &head, kind, index)?;
+        Ok(head)
+    }
+
+    fn check_head(&self, place: &Place, head: &[u8], kind: Kind, index: u64) -> Result<RecordHeader, StorageError> {
+        let header = decode_record(&self.header, place.offset, head)
+            .ok_or_else(|| self.damaged(place.offset as u64, Some(index), "checksum mismatch in the record header"))?;
+        let kind_fits = header.kind == kind || (header.kind == Kind::Repair && kind == Kind::Entry);
+        let matches =
+            kind_fits && header.id.index == index && (header.command, header.body) == (place.command, place.body);
+        match matches {
+            true => Ok(header),
+            false => Err(self.damaged(place.offset as u64, Some(index), "record of another entry")),
+        }
+    }
+
+    fn check_blocks(
+        &self,
+        place: &Place,
+        head: &[u8],
+        first: usize,
+        blocks: &[u8],
+        index: u64,
+    ) -> Result<(), StorageError> {
+        match corrupt_block(head, first, blocks) {
+            None => Ok(()),
+            Some(block) => {
+                let offset = place.body_at() + (block * BODY_CHECKSUM_BYTES) as u64;
+                Err(self.damaged(offset, Some(index), "checksum mismatch in the body"))
+            }
+        }
+    }
+
+    /// Read the whole record from the disk, bypassing the page cache, and verify all its checksums. The read-ahead buffer may be
+    /// older than the record, so damage is reported only if a second read finds it too.
+    pub fn verify(&self, place: &Place, kind: Kind, index: u64, ahead: &mut ReadAhead) -> Result<(), StorageError> {
+        let (from, to) = (place.offset as u64, place.body_at() + place.body as u64);
+        if let Some(record) = ahead.get(self, from, to)
+            && self.check_record(place, kind, index, record).is_ok()
+        {
+            return Ok(());
+        }
+        let mut record = vec![0; (to - from) as usize];
+        let read = self.file.read_past_cache(from, &mut record).map_err(|e| self.io("read", e));
+        read.map_err(|error| self.or_damaged(index, from, error))?;
+        self.check_record(place, kind, index, &record)
+    }
+
+    fn check_record(&self, place: &Place, kind: Kind, index: u64, buffer: &[u8]) -> Result<(), StorageError> {
+        let head = &buffer[..place.head_bytes()];
+        let header = self.check_head(place, head, kind, index)?;
+        let command = &buffer[place.head_bytes()..place.head_bytes() + place.command as usize];
+        if crc32c::crc32c(command) != header.command_crc {
+            return Err(self.damaged(place.command_at(), Some(index), "checksum mismatch in the command"));
+        }
+        self.check_blocks(place, head, 0, &buffer[(place.body_at() - place.offset as u64) as usize..], index)
+    }
+
+    /// The checksum of the command according to the head of the record at `place`.
+    pub fn command_crc(&self, place: &Place, head: &[u8]) -> Option<u32> {
+        decode_record(&self.header, place.offset, head).map(|header| header.command_crc)
+    }
+
+    /// Whether the whole body reads as zeros, because a hole was punched in its place.
+    pub fn is_hole(&self, place: &Place) -> bool {
+        let mut at = place.body_at();
+        let end = at + place.body as u64;
+        while at < end {
+            let next = (at + (256 << 10)).min(end);
+            match self.read(at, next) {
+                Ok(bytes) if bytes.iter().all(|b| *b == 0) => at = next,
+                _ => return false,
+            }
+        }
+        true
+    }
+
+    /// Open a segment file and decode its header.
+    pub fn open(file: Arc<dyn DiskFile>, path: String) -> Result<Segment, StorageError> {
+        let io = |operation, source| StorageError::Io { operation, file: path.clone(), source };
+        let damaged = |offset, what: String| StorageError::Damaged { file: path.clone(), offset, index: None, what };
+        let length = file.length().map_err(|e| io("stat", e))?;
+        if length < HEADER_BYTES as u64 {
+            return Err(damaged(length, "the file is truncated".into()));
+        }
+        let mut bytes = [0; HEADER_BYTES];
+        file.read_at(0, &mut bytes).map_err(|source| match is_unreadable(&source) {
+            true => damaged(0, format!("unreadable: {source}")),
+            false => io("read", source),
+        })?;
+        let header = SegmentHeader::decode(&bytes).map_err(|error| error.into_error(path.clone()))?;
+        if length < header.bytes {
+            return Err(damaged(length, "the file is truncated".into()));
+        }
+        Ok(Segment { header, file, path, bounds: IndexBounds::default() })
+    }
+}

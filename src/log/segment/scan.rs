@@ -1,0 +1,169 @@
+//! Finds the records of a segment by their headers, also behind damage.
+
+use std::collections::BTreeSet;
+
+use super::format::{
+    HEADER_BYTES, Kind, Place, RECORD_ALIGN, RecordHeader, corrupt_block, decode_record, has_record_magic,
+    record_extent,
+};
+use super::{PIECE_BYTES, Segment};
+use crate::log::error::StorageError;
+
+/// Headers are read in pieces of this size.
+const WINDOW_BYTES: u64 = 128 << 10;
+
+/// A record with an intact header. Its command and body are not verified.
+#[derive(Clone, Copy, Debug)]
+pub struct Record {
+    pub header: RecordHeader,
+    pub place: Place,
+}
+
+/// A damaged range that a valid record follows.
+#[derive(Clone, Copy, Debug)]
+pub struct Gap {
+    pub at: u64,
+    /// Number of scanned records before the gap.
+    pub records_before: usize,
+    /// Number of control records up to the end of the gap, according to the record that follows.
+    pub controls_before_next: u32,
+}
+
+/// The content of a segment.
+#[derive(Default)]
+pub struct Scan {
+    pub records: Vec<Record>,
+    pub gaps: Vec<Gap>,
+    /// End of the last record, or the offset of the Seal record if there is one.
+    pub end: u64,
+    pub sealed: bool,
+    /// The bytes at `end` begin like a record of this segment, but are none.
+    pub torn: bool,
+    /// End of the last record, valid or torn.
+    pub used_end: u64,
+    /// The largest synced position in a record header.
+    pub durable: u64,
+    /// Pieces that the disk cannot read. They count as damaged.
+    pub unreadable: BTreeSet<u64>,
+}
+
+impl Scan {
+    /// Whether the disk cannot read this position.
+    pub fn is_unreadable(&self, at: u64) -> bool {
+        self.unreadable.contains(&(at - at % PIECE_BYTES))
+    }
+}
+
+/// Find all records of a segment, and the unreadable pieces in the part that was scanned. Without a Seal, that includes
+/// everything after the last record. Reads bodies only to search for the next record after damage.
+pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
+    let mut window = Window::new(segment);
+    let start = HEADER_BYTES as u64;
+    let mut scan = Scan { end: start, used_end: start, ..Scan::default() };
+    while let Some(record) = next_record(&mut window, &mut scan)? {
+        scan.used_end = record.place.end();
+        scan.durable = scan.durable.max(record.header.durable as u64);
+        if record.header.kind == Kind::Seal {
+            scan.end = record.place.offset as u64;
+            scan.sealed = true;
+            break;
+        }
+        scan.end = record.place.end();
+        scan.records.push(record);
+    }
+    if !scan.sealed
+        && let Some(head) = window.get(scan.end, HEADER_BYTES as u64)?
+    {
+        scan.torn = has_record_magic(&segment.header, head);
+        let torn_end = record_extent(&segment.header, scan.end as u32, head).map_or(0, |place| place.end());
+        scan.used_end = scan.used_end.max(torn_end);
+    }
+    scan.unreadable = window.unreadable;
+    Ok(scan)
+}
+
+/// The record at the end of the scan. If it is damaged, adds a gap and returns the next valid record, if there is one.
+fn next_record(window: &mut Window<'_>, scan: &mut Scan) -> Result<Option<Record>, StorageError> {
+    if let Some(record) = window.record(scan.end)? {
+        return Ok(Some(record));
+    }
+    let Some(next) = window.search(scan.end + RECORD_ALIGN)? else { return Ok(None) };
+    let controls_before_next = next.header.controls.saturating_sub(next.header.kind.is_control() as u32);
+    scan.gaps.push(Gap { at: scan.end, records_before: scan.records.len(), controls_before_next });
+    Ok(Some(next))
+}
+
+/// The record at `offset`, if its header is intact.
+pub fn record_at(segment: &Segment, offset: u64) -> Result<Option<Record>, StorageError> {
+    Window::new(segment).record(offset)
+}
+
+/// The part of a segment that was read last.
+struct Window<'a> {
+    segment: &'a Segment,
+    from: u64,
+    bytes: Vec<u8>,
+    unreadable: BTreeSet<u64>,
+}
+
+impl<'a> Window<'a> {
+    fn new(segment: &'a Segment) -> Window<'a> {
+        Window { segment, from: 0, bytes: Vec::new(), unreadable: BTreeSet::new() }
+    }
+
+    /// Bytes of the segment; `None` if they are not all within it.
+    fn get(&mut self, offset: u64, bytes: u64) -> Result<Option<&[u8]>, StorageError> {
+        if offset + bytes > self.segment.header.bytes {
+            return Ok(None);
+        }
+        if offset < self.from || offset + bytes > self.from + self.bytes.len() as u64 {
+            let to = (offset + bytes.max(WINDOW_BYTES)).min(self.segment.header.bytes);
+            self.bytes = self.segment.read_around(offset, to, &mut self.unreadable)?;
+            self.from = offset;
+        }
+        let start = (offset - self.from) as usize;
+        Ok(Some(&self.bytes[start..start + bytes as usize]))
+    }
+
+    fn record(&mut self, offset: u64) -> Result<Option<Record>, StorageError> {
+        let segment = &self.segment.header;
+        let Some(head) = self.get(offset, HEADER_BYTES as u64)? else { return Ok(None) };
+        let Some(place) = record_extent(segment, offset as u32, head) else { return Ok(None) };
+        let Some(head) = self.get(offset, place.head_bytes() as u64)? else { return Ok(None) };
+        Ok(decode_record(segment, offset as u32, head).map(|header| Record { header, place }))
+    }
+
+    fn search(&mut self, from: u64) -> Result<Option<Record>, StorageError> {
+        let mut offset = from;
+        while offset + RECORD_ALIGN <= self.segment.header.bytes {
+            if let Some(record) = self.record(offset)? {
+                return Ok(Some(record));
+            }
+            offset += RECORD_ALIGN;
+        }
+        Ok(None)
+    }
+}
+
+/// The error for a gap, with the index of the first missing entry if this segment shows it.
+pub fn gap_damage(segment: &Segment, scan: &Scan, gap: &Gap) -> StorageError {
+    let before = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == Kind::Entry);
+    segment.damaged(gap.at, before.map(|record| record.header.id.index + 1), "checksum mismatch in a record header")
+}
+
+/// Whether the command and the body of a record are intact.
+pub fn is_intact(segment: &Segment, record: &Record) -> Result<bool, StorageError> {
+    let (place, mut unreadable) = (&record.place, BTreeSet::new());
+    let head = segment.read_around(place.offset as u64, place.command_at(), &mut unreadable)?;
+    let body = segment.read_around(place.body_at(), place.body_at() + place.body as u64, &mut unreadable)?;
+    let is_body_intact = unreadable.is_empty() && corrupt_block(&head, 0, &body).is_none();
+    Ok(is_body_intact && command(segment, record)?.is_some())
+}
+
+/// The command of a record; `None` if it is damaged.
+pub fn command(segment: &Segment, record: &Record) -> Result<Option<Vec<u8>>, StorageError> {
+    let (from, mut unreadable) = (record.place.command_at(), BTreeSet::new());
+    let command = segment.read_around(from, from + record.place.command as u64, &mut unreadable)?;
+    let is_intact = unreadable.is_empty() && crc32c::crc32c(&command) == record.header.command_crc;
+    Ok(is_intact.then_some(command))
+}

@@ -1,0 +1,408 @@
+//! The files of metadata snapshots.
+//!
+//! ```text
+//! header 64:  0 8 "keelsnap" │ 8 4 format version │ 12 4 zero │ 16 8 term │ 24 8 node │ 32 8 index │ 40 20 zero │ 60 4 CRC32C
+//! item:       0 4 length │ 4 4 CRC32C of the bytes │ bytes            (the first item is the meta)
+//! end:        0 4 0xffffffff │ 4 4 CRC32C of 8..20 │ 8 8 items without the meta │ 16 4 CRC32C of all before the end
+//! ```
+//!
+//! A snapshot is written under a temporary name, synced and renamed, and the directory is synced; only then are older ones
+//! removed. A snapshot is opened only after its whole file was verified, so it is read twice, the second time usually from the
+//! page cache.
+
+use std::io::IoSlice;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::log::disk::{Disk, DiskFile};
+use crate::log::entry::EntryId;
+use crate::log::error::StorageError;
+use crate::log::segment::format::{FORMAT, HEADER_BYTES, HeaderError, get_u32, get_u64, put_u32, put_u64};
+use crate::log::space::{rename, retry_when_full};
+
+/// Largest item, in bytes.
+pub const ITEM_BYTES_MAX: usize = 8 << 20;
+const MAGIC: &[u8; 8] = b"keelsnap";
+const END: u32 = u32::MAX;
+const END_BYTES: u64 = 20;
+const BUFFER_BYTES: usize = 1 << 20;
+
+fn snapshot_name(index: u64) -> String {
+    format!("snapshot-{index:020}")
+}
+
+/// Whether this is the name of a finished snapshot.
+pub fn is_snapshot(name: &str) -> bool {
+    snapshot_index(name).is_some()
+}
+
+fn snapshot_index(name: &str) -> Option<u64> {
+    let index = name.strip_prefix("snapshot-")?.parse().ok()?;
+    (snapshot_name(index) == name).then_some(index)
+}
+
+fn encode_header(last: EntryId) -> [u8; HEADER_BYTES] {
+    let mut bytes = [0; HEADER_BYTES];
+    bytes[..8].copy_from_slice(MAGIC);
+    put_u32(&mut bytes, 8, FORMAT);
+    put_u64(&mut bytes, 16, last.term);
+    put_u64(&mut bytes, 24, last.node);
+    put_u64(&mut bytes, 32, last.index);
+    let crc = crc32c::crc32c(&bytes[..60]);
+    put_u32(&mut bytes, 60, crc);
+    bytes
+}
+
+fn decode_header(bytes: &[u8]) -> Result<EntryId, HeaderError> {
+    if &bytes[..8] != MAGIC {
+        return Err(HeaderError::Invalid("not a snapshot of keelfs"));
+    }
+    if get_u32(bytes, 60) != crc32c::crc32c(&bytes[..60]) {
+        return Err(HeaderError::Invalid("checksum mismatch in the snapshot header"));
+    }
+    match get_u32(bytes, 8) {
+        FORMAT => Ok(EntryId { term: get_u64(bytes, 16), node: get_u64(bytes, 24), index: get_u64(bytes, 32) }),
+        found => Err(HeaderError::Version(found)),
+    }
+}
+
+/// A complete and durable snapshot under a temporary name. If it is dropped before it is placed, its file is removed.
+pub struct StagedSnapshot {
+    disk: Arc<dyn Disk>,
+    temporary: String,
+    what: SnapshotId,
+    bytes: u64,
+    is_placed: bool,
+}
+
+/// The identity of a snapshot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SnapshotId {
+    /// The last entry that it covers.
+    pub last: EntryId,
+    pub meta: Bytes,
+}
+
+/// Temporary name of a snapshot that this node writes.
+pub fn own_name(last: EntryId) -> String {
+    format!("{}.tmp", snapshot_name(last.index))
+}
+
+/// Temporary name of a snapshot that was received from another node.
+pub fn received_name(last: EntryId) -> String {
+    format!("received-{:020}.tmp", last.index)
+}
+
+/// Write a durable snapshot under a temporary name. If the disk is full, `release` is called to free space.
+pub fn stage(
+    disk: &Arc<dyn Disk>,
+    temporary: String,
+    last: EntryId,
+    meta: &Bytes,
+    items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
+    release: &dyn Fn() -> bool,
+) -> Result<StagedSnapshot, StorageError> {
+    let io = |operation| {
+        let name = &temporary;
+        move |source| disk.io_error(operation, name, source)
+    };
+    let file = retry_when_full(release, || disk.create(&temporary)).map_err(io("create"))?;
+    // From here on, an error removes the file, which may have filled the disk. So does the next start.
+    let what = SnapshotId { last, meta: meta.clone() };
+    let mut staged =
+        StagedSnapshot { disk: disk.clone(), temporary: temporary.clone(), what, bytes: 0, is_placed: false };
+    let mut sink = Sink { file: &*file, release, offset: 0, buffer: Vec::with_capacity(BUFFER_BYTES), crc: 0 };
+    write_items(&mut sink, last, meta, items, &io("write"))?;
+    file.sync_data().map_err(io("sync"))?;
+    staged.bytes = sink.offset;
+    Ok(staged)
+}
+
+impl StagedSnapshot {
+    /// The last entry that it covers.
+    pub fn last(&self) -> EntryId {
+        self.what.last
+    }
+
+    /// The identity of this snapshot.
+    pub fn what(&self) -> &SnapshotId {
+        &self.what
+    }
+
+    /// Make it the newest snapshot and remove older ones. Returns its size in bytes.
+    pub fn place(mut self) -> Result<u64, StorageError> {
+        let disk = self.disk.clone();
+        let index = self.what.last.index;
+        rename(&*disk, &self.temporary, &snapshot_name(index))
+            .map_err(|e| disk.io_error("rename", &self.temporary, e))?;
+        disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", &snapshot_name(index), e))?;
+        for older in disk.list().map_err(|e| disk.io_error("list", "", e))? {
+            if snapshot_index(&older).is_some_and(|older| older < index) {
+                disk.remove(&older).map_err(|e| disk.io_error("remove", &older, e))?;
+            }
+        }
+        self.is_placed = true;
+        Ok(self.bytes)
+    }
+}
+
+impl Drop for StagedSnapshot {
+    fn drop(&mut self) {
+        if !self.is_placed {
+            let _ = self.disk.remove(&self.temporary);
+        }
+    }
+}
+
+fn write_items(
+    sink: &mut Sink<'_>,
+    last: EntryId,
+    meta: &Bytes,
+    items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
+    io: &dyn Fn(std::io::Error) -> StorageError,
+) -> Result<(), StorageError> {
+    sink.put(&encode_header(last)).and_then(|()| sink.item(meta)).map_err(io)?;
+    let mut count = 0u64;
+    for item in items {
+        sink.item(&item?).map_err(io)?;
+        count += 1;
+    }
+    let mut end = [0; END_BYTES as usize];
+    put_u32(&mut end, 0, END);
+    put_u64(&mut end, 8, count);
+    put_u32(&mut end, 16, sink.crc);
+    let crc = crc32c::crc32c(&end[8..]);
+    put_u32(&mut end, 4, crc);
+    sink.put(&end).and_then(|()| sink.flush()).map_err(io)
+}
+
+struct Sink<'a> {
+    file: &'a dyn DiskFile,
+    release: &'a dyn Fn() -> bool,
+    offset: u64,
+    buffer: Vec<u8>,
+    crc: u32,
+}
+
+impl Sink<'_> {
+    fn item(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        if bytes.len() > ITEM_BYTES_MAX {
+            return Err(std::io::Error::new(std::io::ErrorKind::InvalidInput, "an item exceeds 8 MiB"));
+        }
+        self.put(&(bytes.len() as u32).to_le_bytes())?;
+        self.put(&crc32c::crc32c(bytes).to_le_bytes())?;
+        self.put(bytes)
+    }
+
+    fn put(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+        self.crc = crc32c::crc32c_append(self.crc, bytes);
+        self.buffer.extend_from_slice(bytes);
+        match self.buffer.len() >= BUFFER_BYTES {
+            true => self.flush(),
+            false => Ok(()),
+        }
+    }
+
+    fn flush(&mut self) -> std::io::Result<()> {
+        let (file, offset, buffer) = (self.file, self.offset, &self.buffer);
+        retry_when_full(self.release, || file.write_at(offset, &mut [IoSlice::new(buffer)]))?;
+        self.offset += self.buffer.len() as u64;
+        self.buffer.clear();
+        Ok(())
+    }
+}
+
+/// The last entry of the newest valid snapshot.
+pub fn newest_snapshot(disk: &dyn Disk) -> Result<Option<EntryId>, StorageError> {
+    Ok(open_newest(disk)?.0.map(|reader| reader.last))
+}
+
+/// The newest valid snapshot, and the first damage that was found in newer ones.
+pub fn open_newest(disk: &dyn Disk) -> Result<(Option<SnapshotReader>, Option<StorageError>), StorageError> {
+    let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
+    let mut skipped = None;
+    for name in names.iter().rev().filter(|name| is_snapshot(name)) {
+        match open_verified(disk, name) {
+            Ok(reader) => return Ok((Some(reader), skipped)),
+            Err(error @ StorageError::Damaged { .. }) => {
+                tracing::warn!(%error, "skipped a damaged snapshot");
+                skipped.get_or_insert(error);
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok((None, skipped))
+}
+
+/// The newest snapshot file, not verified, read without the page cache.
+pub fn open_unverified(disk: &dyn Disk) -> Result<Option<SnapshotReader>, StorageError> {
+    let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
+    names.iter().rfind(|name| is_snapshot(name)).map(|name| SnapshotReader::open_past_cache(disk, name)).transpose()
+}
+
+fn open_verified(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
+    for item in SnapshotReader::open(disk, name)? {
+        item?;
+    }
+    SnapshotReader::open(disk, name)
+}
+
+/// Streams the items of a snapshot file. The checksum of each item is verified, and that of the whole file before the end.
+pub struct SnapshotReader {
+    pub last: EntryId,
+    pub meta: Bytes,
+    source: Source,
+    items: u64,
+    ended: bool,
+}
+
+impl std::fmt::Debug for SnapshotReader {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SnapshotReader").field("last", &self.last).field("file", &self.source.path).finish()
+    }
+}
+
+impl SnapshotReader {
+    pub fn what(&self) -> SnapshotId {
+        SnapshotId { last: self.last, meta: self.meta.clone() }
+    }
+
+    /// Size of the file in bytes.
+    pub fn bytes(&self) -> u64 {
+        self.source.length
+    }
+
+    fn open(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
+        SnapshotReader::open_by(disk, name, DiskFile::read_at)
+    }
+
+    /// All reads bypass the page cache.
+    fn open_past_cache(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
+        SnapshotReader::open_by(disk, name, DiskFile::read_past_cache)
+    }
+
+    fn open_by(disk: &dyn Disk, name: &str, read: Read) -> Result<SnapshotReader, StorageError> {
+        let path = disk.path_of(name);
+        let io = |operation| {
+            let file = path.clone();
+            move |source| StorageError::Io { operation, file, source }
+        };
+        let file = disk.open(name).map_err(io("open"))?;
+        let length = file.length().map_err(io("stat"))?;
+        let mut source = Source { file, read, path: path.clone(), length, offset: 0, buffer: Bytes::new(), crc: 0 };
+        let header = source.take(HEADER_BYTES)?;
+        let last = decode_header(&header).map_err(|error| error.into_error(path))?;
+        let Some(meta) = source.item()? else { return Err(source.damaged("there is no meta item")) };
+        Ok(SnapshotReader { last, meta, source, items: 0, ended: false })
+    }
+
+    /// Verify the whole file. Returns its size in bytes.
+    pub fn verify(mut self) -> Result<u64, StorageError> {
+        let bytes = self.source.length;
+        self.try_for_each(|item| item.map(drop))?;
+        Ok(bytes)
+    }
+
+    fn read_next(&mut self) -> Result<Option<Bytes>, StorageError> {
+        if let Some(item) = self.source.item()? {
+            self.items += 1;
+            return Ok(Some(item));
+        }
+        let file_crc = self.source.crc;
+        let end = self.source.take(END_BYTES as usize)?;
+        let is_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..])
+            && (get_u64(&end, 8), get_u32(&end, 16)) == (self.items, file_crc)
+            && self.source.remaining() == 0;
+        match is_intact {
+            true => Ok(None),
+            false => Err(self.source.damaged("checksum mismatch in the whole snapshot")),
+        }
+    }
+}
+
+impl Iterator for SnapshotReader {
+    type Item = Result<Bytes, StorageError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.ended {
+            return None;
+        }
+        let next = self.read_next().transpose();
+        self.ended = !matches!(next, Some(Ok(_)));
+        next
+    }
+}
+
+/// How a file is read: with or without the page cache.
+type Read = fn(&(dyn DiskFile + 'static), u64, &mut [u8]) -> std::io::Result<()>;
+
+/// A file that is read once, from start to end.
+struct Source {
+    file: Arc<dyn DiskFile>,
+    read: Read,
+    path: String,
+    length: u64,
+    /// Position in the file of the end of the buffer.
+    offset: u64,
+    buffer: Bytes,
+    crc: u32,
+}
+
+impl Source {
+    fn remaining(&self) -> u64 {
+        self.length - self.offset + self.buffer.len() as u64
+    }
+
+    fn damaged(&self, what: &str) -> StorageError {
+        let offset = self.offset - self.buffer.len() as u64;
+        StorageError::Damaged { file: self.path.clone(), offset, index: None, what: what.into() }
+    }
+
+    /// The next item; `None` at the end marker, which stays in the buffer.
+    fn item(&mut self) -> Result<Option<Bytes>, StorageError> {
+        self.fill(8)?;
+        let (length, crc) = (get_u32(&self.buffer, 0), get_u32(&self.buffer, 4));
+        if length == END {
+            return Ok(None);
+        }
+        if length as usize > ITEM_BYTES_MAX {
+            return Err(self.damaged("invalid item length"));
+        }
+        self.take(8)?;
+        let item = self.take(length as usize)?;
+        match crc32c::crc32c(&item) == crc {
+            true => Ok(Some(item)),
+            false => Err(self.damaged("checksum mismatch in an item")),
+        }
+    }
+
+    fn take(&mut self, bytes: usize) -> Result<Bytes, StorageError> {
+        self.fill(bytes)?;
+        let taken = self.buffer.split_to(bytes);
+        self.crc = crc32c::crc32c_append(self.crc, &taken);
+        Ok(taken)
+    }
+
+    /// Read until the buffer holds at least this many bytes.
+    fn fill(&mut self, bytes: usize) -> Result<(), StorageError> {
+        if self.buffer.len() >= bytes {
+            return Ok(());
+        }
+        if self.remaining() < bytes as u64 {
+            return Err(self.damaged("the file is truncated"));
+        }
+        let more = (bytes - self.buffer.len()).max(BUFFER_BYTES).min((self.length - self.offset) as usize);
+        let mut buffer = vec![0; self.buffer.len() + more];
+        buffer[..self.buffer.len()].copy_from_slice(&self.buffer);
+        let read = (self.read)(&*self.file, self.offset, &mut buffer[self.buffer.len()..]);
+        read.map_err(|source| match source.raw_os_error() {
+            // Reported as damage, because another node can supply the snapshot.
+            Some(libc::EIO) => self.damaged(&format!("unreadable: {source}")),
+            _ => StorageError::Io { operation: "read", file: self.path.clone(), source },
+        })?;
+        self.offset += more as u64;
+        self.buffer = buffer.into();
+        Ok(())
+    }
+}

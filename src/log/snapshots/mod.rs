@@ -1,0 +1,144 @@
+//! The snapshots of a log: writing, receiving, opening and verifying them.
+//!
+//! Only one snapshot is written or placed at a time. The id of the newest one is kept under a separate lock, because Raft
+//! reads it while it applies entries.
+
+pub mod file;
+
+use super::Log;
+use super::disk::DiskFile;
+use super::entry::EntryId;
+use super::error::StorageError;
+use bytes::Bytes;
+use file::{SnapshotId, SnapshotReader, StagedSnapshot};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::SystemTime;
+
+impl Log {
+    /// Write a metadata snapshot: `meta`, then the items, each at most 8 MiB of opaque bytes. The items are streamed to one
+    /// checksummed file, which is synced and renamed into place; then older snapshots are removed.
+    pub fn write_snapshot(
+        &self,
+        last: EntryId,
+        meta: Bytes,
+        items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
+    ) -> Result<(), StorageError> {
+        let _one_at_a_time = self.runner.snapshots.lock();
+        self.place(self.stage(file::own_name(last), last, &meta, items)?)
+    }
+
+    /// Like [`write_snapshot`](Self::write_snapshot), but without the rename: for a snapshot from another node, so that a full
+    /// disk is noticed before anything depends on the snapshot. The caller must stage only one at a time.
+    pub fn stage_snapshot(
+        &self,
+        last: EntryId,
+        meta: Bytes,
+        items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
+    ) -> Result<StagedSnapshot, StorageError> {
+        self.stage(file::received_name(last), last, &meta, items)
+    }
+
+    /// Make a staged snapshot the newest one.
+    pub fn place_snapshot(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
+        let _one_at_a_time = self.runner.snapshots.lock();
+        self.place(staged)
+    }
+
+    fn stage(
+        &self,
+        temporary: String,
+        last: EntryId,
+        meta: &Bytes,
+        items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
+    ) -> Result<StagedSnapshot, StorageError> {
+        file::stage(&self.shared.disk, temporary, last, meta, items, &|| self.shared.delete_spare())
+    }
+
+    fn place(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
+        let what = staged.what().clone();
+        let placed = staged.place();
+        let mut newest = self.runner.newest.lock();
+        // One that was staged long ago may be older than the newest.
+        let newer = newest.take().filter(|known| known.last.index > what.last.index);
+        *newest = placed.is_ok().then(|| newer.unwrap_or(what));
+        self.shared.snapshot_bytes.store(placed?, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Size of the newest snapshot file, also if it was not opened yet; 0 without a snapshot.
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.newest_file().and_then(|file| file.length().ok()).unwrap_or(0)
+    }
+
+    /// When the newest snapshot was written. `None`: there is none.
+    pub fn snapshot_time(&self) -> Option<SystemTime> {
+        self.newest_file()?.modified().ok()
+    }
+
+    fn newest_file(&self) -> Option<Arc<dyn DiskFile>> {
+        let names = self.shared.disk.list().ok()?;
+        self.shared.disk.open(names.iter().rfind(|name| file::is_snapshot(name))?).ok()
+    }
+
+    /// The id of the newest snapshot, usually from memory, without waiting for one that is being written or read. Reads the file,
+    /// like [`open_snapshot`](Self::open_snapshot), if none was opened or written yet, or if it was found damaged.
+    pub fn newest_snapshot(&self) -> Result<Option<SnapshotId>, StorageError> {
+        let known = self.runner.newest.lock().clone();
+        match known {
+            Some(known) => Ok(Some(known)),
+            None => Ok(self.open_snapshot()?.map(|reader| reader.what())),
+        }
+    }
+
+    /// Open the newest valid snapshot. Damaged ones are skipped; that is an error only if the log was purged beyond the snapshot
+    /// that was found.
+    pub fn open_snapshot(&self) -> Result<Option<SnapshotReader>, StorageError> {
+        let _not_while_written = self.runner.snapshots.lock();
+        let opened = file::open_newest(&*self.shared.disk);
+        *self.runner.newest.lock() = match &opened {
+            Ok((Some(reader), None)) => Some(reader.what()),
+            _ => None,
+        };
+        let (reader, skipped) = opened?;
+        if let Some(reader) = &reader {
+            self.shared.snapshot_bytes.store(reader.bytes(), Ordering::Relaxed);
+        }
+        let purged = self.shared.memory.lock().index.purged.map(|purged| purged.index);
+        match skipped {
+            Some(damaged) if reader.as_ref().map(|reader| reader.last.index) < purged => Err(damaged),
+            _ => Ok(reader),
+        }
+    }
+
+    /// The highest index up to which this directory holds everything: the last entry of the log or of the newest snapshot. The
+    /// snapshot may be ahead of the log if the process ended before it recorded the purge.
+    pub fn reach(&self) -> u64 {
+        let snapshot = self.newest_snapshot().ok().flatten().map(|snapshot| snapshot.last.index);
+        self.state().last.map(|id| id.index).max(snapshot).unwrap_or(0)
+    }
+
+    /// An error if the newest snapshot does not cover the purge point of the log, because the file that did is missing.
+    /// `purged` must have been read before `newest`.
+    pub fn check_coverage(&self, purged: Option<EntryId>, newest: Option<EntryId>) -> Result<(), StorageError> {
+        let purged = purged.map(|purged| purged.index);
+        if newest.map(|newest| newest.index) >= purged {
+            return Ok(());
+        }
+        let what = "the log begins after this entry, and the snapshot that covers it is missing".into();
+        Err(StorageError::Damaged { file: self.shared.disk.path_of(""), offset: 0, index: purged, what })
+    }
+
+    /// Read the newest snapshot file completely, bypassing the page cache, and verify it. Returns its size; 0 without a snapshot.
+    pub fn verify_snapshot(&self) -> Result<u64, StorageError> {
+        let newest = {
+            let _not_while_written = self.runner.snapshots.lock();
+            file::open_unverified(&*self.shared.disk)
+        };
+        let verified = newest.and_then(|newest| newest.map_or(Ok(0), SnapshotReader::verify));
+        if verified.is_err() {
+            self.runner.newest.lock().take();
+        }
+        verified
+    }
+}

@@ -1,0 +1,97 @@
+//! The status page: one HTML document that updates itself, and what it asks for.
+//!
+//! | route | content |
+//! |---|---|
+//! | `/` | the document, with its style and script |
+//! | `/overview` | the state of all nodes, as JSON |
+//! | `/clients` | mounts, locks and quotas, as JSON |
+//! | `/list/PATH`, `/download/PATH` | the tree; see [`files`] |
+//!
+//! The document needs nothing else, so it continues to work when the node does not, and says so. Its script asks every two
+//! seconds.
+//!
+//! Names of files are chosen by users, and may contain markup. The script only ever sets text. If it did not, the policy
+//! (`Content-Security-Policy`) would still let the browser run no other script, and load nothing from elsewhere.
+
+mod clients;
+mod files;
+mod json;
+
+use super::health::{Overview, Watch};
+use crate::volume::{Client, Volume};
+use axum::Router;
+use axum::extract::State;
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::map_response;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use bytes::Bytes;
+use json::{encoded, json};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use uuid::Uuid;
+
+/// Browsers that ask within this time get the same overview, so that many of them cost the nodes as much as one.
+const OVERVIEW_TIME: Duration = Duration::from_millis(900);
+
+/// `client` asks all nodes for their state; `volume` reads the tree.
+pub fn routes(client: Client, volume: Volume) -> Router {
+    let overview = Arc::new(Mutex::new(Latest { watch: Watch::new(client), text: None }));
+    Router::new()
+        .route("/", get(document))
+        .route("/overview", get(self::overview).with_state(overview))
+        .route("/clients", get(clients::clients).with_state(volume.clone()))
+        .merge(files::routes(volume))
+        .layer(map_response(protect))
+}
+
+struct Latest {
+    watch: Watch,
+    text: Option<(Instant, Bytes)>,
+}
+
+async fn overview(State(latest): State<Arc<Mutex<Latest>>>) -> Response {
+    let mut latest = latest.lock().await;
+    if let Some((at, text)) = &latest.text
+        && at.elapsed() < OVERVIEW_TIME
+    {
+        return json(text.clone());
+    }
+    let overview: Option<Overview> = latest.watch.look().await;
+    let Some(text) = overview.map(|overview| encoded(&overview)) else {
+        return (StatusCode::SERVICE_UNAVAILABLE, "no node has responded yet").into_response();
+    };
+    latest.text = Some((Instant::now(), text.clone()));
+    json(text)
+}
+
+/// The nonce marks the only style and script that the browser may use.
+async fn document() -> Response {
+    let nonce = Uuid::new_v4().simple();
+    let policy = format!(
+        "default-src 'none'; style-src 'nonce-{nonce}'; script-src 'nonce-{nonce}'; connect-src 'self'; img-src data:; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+    );
+    let text = format!(
+        include_str!("page.html"),
+        nonce = nonce,
+        style = include_str!("style.css"),
+        script = include_str!("script.js"),
+    );
+    let headers =
+        [(header::CONTENT_TYPE, "text/html; charset=utf-8"), (header::CONTENT_SECURITY_POLICY, policy.as_str())];
+    (headers, text).into_response()
+}
+
+/// For all responses: nothing is kept, guessed, or embedded in pages of others.
+async fn protect(mut response: Response) -> Response {
+    let headers: &mut HeaderMap = response.headers_mut();
+    let nothing = HeaderValue::from_static("default-src 'none'; frame-ancestors 'none'; sandbox");
+    headers.entry(header::CONTENT_SECURITY_POLICY).or_insert(nothing);
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(header::REFERRER_POLICY, HeaderValue::from_static("no-referrer"));
+    headers.insert("cross-origin-resource-policy", HeaderValue::from_static("same-origin"));
+    response
+}

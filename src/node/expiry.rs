@@ -1,0 +1,235 @@
+//! What the leader proposes on its own: expiries and ends of sessions that are due, and ticks.
+//!
+//! The leader selects what is due by the cluster time that a proposal would get now. When the entry is applied, its own stamp
+//! decides again. So a deadline may take effect up to one poll interval late, but never early. Ticks advance cluster time in an
+//! idle cluster: a new leader continues from the last entry, so without ticks each change of leader would extend all deadlines.
+//!
+//! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while cluster
+//! time may continue at a leader that stays. So sessions are ended only after entries were committed for [`LISTENED_FOR`]
+//! without a break. Cost: after a break, the locks of a dead mount are held for that much longer.
+//!
+//! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive that: each
+//! client then has the full lifetime of a session to return.
+//!
+//! Cost: one entry a second in an idle cluster while there is any deadline. Each session has one.
+
+use crate::fs::{ClusterTime, Command, Request, State};
+use crate::limits::SESSION_TTL_NS;
+use crate::raft::Replica;
+use crate::raft::pauses::until_next;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use std::pin::pin;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+/// How often the leader checks what is due.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The longest time without a new entry while there are deadlines.
+const TICK_AFTER: Duration = Duration::from_secs(1);
+/// If no entry was committed for this long, renewals may have been lost. While there is a session, ticks add one entry a second.
+const BREAK: Duration = Duration::from_secs(5);
+/// In this time every live client has renewed its session: a mount tries every 5 s, and one try takes up to half the lifetime
+/// of a session.
+const LISTENED_FOR: Duration = Duration::from_nanos(SESSION_TTL_NS / 2 + BREAK.as_nanos() as u64);
+/// The most proposals in flight. If a full batch was applied, the next check follows without a pause.
+pub(super) const BATCH_MAX: usize = 256;
+/// The time limit of a batch.
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What to propose at one check.
+#[derive(Debug, PartialEq, Eq)]
+enum Due {
+    Nothing,
+    Tick,
+    Commands(Vec<Command>),
+}
+
+/// How much longer the lifetime of a session is than [`LISTENED_FOR`].
+const GRACE: Duration = Duration::from_nanos(SESSION_TTL_NS).saturating_sub(LISTENED_FOR);
+
+/// How long ago, on this node's monotonic clock, the last entry was committed, and for how long entries came without a break.
+struct Silence {
+    /// Cluster time of the last entry.
+    last: ClusterTime,
+    /// When this node first saw that time.
+    since: Instant,
+    /// When the last break ended; after a downtime of the cluster, [`GRACE`] later.
+    unbroken: Instant,
+}
+
+impl Silence {
+    fn begin(now: Instant) -> Silence {
+        Silence { last: ClusterTime(0), since: now, unbroken: now }
+    }
+
+    fn see(&mut self, last: ClusterTime, now: Instant) {
+        if now.saturating_duration_since(self.since) >= BREAK {
+            self.unbroken = self.unbroken.max(now);
+        }
+        if last != self.last {
+            self.see_jump(last, now);
+            (self.last, self.since) = (last, now);
+        }
+    }
+
+    /// If cluster time advanced more than real time since the last entry, the cluster was down in between.
+    fn see_jump(&mut self, time: ClusterTime, now: Instant) {
+        let passed = Duration::from_nanos(time.0.saturating_sub(self.last.0));
+        if passed >= now.saturating_duration_since(self.since) + BREAK {
+            self.unbroken = now + GRACE;
+        }
+    }
+
+    /// Keep observing while `work` runs: a slow batch is not a break.
+    async fn see_during<T>(&mut self, work: impl Future<Output = T>, last: impl Fn() -> ClusterTime) -> T {
+        let mut work = pin!(work);
+        loop {
+            match timeout(POLL_INTERVAL, &mut work).await {
+                Ok(done) => return done,
+                Err(_) => self.see(last(), Instant::now()),
+            }
+        }
+    }
+
+    fn is_long(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.since) >= TICK_AFTER
+    }
+
+    /// Whether every live client had time to renew its session.
+    fn has_listened(&self, now: Instant) -> bool {
+        now.saturating_duration_since(self.unbroken) >= LISTENED_FOR
+    }
+}
+
+/// While this node leads, propose what is due, until `stop`.
+pub async fn run(replica: Replica, stop: CancellationToken) {
+    let mut silence = Silence { last: replica.state().cluster_time(), ..Silence::begin(Instant::now()) };
+    let mut more = false;
+    while more || stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
+        more = false;
+        // Cluster time must be read first: the process may be paused between any two of these reads.
+        let (time, root, now) = (replica.cluster_time(), replica.state(), Instant::now());
+        silence.see(root.cluster_time(), now);
+        let Some(time) = time else { continue };
+        silence.see_jump(time, now);
+        let commands = match due(&root, time, &silence, now) {
+            Due::Nothing => continue,
+            Due::Tick => vec![Command::Tick],
+            Due::Commands(commands) => commands,
+        };
+        drop(root);
+        let full = commands.len() == BATCH_MAX;
+        let proposed = silence.see_during(propose(&replica, commands), || replica.state().cluster_time());
+        more = stop.run_until_cancelled(proposed).await == Some(true) && full;
+    }
+}
+
+fn due(root: &State, time: ClusterTime, silence: &Silence, now: Instant) -> Due {
+    if root.next_deadline().is_none() {
+        return Due::Nothing;
+    }
+    let may_be_ended = |command: &Command| !matches!(command, Command::EndSession { .. }) || silence.has_listened(now);
+    let commands: Vec<Command> = root.due(time).filter(may_be_ended).take(BATCH_MAX).collect();
+    match commands.is_empty() {
+        false => Due::Commands(commands),
+        true if silence.is_long(now) => Due::Tick,
+        true => Due::Nothing,
+    }
+}
+
+/// Propose these commands, and wait until they are applied, so that the next check does not find them again. Returns whether all
+/// of them were applied.
+async fn propose(replica: &Replica, commands: Vec<Command>) -> bool {
+    let proposals = commands.into_iter().map(|command| replica.propose(Request::sessionless(command), Bytes::new()));
+    let Ok(results) = timeout(BATCH_TIMEOUT, join_all(proposals)).await else {
+        tracing::debug!("expiries and session ends were not committed within {BATCH_TIMEOUT:?}");
+        return false;
+    };
+    let errors: Vec<_> = results.into_iter().filter_map(Result::err).collect();
+    errors.iter().for_each(|error| tracing::debug!("an expiry or session end was not committed: {error}"));
+    errors.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::{LogIndex, Reply, SessionId, Stamp, Timestamp};
+    use std::cell::Cell;
+    use tokio::time::sleep;
+
+    fn stamp(index: u64, cluster: ClusterTime) -> Stamp {
+        Stamp { index: LogIndex(index), cluster, wall: Timestamp { seconds: index as i64, nanos: 0 } }
+    }
+
+    #[test]
+    fn expired_sessions_are_ended_and_ticks_are_added_when_idle() {
+        let (at, mut root, start) = (ClusterTime(5_000_000_000), State::new(), Instant::now());
+        let now = start + LISTENED_FOR;
+        let silence = |since| Silence { last: at, since, unbroken: start };
+        let (long, short) = (silence(now - TICK_AFTER), silence(now));
+        assert_eq!(due(&root, at, &long, now), Due::Nothing, "without deadlines no entry is needed");
+        let open = Request::sessionless(Command::OpenSession { label: "test".into() });
+        assert_eq!(root.apply(stamp(3, at), &open, 0), Ok(Reply::Session(SessionId(3))));
+        let end = ClusterTime(at.0 + crate::limits::SESSION_TTL_NS);
+        let before = ClusterTime(end.0 - 1_000_000_000);
+        assert_eq!((due(&root, before, &short, now), due(&root, before, &long, now)), (Due::Nothing, Due::Tick));
+        let (ended, after) = (Command::EndSession { session: SessionId(3), last_seen: at }, ClusterTime(end.0 + 1));
+        assert_eq!(due(&root, after, &long, now), Due::Commands(vec![ended]));
+        let after_break = Silence { unbroken: start + Duration::from_millis(1), ..long };
+        assert_eq!(due(&root, after, &after_break, now), Due::Tick, "the client may be alive; its renewal was lost");
+    }
+
+    #[test]
+    fn after_a_break_clients_have_time_to_renew() {
+        let start = Instant::now();
+        let mut silence = Silence::begin(start);
+        let mut see = |tick: u64, at: Duration| {
+            silence.see(ClusterTime(tick), start + at);
+            silence.has_listened(start + at)
+        };
+        let seconds = |s| Duration::from_secs(s);
+        (0..20).for_each(|s| assert!(!see(s, seconds(s))));
+        assert!(see(20, seconds(20)), "no break so far");
+        assert!(see(20, seconds(24)), "an election is not a break");
+        assert!(!see(21, seconds(60)), "a break is noticed when it is over");
+        assert!(!see(22, seconds(61)) && !see(22, seconds(70)) && !see(23, seconds(71)), "another break");
+        (24..43).for_each(|s| assert!(!see(s, seconds(s + 48))));
+        assert!(see(43, seconds(91)));
+    }
+
+    #[test]
+    fn after_a_jump_of_cluster_time_each_client_has_the_full_lifetime_to_return() {
+        let (start, second) = (Instant::now(), Duration::from_secs(1));
+        let mut silence = Silence::begin(start);
+        let mut see = |stamped: u32, at: u32| {
+            silence.see(ClusterTime((second * stamped).as_nanos() as u64), start + second * at);
+            silence.has_listened(start + second * at)
+        };
+        (0..25).for_each(|s| _ = see(s, s));
+        assert!(see(25, 25));
+        let session = (SESSION_TTL_NS / 1_000_000_000) as u32;
+        (0..session).for_each(|s| assert!(!see(3600 + s, 26 + s), "{s} s after an hour without a cluster"));
+        assert!(see(3600 + session, 26 + session));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_batch_is_not_a_break() {
+        let (mut silence, stamps) = (Silence::begin(Instant::now()), Cell::new(0));
+        let last = || ClusterTime(stamps.replace(stamps.get() + 1));
+        silence.see_during(sleep(LISTENED_FOR), last).await;
+        silence.see(last(), Instant::now());
+        assert!(silence.has_listened(Instant::now()));
+    }
+
+    #[test]
+    fn each_new_stamp_ends_the_silence() {
+        let start = Instant::now();
+        let mut silence = Silence::begin(start);
+        silence.see(ClusterTime(0), start + TICK_AFTER);
+        assert!(silence.is_long(start + TICK_AFTER));
+        silence.see(ClusterTime(1), start + TICK_AFTER);
+        assert!(!silence.is_long(start + TICK_AFTER));
+    }
+}

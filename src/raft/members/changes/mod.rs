@@ -1,0 +1,365 @@
+//! The rules for changes of the membership.
+//!
+//! A new node is a *learner* first: it receives the log and does not vote. When it has caught up, the leader makes it a *voter*,
+//! if that is its purpose. A node that replaces another one takes its place in the same step. While voters change, two sets of
+//! voters count (joint consensus), so any number of them may change together, and two majorities always have a common node.
+//! (Ongaro's thesis, chapter 4; openraft, `docs/cluster_control/joint-consensus.md`.)
+//!
+//! Refusals are decided here, before openraft is asked. openraft would begin a change that the remaining voters cannot finish,
+//! and until they can, nothing else would be committed either. So only members that have responded since the request count as
+//! alive.
+//!
+//! Decision: the membership itself contains what a learner becomes, and every leader acts on it. So `join` does not wait until
+//! the new node has caught up, and a change of leaders does not matter. A change that was interrupted, with two sets of voters,
+//! is finished by the next leader.
+
+use super::progress::{lag, responding};
+use super::voters::Voters;
+use crate::fs::State;
+use crate::limits::MEMBER_NAME_BYTES_MAX;
+use crate::net::{NodeAddress, NodeId};
+use crate::raft::base::errors::TryError;
+use crate::raft::base::types::{Becomes, LogId, Member, Types};
+use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
+use openraft::{ChangeMembers, RaftMetrics};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// A learner that lacks at most so many entries has caught up. The rest is in flight.
+const LAG_ENTRIES_MAX: u64 = 256;
+/// The refusal that ends by itself, usually within a second.
+pub const IN_PROGRESS: &str = "another change of the membership is in progress: wait a moment and try again";
+
+/// A change that an operator may request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberChange {
+    /// Add a node, as a learner. Its node id is returned.
+    Add {
+        address: SocketAddr,
+        name: String,
+        becomes: Becomes,
+    },
+    /// Make a learner that has caught up a voter.
+    Promote {
+        node: NodeId,
+    },
+    Remove {
+        node: NodeId,
+    },
+    /// As `Add`, for a node with a host name.
+    AddNamed {
+        place: NodeAddress,
+        name: String,
+        becomes: Becomes,
+    },
+    /// Change the address of a node.
+    Move {
+        node: NodeId,
+        place: NodeAddress,
+    },
+}
+
+/// A change that was made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MemberChanged {
+    Added(NodeId),
+    Promoted(NodeId),
+    Removed(NodeId),
+    /// The membership was already as requested.
+    Nothing(NodeId),
+    Moved(NodeId),
+}
+
+/// Why a change was not made.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum MemberError {
+    #[error(transparent)]
+    Failed(#[from] TryError),
+    /// The change would harm the cluster, or makes no sense. Nothing was changed.
+    #[error("{0}")]
+    Refused(String),
+}
+
+impl From<String> for MemberError {
+    fn from(why: String) -> MemberError {
+        MemberError::Refused(why)
+    }
+}
+
+/// The membership as one node knows it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    pub leader: Option<NodeId>,
+    /// The voters are changing: two sets of them count.
+    pub changing: bool,
+    pub nodes: BTreeMap<NodeId, RosterEntry>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RosterEntry {
+    pub member: Member,
+    pub voter: bool,
+    /// The number of its last start that the cluster knows.
+    pub incarnation: Option<u64>,
+    /// The cluster knows that its log is durable up to this entry.
+    pub holds: u64,
+    /// Entries of the leader's log that the node is not known to have. Only the leader knows this.
+    pub lag: Option<u64>,
+    /// It has responded recently. Only the leader knows this.
+    pub answers: Option<bool>,
+}
+
+/// How many failures the cluster can survive.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FailureTolerance {
+    pub voters: usize,
+    /// So many of the voters that respond may fail before the majority is lost.
+    pub may_fail: usize,
+    /// Voters that do not respond.
+    pub silent: Vec<NodeId>,
+}
+
+impl Roster {
+    /// `None`: this roster is not the leader's. Only the leader knows which nodes respond.
+    pub fn failure_tolerance(&self) -> Option<FailureTolerance> {
+        let voters = self.nodes.iter().filter(|(_, entry)| entry.voter);
+        let answers: Vec<_> = voters.map(|(node, entry)| Some((*node, entry.answers?))).collect::<Option<_>>()?;
+        let silent: Vec<_> = answers.iter().filter(|(_, answers)| !answers).map(|(node, _)| *node).collect();
+        let voters = answers.len();
+        let may_fail = (voters - silent.len()).saturating_sub(voters / 2 + 1);
+        Some(FailureTolerance { voters, may_fail, silent })
+    }
+}
+
+/// Check the name of a member. It must fit on one line.
+pub fn member_name(text: &str) -> Result<String, String> {
+    match (text.len() <= MEMBER_NAME_BYTES_MAX, text.chars().any(char::is_control)) {
+        (true, false) => Ok(text.into()),
+        (false, _) => Err(format!("a node's name has at most {MEMBER_NAME_BYTES_MAX} bytes, not {}", text.len())),
+        (true, true) => Err("a node's name cannot contain control characters".into()),
+    }
+}
+
+/// What a decision about a change depends on.
+#[derive(Clone, Debug)]
+pub struct View {
+    pub own: NodeId,
+    pub voters: Voters,
+    pub nodes: BTreeMap<NodeId, Member>,
+    /// The log entry of this membership.
+    pub entry: Option<LogId>,
+    /// That entry is committed.
+    pub committed: bool,
+    /// The members that respond, this node included.
+    pub responding: BTreeSet<NodeId>,
+    /// Entries of this log that each member is not known to have.
+    pub lags: BTreeMap<NodeId, u64>,
+    /// The members whose start is known to the cluster.
+    pub started: BTreeSet<NodeId>,
+}
+
+/// A step that a leader makes without a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Finish a change of the voters.
+    Finish,
+    Promote {
+        node: NodeId,
+        instead: Option<NodeId>,
+    },
+}
+
+impl View {
+    /// `within`: members that have responded within this time count as alive.
+    pub fn new(metrics: &RaftMetrics<Types>, state: &State, within: Duration) -> View {
+        let membership = &metrics.membership_config;
+        let nodes: BTreeMap<_, _> = membership.nodes().map(|(node, member)| (*node, member.clone())).collect();
+        View {
+            own: metrics.id,
+            voters: Voters::of(membership),
+            entry: *membership.log_id(),
+            committed: metrics.committed_membership_config == *membership,
+            responding: responding(metrics, within),
+            lags: nodes.keys().filter_map(|node| Some((*node, lag(metrics, *node)?))).collect(),
+            started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
+            nodes,
+        }
+    }
+
+    fn known(&self, node: NodeId) -> Result<&Member, String> {
+        let list = || self.nodes.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        self.nodes.get(&node).ok_or_else(|| format!("node {node} is no member: the members are {}", list()))
+    }
+
+    /// Check that a majority of these voters would respond.
+    fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), String> {
+        let silent: Vec<_> = voters.difference(&self.responding).map(u64::to_string).collect();
+        let (all, responding) = (voters.len(), voters.len() - silent.len());
+        match Voters::from([voters.clone()]).have_majority(|node| self.responding.contains(&node)) {
+            _ if all == 0 => Err(format!("{what} would leave the cluster without a voter")),
+            true => Ok(()),
+            false => Err(format!(
+                "{what} would leave {all} voters of which only {responding} answer, and nothing could be changed any more: first \
+                 start node {}, or replace it",
+                silent.join(", ")
+            )),
+        }
+    }
+
+    fn must_be_settled(&self) -> Result<(), String> {
+        match self.voters.are_changing() || !self.committed {
+            true => Err(IN_PROGRESS.into()),
+            false => Ok(()),
+        }
+    }
+
+    /// The node with this address, other than `except`.
+    fn node_at(&self, address: &NodeAddress, except: Option<NodeId>) -> Option<NodeId> {
+        let is_there = |(node, member): &(&NodeId, &Member)| {
+            Some(**node) != except && member.address.parse().as_ref() == Ok(address)
+        };
+        self.nodes.iter().find(is_there).map(|(node, _)| *node)
+    }
+
+    /// The member with its new address. `None`: it has this address already.
+    ///
+    /// The voters stay the same, so this needs no second set of them. It is as safe as the rule that nobody starts a node twice: an
+    /// address is only where to connect, and both ends check which node responds there.
+    pub fn may_move(&self, node: NodeId, address: &NodeAddress) -> Result<Option<Member>, String> {
+        let member = self.known(node)?;
+        if let Some(other) = self.node_at(address, Some(node)) {
+            return Err(format!("{address} is node {other}'s address: give node {node} one of its own"));
+        }
+        if member.address.parse().as_ref() == Ok(address) {
+            return Ok(None);
+        }
+        self.must_be_settled()?;
+        // Otherwise the change would wait in the log, and block all others.
+        self.must_live(&self.voters.all(), &format!("moving node {node}"))?;
+        Ok(Some(Member { address: address.to_string(), ..member.clone() }))
+    }
+
+    pub fn may_add(&self, address: &NodeAddress, becomes: Becomes) -> Result<(), String> {
+        let replaced = match becomes {
+            Becomes::Instead(node) => Some(self.known(node).map(|_| node)?),
+            Becomes::Voter | Becomes::Learner => None,
+        };
+        if let Some(node) = self.node_at(address, replaced) {
+            return Err(format!("{address} is node {node}'s address: give the new node one of its own"));
+        }
+        let voters = self.voters.all();
+        let is_rival = |(node, member): &(&NodeId, &Member)| {
+            replaced.is_some() && member.becomes == becomes && !voters.contains(node)
+        };
+        match (self.nodes.iter().find(is_rival), replaced) {
+            (Some((node, _)), Some(old)) => Err(format!(
+                "node {node} is about to replace node {old} already: start it, or give it up with `keelfs member remove {node}`"
+            )),
+            _ => self.must_be_settled(),
+        }
+    }
+
+    pub fn may_promote(&self, node: NodeId) -> Result<(), String> {
+        self.known(node)?;
+        self.must_be_settled()?;
+        if !self.responding.contains(&node) || !self.started.contains(&node) {
+            return Err(format!("node {node} does not answer: start it, and promote it when it has caught up"));
+        }
+        let lag = self.lags.get(&node).copied();
+        if lag.is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
+            let lag = lag.map_or("everything".into(), |lag| format!("{lag} entries"));
+            return Err(format!("node {node} has not caught up: it lacks {lag}; see `keelfs member list`"));
+        }
+        let mut voters = self.voters.all();
+        voters.insert(node);
+        self.must_live(&voters, &format!("promoting node {node}"))
+    }
+
+    pub fn may_remove(&self, node: NodeId) -> Result<(), String> {
+        self.known(node)?;
+        self.must_be_settled()?;
+        let mut voters = self.voters.all();
+        match voters.remove(&node) {
+            true => self.must_live(&voters, &format!("removing node {node}")),
+            false => Ok(()),
+        }
+    }
+
+    /// The next step without a request.
+    pub fn due(&self) -> Option<Step> {
+        if !self.committed {
+            return None;
+        }
+        if self.voters.are_changing() {
+            return Some(Step::Finish);
+        }
+        let voters = self.voters.all();
+        let learners = self.nodes.iter().filter(|(node, _)| !voters.contains(node));
+        let mut steps = learners.filter_map(|(node, member)| {
+            let instead = match member.becomes {
+                Becomes::Learner => return None,
+                Becomes::Voter => None,
+                // The old node may have been removed meanwhile.
+                Becomes::Instead(old) => Some(old).filter(|old| self.nodes.contains_key(old)),
+            };
+            let mut after = voters.clone();
+            after.insert(*node);
+            instead.map(|old| after.remove(&old));
+            let is_ready = self.may_promote(*node).is_ok() && self.must_live(&after, "this").is_ok();
+            is_ready.then_some(Step::Promote { node: *node, instead })
+        });
+        steps.next()
+    }
+}
+
+pub type Changes = ChangeMembers<NodeId, Member>;
+
+impl Step {
+    pub fn changes(self) -> Changes {
+        match self {
+            Step::Finish => ChangeMembers::AddVoterIds(BTreeSet::new()),
+            Step::Promote { node, instead: None } => ChangeMembers::AddVoterIds(BTreeSet::from([node])),
+            Step::Promote { node, instead: Some(old) } => ChangeMembers::Batch(vec![
+                ChangeMembers::AddVoterIds(BTreeSet::from([node])),
+                ChangeMembers::RemoveVoters(BTreeSet::from([old])),
+            ]),
+        }
+    }
+}
+
+/// Why openraft did not make a change, or may have made it. `checked`: the entry of the membership that was checked; `now`: the
+/// entry of the current membership, which may be the first step of this change.
+pub fn why_not(
+    error: RaftError<Types, ClientWriteError<Types>>,
+    checked: Option<LogId>,
+    now: Option<LogId>,
+) -> MemberError {
+    let error = match error {
+        RaftError::Fatal(fatal) => return TryError::Stopped { why: fatal.to_string() }.into(),
+        RaftError::APIError(error) => error,
+    };
+    let in_progress = || MemberError::Refused(IN_PROGRESS.into());
+    match error {
+        // It was appended, and may be committed under another leader.
+        ClientWriteError::LogEntryDiscarded(_) => TryError::Unknown.into(),
+        ClientWriteError::PreconditionFailed(PreconditionFailed::LastMembershipLogIdMismatch { expected, .. })
+            if expected == checked =>
+        {
+            in_progress()
+        }
+        ClientWriteError::ForwardToLeader(_) if now == checked => TryError::NotLeader { leader: None }.into(),
+        ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) if now == checked => {
+            in_progress()
+        }
+        // The second step failed. The first one was made, and this leader or the next one continues from there.
+        ClientWriteError::ForwardToLeader(_)
+        | ClientWriteError::PreconditionFailed(_)
+        | ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => TryError::Unknown.into(),
+        other => MemberError::Refused(other.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

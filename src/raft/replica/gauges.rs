@@ -1,0 +1,34 @@
+//! What only monitoring wants to know about a replica.
+
+use super::Replica;
+use crate::net::NodeId;
+use crate::raft::leases::LeaseHolders;
+use crate::raft::members::progress;
+use crate::telemetry::timings::Histogram;
+use std::time::{Duration, SystemTime};
+
+#[derive(Clone, Debug)]
+pub struct Gauges {
+    /// When the newest snapshot was written. `None`: there is none.
+    pub snapshot_time: Option<SystemTime>,
+    /// The bytes of log that a restart would replay.
+    pub log_bytes_since_snapshot: u64,
+    /// How long the log's disk took to sync.
+    pub syncs: Histogram,
+    pub leases: LeaseHolders,
+    /// On the leader: how long ago each other member has responded. One that never has responded to this leader is missing.
+    pub silences: Vec<(NodeId, Duration)>,
+}
+
+impl Replica {
+    pub fn gauges(&self) -> Gauges {
+        let snapshot = self.parts.reports.now().snapshot.map_or(0, |id| id.index);
+        Gauges {
+            snapshot_time: self.parts.log.snapshot_time(),
+            log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot),
+            syncs: self.parts.log.syncs().histograms().next().map(|(_, histogram)| histogram).unwrap_or_default(),
+            leases: self.parts.leases.holders(),
+            silences: progress::silences(&self.parts.reports.now()).collect(),
+        }
+    }
+}

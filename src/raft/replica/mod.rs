@@ -1,0 +1,485 @@
+//! One node's replica, as the rooms `volume` and `node` use it.
+
+pub mod formats;
+pub mod gauges;
+pub mod membership;
+pub mod server;
+pub mod term;
+
+use super::base::blocking::blocking;
+use super::base::clock::{self, Clock};
+use super::base::errors::{Ending, STOPPING, TryError, unless_stopped};
+use super::base::payload;
+use super::base::types::*;
+use super::base::views::Views;
+use super::leases::Leases;
+use super::members::admission::{AdmissionControl, noted};
+use super::members::disks::Decision;
+use super::members::progress;
+use super::parts::Parts;
+use super::repair::bodies::repair_body;
+use super::repair::compare::Comparison;
+use super::repair::install::Installer;
+use super::repair::scrub::{ScrubHandle, ScrubStatus};
+use super::repair::state::Exports;
+use super::storage::machine::Raft;
+use super::transport::lane::Lane;
+use crate::bugs::{Bug, planted};
+use crate::codec::CodecError;
+use crate::fs::{Answer, ClusterTime, Command, Expected, LogIndex, NodeStart, Outcome, Query, Refusal, Request, State};
+use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
+use crate::log::{Body, StorageError};
+use crate::net::{Judge, NodeId, Start};
+use anyhow::Context;
+use bytes::Bytes;
+use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
+use openraft::impls::ProgressResponder;
+use openraft::raft::ClientWriteResult;
+use openraft::{RaftMetrics, ReadPolicy};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::ops::Deref;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+/// The most bytes of proposals that a leader has in flight: queued, replicated, not applied yet.
+pub(super) const PROPOSED_BYTES_MAX: usize = 64 << 20;
+/// The smallest proposal counts for so many bytes. So there are at most 4096.
+const PROPOSAL_BYTES_MIN: usize = 16 << 10;
+/// The bytes that the times of a stamp may add to an encoded command.
+const STAMP_BYTES_MAX: usize = 32;
+/// A node that founds a cluster alone is admitted long before this, unless the cluster exists.
+const FOUNDING_TIME: Duration = Duration::from_secs(10);
+/// How long a transfer of leadership may take.
+const TRANSFER_TIME: Duration = Duration::from_secs(3);
+
+const _: () = assert!(PROPOSED_BYTES_MAX > 2 * (BODY_BYTES_MAX + COMMAND_BYTES_MAX));
+const _: () = assert!(PROPOSED_BYTES_MAX <= u32::MAX as usize);
+
+/// The status of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct ReplicaStatus {
+    /// `leader`, `follower`, `candidate`, `learner` or `shutdown`.
+    pub role: String,
+    pub term: u64,
+    pub leader: Option<NodeId>,
+    pub last_log: u64,
+    pub applied: u64,
+    /// Hexadecimal, at `applied`.
+    pub state_hash: String,
+    pub snapshot: u64,
+    pub purged: u64,
+    pub log_bytes: u64,
+    pub compared: Comparison,
+    pub scrub: ScrubStatus,
+    /// The bytes that can be written on this node's disk before the reserve is used.
+    pub free_bytes: u64,
+    /// The disk is full: this node accepts no command that makes the tree grow.
+    pub storage_full: bool,
+}
+
+/// One node's replica of the file system: its Raft, its log, and its published state. Clones are the same replica.
+#[derive(Clone)]
+pub struct Replica(pub(super) Arc<Inner>);
+
+impl Deref for Replica {
+    type Target = Inner;
+
+    fn deref(&self) -> &Inner {
+        &self.0
+    }
+}
+
+pub struct Inner {
+    pub(super) start: Start,
+    pub(super) raft: Raft,
+    pub(super) parts: Arc<Parts>,
+    pub(super) clock: Clock,
+    /// Locked while the cluster time at the start of a term is determined.
+    pub(super) beginning: tokio::sync::Mutex<()>,
+    pub(super) installer: Installer,
+    /// By leader.
+    pub(super) lanes: parking_lot::Mutex<BTreeMap<NodeId, Lane>>,
+    pub(super) exports: Exports,
+    /// See [`repair_body`].
+    pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
+    pub(super) proposed_bytes: Arc<Semaphore>,
+    pub(super) leader: watch::Receiver<Option<NodeId>>,
+    pub(super) compared: Arc<parking_lot::Mutex<Comparison>>,
+    pub(super) scrub: ScrubHandle,
+    /// A member that has not responded for so long counts as dead.
+    pub(super) silence_max: Duration,
+}
+
+impl Replica {
+    /// Found a cluster: once, on one node with an empty log.
+    ///
+    /// A node that founds a cluster alone leads it at once. If its disk was lost and the cluster has other members, these can
+    /// report it before. Then this fails, or the process is rejected.
+    pub async fn initialize(&self, members: BTreeMap<NodeId, impl ToString>) -> anyhow::Result<()> {
+        if members.keys().all(|node| *node == self.parts.own) {
+            let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;
+            admitted.context(
+                "another node knows more members than this one, so the cluster exists, and this disk was lost or emptied; \
+                 replace this node with a new one, with an empty data directory and `keelfs member replace`",
+            )?;
+        }
+        let nodes: BTreeMap<u64, Member> = members.into_iter().map(|(id, at)| (id, Member::at(at))).collect();
+        self.raft.initialize(nodes).await.context("cannot initialize the cluster")
+    }
+
+    /// Leader only: stamp a request and propose it. Returns after this replica has applied it. If the future is dropped, the
+    /// outcome is unknown.
+    ///
+    /// A request that is too large is refused as `Invalid`. A request that makes the tree grow is refused as `NoSpace` if too
+    /// many disks are full ([`super::members::disks`]). Refused requests are not proposed.
+    pub async fn propose(&self, mut request: Request, body: Bytes) -> Result<Outcome, TryError> {
+        self.leading()?;
+        if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
+            // After a failure, the proposal below fails as well, or the membership task tries again.
+            let _ = self.raise_format_boxed().await;
+        }
+        if planted(Bug::CasNotAtomic) {
+            decide_early(&self.state(), &mut request.command);
+        }
+        let encoded = match payload::encode_request(&request) {
+            Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
+            _ => return Ok(Err(Refusal::Invalid)),
+        };
+        let bytes = (encoded.len() + STAMP_BYTES_MAX + body.len()).max(PROPOSAL_BYTES_MIN);
+        let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
+        let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
+        // Checked again after the wait: the stamp belongs to this term.
+        let leader = self.leading()?;
+        if request.command.format() > self.parts.published.root().format() {
+            return Ok(Err(Refusal::Unsupported));
+        }
+        if request.command.grows() {
+            match self.parts.disks.decide(&self.parts.voters(), self.in_flight()) {
+                Decision::Propose => {}
+                // The keeper transfers leadership, and the client looks for the next leader.
+                Decision::Transfer if self.parts.disks.begin_transfer() => {
+                    return Err(TryError::NotLeader { leader: None });
+                }
+                Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
+            }
+        }
+        // The log has only room for votes. This is not a refusal: clients that must repeat their request, as for an unlock, are
+        // served as soon as there is room, or by another leader.
+        if self.parts.disks.is_exhausted(self.in_flight()) {
+            let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_room(*node);
+            if self.parts.voters().all().iter().any(is_other) {
+                self.parts.disks.begin_transfer();
+            }
+            return Err(TryError::NotLeader { leader: None });
+        }
+        self.begin_time(leader).await?;
+        let proposal = self.stamp(leader, request, &encoded, body);
+        let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
+        // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller is
+        // cancelled.
+        let written = tokio::spawn(write(self.clone(), leader, proposal, permit));
+        written.await.unwrap_or(Err(TryError::Unknown))
+    }
+
+    /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is applied.
+    pub async fn read_index(&self) -> Result<LogIndex, TryError> {
+        self.going_on()?;
+        match self.parts.leases.read_index() {
+            Some(index) => Ok(index),
+            None => self.confirmed_index().await,
+        }
+    }
+
+    /// The same, after a majority has confirmed that this node leads.
+    ///
+    /// openraft combines these calls. A read starts a round of heartbeats and waits until a majority has responded to them, or to
+    /// anything that was sent after the read began (`core/raft_core.rs`, `handle_get_linearizer`). Rounds to a peer that has not
+    /// responded yet are merged, and one majority serves all reads before it. In a new term, the index is at least that of the
+    /// leader's own blank entry (`ReadLogId::new`), so nothing is read before all entries of earlier terms are applied. This also
+    /// prevents a restarted process from answering too early: no leader resumes its term, and a follower asks the leader.
+    pub async fn confirmed_index(&self) -> Result<LogIndex, TryError> {
+        self.going_on()?;
+        let linearizer = unless_stopped(&self.parts.stop, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
+        let Some(linearizer) = linearizer else { return Err(TryError::Stopped { why: STOPPING.into() }) };
+        match linearizer {
+            Ok(linearizer) => Ok(LogIndex(linearizer.read_log_id().index())),
+            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
+                Err(self.not_leader(forward.leader_id))
+            }
+            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
+                Err(TryError::NotLeader { leader: None })
+            }
+            Err(RaftError::Fatal(fatal)) => Err(self.stopped(&fatal)),
+        }
+    }
+
+    /// The leases that this node has and gives.
+    pub fn leases(&self) -> &Leases {
+        &self.parts.leases
+    }
+
+    /// The newest published state. This never waits.
+    pub fn state(&self) -> Arc<State> {
+        self.parts.published.root()
+    }
+
+    /// The states that this node keeps for backups.
+    pub fn views(&self) -> &Views {
+        &self.parts.views
+    }
+
+    /// Wait until this replica has applied `index`. `false`: not before the deadline.
+    pub async fn wait_applied(&self, index: LogIndex, deadline: Instant) -> bool {
+        self.parts.published.wait(index, deadline).await
+    }
+
+    /// The applied index. It changes whenever a batch has been applied and published.
+    pub fn applied(&self) -> watch::Receiver<LogIndex> {
+        self.parts.published.watch()
+    }
+
+    /// The leader, as this node knows it.
+    pub fn leader(&self) -> watch::Receiver<Option<NodeId>> {
+        self.leader.clone()
+    }
+
+    /// Whether a working leader is within reach of this node: it has received a message of one within this time, or it leads, and
+    /// a majority has responded to it. A leader with a slow disk continues to send and respond.
+    pub fn hears_leader(&self, within: Duration) -> bool {
+        let metrics = self.parts.reports.now();
+        if !metrics.state.is_leader() {
+            return self.parts.peers.hears_leader(within);
+        }
+        let responding = progress::responding(&metrics, within);
+        self.parts.voters().have_majority(|node| responding.contains(&node))
+    }
+
+    /// The cluster time now, if this node leads: the stamp that a proposal would get.
+    pub fn cluster_time(&self) -> Option<ClusterTime> {
+        let leader = self.leading().ok()?;
+        if planted(Bug::WallClockExpiry) {
+            return Some(clock::from_wall(clock::wall()));
+        }
+        Some(self.clock.peek(leader.term, self.parts.published.root().cluster_time(), Instant::now()))
+    }
+
+    /// Whether this node lags behind because its disk is full, so that its state is old.
+    pub fn lags_behind(&self) -> bool {
+        self.parts.disks.lags_behind()
+    }
+
+    /// The addresses of the members, learners included, as far as they are known.
+    pub fn members(&self) -> BTreeMap<NodeId, SocketAddr> {
+        self.parts.peers.addresses()
+    }
+
+    pub fn status(&self) -> ReplicaStatus {
+        let state = self.parts.published.root();
+        let metrics = self.parts.reports.now();
+        ReplicaStatus {
+            role: format!("{:?}", metrics.state).to_lowercase(),
+            term: metrics.current_term,
+            leader: leader_of(&metrics),
+            last_log: metrics.last_log_index.unwrap_or(0),
+            applied: state.applied().0,
+            state_hash: format!("{:032x}", state.hash()),
+            snapshot: metrics.snapshot.map_or(0, |id| id.index),
+            purged: metrics.purged.map_or(0, |id| id.index),
+            log_bytes: self.parts.log.bytes_on_disk(),
+            compared: self.compared.lock().clone(),
+            scrub: self.scrub.status(),
+            free_bytes: self.parts.disks.room().free,
+            storage_full: self.parts.disks.is_full(),
+        }
+    }
+
+    /// The state's hash after entry `index`, if that is one of the last 65,536 applied here.
+    pub fn hash_at(&self, index: LogIndex) -> Option<u128> {
+        self.parts.published.hash_at(index)
+    }
+
+    /// `length` bytes from `offset` of the body of entry `index`, from this node's log.
+    pub async fn read_body(&self, index: LogIndex, offset: u32, length: u32) -> Result<Bytes, StorageError> {
+        if let Some(bytes) = self.parts.log.cached_body(index.0, offset, length) {
+            return Ok(bytes);
+        }
+        let log = self.parts.log.clone();
+        let read = blocking(move || Ok(log.read_body(index.0, offset, length)));
+        read.await.unwrap_or_else(|source| Err(StorageError::Io { operation: "read", file: "log".into(), source }))
+    }
+
+    /// Replace a damaged body with the copy of a peer, in a task of its own. Does nothing if the body is being repaired, or could not
+    /// be repaired recently.
+    pub fn repair_body(&self, index: LogIndex, damage: &StorageError) {
+        let (replica, damage) = (self.clone(), damage.to_string());
+        tokio::spawn(async move { repair_body(&replica.parts, &replica.repairing, index, &damage).await });
+    }
+
+    /// Read and verify everything that is stored here, now and at full speed. Returns the number of that pass, which
+    /// [`ScrubStatus::demand_done`] reaches when it is done. `None`: too many passes are waiting.
+    pub fn scrub(&self, mend: bool) -> Option<u64> {
+        self.scrub.demand(mend)
+    }
+
+    /// The bytes that can be written: a majority's disks have room for them, as far as this node knows. Only a leader knows more
+    /// than its own disk.
+    pub fn writable_bytes(&self) -> u64 {
+        match self.leading() {
+            Ok(_) => self.parts.disks.writable(&self.parts.voters()),
+            Err(_) => self.parts.disks.room().free,
+        }
+    }
+
+    /// Leader only: transfer leadership to the best successor. Returns the new leader.
+    pub async fn transfer_to_successor(&self) -> Option<NodeId> {
+        let report = self.parts.reports.now();
+        let successor = |able: &dyn Fn(NodeId) -> bool| progress::successor(&report, self.silence_max, able);
+        // A leader without room would transfer leadership again.
+        let successor = successor(&|node| self.parts.disks.has_room(node)).or_else(|| successor(&|_| true))?;
+        self.transfer_leader(successor).await.ok()?;
+        let mut leader = self.leader();
+        let transferred = leader.wait_for(|leader| leader.is_some_and(|leader| leader != self.parts.own));
+        *tokio::time::timeout(TRANSFER_TIME, transferred).await.ok()?.ok()?
+    }
+
+    /// Ask openraft to transfer leadership, after all leases have ended.
+    pub async fn transfer_leader(&self, to: NodeId) -> Result<(), TryError> {
+        self.parts.leases.end_promises().await;
+        self.raft.trigger().transfer_leader(to).await.map_err(|fatal| self.stopped(&fatal))
+    }
+
+    /// For tests: campaign now, as a node does whose clock is too fast.
+    #[doc(hidden)]
+    pub async fn campaign(&self) {
+        // Fails only if Raft has stopped.
+        let _ = self.raft.trigger().elect(false).await;
+    }
+
+    pub fn id(&self) -> NodeId {
+        self.parts.own
+    }
+
+    /// This start of this node, as the replicated state contains it.
+    pub fn start_noted(&self) -> NodeStart {
+        noted(&self.start)
+    }
+
+    /// Which processes may take part: those of other nodes, and this one.
+    pub fn admission(&self) -> &AdmissionControl {
+        &self.parts.admission
+    }
+
+    /// Check this process itself: it may have been removed, or a copy of it may have started elsewhere.
+    pub fn examine_itself(&self) {
+        if let Err(expulsion) = self.admission().admit(self.id(), &self.start) {
+            self.admission().expelled(expulsion);
+        }
+    }
+
+    /// The last entry that is committed and durable in this node's log.
+    pub fn holds(&self) -> LogIndex {
+        let durable = self.parts.log.state().durable.map_or(0, |id| id.index);
+        self.parts.published.applied().min(LogIndex(durable))
+    }
+
+    /// Resolves when Raft or the log has failed, with the reason. The process must then end.
+    pub async fn failed(&self) -> Ending {
+        self.parts.endings.wait().await
+    }
+
+    /// Stop Raft. The outcome of proposals in flight is unknown to their proposers.
+    pub async fn shutdown(&self) {
+        self.parts.stop.cancel();
+        if let Err(e) = self.raft.shutdown().await {
+            tracing::error!("cannot stop raft: {e}");
+        }
+    }
+
+    /// The leader id of a proposal made now, if this node leads.
+    pub(super) fn leading(&self) -> Result<LeaderId, TryError> {
+        self.going_on()?;
+        let metrics = self.parts.reports.now();
+        match &metrics.running_state {
+            Err(fatal) => Err(self.stopped(fatal)),
+            // The vote alone is not enough: after a restart, a former leader still has its committed vote.
+            Ok(()) if metrics.state.is_leader() && metrics.vote.committed => Ok(metrics.vote.leader_id),
+            Ok(()) => Err(self.not_leader(leader_of(&metrics))),
+        }
+    }
+
+    /// The error of a request that only the leader can serve.
+    pub(super) fn not_leader(&self, leader: Option<NodeId>) -> TryError {
+        let leader = leader.filter(|leader| *leader != self.parts.own);
+        let members = self.parts.peers.addresses();
+        TryError::NotLeader { leader: leader.and_then(|node| Some((node, *members.get(&node)?))) }
+    }
+
+    /// Fails once this replica has failed or stopped. Then it must not serve its state any more.
+    pub fn going_on(&self) -> Result<(), TryError> {
+        match self.parts.endings.first() {
+            Some(ending) => Err(TryError::Stopped { why: ending.to_string() }),
+            None if self.parts.stop.is_cancelled() => Err(TryError::Stopped { why: STOPPING.into() }),
+            None => Ok(()),
+        }
+    }
+
+    /// Add the times to a request. `encoded` is the encoded request.
+    fn stamp(&self, leader: LeaderId, request: Request, encoded: &[u8], body: Bytes) -> Result<Proposal, CodecError> {
+        let (wall, applied) = (clock::wall(), self.state().cluster_time());
+        let cluster = match planted(Bug::WallClockExpiry) {
+            true => clock::from_wall(wall),
+            false => self.clock.stamp(leader.term, applied, Instant::now()),
+        };
+        let command = payload::stamp(cluster, wall, encoded)?;
+        Ok(Proposal { command, stamped: Arc::new(Stamped { cluster, wall, request }), body: Body::Bytes(body) })
+    }
+
+    /// The bytes of proposals that openraft is not done with.
+    fn in_flight(&self) -> u64 {
+        PROPOSED_BYTES_MAX.saturating_sub(self.proposed_bytes.available_permits()) as u64
+    }
+
+    /// If the log has failed, its error names the file.
+    fn stopped(&self, fatal: &Fatal<Types>) -> TryError {
+        self.going_on().err().unwrap_or_else(|| TryError::Stopped { why: fatal.to_string() })
+    }
+}
+
+/// [`Bug::CasNotAtomic`]: the version is not compared again when the command is applied.
+fn decide_early(state: &State, command: &mut Command) {
+    let Command::Put { parent, name, expected, .. } = command else { return };
+    let found = state.answer(&Query::Lookup { parent: *parent, name: name.clone() });
+    if let Ok(Answer::Attributes(attributes)) = found
+        && *expected == Expected::Version(attributes.version)
+    {
+        *expected = Expected::Anything;
+    }
+}
+
+/// The leader in the metrics. This node counts only if it does lead.
+pub(super) fn leader_of(metrics: &RaftMetrics<Types>) -> Option<NodeId> {
+    metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state.is_leader())
+}
+
+/// Pass a proposal to openraft, for this term only, and wait for the outcome.
+async fn write(
+    replica: Replica,
+    leader: LeaderId,
+    proposal: Proposal,
+    _permit: OwnedSemaphorePermit,
+) -> Result<Outcome, TryError> {
+    let (responder, done) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
+    let queued = replica.raft.write(proposal).with_leader(leader).responder(responder).await;
+    queued.map_err(|fatal| TryError::Stopped { why: fatal.to_string() })?;
+    match done.await {
+        Ok(Ok(response)) => match response.data {
+            Applied::Outcome(outcome) => Ok(outcome),
+            Applied::Nothing => Err(TryError::Unknown),
+        },
+        // It was not appended.
+        Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(replica.not_leader(forward.leader_id)),
+        Ok(Err(_)) | Err(_) => Err(TryError::Unknown),
+    }
+}

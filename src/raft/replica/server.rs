@@ -1,0 +1,145 @@
+//! The responses to Raft's requests.
+
+use super::Replica;
+use crate::fs::FORMAT;
+use crate::net::{Caller, Message, NodeId, Purpose};
+use crate::raft::base::blocking::blocking;
+use crate::raft::base::errors::{STOPPING, unless_stopped};
+use crate::raft::base::types::{Vote, entry_id, log_id};
+use crate::raft::members::admission::NOT_ADMITTED;
+use crate::raft::parts::Parts;
+use crate::raft::peers::messages::{
+    self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended,
+};
+use crate::raft::repair::bodies;
+use crate::raft::storage::entries;
+use crate::raft::transport::lane::Lane;
+use anyhow::anyhow;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, ready};
+use openraft::raft::TransferLeaderRequest;
+use std::time::{Duration, Instant};
+
+/// How long a request for a hash waits until its entry is applied. The sender is often slightly ahead.
+const HASH_WAIT: Duration = Duration::from_secs(2);
+/// The most nodes that send entries to this process: its successive leaders.
+const LANES_MAX: usize = 64;
+/// About how many bytes a record of the log needs in addition to its command and body.
+const RECORD_BYTES: usize = 168;
+
+/// Why a vote is refused by a node that may be bound by a leader's promises.
+const SILENT: &str = "this node does not vote yet: another leader may be trusted";
+
+impl Replica {
+    /// Respond to a Raft message of a peer (kinds below 64). Must be called in the order of arrival on a connection.
+    pub fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + use<> {
+        let (replica, stop) = (self.clone(), self.parts.stop.clone());
+        let response = match (message.kind, from.node) {
+            (_, None) => ready(Err(anyhow!("only nodes of the cluster may send raft messages"))).boxed(),
+            // Entries are queued now, not when the future runs.
+            (messages::APPEND, Some(node)) => self.append(node, from.purpose, &message),
+            (_, Some(node)) => async move { replica.respond(node, message).await }.boxed(),
+        };
+        async move {
+            let response = unless_stopped(&stop, response).await.unwrap_or_else(|| Err(anyhow!(STOPPING)));
+            response.unwrap_or_else(|e| Message::refused(e.to_string()))
+        }
+    }
+
+    async fn respond(&self, node: NodeId, message: Message) -> anyhow::Result<Message> {
+        let (kind, raft) = (message.kind, &self.raft);
+        let Parts { log, published, admission, leases, downtime, .. } = &*self.parts;
+        Ok(match kind {
+            messages::INTRODUCE => {
+                admission.receive(node, messages::header(&message)?)?;
+                answer(kind, &admission.introduction())
+            }
+            messages::VOTE | messages::PRE_VOTE | messages::TRANSFER if !admission.is_admitted() => {
+                Message::refused(NOT_ADMITTED)
+            }
+            messages::VOTE | messages::PRE_VOTE if !leases.trust.may_vote() => Message::refused(SILENT),
+            messages::VOTE | messages::PRE_VOTE => {
+                let VoteRequest { vote, last, transfer } = messages::header(&message)?;
+                let (vote, last_log_id) = (vote.into(), last.map(log_id));
+                let mut request = openraft::raft::VoteRequest { vote, last_log_id, leadership_transfer: transfer };
+                let response = match kind {
+                    messages::PRE_VOTE => raft.pre_vote(request).await?,
+                    _ => {
+                        request.leadership_transfer &= leases.trust.is_handed_over();
+                        raft.vote(request).await?
+                    }
+                };
+                let (vote, last) = (response.vote.into(), response.last_log_id.map(entry_id));
+                answer(kind, &VoteAnswer { vote, last, granted: response.vote_granted })
+            }
+            messages::TRANSFER => {
+                let Transfer { from, to, last } = messages::header(&message)?;
+                let from = Vote::from(from);
+                leases.trust.hand_over(from.leader_id);
+                let request = TransferLeaderRequest::new(from, to, last.map(log_id));
+                raft.handle_transfer_leader(request).await??;
+                answer(kind, &Transferred::Accepted)
+            }
+            messages::SNAPSHOT_BEGIN => {
+                let begin: messages::SnapshotBegin = messages::header(&message)?;
+                leases.trust.hear(Vote::from(begin.vote).leader_id);
+                answer(kind, &self.installer.begin(raft, &self.parts, node, begin).await?)
+            }
+            messages::SNAPSHOT_ITEMS | messages::SNAPSHOT_END | messages::SNAPSHOT_PROGRESS => {
+                answer(kind, &self.installer.proceed(node, &message).await?)
+            }
+            messages::FETCH_BODIES => {
+                let (indexes, log, published) = (messages::header(&message)?, log.clone(), published.clone());
+                blocking(move || bodies::serve(&log, &published, indexes)).await?
+            }
+            messages::FETCH_ENTRIES => {
+                let (range, log, published) = (messages::header(&message)?, log.clone(), published.clone());
+                blocking(move || entries::serve(&log, &published, range)).await?
+            }
+            messages::HASH_AT => {
+                let index = messages::header(&message)?;
+                published.wait(index, Instant::now() + HASH_WAIT).await;
+                answer(kind, &published.hash_at(index))
+            }
+            messages::FORMAT_READ => answer(kind, &FORMAT),
+            messages::TIME_PASSED => answer(kind, &downtime.time_now(messages::header(&message)?)),
+            messages::LEASE => answer(kind, &leases.lease(node, &messages::header(&message)?)),
+            messages::FETCH_STATE => self.exports.serve(raft, node, messages::header(&message)?).await?,
+            kind => Message::refused(format!("raft has no message of kind {kind}")),
+        })
+    }
+
+    /// Pass entries or a heartbeat to openraft. Only the order of entries matters: each leader has a queue for them.
+    fn append(&self, from: NodeId, purpose: Purpose, message: &Message) -> BoxFuture<'static, anyhow::Result<Message>> {
+        let (raft, disks) = (self.raft.clone(), self.parts.disks.clone());
+        self.parts.peers.heard_leader();
+        let request = match messages::append_request(message) {
+            Ok(request) => request,
+            Err(e) => return ready(Err(e.into())).boxed(),
+        };
+        self.parts.leases.trust.hear(request.vote.leader_id);
+        let bytes = match request.entries.len() {
+            0 => 0,
+            entries => message.header.len() + message.body.len() + entries * RECORD_BYTES,
+        };
+        let Some(accepted) = disks.accept(bytes as u64, !message.body.is_empty()) else {
+            return ready(Ok(appended(AppendAnswer::Full, disks.report()))).boxed();
+        };
+        let response = match purpose {
+            Purpose::Append => {
+                let mut lanes = self.lanes.lock();
+                if lanes.len() >= LANES_MAX && !lanes.contains_key(&from) {
+                    return ready(Err(anyhow!("too many nodes send entries"))).boxed();
+                }
+                let new = || Lane::new(raft, disks, self.parts.stop.clone());
+                lanes.entry(from).or_insert_with(new).submit(request).map(Ok).boxed()
+            }
+            _ => async move { Ok(appended(raft.append_entries(request).await?.into(), disks.report())) }.boxed(),
+        };
+        async move {
+            let _accepted = accepted;
+            response.await
+        }
+        .boxed()
+    }
+}

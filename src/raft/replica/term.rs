@@ -1,0 +1,81 @@
+//! The start of a leader's term: at which cluster time does it begin?
+
+use super::Replica;
+use crate::fs::ClusterTime;
+use crate::raft::base::errors::TryError;
+use crate::raft::base::types::LeaderId;
+use crate::raft::members::downtime::RECENT;
+use crate::raft::parts::Parts;
+use crate::raft::peers::messages::TIME_PASSED;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use openraft::async_runtime::watch::WatchReceiver;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+/// How long the voters may take to respond.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// How long the others may take after a majority has responded. They may confirm a later time.
+const MORE_TIME: Duration = Duration::from_millis(200);
+
+impl Replica {
+    /// Before the first stamp of a term: find out at which cluster time it begins.
+    pub(super) async fn begin_time(&self, leader: LeaderId) -> Result<(), TryError> {
+        if self.clock.has_begun(leader.term) {
+            return Ok(());
+        }
+        let _one_at_a_time = self.beginning.lock().await;
+        if self.clock.has_begun(leader.term) {
+            return Ok(());
+        }
+        self.apply_own_entry(leader).await?;
+        let confirmed = match self.parts.published.stamped() {
+            Some(last) if !self.parts.downtime.has_just_seen(last.term) => self.time_of_majority(last.term).await,
+            _ => None,
+        };
+        let applied = self.parts.published.root().cluster_time();
+        let time = confirmed.map_or(applied, |time| time.max(applied));
+        let passed = Duration::from_nanos(time.0 - applied.0);
+        if passed >= RECENT {
+            tracing::info!("no cluster has run for {} s, as a majority of the clocks confirms", passed.as_secs());
+        }
+        self.clock.begin(leader.term, time, Instant::now());
+        Ok(())
+    }
+
+    /// Wait until the leader's own first entry is applied. Then all entries that earlier leaders have stamped are applied too.
+    async fn apply_own_entry(&self, leader: LeaderId) -> Result<(), TryError> {
+        let mut metrics = self.raft.metrics();
+        loop {
+            if self.leading()? != leader {
+                return Err(TryError::NotLeader { leader: None });
+            }
+            if metrics.borrow_and_update().last_applied.is_some_and(|last| last.leader_id == leader) {
+                return Ok(());
+            }
+            if metrics.changed().await.is_err() {
+                return Err(TryError::Stopped { why: "raft has ended".into() });
+            }
+        }
+    }
+
+    /// The latest time that a majority of the clocks confirms.
+    async fn time_of_majority(&self, term: u64) -> Option<ClusterTime> {
+        let Parts { own, peers, downtime, .. } = &*self.parts;
+        let voters = self.parts.voters();
+        let mut deadline = Instant::now() + ANSWER_TIME;
+        let asked = peers.others().into_iter().map(async |node| {
+            let (time, _): (Option<ClusterTime>, _) = peers.ask(node, TIME_PASSED, &term, ANSWER_TIME).await.ok()?;
+            Some((node.0, time?))
+        });
+        let mut answers: FuturesUnordered<_> = asked.collect();
+        let mut times = BTreeMap::from_iter(downtime.time_now(term).map(|time| (*own, time)));
+        while let Ok(Some(answer)) = tokio::time::timeout_at(deadline.into(), answers.next()).await {
+            times.extend(answer);
+            if voters.reached(|node| times.get(&node).copied()).is_some() {
+                deadline = deadline.min(Instant::now() + MORE_TIME);
+            }
+        }
+        voters.reached(|node| times.get(&node).copied())
+    }
+}

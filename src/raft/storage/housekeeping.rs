@@ -1,0 +1,271 @@
+//! Housekeeping of one replica: snapshots, purging, reclaiming.
+//!
+//! A snapshot is due after a number of bytes of log, because a restart replays the entries after it. If the state is large, the
+//! nodes write their snapshots one after the other ([`super::turns`]). The entries that a snapshot covers are purged from the
+//! log, except for the last ones, so that a follower that was down for a short time can catch up with entries. Purging removes
+//! only the headers. Bodies remain until no file refers to them; then their space is reclaimed. A backup protects the bodies of the
+//! state that it reads ([`crate::raft::base::views`]), unless the disk is full.
+//!
+//! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In alpha.37 a purge waits for the
+//! snapshot that covers it (`Condition::Snapshot`), replies for purged entries are dropped first, and a triggered purge never
+//! passes the snapshot, which is never ahead of apply. The entries that are kept here increase that distance.
+
+use super::machine::Raft;
+use super::turns::Turns;
+use crate::fs::{Answer, LogIndex, Query, State};
+use crate::raft::base::blocking::{blocking, io_error};
+use crate::raft::base::pauses::until_next;
+use crate::raft::base::settings::Tuning;
+use crate::raft::members::disks::{Decision, SILENT_AFTER};
+use crate::raft::members::progress;
+use crate::raft::members::voters::Voters;
+use crate::raft::parts::Parts;
+use std::cell::Cell;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// How often the keeper checks what is due.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How often the reserve is checked while entries are applied. An idle node checks it every [`INTERVAL`].
+const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
+/// Space is reclaimed at least so often while entries are applied.
+const RECLAIM_INTERVAL: Duration = Duration::from_secs(120);
+/// The pause between two rounds of compaction. Each moves at most 32 MiB.
+const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
+/// The intervals while space is short.
+const SHORT_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
+const SHORT_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
+const SHORT_SNAPSHOT_AFTER_BYTES: u64 = 4 << 20;
+/// How often freed memory is returned to the system.
+const TRIM_INTERVAL: Duration = Duration::from_secs(60);
+/// The entries that are kept before the snapshot while space is short.
+const SHORT_KEEP_ENTRIES: u64 = 10;
+
+pub struct Keeper {
+    pub raft: Raft,
+    pub parts: Arc<Parts>,
+    pub tuning: Tuning,
+}
+
+/// What was done last, and when.
+struct Done {
+    purged: u64,
+    reclaimed: Reclaimed,
+    snapshot_at: Instant,
+    /// Since when a snapshot has waited for this node's turn.
+    due_since: Option<Instant>,
+    /// At the last check the disk was full, or nearly full.
+    full: bool,
+    short: bool,
+}
+
+struct Reclaimed {
+    at: Instant,
+    applied: LogIndex,
+    took: Duration,
+    /// More can be compacted.
+    more: bool,
+    /// Backups needed some of the bodies that would have been reclaimed.
+    protected: bool,
+}
+
+/// glibc returns freed memory by itself only at the top of a heap. After a burst of requests, most of it is below.
+async fn return_memory() {
+    loop {
+        tokio::time::sleep(TRIM_INTERVAL).await;
+        let trimmed = blocking(|| {
+            #[cfg(target_env = "gnu")]
+            // SAFETY: the call has no preconditions.
+            unsafe {
+                libc::malloc_trim(0);
+            }
+            Ok(())
+        });
+        let _ = trimmed.await;
+    }
+}
+
+impl Keeper {
+    pub async fn run(self) {
+        let (at, applied) = (Instant::now(), self.parts.published.applied());
+        let reclaimed = Reclaimed { at, applied, took: Duration::ZERO, more: false, protected: false };
+        let mut done = Done { purged: 0, reclaimed, snapshot_at: at, due_since: None, full: false, short: false };
+        let looks = async {
+            loop {
+                self.look(&mut done).await;
+                until_next(INTERVAL).await;
+            }
+        };
+        futures_util::join!(looks, self.keep_reserve(), return_memory());
+    }
+
+    /// Fill the reserve up as soon as a part of it was used. This runs beside everything else, because reclaiming takes long, and
+    /// the disk may become full meanwhile.
+    ///
+    /// The check runs on this thread, because frequent calls in the pool of blocking threads would keep idle threads alive.
+    async fn keep_reserve(&self) {
+        let mut applied = self.parts.published.watch();
+        loop {
+            if self.parts.log.is_reserve_incomplete() {
+                let log = self.parts.log.clone();
+                if let Err(e) = blocking(move || log.replenish().map_err(io_error)).await {
+                    tracing::error!("cannot fill the reserve of disk space: {e}");
+                }
+            }
+            tokio::time::sleep(RESERVE_INTERVAL).await;
+            tokio::select! {
+                _ = applied.changed() => {}
+                () = until_next(INTERVAL) => {}
+            }
+        }
+    }
+
+    async fn look(&self, done: &mut Done) {
+        self.note_shortage(done);
+        self.transfer_if_full().await;
+        self.parts.views.end_idle();
+        let report = self.parts.reports.now();
+        let (snapshot, purged) = (report.snapshot.map_or(0, |id| id.index), report.purged.map_or(0, |id| id.index));
+        if self.snapshot_is_due(snapshot, done) {
+            done.snapshot_at = Instant::now();
+            // openraft ignores this while it builds a snapshot. An error means that it has stopped.
+            let _ = self.raft.trigger().snapshot().await;
+        }
+        let upto = self.purge_point(snapshot, done.short);
+        if upto > purged {
+            let _ = self.raft.trigger().purge_log(upto).await;
+        }
+        if purged > done.purged || self.reclaim_is_due(done) {
+            done.purged = purged;
+            self.reclaim(done).await;
+        }
+    }
+
+    fn note_shortage(&self, done: &mut Done) {
+        let full = self.parts.disks.is_full();
+        match (done.full, full) {
+            (false, true) => tracing::error!(
+                "storage full: this node accepts no more data; delete files, or make room on the file system of its data \
+                 directory"
+            ),
+            (true, false) => tracing::info!("there is room on the disk again"),
+            _ => {}
+        }
+        (done.full, done.short) = (full, self.parts.disks.is_nearly_full());
+    }
+
+    /// A leader with a full disk transfers leadership to a node with room.
+    async fn transfer_if_full(&self) {
+        let (Parts { disks, leases, .. }, report) = (&*self.parts, self.parts.reports.now());
+        if !report.state.is_leader() {
+            disks.does_not_lead();
+            return;
+        }
+        let voters = Voters::of(&report.membership_config);
+        let should = disks.decide(&voters, 0) == Decision::Transfer && disks.begin_transfer();
+        let successor = || progress::successor(&report, SILENT_AFTER, |node| disks.has_room(node));
+        if (should || disks.is_transferring())
+            && let Some(successor) = successor()
+        {
+            tracing::warn!("the disk of this leader is full: transferring leadership to node {successor}");
+            leases.end_promises().await;
+            let _ = self.raft.trigger().transfer_leader(successor).await;
+        }
+    }
+
+    /// While space is short, snapshots are due sooner, so that deleted data can be reclaimed. But there must be room for them,
+    /// and they must not be most of what is written.
+    fn snapshot_is_due(&self, snapshot: u64, done: &mut Done) -> bool {
+        let since = self.parts.log.bytes_since(snapshot);
+        if !done.short {
+            if since < self.tuning.snapshot_after_bytes {
+                done.due_since = None;
+                return false;
+            }
+            let waited = done.due_since.get_or_insert_with(Instant::now).elapsed();
+            let root = self.parts.published.root();
+            return self.turns(&root).may_begin(root.cluster_time(), waited);
+        }
+        let (room, needed) = self.parts.log.space_for_snapshot();
+        let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
+        let overdue = done.full && since > 0 && done.snapshot_at.elapsed() >= SHORT_SNAPSHOT_INTERVAL;
+        (since >= enough || overdue) && room >= needed
+    }
+
+    fn turns(&self, root: &State) -> Turns {
+        let inodes = match root.answer(&Query::Usage) {
+            Ok(Answer::Usage(usage)) => usage.inodes,
+            _ => 0,
+        };
+        let report = self.parts.reports.now();
+        let members = || report.membership_config.nodes().map(|(node, _)| *node);
+        Turns {
+            place: members().filter(|node| *node < report.id).count() as u64,
+            members: members().count().max(1) as u64,
+            leads: report.state.is_leader(),
+            inodes,
+        }
+    }
+
+    /// The last entry that may be purged. Some entries before the snapshot and the last applied one are kept: fewer if they are
+    /// large, and only a few while space is short.
+    fn purge_point(&self, snapshot: u64, short: bool) -> u64 {
+        let end = snapshot.min(self.parts.published.applied().0);
+        if short {
+            return end.saturating_sub(SHORT_KEEP_ENTRIES.min(self.tuning.keep_entries_min));
+        }
+        let (mut low, mut high) =
+            (end.saturating_sub(self.tuning.keep_entries), end.saturating_sub(self.tuning.keep_entries_min));
+        // The first index between them with few enough bytes after it.
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.parts.log.bytes_since(middle) <= self.tuning.keep_bytes {
+                true => high = middle,
+                false => low = middle + 1,
+            }
+        }
+        low
+    }
+
+    fn reclaim_is_due(&self, Done { reclaimed, short, .. }: &Done) -> bool {
+        let pause = match () {
+            // Reclaiming takes at most a tenth of the time.
+            () if *short => SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took),
+            () if reclaimed.more => COMPACT_INTERVAL,
+            () => RECLAIM_INTERVAL,
+        };
+        let has_work = reclaimed.more || reclaimed.protected || self.parts.published.applied() > reclaimed.applied;
+        has_work && reclaimed.at.elapsed() >= pause
+    }
+
+    /// Reclaim the space of bodies without references. Not while a snapshot is being installed: the published state does not
+    /// refer to its bodies yet.
+    async fn reclaim(&self, done: &mut Done) {
+        let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
+        let (log, state) = (self.parts.log.clone(), self.parts.published.root());
+        // After the newest state: a view that is kept later refers to no older body than that state.
+        let views = self.parts.views.states();
+        let (at, applied) = (Instant::now(), state.applied());
+        let reclaimed = blocking(move || {
+            let protected = Cell::new(false);
+            let is_viewed = |index| {
+                let is_viewed = views.iter().any(|view| view.refers_to(index));
+                protected.set(protected.get() || is_viewed);
+                is_viewed
+            };
+            let is_live = |index| state.refers_to(LogIndex(index)) || is_viewed(LogIndex(index));
+            let result = log.reclaim(&is_live).map_err(io_error);
+            drop(space);
+            Ok((result?, protected.get()))
+        });
+        let (more, protected) = reclaimed.await.unwrap_or_else(|e| {
+            tracing::error!("cannot reclaim space: {e}");
+            (done.reclaimed.more, done.reclaimed.protected)
+        });
+        if done.full && protected {
+            tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
+            self.parts.views.end_all();
+        }
+        done.reclaimed = Reclaimed { at, applied, took: at.elapsed(), more, protected };
+    }
+}

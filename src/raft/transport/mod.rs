@@ -1,0 +1,4 @@
+//! The requests of Raft that a node sends, and the entries that it receives.
+
+pub mod lane;
+pub mod network;

@@ -1,0 +1,416 @@
+//! The requests that Raft sends.
+//!
+//! Each peer has three connections: for votes, heartbeats and transfers of leadership; for entries; for snapshots. So large
+//! messages delay neither a heartbeat (an AppendEntries without entries, on the control connection) nor an election.
+//!
+//! Decision about time: openraft allows one heartbeat interval for each AppendEntries, and the response comes after the
+//! follower's fsync. With entries of a megabyte on a slow disk, busy followers would fail again and again. So they get
+//! [`APPEND_TIME`]. The connection notices a dead peer earlier, and whether a leader remains leader depends on heartbeats and on
+//! the responses that do arrive. For heartbeats, votes and transfers, openraft keeps its limit itself, by dropping the call. A
+//! follower responds to a heartbeat only when the entries that it has accepted are durable. So a disk that is slower than an
+//! interval fails heartbeats; responses to appends count for the same lease.
+//!
+//! Decision about elections: a failed transfer of a message is never a response. A peer that could not be asked has granted
+//! nothing.
+//!
+//! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::raft::leases)).
+
+use crate::net::{Link, NetError, NodeId, Purpose};
+use crate::raft::base::blocking::{blocking, io_error};
+use crate::raft::base::payload::StoredMeta;
+use crate::raft::base::types::*;
+use crate::raft::parts::Parts;
+use crate::raft::peers::links::call;
+use crate::raft::peers::messages::{self, Appended, Progress, SnapshotBegin, SnapshotItems, Transfer, Transferred};
+use crate::raft::storage::snapshot::{self, SnapshotData};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt, stream};
+use openraft::OptionalSend;
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
+use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
+use openraft::raft::{
+    SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use parking_lot::Mutex;
+use serde::{Serialize, de::DeserializeOwned};
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::future::ready;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+/// How long an AppendEntries may take: transfer and fsync on a slow machine.
+const APPEND_TIME: Duration = Duration::from_secs(8);
+/// The most AppendEntries requests in flight to one peer.
+const PIPELINE_DEPTH: usize = 6;
+/// How long the response to one message of a snapshot may take.
+const SNAPSHOT_MESSAGE_TIME: Duration = Duration::from_secs(30);
+/// How often the receiver of a snapshot is asked for its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Identifies transfers of snapshots. The receiver distinguishes them by sender and this number.
+static NEXT_TRANSFER: AtomicU64 = AtomicU64::new(1);
+
+type Rpc<T> = Result<T, RPCError<Types>>;
+/// The result of one request of a pipeline.
+type Appending = Rpc<StreamAppendResult<Types>>;
+
+/// How a transfer of a snapshot ends.
+enum Ended {
+    /// The receiver has installed it or needs nothing, or it knows a higher vote.
+    Done(SnapshotResponse<Types>),
+    Failed(StreamingError<Types>),
+}
+
+impl From<RPCError<Types>> for Ended {
+    fn from(error: RPCError<Types>) -> Ended {
+        Ended::Failed(error.into())
+    }
+}
+
+/// A snapshot that cannot be read does not end this node. openraft requests it again, and a damaged one is then replaced.
+impl From<io::Error> for Ended {
+    fn from(error: io::Error) -> Ended {
+        tracing::warn!("cannot send the newest snapshot: {error}");
+        unreachable(error).into()
+    }
+}
+
+/// Creates the [`Connection`]s for openraft.
+pub struct Network(pub Arc<Parts>);
+
+impl Network {
+    fn connection(&self, node: NodeId, at: &Member, purpose: Purpose) -> Connection {
+        Connection { node, at: at.address.clone(), purpose, parts: self.0.clone() }
+    }
+}
+
+impl RaftNetworkFactory<Types> for Network {
+    type Network = Connection;
+
+    async fn new_client(&mut self, node: NodeId, at: &Member) -> Connection {
+        self.connection(node, at, Purpose::Append)
+    }
+
+    async fn new_heartbeat_client(&mut self, node: NodeId, at: &Member) -> Connection {
+        self.connection(node, at, Purpose::Pulse)
+    }
+
+    async fn new_snapshot_client(&mut self, node: NodeId, at: &Member) -> Connection {
+        self.connection(node, at, Purpose::Snapshot)
+    }
+}
+
+/// A peer, for one purpose of openraft.
+#[derive(Clone)]
+pub struct Connection {
+    node: NodeId,
+    /// Its address in the membership when this client was made.
+    at: String,
+    /// Votes use the control connection instead: openraft uses the same client for entries and for votes.
+    purpose: Purpose,
+    parts: Arc<Parts>,
+}
+
+/// openraft backs off if there is no connection, or no usable response. After other errors it tries again at once.
+fn rpc_error(error: io::Error) -> RPCError<Types> {
+    match error.get_ref().and_then(|error| error.downcast_ref::<NetError>()) {
+        Some(lost) if lost.may_have_arrived() => RPCError::Network(NetworkError::new(lost)),
+        _ => RPCError::Unreachable(Unreachable::new(&error)),
+    }
+}
+
+fn unreachable(why: impl ToString) -> RPCError<Types> {
+    RPCError::Unreachable(Unreachable::from_string(why))
+}
+
+impl Connection {
+    /// The connection to the node's current address. openraft keeps this client when a node gets another address, and a name may
+    /// get one at any time.
+    fn link(&self, purpose: Purpose) -> Rpc<Link> {
+        let (peers, membership) = (&self.parts.peers, self.parts.reports.now().membership_config);
+        let at = membership.get_node(&self.node).map_or(&self.at, |member| &member.address);
+        match peers.address(self.node, at) {
+            Some(address) => Ok(peers.link(self.node, address, purpose)),
+            None => Err(unreachable(format!("the address {at:?} of node {} is unknown", self.node))),
+        }
+    }
+
+    async fn ask<Q: Serialize, A: DeserializeOwned>(
+        &self,
+        purpose: Purpose,
+        kind: u8,
+        request: &Q,
+        time: Duration,
+    ) -> Rpc<A> {
+        let response = call(&self.link(purpose)?, kind, request, Bytes::new(), time).await;
+        response.map(|(answer, _)| answer).map_err(rpc_error)
+    }
+
+    /// Send one request on this connection. Returns the future of its response, which also reports the state of the peer's disk.
+    async fn append(
+        &self,
+        link: &Link,
+        mut request: AppendRequest,
+        time: Duration,
+    ) -> Rpc<impl Future<Output = Rpc<AppendResponse>> + use<>> {
+        request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
+        let message = messages::append_message(&request).map_err(unreachable)?;
+        drop(request);
+        let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;
+        let (node, parts) = (self.node, self.parts.clone());
+        Ok(async move {
+            let response = response.await.map_err(|e| rpc_error(io_error(e)))?;
+            let Appended { answer, disk } = messages::header(&response).map_err(unreachable)?;
+            parts.disks.receive(node, disk);
+            // After "unreachable", openraft waits before it tries again.
+            answer.response().ok_or_else(|| unreachable(format!("the disk of node {node} is full")))
+        })
+    }
+}
+
+/// The end of a follower's log after this request, as far as the leader knows.
+fn last_of(request: &AppendRequest) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
+
+/// The requests of a pipeline without a response: the last entry of each, oldest first.
+///
+/// openraft notes when each request of a stream was sent. It takes a response up to entry X as the response to all requests so
+/// far that end at X or before (`replication/inflight_append_queue.rs`). A request without entries may follow one that ends at X,
+/// and ends at X too. Then the response to the first one would count for the time of the second one, which the follower may not
+/// have received, and a lease that depends on it could outlast a new election. So such a response is left out. The next one says
+/// the same, for the right time.
+#[derive(Clone, Default)]
+struct Unanswered(Arc<Mutex<VecDeque<Option<LogId>>>>);
+
+impl Unanswered {
+    fn sent(&self, request: &AppendRequest) {
+        self.0.lock().push_back(last_of(request));
+    }
+
+    /// The oldest request has a response. Does the next one end at the same entry?
+    fn is_repeated(&self) -> bool {
+        let mut unanswered = self.0.lock();
+        let answered = unanswered.pop_front();
+        answered.is_some() && unanswered.front() == answered.as_ref()
+    }
+}
+
+fn append_result(response: AppendResponse, previous: Option<LogId>, last: Option<LogId>) -> Appending {
+    if let (AppendResponse::Conflict, None) = (&response, previous) {
+        return Err(unreachable("a peer reports a conflict where none can be: before the first entry"));
+    }
+    Ok(response.into_stream_result(previous, last))
+}
+
+/// Send requests in order, wait for several responses at once, and pass them on in order, up to the first one that ends the
+/// stream.
+fn pipeline<'s, Sent, Answer>(
+    input: impl Stream<Item = AppendRequest> + Send + 's,
+    send: impl Fn(AppendRequest) -> Sent + Send + 's,
+) -> BoxStream<'s, Appending>
+where
+    Sent: Future<Output = Rpc<Answer>> + Send + 's,
+    Answer: Future<Output = Appending> + Send + 's,
+{
+    let unanswered = Unanswered::default();
+    let sent = unanswered.clone();
+    // `then` starts them one by one, so they are sent in order.
+    let started = input.then(move |request| {
+        sent.sent(&request);
+        send(request)
+    });
+    let answers = started.map(async |started| started?.await).buffered(PIPELINE_DEPTH);
+    let is_new = move |answer: &_| !(matches!(answer, Ok(Ok(_))) && unanswered.is_repeated());
+    until_failure(answers.filter(move |answer| ready(is_new(answer))))
+}
+
+/// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
+fn until_failure<'s>(answers: impl Stream<Item = Appending> + Send + 's) -> BoxStream<'s, Appending> {
+    let ended = stream::unfold(Some(Box::pin(answers)), async |answers| {
+        let mut answers = answers?;
+        let answer = answers.next().await?;
+        let goes_on = matches!(answer, Ok(Ok(_)));
+        Some((answer, goes_on.then_some(answers)))
+    });
+    Box::pin(ended)
+}
+
+impl RaftNetworkV2<Types> for Connection {
+    type SnapshotData = SnapshotData;
+
+    async fn append_entries(&mut self, request: AppendRequest, option: RPCOption) -> Rpc<AppendResponse> {
+        self.append(&self.link(self.purpose)?, request, option.hard_ttl().max(APPEND_TIME)).await?.await
+    }
+
+    fn stream_append<'s, S>(&'s mut self, input: S, option: RPCOption) -> BoxFuture<'s, Rpc<BoxStream<'s, Appending>>>
+    where
+        S: Stream<Item = AppendRequest> + OptionalSend + Unpin + 'static,
+    {
+        Box::pin(async move {
+            let (link, time) = (self.link(self.purpose)?, option.hard_ttl().max(APPEND_TIME));
+            Ok(pipeline(input, move |request| {
+                let (connection, link) = (self.clone(), link.clone());
+                async move {
+                    let (previous, last) = (request.prev_log_id, last_of(&request));
+                    let response = connection.append(&link, request, time).await?;
+                    Ok(async move { append_result(response.await?, previous, last) })
+                }
+            }))
+        })
+    }
+
+    async fn vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
+        self.ask_for_vote(messages::VOTE, request, option).await
+    }
+
+    async fn pre_vote(&mut self, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
+        self.ask_for_vote(messages::PRE_VOTE, request, option).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<Types>,
+        option: RPCOption,
+    ) -> Rpc<TransferLeaderResponse<Types>> {
+        // Each transfer passes here, also the one that openraft starts when the leader is removed. Our own transfers have ended
+        // the leases already, because openraft accepts no changes once a transfer has begun.
+        if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
+            return Err(unreachable("the term of this transfer is over"));
+        }
+        self.parts.leases.end_promises().await;
+        // The next leader must soon have all entries. On this connection, they come before the request.
+        let purpose = if *request.to_node_id() == self.node { self.purpose } else { Purpose::Pulse };
+        let (vote, last) = ((*request.from_leader()).into(), request.last_log_id().copied().map(entry_id));
+        let transfer = Transfer { from: vote, to: *request.to_node_id(), last };
+        let Transferred::Accepted = self.ask(purpose, messages::TRANSFER, &transfer, option.hard_ttl()).await?;
+        Ok(Ok(()))
+    }
+
+    /// Send the newest snapshot, which may be newer than the requested one, and wait until it is installed.
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        _snapshot: Snapshot<SnapshotData>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
+        tokio::select! {
+            Err(ended) = self.send_snapshot(vote) => match ended {
+                Ended::Done(response) => Ok(response),
+                Ended::Failed(error) => Err(error),
+            },
+            closed = cancel => Err(StreamingError::Closed(closed)),
+        }
+    }
+}
+
+impl Connection {
+    async fn ask_for_vote(&self, kind: u8, request: VoteRequest<Types>, option: RPCOption) -> Rpc<VoteResponse<Types>> {
+        if !self.parts.leases.trust.may_vote() {
+            return Err(unreachable("this node may not campaign yet: another leader may be trusted"));
+        }
+        let request = messages::VoteRequest {
+            vote: request.vote.into(),
+            last: request.last_log_id.map(entry_id),
+            transfer: request.leadership_transfer,
+        };
+        let answer: messages::VoteAnswer = self.ask(Purpose::Pulse, kind, &request, option.hard_ttl()).await?;
+        let (vote, last_log_id) = (answer.vote.into(), answer.last.map(log_id));
+        Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id })
+    }
+
+    async fn send_snapshot(&self, vote: Vote) -> Result<Infallible, Ended> {
+        let none = || io::Error::other("there is no snapshot to send");
+        // First ask whether the receiver needs it. Opening a snapshot reads all of it, which may take longer than the receiver
+        // waits.
+        let log = self.parts.log.clone();
+        self.begin(vote, blocking(move || snapshot::newest(&log)).await?.ok_or_else(none)?).await?;
+        let log = self.parts.log.clone();
+        let (meta, reader) = blocking(move || snapshot::open(&log)).await?.ok_or_else(none)?;
+        let transfer = self.begin(vote, meta).await?;
+        let mut items = reader.peekable();
+        for sequence in 0.. {
+            let (body, rest) = blocking(move || snapshot::next_items(&mut items).map(|body| (body, items))).await?;
+            if body.is_empty() {
+                break;
+            }
+            items = rest;
+            self.progress(messages::SNAPSHOT_ITEMS, &SnapshotItems { transfer, sequence }, body).await?;
+        }
+        self.progress(messages::SNAPSHOT_END, &transfer, Bytes::new()).await?;
+        // The receiver now fetches bodies, without a time limit.
+        loop {
+            tokio::time::sleep(PROGRESS_INTERVAL).await;
+            self.progress(messages::SNAPSHOT_PROGRESS, &transfer, Bytes::new()).await?;
+        }
+    }
+
+    /// Begin a transfer, which ends the former one. Returns its number.
+    async fn begin(&self, vote: Vote, meta: StoredMeta) -> Result<u64, Ended> {
+        let transfer = NEXT_TRANSFER.fetch_add(1, Ordering::Relaxed);
+        let request = SnapshotBegin { transfer, vote: vote.into(), meta };
+        self.progress(messages::SNAPSHOT_BEGIN, &request, Bytes::new()).await.map(|()| transfer)
+    }
+
+    async fn progress<Q: Serialize>(&self, kind: u8, request: &Q, body: Bytes) -> Result<(), Ended> {
+        let response = call(&self.link(self.purpose)?, kind, request, body, SNAPSHOT_MESSAGE_TIME).await;
+        match response.map_err(rpc_error)?.0 {
+            Progress::Working { .. } => Ok(()),
+            Progress::Installed { vote } => Err(Ended::Done(SnapshotResponse::new(vote.into()))),
+            Progress::Failed { why } => {
+                tracing::warn!("node {} could not install a snapshot: {why}", self.node);
+                Err(unreachable(why).into())
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::EntryId;
+    use openraft::entry::RaftEntry;
+    use tokio::sync::{mpsc, oneshot};
+
+    fn at(index: u64) -> Option<LogId> {
+        Some(log_id(EntryId { term: 1, node: 1, index }))
+    }
+
+    fn request(previous: u64, last: u64) -> AppendRequest {
+        let entries = (previous + 1..=last).filter_map(at).map(Entry::new_blank);
+        AppendRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: at(previous),
+            entries: entries.collect(),
+            leader_commit: None,
+        }
+    }
+
+    /// openraft would use the time of the second request for the response to the first one.
+    #[tokio::test]
+    async fn a_response_does_not_count_for_later_requests() {
+        let (send, mut sent) = mpsc::unbounded_channel();
+        let input = stream::iter([request(4, 5), request(5, 5), request(5, 7)]);
+        let mut answers = pipeline(input, |request| {
+            let (answer, answered) = oneshot::channel();
+            send.send((answer, last_of(&request))).unwrap();
+            async { Ok(async { answered.await.unwrap() }) }
+        });
+        assert!(futures_util::poll!(answers.next()).is_pending());
+        let mut next = || sent.try_recv().unwrap();
+        let (entries, heartbeat, more) = (next(), next(), next());
+        assert_eq!((entries.1, heartbeat.1, more.1), (at(5), at(5), at(7)));
+        entries.0.send(Ok(Ok(at(5)))).unwrap();
+        assert!(futures_util::poll!(answers.next()).is_pending(), "the next request ends at the same entry");
+        heartbeat.0.send(Ok(Ok(at(5)))).unwrap();
+        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(5)), "one response for both");
+        more.0.send(Ok(Ok(at(7)))).unwrap();
+        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(7)));
+        assert!(answers.next().await.is_none());
+    }
+}

@@ -1,0 +1,392 @@
+//! Answers that a client keeps while it has a lease of a node. (`raft::leases` has the rules.)
+//!
+//! An answer is valid as long as the lease lasts and nothing was touched on which it depends since it was *asked for*. So an entry
+//! that overtakes an answer makes it outdated at once. Outdated answers are not searched for: they are found when they are next
+//! used, or replaced when the memory is needed.
+//!
+//! Never kept: the result of this client's own changes. The client hears of its changes like everybody else.
+
+use crate::bugs::{Bug, planted};
+use crate::fs::syntax;
+use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal};
+use crate::raft::{Awake, Invalidation};
+use crate::volume::protocol::{FileRange, Head, LeasedAnswer, Renewal};
+use bytes::{Bytes, BytesMut};
+use parking_lot::{RwLock, RwLockReadGuard};
+use quick_cache::{OptionsBuilder, Weighter};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+
+/// Files are kept in pieces of this size.
+const PIECE_BYTES: u64 = 128 << 10;
+/// For so many bytes of the cache, one object is remembered as touched. Beyond that, everything counts as touched.
+const BYTES_PER_TOUCHED: u64 = 1024;
+/// About how many bytes an entry of a listing needs, and an object on which an answer depends.
+const ENTRY_BYTES: usize = size_of::<DirectoryEntry>() + 64;
+const OBJECT_BYTES: usize = size_of::<Object>() + 32;
+/// About how many bytes a kept answer needs beside its variable parts.
+const ANSWER_BYTES: usize = 400;
+/// The part of a full cache that is reserved for answers in frequent use. The rest must hold new answers until their first use:
+/// `find` lists a whole directory before it looks at the first file.
+const HOT_PART: f64 = 0.5;
+/// The kernel rounds times up.
+const KERNEL_MARGIN: Duration = Duration::from_millis(20);
+/// The part of a lease that is not used, because two clocks may run at different rates.
+const MARGIN: f64 = 0.1;
+
+/// Called before the client confirms that it has dropped what was touched; `None`: everything.
+pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
+
+pub struct Cache {
+    lease: RwLock<Lease>,
+    kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
+    touched_max: usize,
+    awake: Awake,
+    on_drop: OnDrop,
+    /// An answer was asked for since the last call of [`Cache::was_used`].
+    is_used: AtomicBool,
+    pub(in crate::volume) wanted: Arc<Notify>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Key {
+    Answer(Query),
+    Piece(Ino, u64),
+}
+
+struct Cached {
+    asked: u64,
+    dependencies: Arc<[Object]>,
+    value: Value,
+}
+
+enum Value {
+    Answer(Result<Answer, Refusal>),
+    Piece(Head, Bytes),
+}
+
+/// The lease, and what was touched. Time is counted in drops.
+#[derive(Default)]
+pub struct Lease {
+    node: Option<SocketAddr>,
+    /// From and to.
+    time: Option<(Instant, Instant)>,
+    now: u64,
+    /// Answers that were asked for before are outdated.
+    first: u64,
+    touched: HashMap<Object, u64>,
+    /// Only with [`Bug::WriterNotInvalidated`].
+    dropped_early: Option<Vec<Object>>,
+}
+
+#[derive(Clone)]
+struct Weight;
+
+/// A question to the node that gave the lease. Its answer may be kept.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::volume) struct Question {
+    pub(in crate::volume) node: SocketAddr,
+    asked: u64,
+}
+
+/// While this exists, nothing is dropped.
+pub struct Held<'a> {
+    cache: &'a Cache,
+    lease: RwLockReadGuard<'a, Lease>,
+}
+
+/// An answer is valid for this time, unless one of these objects is touched before.
+pub struct Validity {
+    pub time: Duration,
+    pub dependencies: Arc<[Object]>,
+}
+
+impl Weighter<Key, Arc<Cached>> for Weight {
+    fn weight(&self, _: &Key, copy: &Arc<Cached>) -> u64 {
+        let bytes = match &copy.value {
+            Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Piece(_, bytes) => bytes.len(),
+            Value::Answer(Ok(Answer::Directory { entries, .. })) => entries.len() * ENTRY_BYTES,
+            Value::Answer(_) => 0,
+        };
+        (ANSWER_BYTES + copy.dependencies.len() * OBJECT_BYTES + bytes) as u64
+    }
+}
+
+impl Lease {
+    fn is_valid(&self, awake: &Awake) -> bool {
+        self.time.is_some_and(|(from, until)| Instant::now() < until && awake.since(from))
+    }
+
+    fn is_current(&self, copy: &Cached) -> bool {
+        let is_touched = |object| self.touched.get(object).is_some_and(|touched| *touched > copy.asked);
+        copy.asked >= self.first && !copy.dependencies.iter().any(is_touched)
+    }
+}
+
+impl Held<'_> {
+    /// Whether the kernel may keep these attributes as the answer to a query.
+    pub fn validity(&self, query: &Query, attributes: &Attributes) -> Option<Validity> {
+        let Held { cache, lease } = self;
+        let (_, until) = lease.time.filter(|_| lease.is_valid(&cache.awake))?;
+        let time = until.saturating_duration_since(Instant::now()).checked_sub(KERNEL_MARGIN)?;
+        let kept = cache.kept(lease, &Key::Answer(query.clone()))?;
+        matches!(&kept.value, Value::Answer(Ok(Answer::Attributes(found))) if found == attributes)
+            .then(|| Validity { time, dependencies: kept.dependencies.clone() })
+    }
+}
+
+impl Drop for Cache {
+    fn drop(&mut self) {
+        // Its task ends.
+        self.wanted.notify_one();
+    }
+}
+
+impl Cache {
+    pub(in crate::volume) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
+        let options = OptionsBuilder::new()
+            .weight_capacity(bytes_max)
+            .estimated_items_capacity(bytes_max as usize / (2 * ANSWER_BYTES))
+            .hot_allocation(HOT_PART)
+            .build()
+            .expect("both capacities are set");
+        let kept = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
+        let (lease, awake, wanted) = (RwLock::default(), Awake::new(), Arc::default());
+        let touched_max = (bytes_max / BYTES_PER_TOUCHED) as usize;
+        Cache { lease, kept, touched_max, awake, on_drop, is_used: AtomicBool::new(false), wanted }
+    }
+
+    // --- the lease
+
+    /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers. `is_new`: the
+    /// lease begins with it.
+    pub(in crate::volume) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) {
+        let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - MARGIN);
+        let mut lease = self.lease.write();
+        let continues = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
+        let Invalidation { objects, .. } = &renewal.invalidation;
+        let objects = objects.as_deref().filter(|_| continues && lease.touched.len() < self.touched_max);
+        lease.now += 1;
+        let now = lease.now;
+        match objects {
+            Some(objects) if lease.dropped_early.take_if(|own| own == objects).is_some() => {}
+            Some(objects) => lease.touched.extend(objects.iter().map(|object| (object.clone(), now))),
+            None if is_new && planted(Bug::KeptFromEarlierLease) => {}
+            None => {
+                lease.touched.clear();
+                lease.first = now;
+            }
+        }
+        (lease.node, lease.time) = (Some(node), Some((sent, until)));
+        if objects.is_none_or(|objects| !objects.is_empty()) {
+            (self.on_drop)(objects);
+        }
+    }
+
+    /// [`Bug::WriterNotInvalidated`]: drop what an own change touches now, and not when the node asks for it.
+    pub(in crate::volume) fn drop_early(&self, objects: Option<Vec<Object>>) {
+        let mut lease = self.lease.write();
+        lease.now += 1;
+        (lease.first, lease.dropped_early) = (lease.now, objects);
+    }
+
+    /// The lease has ended.
+    pub(in crate::volume) fn end(&self) {
+        let mut lease = self.lease.write();
+        if lease.time.take().is_some() {
+            (self.on_drop)(None);
+        }
+    }
+
+    /// Whether an answer was asked for since the last call.
+    pub(super) fn was_used(&self) -> bool {
+        self.is_used.swap(false, Ordering::Relaxed)
+    }
+
+    // --- questions
+
+    /// Begin a question whose answer may be kept. `None`: there is no lease.
+    pub(in crate::volume) fn ask(&self) -> Option<Question> {
+        let lease = self.lease.read();
+        match (lease.node, lease.is_valid(&self.awake)) {
+            (Some(node), true) => Some(Question { node, asked: lease.now }),
+            _ => {
+                self.wanted.notify_one();
+                None
+            }
+        }
+    }
+
+    /// A kept answer that is still valid.
+    pub(in crate::volume) fn answer(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
+        let lease = self.valid_lease()?;
+        if let Some(answer) = self.kept_answer(&lease, query) {
+            return Some(answer);
+        }
+        match query {
+            Query::Xattr { ino, name } if syntax::virtual_name(name).is_none() => {
+                let names = self.kept_answer(&lease, &Query::ListXattrs { ino: *ino })?;
+                (names == Ok(Answer::Bytes(Bytes::new()))).then_some(Err(Refusal::NoSuchXattr))
+            }
+            _ => None,
+        }
+    }
+
+    /// The lease, if answers may be used now.
+    fn valid_lease(&self) -> Option<RwLockReadGuard<'_, Lease>> {
+        self.is_used.store(true, Ordering::Relaxed);
+        Some(self.lease.read()).filter(|lease| lease.is_valid(&self.awake))
+    }
+
+    fn kept_answer(&self, lease: &Lease, query: &Query) -> Option<Result<Answer, Refusal>> {
+        match &self.kept(lease, &Key::Answer(query.clone()))?.value {
+            Value::Answer(answer) => Some(answer.clone()),
+            Value::Piece(..) => None,
+        }
+    }
+
+    fn kept(&self, lease: &Lease, key: &Key) -> Option<Arc<Cached>> {
+        self.kept.get(key).filter(|copy| lease.is_current(copy))
+    }
+
+    /// Keep an answer, if the node allows it.
+    pub(in crate::volume) fn keep(&self, mut question: Question, query: &Query, leased: &LeasedAnswer) {
+        let Some(dependencies) = &leased.dependencies else { return };
+        if planted(Bug::KeptOvertaken) {
+            question.asked = self.lease.read().now;
+        }
+        let dependencies = Arc::<[Object]>::from(&dependencies[..]);
+        match (&leased.answer, query) {
+            (Ok(Answer::Attributes(attributes)), Query::Lookup { .. } | Query::Attributes { .. }) => {
+                return self.keep_attributes(
+                    question,
+                    query.clone(),
+                    *attributes,
+                    &dependencies,
+                    &leased.without_xattrs,
+                );
+            }
+            (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
+                entries.iter().for_each(|entry| self.keep_entry(question, *ino, entry, &leased.without_xattrs));
+            }
+            _ => {}
+        }
+        let cached = Cached { asked: question.asked, dependencies, value: Value::Answer(leased.answer.clone()) };
+        self.kept.insert(Key::Answer(query.clone()), Arc::new(cached));
+    }
+
+    fn keep_entry(&self, question: Question, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
+        let Some(dependencies) = entry.attributes.dependencies_at(parent, &entry.name) else { return };
+        let lookup = Query::Lookup { parent, name: entry.name.clone() };
+        self.keep_attributes(question, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);
+    }
+
+    /// Keep attributes for this query and for the inode, and that it has no extended attributes.
+    fn keep_attributes(
+        &self,
+        Question { asked, .. }: Question,
+        query: Query,
+        attributes: Attributes,
+        dependencies: &Arc<[Object]>,
+        without_xattrs: &[Ino],
+    ) {
+        let copy =
+            |value| Arc::new(Cached { asked, dependencies: dependencies.clone(), value: Value::Answer(Ok(value)) });
+        let (ino, found) = (attributes.ino, copy(Answer::Attributes(attributes)));
+        self.kept.insert(Key::Answer(Query::Attributes { ino }), found.clone());
+        self.kept.insert(Key::Answer(query), found);
+        // The list is in the order of the answer, and short unless that is a directory.
+        if without_xattrs.contains(&ino) {
+            self.kept.insert(Key::Answer(Query::ListXattrs { ino }), copy(Answer::Bytes(Bytes::new())));
+        }
+    }
+
+    pub(in crate::volume) fn hold(&self) -> Held<'_> {
+        Held { cache: self, lease: self.lease.read() }
+    }
+
+    // --- contents
+
+    /// The range that is read for this one: whole pieces.
+    pub(in crate::volume) fn whole_pieces(FileRange { ino, offset, length }: FileRange) -> FileRange {
+        let from = offset / PIECE_BYTES * PIECE_BYTES;
+        let to = offset.saturating_add(length.into()).next_multiple_of(PIECE_BYTES);
+        FileRange { ino, offset: from, length: (to - from).min(u32::MAX.into()) as u32 }
+    }
+
+    /// Bytes of a file, if all of them are kept. They are of one version: all are valid at the same time.
+    pub(in crate::volume) fn read(&self, FileRange { ino, offset, length }: FileRange) -> Option<(Head, Bytes)> {
+        let lease = self.valid_lease()?;
+        let piece = |number| match &self.kept(&lease, &Key::Piece(ino, number))?.value {
+            Value::Piece(head, bytes) => Some((*head, bytes.clone())),
+            Value::Answer(_) => None,
+        };
+        let part = |number: u64, bytes: &Bytes, end: u64| {
+            let at = |offset: u64| (offset.saturating_sub(number * PIECE_BYTES) as usize).min(bytes.len());
+            bytes.slice(at(offset)..at(end))
+        };
+        let first = offset / PIECE_BYTES;
+        let (head, bytes) = piece(first)?;
+        let end = offset.saturating_add(length.into()).min(head.size).max(offset);
+        if end <= (first + 1) * PIECE_BYTES {
+            return Some((head, part(first, &bytes, end)));
+        }
+        let mut all = BytesMut::with_capacity((end - offset) as usize);
+        all.extend_from_slice(&part(first, &bytes, end));
+        for number in first + 1..end.div_ceil(PIECE_BYTES) {
+            let (other, bytes) = piece(number)?;
+            if other != head {
+                return None;
+            }
+            all.extend_from_slice(&part(number, &bytes, end));
+        }
+        Some((head, all.freeze()))
+    }
+
+    /// Keep bytes that begin at a multiple of [`PIECE_BYTES`].
+    pub(in crate::volume) fn keep_bytes(
+        &self,
+        question: Question,
+        FileRange { ino, offset, .. }: FileRange,
+        head: Head,
+        bytes: &Bytes,
+        dependencies: &[Object],
+    ) {
+        let dependencies = Arc::<[Object]>::from(dependencies);
+        let end = offset + bytes.len() as u64;
+        for number in offset / PIECE_BYTES..end.div_ceil(PIECE_BYTES).max(offset / PIECE_BYTES + 1) {
+            let from = number * PIECE_BYTES;
+            let to = (from + PIECE_BYTES).min(end);
+            // Only whole pieces, and the end of the file.
+            if to < head.size && to < from + PIECE_BYTES {
+                return;
+            }
+            // A slice would keep the whole response in memory after the other pieces are evicted.
+            let piece = Bytes::copy_from_slice(&bytes[(from - offset) as usize..(to - offset) as usize]);
+            let value = Value::Piece(head, piece);
+            let copy = Cached { asked: question.asked, dependencies: dependencies.clone(), value };
+            self.kept.insert(Key::Piece(ino, number), Arc::new(copy));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_cache_stays_within_its_limit_and_keeps_new_answers() {
+        const CAPACITY: u64 = 50_000;
+        let cache = Cache::new(CAPACITY * ANSWER_BYTES as u64, Box::new(|_| ()));
+        let value = Value::Answer(Err(Refusal::NoSuchXattr));
+        let answer = Arc::new(Cached { asked: 0, dependencies: Arc::new([]), value });
+        let keys = || (0..2 * CAPACITY).map(|number| Key::Answer(Query::ListXattrs { ino: Ino(number) }));
+        keys().for_each(|key| cache.kept.insert(key, answer.clone()));
+        assert!(cache.kept.len() as u64 <= CAPACITY);
+        assert!(keys().rev().take(CAPACITY as usize / 8).all(|key| cache.kept.contains_key(&key)));
+    }
+}

@@ -1,0 +1,57 @@
+//! Keeps the lease of a client that keeps answers: asks its node again and again for what to drop.
+
+use super::Client;
+use super::cache::Cache;
+use crate::raft::TryError;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+/// A client that asks nothing for this time gives its lease back.
+const IDLE_TIME: Duration = Duration::from_secs(10);
+/// The pause after the node has given no lease.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
+/// The pause after a node of an earlier release, which gives none.
+const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
+
+/// Keep the lease of a client until its cache is dropped.
+pub(in crate::volume) async fn maintain(client: Client, cache: Weak<Cache>, wanted: Arc<Notify>) {
+    loop {
+        wanted.notified().await;
+        let (Some(cache), Some(node)) = (cache.upgrade(), client.address()) else { return };
+        // A node forgets nothing of an earlier lease if this one has a number of its own.
+        let number = uuid::Uuid::new_v4().as_u128() as u64;
+        let pause = hold(&client, &cache, node, number).await;
+        cache.end();
+        // What the client had is dropped, so the node need not wait for it.
+        let _ = client.renew_lease(node, number, None).await;
+        drop(cache);
+        sleep(pause).await;
+    }
+}
+
+/// Hold a lease of this node as long as it is used. Returns how long to wait before the next one.
+async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> Duration {
+    let (mut dropped, mut is_new, mut last_used) = (0, true, Instant::now());
+    loop {
+        let sent = Instant::now();
+        let renewal = match client.renew_lease(node, number, Some(dropped)).await {
+            Ok(renewal) => renewal,
+            Err(TryError::Unsupported) => return UNSUPPORTED_FOR,
+            Err(_) => return RETRY_AFTER,
+        };
+        if renewal.lease_us == 0 {
+            return RETRY_AFTER;
+        }
+        cache.take(node, &renewal, sent, is_new);
+        (dropped, is_new) = (renewal.invalidation.through, false);
+        if cache.was_used() {
+            last_used = sent;
+        }
+        if last_used.elapsed() >= IDLE_TIME || client.address() != Some(node) {
+            return Duration::ZERO;
+        }
+    }
+}

@@ -1,0 +1,453 @@
+//! The way from a front end into the cluster.
+//!
+//! A client sends each request to one node at a time: the node of its own process, through memory, or one of several nodes,
+//! through a connection. [`Client::call`] is the only place that retries. A repeated command keeps its session and sequence
+//! number, so it is executed once, however often it arrives. When time runs out, the client knows whether a try may have
+//! been executed: only then is the outcome unknown.
+//!
+//! A client asks for the members from time to time, so that a mount survives the nodes that it was started with.
+
+pub mod cache;
+pub mod lease;
+pub mod nodes;
+pub mod view;
+
+use super::links::{Lane, Links, To};
+use super::protocol::*;
+use super::results::Failure;
+use super::server::Server;
+use super::status::NodeStatus;
+use crate::fs::{self, Answer, LogIndex, Query, Refusal};
+use crate::net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
+use crate::raft::{MemberChange, MemberChanged, Roster, TryError};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::join_all;
+use nodes::Nodes;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, sleep_until, timeout_at};
+
+/// How long one node may work on a request before the client tries the next one. It is longer than an election.
+const TRY_TIME: Duration = Duration::from_secs(8);
+/// A node that fails a request for so long is left.
+const STAY_TIME: Duration = Duration::from_millis(500);
+/// The response may come so much later than the deadline that the node was given.
+const GRACE: Duration = Duration::from_millis(500);
+/// The pause before the second retry. It doubles up to the longest. The first retry comes at once.
+const PAUSE_MIN: Duration = Duration::from_millis(5);
+const PAUSE_MAX: Duration = Duration::from_millis(250);
+/// How often a client asks for the members, and how long that may take.
+const MEMBERS_EVERY: Duration = Duration::from_secs(1);
+const MEMBERS_TIME: Duration = Duration::from_secs(5);
+/// How long a node may take to answer a client that keeps answers: longer than a lease.
+const RENEWAL_TIME: Duration = Duration::from_millis(600);
+/// How long the test of the preferred node may take.
+const TEST_TIME: Duration = Duration::from_secs(1);
+
+/// A client of one cluster. Cloning shares the connections.
+#[derive(Clone)]
+pub struct Client {
+    inner: Arc<Inner>,
+}
+
+struct Inner {
+    /// The node of this process. `None`: the client uses `nodes`.
+    here: Option<Server>,
+    nodes: Mutex<Nodes>,
+    links: Links,
+    resolver: Resolver,
+}
+
+/// Why a client has no node to connect to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("no address of a node was given: name at least one, as HOST:PORT")]
+pub struct NoAddress;
+
+/// Where a request goes.
+#[derive(Clone)]
+pub(super) enum Target {
+    Here(Server),
+    At(SocketAddr),
+}
+
+/// Whether a request is sent again when it is unknown if an earlier try was executed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Repeat {
+    Yes,
+    /// It takes long, or a node would execute it again.
+    No,
+}
+
+/// A response, and what is known about earlier tries.
+pub(super) struct Answered<T> {
+    pub(super) response: T,
+    pub(super) body: Bytes,
+    /// An earlier try may have been executed too.
+    uncertain: bool,
+    pub(super) from: Target,
+}
+
+impl Client {
+    /// A client of nodes without keys. It does not connect yet. `cluster`: the id that the nodes must have; nil: any.
+    pub fn new(addresses: Vec<SocketAddr>, cluster: uuid::Uuid) -> Result<Client, NoAddress> {
+        Client::with_keys(addresses, cluster, None)
+    }
+
+    /// The same. With keys, the nodes must have keys of the same cluster.
+    pub fn with_keys(addresses: Vec<SocketAddr>, cluster: uuid::Uuid, keys: Option<Keys>) -> Result<Client, NoAddress> {
+        if addresses.is_empty() {
+            return Err(NoAddress);
+        }
+        Ok(Client::of(Identity { cluster, node: None, start: Start::default(), keys }, addresses, None))
+    }
+
+    /// A client of the node in this process.
+    pub fn within(server: Server) -> Client {
+        Client::of(server.inner.own.clone(), Vec::new(), Some(server))
+    }
+
+    fn of(own: Identity, addresses: Vec<SocketAddr>, here: Option<Server>) -> Client {
+        let (nodes, links) = (Mutex::new(Nodes::new(addresses)), Links::new(own));
+        Client { inner: Arc::new(Inner { here, nodes, links, resolver: Resolver::default() }) }
+    }
+
+    /// Keep the addresses those of the members, as long as the client exists.
+    pub(super) fn follow_members(&self) {
+        if self.inner.here.is_none() {
+            tokio::spawn(follow_members(Arc::downgrade(&self.inner)));
+        }
+    }
+
+    /// The status of the first node that answers.
+    pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
+        Ok(*self.ask(|_| GetStatus {}, deadline).await?)
+    }
+
+    /// The status of the node at this address. `Err` says why it cannot be asked.
+    pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, NetError> {
+        let refused = |why: String| NetError::Refused { address, why };
+        let request = Request::from(GetStatus {}).message(Bytes::new()).map_err(|e| refused(e.to_string()))?;
+        let (response, _) =
+            self.inner.links.call(To { address, node: None, lane: Lane::Small }, request, deadline).await?;
+        GetStatus::from_response(response).map(|status| *status).map_err(|e| refused(e.to_string()))
+    }
+
+    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer, or runs an earlier release.
+    pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
+        let (nanos, _) = self.ask_at(address, |_| GetClock {}, deadline).await?;
+        Some(Duration::from_nanos(nanos))
+    }
+
+    /// The metrics of the node in use, in the text format of Prometheus. Nodes of earlier releases refuse this as
+    /// [`Refusal::Unsupported`].
+    pub async fn metrics(&self, deadline: Instant) -> Result<String, Failure> {
+        self.ask(|_| GetMetrics {}, deadline).await
+    }
+
+    /// The node of this process. `None`: this client uses nodes of other processes.
+    pub fn node(&self) -> Option<NodeId> {
+        self.inner.here.as_ref()?.inner.own.node
+    }
+
+    /// The membership as this member knows it. `None`: the member does not answer.
+    pub async fn roster_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Roster> {
+        Some(*self.ask_member(node, address, GetRoster {}, deadline).await?)
+    }
+
+    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer, or runs an earlier release.
+    pub async fn metrics_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<String> {
+        self.ask_member(node, address, GetMetrics {}, deadline).await
+    }
+
+    /// Ask one member, once. The node of this process answers through memory.
+    async fn ask_member<C: Call>(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        request: C,
+        deadline: Instant,
+    ) -> Option<C::Response> {
+        let target = match &self.inner.here {
+            Some(server) if self.node() == Some(node) => Target::Here(server.clone()),
+            _ => Target::At(address),
+        };
+        Some(self.try_at(&target, request, &Bytes::new(), deadline).boxed().await.ok()?.0)
+    }
+
+    /// The state's hash right after an entry, at the first node that answers, once it has applied the entry. `None`: not
+    /// applied in time, or no longer known there.
+    pub async fn hash_at(&self, index: LogIndex, deadline: Instant) -> Result<Option<u128>, Failure> {
+        self.ask(|wait_ms| GetHash { index, wait_ms }, deadline).await
+    }
+
+    /// The first invariant that does not hold in the state of the node in use. `None`: all hold.
+    pub async fn check(&self, deadline: Instant) -> Result<Option<String>, Failure> {
+        Ok(unchanged(self.call(None, Repeat::No, |_| CheckState {}, &Bytes::new(), deadline).await)?.response)
+    }
+
+    /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too many are
+    /// waiting.
+    pub async fn scrub(&self, mend: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
+        self.ask(|_| StartScrub { mend }, deadline).await
+    }
+
+    /// The addresses of the members, as the first node that answers knows them. Names are resolved here: a node may have another
+    /// address for its own name than its clients have.
+    pub async fn members(&self, deadline: Instant) -> Result<BTreeMap<NodeId, SocketAddr>, Failure> {
+        let nodes = self.roster(deadline).await?.nodes.into_iter();
+        let named = nodes.filter_map(|(node, entry)| Some((node, entry.member.address.parse().ok()?)));
+        let resolved = named.map(async |(node, address)| Some((node, self.inner.resolver.looked_up(&address).await?)));
+        match timeout_at(deadline.into(), join_all(resolved)).await {
+            Ok(members) => Ok(members.into_iter().flatten().collect()),
+            Err(_) => Err(Failure::NoMajority),
+        }
+    }
+
+    /// The membership, as the first node that answers knows it.
+    pub async fn roster(&self, deadline: Instant) -> Result<Roster, Failure> {
+        Ok(*self.ask(|_| GetRoster {}, deadline).await?)
+    }
+
+    /// Whether the node in use reaches a program at this address that answers with `word`. `None`: the node does not answer, or
+    /// runs an earlier release, which does not know this request.
+    pub async fn reaches(
+        &self,
+        address: &NodeAddress,
+        word: uuid::Uuid,
+        deadline: Instant,
+    ) -> Option<Result<(), String>> {
+        let request = TestAddress { place: address.clone(), word };
+        self.try_at(&self.target()?, request, &Bytes::new(), deadline).await.ok().map(|(reached, _)| reached)
+    }
+
+    /// Have the leader change the membership. The inner `Err` is a refusal with its reason: nothing was changed.
+    pub async fn change_members(
+        &self,
+        change: MemberChange,
+        deadline: Instant,
+    ) -> Result<Result<MemberChanged, String>, Failure> {
+        let request = |wait_ms| ChangeMembers { change: change.clone(), wait_ms };
+        Ok(self.call(None, Repeat::No, request, &Bytes::new(), deadline).await?.response)
+    }
+
+    pub(super) async fn submit(
+        &self,
+        request: &fs::Request,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<Executed, Failure> {
+        let submit = |wait_ms| Submit { request: request.clone(), wait_ms };
+        let Answered { response, body, uncertain, .. } = self.call(None, Repeat::Yes, submit, body, deadline).await?;
+        let Executed { outcome, uncertain: so_far } = response.with_exact_refusal(&body);
+        Ok(Executed { outcome, uncertain: uncertain || so_far })
+    }
+
+    pub(super) async fn query(
+        &self,
+        query: &Query,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        let ask = async |freshness| {
+            let answer = self.ask(|wait_ms| RunQuery { query: query.clone(), freshness, wait_ms }, deadline).await;
+            answer?.map_err(Failure::Refused)
+        };
+        match ask(freshness).await {
+            Err(failure) if has_always_confirmed(&failure, freshness) => ask(Freshness::Linearizable).await,
+            answer => answer,
+        }
+    }
+
+    /// At most [`READ_BYTES_MAX`] bytes.
+    pub(super) async fn read(
+        &self,
+        range: FileRange,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Result<(Head, Bytes), Failure> {
+        let ask = async |freshness| {
+            let read = |wait_ms| ReadFile { range, freshness, wait_ms };
+            let Answered { response, body, .. } = self.ask_of(None, read, deadline).await?;
+            Ok((response?, body))
+        };
+        match ask(freshness).await {
+            Err(failure) if has_always_confirmed(&failure, freshness) => ask(Freshness::Linearizable).await,
+            read => read,
+        }
+    }
+
+    /// The node that is asked now. `None`: it is in this process.
+    pub(super) fn address(&self) -> Option<SocketAddr> {
+        self.inner.nodes.lock().current()
+    }
+
+    /// Tell a node that this client has dropped what entries up to `dropped` touch, and wait for what to drop next.
+    pub(super) async fn renew_lease(
+        &self,
+        node: SocketAddr,
+        client: u64,
+        dropped: Option<u64>,
+    ) -> Result<Renewal, TryError> {
+        let to = To { address: node, node: None, lane: Lane::Renewal };
+        let (request, deadline) = (RenewLease { client, dropped }, Instant::now() + RENEWAL_TIME);
+        self.inner.links.ask(to, request, Bytes::new(), deadline).await.map(|(renewal, _)| renewal)
+    }
+
+    /// Ask one node, once.
+    pub(super) async fn ask_at<C: Call>(
+        &self,
+        node: SocketAddr,
+        request: impl FnOnce(u32) -> C,
+        deadline: Instant,
+    ) -> Option<(C::Response, Bytes)> {
+        let deadline = deadline.min(Instant::now() + RENEWAL_TIME);
+        self.try_at(&Target::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).boxed().await.ok()
+    }
+
+    /// Ask something that changes nothing.
+    pub(super) async fn ask<C: Call>(
+        &self,
+        request: impl Fn(u32) -> C,
+        deadline: Instant,
+    ) -> Result<C::Response, Failure> {
+        Ok(self.ask_of(None, request, deadline).await?.response)
+    }
+
+    /// The same. `only`: no other node can answer.
+    pub(super) async fn ask_of<C: Call>(
+        &self,
+        only: Option<&Target>,
+        request: impl Fn(u32) -> C,
+        deadline: Instant,
+    ) -> Result<Answered<C::Response>, Failure> {
+        unchanged(self.call(only, Repeat::Yes, request, &Bytes::new(), deadline).await)
+    }
+
+    /// Send a request until a node answers it, or the time is up. `request` gets the milliseconds that the node may take.
+    async fn call<C: Call>(
+        &self,
+        only: Option<&Target>,
+        repeat: Repeat,
+        request: impl Fn(u32) -> C,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<Answered<C::Response>, Failure> {
+        let (mut uncertain, mut tries, mut since, mut leader) = (false, 0, Instant::now(), None);
+        while Instant::now() < deadline {
+            let target = only.cloned().or_else(|| leader.take()).or_else(|| self.target());
+            let target = target.ok_or(Failure::NoMajority)?;
+            let until = match (&target, repeat) {
+                (Target::At(_), Repeat::Yes) => deadline.min(Instant::now() + TRY_TIME),
+                _ => deadline,
+            };
+            // Boxed: this future is large, and each front end would contain it.
+            let tried = self.try_at(&target, request(wait_ms(until)), body, deadline.min(until + GRACE)).boxed().await;
+            match tried {
+                Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
+                Err(TryError::Unreadable { why }) => return Err(Failure::Damaged(why)),
+                Err(TryError::Unsupported) if !uncertain => return Err(Refusal::Unsupported.into()),
+                Err(TryError::Denied) => return Err(Refusal::NotPermitted.into()),
+                // This process is ending, so there is no other try.
+                Err(TryError::Stopped { why }) if matches!(target, Target::Here(_)) => {
+                    return Err(if uncertain { Failure::Unknown } else { Failure::Stopped(why) });
+                }
+                Err(TryError::NotLeader { leader: Some((_, address)) }) => leader = Some(Target::At(address)),
+                Err(TryError::NotLeader { leader: None }) => {}
+                Err(TryError::NoMajority | TryError::Stopped { .. }) => self.leave(&target),
+                Err(TryError::Unknown | TryError::Unsupported) => uncertain = true,
+            }
+            tries += 1;
+            if uncertain && repeat == Repeat::No {
+                break;
+            }
+            if since.elapsed() >= STAY_TIME {
+                self.leave(&target);
+                since = Instant::now();
+            }
+            sleep_until(deadline.min(Instant::now() + pause(tries)).into()).await;
+        }
+        Err(if uncertain { Failure::Unknown } else { Failure::NoMajority })
+    }
+
+    /// Send a request to one node, once.
+    async fn try_at<C: Call>(
+        &self,
+        target: &Target,
+        request: C,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<(C::Response, Bytes), TryError> {
+        match target {
+            Target::Here(server) => {
+                let (response, body) = server.answer(None, request.into(), body.clone()).await;
+                Ok((C::from_response(response)?, body))
+            }
+            Target::At(address) => {
+                let to = To { address: *address, node: None, lane: Lane::of(body) };
+                self.inner.links.ask(to, request, body.clone(), deadline).await
+            }
+        }
+    }
+
+    fn target(&self) -> Option<Target> {
+        match &self.inner.here {
+            Some(server) => Some(Target::Here(server.clone())),
+            None => self.inner.nodes.lock().current().map(Target::At),
+        }
+    }
+
+    fn leave(&self, target: &Target) {
+        if let Target::At(address) = target {
+            self.inner.nodes.lock().leave(*address);
+        }
+    }
+
+    /// Return to the preferred node, if it hears of a leader and has applied what the leader has.
+    async fn test_preferred_node(&self) {
+        let Some(node) = self.inner.nodes.lock().to_test() else { return };
+        let until = Instant::now() + TEST_TIME;
+        let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
+        let answer = self.try_at(&Target::At(node), query, &Bytes::new(), until).await;
+        self.inner.nodes.lock().tested(node, matches!(answer, Ok((Ok(_), _))));
+    }
+}
+
+/// Nodes of earlier releases do not know [`Freshness::Confirmed`], because they always ask a majority.
+fn has_always_confirmed(failure: &Failure, freshness: Freshness) -> bool {
+    freshness == Freshness::Confirmed && *failure == Failure::Refused(Refusal::Unsupported)
+}
+
+/// The result of a request that changes nothing. It does not matter then whether a try was executed.
+fn unchanged<T>(result: Result<T, Failure>) -> Result<T, Failure> {
+    result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
+}
+
+async fn follow_members(client: Weak<Inner>) {
+    loop {
+        sleep(MEMBERS_EVERY).await;
+        let Some(inner) = client.upgrade() else { return };
+        let client = Client { inner };
+        match client.members(Instant::now() + MEMBERS_TIME).await {
+            Ok(members) if !members.is_empty() => {
+                client.inner.nodes.lock().learn(&members.into_values().collect());
+            }
+            _ => {}
+        }
+        client.test_preferred_node().await;
+    }
+}
+
+/// The pause after so many tries: none, then doubling.
+fn pause(tries: u32) -> Duration {
+    match tries {
+        1 => Duration::ZERO,
+        n => PAUSE_MIN.saturating_mul(1 << (n - 2).min(10)).min(PAUSE_MAX),
+    }
+}
+
+#[cfg(test)]
+mod tests;

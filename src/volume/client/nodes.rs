@@ -1,0 +1,141 @@
+//! Which node a client asks.
+//!
+//! The first address is the preferred one, usually the node on the client's own machine. When it fails, the client uses the
+//! next address. It returns to the preferred node some seconds later, after that node has answered a query of its own: a node
+//! that hangs with its connections open would otherwise cost each request the time of a try.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// How long after the preferred node has failed it is tested again.
+const TEST_AFTER: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug)]
+pub(in crate::volume) struct Nodes {
+    /// The addresses that the client was started with.
+    given: Vec<SocketAddr>,
+    addresses: Vec<SocketAddr>,
+    /// The position of the address in use; 0: the preferred one.
+    at: usize,
+    /// When the preferred node failed last, or failed a test.
+    failed: Instant,
+    /// The node that was used before the client returned to the preferred one.
+    alternative: Option<SocketAddr>,
+}
+
+impl Nodes {
+    pub(in crate::volume) fn new(given: Vec<SocketAddr>) -> Nodes {
+        Nodes { addresses: given.clone(), given, at: 0, failed: Instant::now(), alternative: None }
+    }
+
+    /// The node to ask. `None`: there is no address.
+    pub(in crate::volume) fn current(&self) -> Option<SocketAddr> {
+        self.addresses.get(self.at).copied()
+    }
+
+    /// Use the next node, unless another request has already left this one.
+    pub(super) fn leave(&mut self, failed: SocketAddr) {
+        if self.current() != Some(failed) {
+            return;
+        }
+        let mut next = (self.at + 1) % self.addresses.len();
+        if self.at == 0 {
+            self.failed = Instant::now();
+            let alternative = self.alternative.take();
+            next = self.addresses.iter().position(|address| Some(*address) == alternative).unwrap_or(next);
+        }
+        self.at = next;
+    }
+
+    /// The preferred node, if it is time to test it.
+    pub(super) fn to_test(&self) -> Option<SocketAddr> {
+        let is_due = self.at != 0 && self.failed.elapsed() >= TEST_AFTER;
+        if is_due { self.addresses.first().copied() } else { None }
+    }
+
+    /// The preferred node was tested.
+    pub(super) fn tested(&mut self, node: SocketAddr, works: bool) {
+        if works && self.to_test() == Some(node) {
+            self.alternative = self.current();
+            self.at = 0;
+        } else {
+            self.failed = Instant::now();
+        }
+    }
+
+    /// Use the addresses of these members from now on, besides the given ones.
+    pub(super) fn learn(&mut self, members: &BTreeSet<SocketAddr>) {
+        let current = self.current();
+        self.addresses = in_order(&self.given, members);
+        self.at = self.addresses.iter().position(|address| Some(*address) == current).unwrap_or(0);
+    }
+}
+
+#[cfg(test)]
+impl Nodes {
+    /// As if the preferred node had failed long ago.
+    pub(super) fn let_time_pass(&mut self) {
+        self.failed -= TEST_AFTER;
+    }
+}
+
+/// The given addresses of members, then the other members, then the given addresses that belong to no member (any more). If no
+/// given address belongs to a member, the client reaches the nodes through other addresses than they use among themselves. Then
+/// the given ones come first.
+fn in_order(given: &[SocketAddr], members: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
+    let (current, former): (Vec<_>, Vec<_>) = given.iter().partition(|address| members.contains(address));
+    let learned = members.iter().filter(|address| !given.contains(address));
+    match current.is_empty() {
+        false => current.into_iter().chain(learned.copied()).chain(former).collect(),
+        true => former.into_iter().chain(learned.copied()).collect(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(n: u8) -> SocketAddr {
+        SocketAddr::from(([10, 0, 0, n], 7700))
+    }
+
+    #[test]
+    fn new_members_are_used_and_former_ones_come_last() {
+        let order = |given: &[u8], members: &[u8]| {
+            let given: Vec<_> = given.iter().map(|n| at(*n)).collect();
+            in_order(&given, &members.iter().map(|n| at(*n)).collect())
+        };
+        assert_eq!(order(&[2, 1, 3], &[1, 2, 4, 5]), [2, 1, 4, 5, 3].map(at));
+        assert_eq!(order(&[8, 9], &[1, 2]), [8, 9, 1, 2].map(at), "other addresses of the same nodes");
+
+        let mut nodes = Nodes::new([2, 1, 3].map(at).into());
+        nodes.leave(at(2));
+        nodes.leave(at(1));
+        assert_eq!(nodes.current(), Some(at(3)));
+        nodes.leave(at(1));
+        assert_eq!(nodes.current(), Some(at(3)), "another request has left it already");
+        nodes.learn(&BTreeSet::from([at(3), at(4)]));
+        assert_eq!(nodes.current(), Some(at(3)), "it stays at the node that works");
+        nodes.learn(&BTreeSet::from([at(4)]));
+        (0..3).for_each(|_| nodes.leave(nodes.current().unwrap()));
+        assert!([1, 2, 3, 4].map(at).contains(&nodes.current().unwrap()));
+    }
+
+    #[test]
+    fn the_preferred_node_is_used_again_once_it_has_passed_a_test() {
+        let mut nodes = Nodes::new([1, 2, 3].map(at).into());
+        nodes.leave(at(1));
+        nodes.leave(at(2));
+        assert_eq!(nodes.to_test(), None, "it has just failed");
+        nodes.let_time_pass();
+        assert_eq!(nodes.to_test(), Some(at(1)));
+        nodes.tested(at(1), false);
+        assert_eq!((nodes.current(), nodes.to_test()), (Some(at(3)), None));
+        nodes.let_time_pass();
+        nodes.tested(at(1), true);
+        assert_eq!(nodes.current(), Some(at(1)));
+        nodes.leave(at(1));
+        assert_eq!(nodes.current(), Some(at(3)), "back to the one that worked");
+    }
+}

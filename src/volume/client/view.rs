@@ -1,0 +1,58 @@
+//! The tree as of one log entry, while others continue to change it.
+//!
+//! One node keeps that state for the client ([`crate::volume::protocol::KeepView`]), so only this node can answer. It ends the view when it
+//! restarts, when the client is silent for too long, or when a full disk needs the space.
+
+use super::{Answered, Client, Target};
+use crate::fs::{Answer, Ino, LogIndex, Query, Refusal};
+use crate::volume::protocol::{EndView, FileRange, QueryView, ReadView};
+use crate::volume::results::Failure;
+use bytes::Bytes;
+use std::time::{Duration, Instant};
+
+/// How long the end of a view may take. Without it, the node ends the view later.
+const END_TIME: Duration = Duration::from_secs(1);
+
+/// A state that a node keeps. All calls are refused as `SessionEnded` once it no longer does.
+pub struct View {
+    pub(in crate::volume) client: Client,
+    pub(in crate::volume) node: Target,
+    pub(in crate::volume) at: LogIndex,
+}
+
+impl View {
+    /// The last log entry that the state reflects.
+    pub fn at(&self) -> LogIndex {
+        self.at
+    }
+
+    pub async fn query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
+        let request = |_| QueryView { at: self.at, query: query.clone() };
+        Ok(self.client.ask_of(Some(&self.node), request, deadline).await?.response?)
+    }
+
+    /// Exactly `length` bytes of a file from `offset`: at most 1 MiB, and not beyond its end.
+    pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
+        let read = |wait_ms| ReadView { at: self.at, range: FileRange { ino, offset, length }, wait_ms };
+        let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), read, deadline).await?;
+        response?;
+        match body.len() == length as usize {
+            true => Ok(body),
+            false => Err(Failure::Damaged(format!("got {} bytes instead of {length}", body.len()))),
+        }
+    }
+
+    /// Keep the view although nothing is read from it.
+    pub async fn renew(&self, deadline: Instant) -> Result<(), Failure> {
+        match self.query(Query::Usage, deadline).await {
+            Err(ended @ Failure::Refused(Refusal::SessionEnded)) => Err(ended),
+            _ => Ok(()),
+        }
+    }
+
+    /// The state is no longer needed.
+    pub async fn end(&self) {
+        let end = |_| EndView { at: self.at };
+        let _ = self.client.ask_of(Some(&self.node), end, Instant::now() + END_TIME).await;
+    }
+}

@@ -1,0 +1,154 @@
+//! Coalesces the confirmations of linearizable reads: one round serves every read that was waiting when it started.
+//!
+//! A read that arrives during a round must wait for the next one: a write may have completed after that round started, and
+//! the round's index may be older than the write. (etcd issue 20418 shows the result of breaking this rule.)
+//!
+//! Cost: under load, a read waits for half a round on average before its own begins.
+
+use crate::fs::LogIndex;
+use crate::raft::TryError;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, Shared};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::Semaphore;
+use tokio::time::timeout_at;
+
+/// The most reads that wait at one time.
+const WAITING_MAX: usize = 65_536;
+
+/// The result of a round: an index at or above everything that completed before the round started.
+type Round = Result<LogIndex, TryError>;
+
+#[derive(Clone)]
+pub(in crate::volume) struct ReadGate(Arc<Inner>);
+
+struct Inner {
+    start_round: Box<dyn Fn() -> BoxFuture<'static, Round> + Send + Sync>,
+    /// The round that has not started yet. `None`: no read waits for one.
+    next: Mutex<Option<Shared<BoxFuture<'static, Round>>>>,
+    /// Locked during a round.
+    running: tokio::sync::Mutex<()>,
+    room: Semaphore,
+}
+
+impl ReadGate {
+    /// The future that `start_round` returns must end in bounded time.
+    pub(in crate::volume) fn new(
+        start_round: impl Fn() -> BoxFuture<'static, Round> + Send + Sync + 'static,
+    ) -> ReadGate {
+        let (start_round, room) = (Box::new(start_round), Semaphore::new(WAITING_MAX));
+        ReadGate(Arc::new(Inner { start_round, next: Mutex::default(), running: Default::default(), room }))
+    }
+
+    /// Wait for the next round, and return its result.
+    pub(super) async fn pass(&self, deadline: Instant) -> Round {
+        let _waiting = self.0.room.try_acquire().map_err(|_| TryError::NoMajority)?;
+        let round = self.0.next.lock().get_or_insert_with(|| self.clone().round()).clone();
+        timeout_at(deadline.into(), round).await.unwrap_or(Err(TryError::NoMajority))
+    }
+
+    /// The round after the current one. It is a task of its own, because the first read may be cancelled.
+    fn round(self) -> Shared<BoxFuture<'static, Round>> {
+        let round = tokio::spawn(async move {
+            let _one_at_a_time = self.0.running.lock().await;
+            // From here on, reads wait for another round.
+            *self.0.next.lock() = None;
+            (self.0.start_round)().await
+        });
+        round.map(|ended| ended.unwrap_or(Err(TryError::Unknown))).boxed().shared()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::Duration;
+    use tokio::sync::{mpsc, oneshot};
+
+    /// A gate whose rounds the test ends.
+    fn scripted_gate() -> (ReadGate, mpsc::Receiver<oneshot::Sender<Round>>) {
+        let (started, rounds) = mpsc::channel(8);
+        let gate = ReadGate::new(move || {
+            let started = started.clone();
+            async move {
+                let (end, ended) = oneshot::channel();
+                started.send(end).await.unwrap();
+                ended.await.unwrap()
+            }
+            .boxed()
+        });
+        (gate, rounds)
+    }
+
+    fn later() -> Instant {
+        Instant::now() + Duration::from_secs(20)
+    }
+
+    fn read(gate: &ReadGate) -> tokio::task::JoinHandle<Round> {
+        let gate = gate.clone();
+        tokio::spawn(async move { gate.pass(later()).await })
+    }
+
+    /// Wait until so many reads wait, beside the one whose round runs.
+    async fn waiting(gate: &ReadGate, count: usize) {
+        while WAITING_MAX - gate.0.room.available_permits() != count + 1 {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn a_read_never_joins_a_round_that_runs_and_one_round_serves_all_who_waited() {
+        let (gate, mut rounds) = scripted_gate();
+        let first = read(&gate);
+        let end_first = rounds.recv().await.unwrap();
+        let late = [read(&gate), read(&gate), read(&gate)];
+        waiting(&gate, late.len()).await;
+        end_first.send(Ok(LogIndex(1))).unwrap();
+        assert_eq!(first.await.unwrap(), Ok(LogIndex(1)));
+        let end_second = rounds.recv().await.unwrap();
+        end_second.send(Ok(LogIndex(2))).unwrap();
+        for read in late {
+            assert_eq!(read.await.unwrap(), Ok(LogIndex(2)));
+        }
+        assert!(rounds.try_recv().is_err(), "one round was enough for the three");
+    }
+
+    #[tokio::test]
+    async fn a_failed_round_fails_the_reads_that_waited_for_it() {
+        let (gate, mut rounds) = scripted_gate();
+        let unlucky = read(&gate);
+        let end = rounds.recv().await.unwrap();
+        let next = read(&gate);
+        waiting(&gate, 1).await;
+        end.send(Err(TryError::NoMajority)).unwrap();
+        assert_eq!(unlucky.await.unwrap(), Err(TryError::NoMajority));
+        rounds.recv().await.unwrap().send(Ok(LogIndex(7))).unwrap();
+        assert_eq!(next.await.unwrap(), Ok(LogIndex(7)));
+    }
+
+    #[tokio::test]
+    async fn a_round_that_panics_fails_only_the_reads_that_waited_for_it() {
+        let (gate, mut rounds) = scripted_gate();
+        let unlucky = read(&gate);
+        drop(rounds.recv().await.unwrap());
+        assert_eq!(unlucky.await.unwrap(), Err(TryError::Unknown));
+        let next = read(&gate);
+        rounds.recv().await.unwrap().send(Ok(LogIndex(3))).unwrap();
+        assert_eq!(next.await.unwrap(), Ok(LogIndex(3)));
+    }
+
+    #[tokio::test]
+    async fn a_cancelled_read_does_not_hold_up_others() {
+        let (gate, mut rounds) = scripted_gate();
+        let gone = read(&gate);
+        let end = rounds.recv().await.unwrap();
+        gone.abort();
+        assert!(gone.await.is_err());
+        end.send(Ok(LogIndex(1))).unwrap();
+        let next = read(&gate);
+        rounds.recv().await.unwrap().send(Ok(LogIndex(2))).unwrap();
+        assert_eq!(next.await.unwrap(), Ok(LogIndex(2)));
+    }
+}

@@ -1,0 +1,190 @@
+//! Requests of this node to the leader, one try each. Clients repeat them ([`crate::volume::client`]).
+//!
+//! Decision: a try ends as soon as another leader is known, not only when its time is up. The old leader may be paused with
+//! its connections open, and the new one is known within an election. Cost: the log may contain the command twice, if the old
+//! leader's entry survives too. The session's sequence number prevents a second execution.
+
+use crate::fs::{self, LogIndex, Outcome, Refusal};
+use crate::limits::COMMAND_BYTES_MAX;
+use crate::net::{Identity, NodeId};
+use crate::raft::{Replica, TryError};
+use crate::volume::links::{Lane, Links, To, lost};
+use crate::volume::protocol::{Call, ConfirmIndex, GetWritable, Propose, ReadIndex, Request, wait_ms};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::Either;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::time::timeout_at;
+
+/// How long the leader may take to return how many bytes can be written.
+const WRITABLE_TIME: Duration = Duration::from_secs(2);
+
+/// What this module uses of a replica. Tests have a scripted one.
+pub(in crate::volume) trait Proposer: Clone + Send + Sync + 'static {
+    fn propose(&self, request: fs::Request, body: Bytes) -> impl Future<Output = Result<Outcome, TryError>> + Send;
+    fn read_index(&self, confirmed: bool) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
+    fn leader(&self) -> watch::Receiver<Option<NodeId>>;
+    fn address(&self, node: NodeId) -> Option<SocketAddr>;
+}
+
+impl Proposer for Replica {
+    fn propose(&self, request: fs::Request, body: Bytes) -> impl Future<Output = Result<Outcome, TryError>> + Send {
+        Replica::propose(self, request, body)
+    }
+    async fn read_index(&self, confirmed: bool) -> Result<LogIndex, TryError> {
+        match confirmed {
+            true => self.confirmed_index().await,
+            false => Replica::read_index(self).await,
+        }
+    }
+    fn leader(&self) -> watch::Receiver<Option<NodeId>> {
+        Replica::leader(self)
+    }
+    fn address(&self, node: NodeId) -> Option<SocketAddr> {
+        self.members().get(&node).copied()
+    }
+}
+
+pub(in crate::volume) struct LeaderPath<P> {
+    own: NodeId,
+    replica: P,
+    pub(in crate::volume) links: Links,
+}
+
+impl<P: Proposer> LeaderPath<P> {
+    pub(in crate::volume) fn new(own: Identity, replica: P) -> LeaderPath<P> {
+        // Only nodes have a replica; 0 is no node id.
+        LeaderPath { own: own.node.unwrap_or_default(), replica, links: Links::new(own) }
+    }
+
+    /// Whether this node leads, as far as it knows.
+    pub(super) fn is_here(&self) -> bool {
+        *self.replica.leader().borrow() == Some(self.own)
+    }
+
+    /// Propose a command. `cut_off` resolves when this node no longer hears of any leader.
+    pub(super) async fn propose(
+        &self,
+        request: fs::Request,
+        body: Bytes,
+        deadline: Instant,
+        cut_off: impl Future<Output = ()>,
+    ) -> Result<Outcome, TryError> {
+        let mut cut_off = pin!(cut_off.fuse());
+        let leader = tokio::select! {
+            leader = self.known(deadline) => leader?,
+            () = &mut cut_off => return Err(TryError::NoMajority),
+        };
+        let proposed = match self.other(leader)? {
+            None => Either::Left(self.replica.propose(request, body)),
+            Some(address) => {
+                let to = To { address, node: Some(leader), lane: Lane::of(&body) };
+                Either::Right(self.propose_at(to, request, body, deadline))
+            }
+        };
+        tokio::select! {
+            outcome = self.while_it_leads(leader, deadline, proposed) => outcome,
+            () = cut_off => Err(TryError::Unknown),
+        }
+    }
+
+    async fn propose_at(
+        &self,
+        to: To,
+        request: fs::Request,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Outcome, TryError> {
+        let request = Request::from(Propose { request, wait_ms: wait_ms(deadline) });
+        let message = match request.message(body) {
+            Ok(message) if message.header.len() <= COMMAND_BYTES_MAX => message,
+            _ => return Ok(Err(Refusal::Invalid)),
+        };
+        let sent = self.links.call(to, message, deadline).await;
+        let (response, _) = sent.map_err(|error| lost(&error))?;
+        match Propose::from_response(response) {
+            // It may have stopped after it had sent the entry to others.
+            Err(TryError::Stopped { .. } | TryError::Unreadable { .. }) => Err(TryError::Unknown),
+            outcome => outcome,
+        }
+    }
+
+    /// A log index at or above everything that completed before this call; `confirmed`: by a majority. [`TryError::Unknown`]:
+    /// another try may succeed.
+    pub(super) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
+        let leader = self.known(deadline).await?;
+        let confirmed = match self.other(leader)? {
+            None => Either::Left(self.replica.read_index(confirmed)),
+            Some(address) => {
+                let to = To { address, node: Some(leader), lane: Lane::Confirm };
+                Either::Right(self.read_index_at(to, confirmed, deadline))
+            }
+        };
+        match self.while_it_leads(leader, deadline, confirmed).await {
+            Err(TryError::Stopped { why }) if leader == self.own => Err(TryError::Stopped { why }),
+            Err(_) => Err(TryError::Unknown),
+            index => index,
+        }
+    }
+
+    async fn read_index_at(&self, to: To, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
+        let (wait_ms, none) = (wait_ms(deadline), Bytes::new());
+        let (index, _) = match confirmed {
+            true => self.links.ask(to, ConfirmIndex { wait_ms }, none, deadline).await?,
+            false => self.links.ask(to, ReadIndex { wait_ms }, none, deadline).await?,
+        };
+        Ok(index)
+    }
+
+    /// The bytes that the disks of a majority have room for. `None`: this node leads, or the leader does not answer.
+    pub(super) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
+        let leader = (*self.replica.leader().borrow())?;
+        let address = self.other(leader).ok()??;
+        let to = To { address, node: Some(leader), lane: Lane::Small };
+        let deadline = deadline.min(Instant::now() + WRITABLE_TIME);
+        self.links.ask(to, GetWritable {}, Bytes::new(), deadline).await.ok().map(|(bytes, _)| bytes)
+    }
+
+    /// The leader, as soon as one is known.
+    async fn known(&self, deadline: Instant) -> Result<NodeId, TryError> {
+        let mut leader = self.replica.leader();
+        let known = timeout_at(deadline.into(), leader.wait_for(Option::is_some)).await;
+        let known = known.ok().and_then(|known| *known.ok()?);
+        known.ok_or(TryError::NoMajority)
+    }
+
+    /// The address of another node; `None`: it is this one.
+    fn other(&self, node: NodeId) -> Result<Option<SocketAddr>, TryError> {
+        match node == self.own {
+            true => Ok(None),
+            false => self.replica.address(node).map(Some).ok_or(TryError::NoMajority),
+        }
+    }
+
+    async fn while_it_leads<T>(
+        &self,
+        leader: NodeId,
+        deadline: Instant,
+        result: impl Future<Output = Result<T, TryError>>,
+    ) -> Result<T, TryError> {
+        tokio::select! {
+            result = timeout_at(deadline.into(), result) => result.unwrap_or(Err(TryError::Unknown)),
+            () = self.is_replaced(leader) => Err(TryError::Unknown),
+        }
+    }
+
+    /// Resolves when another node is known to lead.
+    async fn is_replaced(&self, node: NodeId) {
+        let mut leader = self.replica.leader();
+        if leader.wait_for(|known| known.is_some_and(|known| known != node)).await.is_err() {
+            pending().await
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

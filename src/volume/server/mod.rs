@@ -1,0 +1,410 @@
+//! The requests that a node answers, for clients and for other nodes.
+//!
+//! A node tries each request once. It reports a failure at once, and the client decides whether and where to try again.
+//!
+//! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body whose
+//! length is not the command's, sizes beyond the limits.
+
+pub mod gate;
+pub mod leader;
+pub mod limited;
+pub mod reading;
+
+use super::protocol::*;
+use super::results::Tried;
+use super::status::NodeStatus;
+use crate::fs::{self, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State};
+use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
+use crate::net::{Identity, Message, NodeId, reaches};
+use crate::raft::{MemberError, Replica, TryError};
+use crate::telemetry::timings::Timings;
+use bytes::Bytes;
+use futures_util::{FutureExt, TryFutureExt};
+use leader::LeaderPath;
+use reading::Reader;
+use std::future::pending;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use tokio::time::{sleep, timeout_at};
+
+/// A node that has not heard of a leader for so long reports this to its clients, which then try another node. It is longer
+/// than an election.
+const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
+/// A request waits at least so long for a leader. Otherwise clients would ask all nodes in turn without a pause.
+const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
+/// How often a node checks whether it still hears of a leader.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// How long a client waits for a node that lags behind because its disk is full.
+const LAGGING_TIME: Duration = Duration::from_millis(200);
+/// The most orphans in one response.
+const ORPHANS_MAX: usize = 4096;
+
+/// Handles messages of kinds from [`KIND_FIRST`] on. Cloning is cheap.
+#[derive(Clone)]
+pub struct Server {
+    pub(super) inner: Arc<Inner>,
+}
+
+pub(super) struct Inner {
+    pub(super) replica: Replica,
+    leader: Arc<LeaderPath<Replica>>,
+    pub(super) reader: Reader,
+    pub(super) own: Identity,
+    pub(super) status: Box<dyn Fn() -> NodeStatus + Send + Sync>,
+    requests: Arc<Timings>,
+    traffic: Arc<Traffic>,
+    metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
+    /// Held during a check of the state: it cannot be stopped, and it occupies one of the threads that read the log.
+    checking: Arc<tokio::sync::Mutex<()>>,
+}
+
+/// The data of files that clients have sent to a node, and got from it, in bytes.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    pub written: AtomicU64,
+    pub read: AtomicU64,
+}
+
+/// The response to one request. Its type is checked by the compiler.
+pub(super) fn respond<C: Call>(result: Result<C::Response, TryError>) -> Response {
+    C::to_response(result)
+}
+
+impl Server {
+    pub fn new(replica: Replica, own: Identity, status: impl Fn() -> NodeStatus + Send + Sync + 'static) -> Server {
+        let leader = Arc::new(LeaderPath::new(own.clone(), replica.clone()));
+        let reader = Reader::new(replica.clone(), leader.clone());
+        let (status, requests) = (Box::new(status), Arc::new(Timings::new(REQUEST_TYPES)));
+        let (metrics, checking, traffic) = (OnceLock::new(), Arc::default(), Arc::default());
+        Server { inner: Arc::new(Inner { replica, leader, reader, own, status, requests, traffic, metrics, checking }) }
+    }
+
+    /// The answered requests by type.
+    pub fn requests(&self) -> Arc<Timings> {
+        self.inner.requests.clone()
+    }
+
+    pub fn traffic(&self) -> Arc<Traffic> {
+        self.inner.traffic.clone()
+    }
+
+    /// What to answer to a request for metrics. Only the first call counts.
+    pub fn report_metrics(&self, metrics: impl Fn() -> String + Send + Sync + 'static) {
+        let _ = self.inner.metrics.set(Box::new(metrics));
+    }
+
+    /// Answer one message, within the time that it allows. `from`: the node that sent it, if it was one.
+    pub fn handle(
+        &self,
+        from: Option<NodeId>,
+        message: Message,
+    ) -> impl Future<Output = Message> + Send + 'static + use<> {
+        let server = self.clone();
+        async move {
+            match Server::decode(&message) {
+                Ok(request) => {
+                    let (response, body) = server.answer(from, request, message.body).await;
+                    response.message(body)
+                }
+                Err(refused) => refused,
+            }
+        }
+    }
+
+    /// The request in a message. `Err`: the response, because no node answers it.
+    pub(super) fn decode(message: &Message) -> Result<Request, Message> {
+        if message.header.len() > COMMAND_BYTES_MAX {
+            return Err(Message::refused("the request is too large"));
+        }
+        let request = Request::from_message(message).map_err(|e| Message::refused(e.to_string()))?;
+        request.check(&message.body).map_err(Message::refused)?;
+        Ok(request)
+    }
+
+    /// The most bytes that the response to this message may have; 0 if it is always small. (See
+    /// [`Handler`](crate::net::Handler).)
+    pub fn answer_bytes(&self, message: &Message) -> usize {
+        Request::from_message(message).map_or(0, |request| request.response_bytes())
+    }
+
+    /// Answer one request, with the body of the response.
+    pub(super) async fn answer(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
+        let _timed = self.inner.requests.begin(request.position());
+        let Inner { replica, reader, .. } = &*self.inner;
+        let response = match request {
+            Request::Propose(Propose { request, wait_ms }) => {
+                respond::<Propose>(self.propose(from, request, body, deadline(wait_ms)).await)
+            }
+            Request::Submit(Submit { request, wait_ms }) => {
+                return match self.submit(request, body, deadline(wait_ms)).await.map(Executed::for_all_releases) {
+                    Ok((executed, refusal)) => (respond::<Submit>(Ok(executed)), refusal),
+                    Err(error) => (respond::<Submit>(Err(error)), Bytes::new()),
+                };
+            }
+            Request::ReadIndex(ReadIndex { wait_ms }) => {
+                respond::<ReadIndex>(within(deadline(wait_ms), replica.read_index()).await)
+            }
+            Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
+                let answer = reader.query(&query, freshness, self.patience(deadline(wait_ms))).boxed();
+                respond::<RunQuery>(self.unless_leaderless(freshness, answer).await)
+            }
+            Request::ReadFile(ReadFile { range, freshness, wait_ms }) => {
+                let read = reader.read(range, freshness, self.patience(deadline(wait_ms))).boxed();
+                return self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await);
+            }
+            Request::FetchBody(FetchBody { part }) => {
+                // An entry that is not applied here may not be committed. Its body may then differ from the committed one.
+                if part.length > BODY_BYTES_MAX as u32 || replica.state().applied() < part.index {
+                    return (respond::<FetchBody>(Err(TryError::NoMajority)), Bytes::new());
+                }
+                return match reader.own_body(part).await {
+                    Ok(bytes) => (respond::<FetchBody>(Ok(())), bytes),
+                    Err(damage) => {
+                        (respond::<FetchBody>(Err(TryError::Unreadable { why: damage.to_string() })), Bytes::new())
+                    }
+                };
+            }
+            Request::GetCapacity(GetCapacity { wait_ms }) => {
+                respond::<GetCapacity>(Ok(reader.capacity(deadline(wait_ms)).await))
+            }
+            Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
+            Request::GetOrphans(GetOrphans { session, after }) => {
+                respond::<GetOrphans>(Ok(replica.state().orphans_of(session, after, ORPHANS_MAX)))
+            }
+            Request::AwaitChange(AwaitChange { seen, wait_ms }) => {
+                let mut applied = replica.applied();
+                // Without a change in time, this is the old index.
+                let _ = timeout_at(deadline(wait_ms).into(), applied.wait_for(|applied| *applied > seen)).await;
+                respond::<AwaitChange>(Ok(*replica.applied().borrow()))
+            }
+            Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
+            Request::GetMetrics(_) => {
+                respond::<GetMetrics>(Ok(self.inner.metrics.get().map(|metrics| metrics()).unwrap_or_default()))
+            }
+            Request::GetHash(GetHash { index, wait_ms }) => {
+                let is_applied = replica.wait_applied(index, deadline(wait_ms)).await;
+                respond::<GetHash>(Ok(is_applied.then(|| replica.hash_at(index)).flatten()))
+            }
+            Request::GetMembers(_) => respond::<GetMembers>(Ok(replica.members())),
+            Request::GetRoster(_) => respond::<GetRoster>(Ok(Box::new(replica.roster()))),
+            Request::ChangeMembers(ChangeMembers { change, wait_ms }) => {
+                let changed = replica.change_members(change).map(|changed| match changed {
+                    Err(MemberError::Refused(why)) => Ok(Err(why)),
+                    Err(MemberError::Failed(error)) => Err(error),
+                    Ok(changed) => Ok(Ok(changed)),
+                });
+                respond::<ChangeMembers>(within(deadline(wait_ms), changed).await)
+            }
+            Request::CheckState(_) => respond::<CheckState>(self.check_state().await),
+            Request::StartScrub(StartScrub { mend }) => respond::<StartScrub>(Ok(replica.scrub(mend))),
+            Request::TestAddress(TestAddress { place, word }) => {
+                respond::<TestAddress>(Ok(reaches(&place, word).await))
+            }
+            Request::ConfirmIndex(ConfirmIndex { wait_ms }) => {
+                respond::<ConfirmIndex>(within(deadline(wait_ms), replica.confirmed_index()).await)
+            }
+            Request::RenewLease(RenewLease { client, dropped }) => {
+                let (invalidation, lease) = replica.leases().renew_lease(client, dropped).await;
+                respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
+            }
+            Request::LeasedQuery(LeasedQuery { query, wait_ms }) => {
+                let answer = reader.leased_answer(&query, self.patience(deadline(wait_ms))).map_ok(Box::new).boxed();
+                respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)
+            }
+            Request::LeasedRead(LeasedRead { range, wait_ms }) => {
+                let read = reader.read_kept(range, self.patience(deadline(wait_ms))).boxed();
+                return self
+                    .respond_with_bytes::<LeasedRead, _>(self.unless_leaderless(Freshness::Linearizable, read).await);
+            }
+            Request::GetClock(_) => {
+                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+                respond::<GetClock>(Ok(now.as_nanos() as u64))
+            }
+            Request::KeepView(KeepView { wait_ms }) => {
+                let kept = reader.keep_view(self.patience(deadline(wait_ms))).boxed();
+                respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
+            }
+            Request::EndView(EndView { at }) => {
+                replica.views().end(at);
+                respond::<EndView>(Ok(Some(at)))
+            }
+            Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
+            Request::ReadView(ReadView { at, range, wait_ms }) => {
+                return self
+                    .respond_with_bytes::<ReadView, _>(reader.read_view(at, range, deadline(wait_ms)).boxed().await);
+            }
+        };
+        (response, Bytes::new())
+    }
+
+    /// As [`respond`], for a response with bytes of a file.
+    fn respond_with_bytes<C: Call<Response = Result<H, Refusal>>, H>(
+        &self,
+        read: Tried<(H, Bytes)>,
+    ) -> (Response, Bytes) {
+        match read {
+            Ok(Ok((head, bytes))) => {
+                self.inner.traffic.read.fetch_add(bytes.len() as u64, Relaxed);
+                (respond::<C>(Ok(Ok(head))), bytes)
+            }
+            Ok(Err(refusal)) => (respond::<C>(Ok(Err(refusal))), Bytes::new()),
+            Err(error) => (respond::<C>(Err(error)), Bytes::new()),
+        }
+    }
+
+    /// Look at this node's state, as fresh as requested. `look` returns also what its result depends on.
+    pub(super) async fn look<T: Send>(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+        look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
+    ) -> Result<T, TryError> {
+        let look = self.inner.reader.look(freshness, self.patience(deadline), look).boxed();
+        self.unless_leaderless(freshness, look).await
+    }
+
+    /// How long a client waits for an answer from this node's state. The time is short while the node lags behind, so that the
+    /// client asks another one.
+    fn patience(&self, deadline: Instant) -> Instant {
+        match self.inner.replica.lags_behind() {
+            true => deadline.min(Instant::now() + LAGGING_TIME),
+            false => deadline,
+        }
+    }
+
+    /// An answer that may need the leader, unless this node no longer hears of one.
+    async fn unless_leaderless<T>(
+        &self,
+        freshness: Freshness,
+        answer: impl Future<Output = Result<T, TryError>>,
+    ) -> Result<T, TryError> {
+        match freshness {
+            Freshness::Nearest => answer.await,
+            Freshness::Linearizable | Freshness::Confirmed => tokio::select! {
+                // Most answers are ready at once, and need no timer.
+                biased;
+                answer = answer => answer,
+                () = self.is_leaderless() => Err(TryError::NoMajority),
+            },
+        }
+    }
+
+    /// Resolves when this node has not heard of a leader for some time. The leader may be alive and within reach of another
+    /// node that this node's clients can reach.
+    async fn is_leaderless(&self) {
+        sleep(LEADER_TIME_MIN).await;
+        while self.inner.replica.hears_leader(LEADERLESS_TIME) {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    async fn propose(
+        &self,
+        from: Option<NodeId>,
+        request: fs::Request,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Outcome, TryError> {
+        match may_be_proposed(&request, &body) {
+            Err(refusal) if !is_own_start(from, &request) => Ok(Err(refusal)),
+            _ => within(deadline, self.inner.replica.propose(request, body)).await,
+        }
+    }
+
+    pub(super) async fn submit(&self, request: fs::Request, body: Bytes, deadline: Instant) -> Tried<Reply> {
+        let replica = &self.inner.replica;
+        let is_too_new = || request.command.format() > replica.state().format();
+        // A new cluster gets its format before its first session, which has the number of the entry that has opened it.
+        if is_too_new() && !replica.wait_applied(fs::LogIndex(request.session.0), self.patience(deadline)).await {
+            return Err(TryError::NoMajority);
+        }
+        self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
+        let refused = match may_be_proposed(&request, &body) {
+            // The leader may run an earlier release, which could not read the command.
+            Ok(()) if is_too_new() => Some(Refusal::Unsupported),
+            checked => checked.err(),
+        };
+        match refused {
+            Some(refusal) => Ok(Err(refusal)),
+            None => self.inner.leader.propose(request, body, deadline, self.is_leaderless()).await,
+        }
+    }
+
+    /// Propose what no client may, wherever the leader is. `false`: not executed, or unknown.
+    pub async fn propose_own(&self, command: Command, deadline: Instant) -> bool {
+        let request = fs::Request::sessionless(command);
+        matches!(self.inner.leader.propose(request, Bytes::new(), deadline, pending()).await, Ok(Ok(_)))
+    }
+
+    async fn check_state(&self) -> Result<Option<String>, TryError> {
+        let one_at_a_time = self.inner.checking.clone().lock_owned().await;
+        let state = self.inner.replica.state();
+        // With millions of inodes this takes minutes, so it gets a thread of its own.
+        let check = move || {
+            let _one_at_a_time = one_at_a_time;
+            state.check()
+        };
+        match tokio::task::spawn_blocking(check).await {
+            Ok(checked) => Ok(checked.err().map(|broken| broken.to_string())),
+            Err(e) => Err(TryError::Stopped { why: e.to_string() }),
+        }
+    }
+}
+
+async fn within<T>(deadline: Instant, result: impl Future<Output = Result<T, TryError>>) -> Result<T, TryError> {
+    timeout_at(deadline.into(), result).await.unwrap_or(Err(TryError::Unknown))
+}
+
+/// A node reports its own start. No other node may do so.
+fn is_own_start(from: Option<NodeId>, request: &fs::Request) -> bool {
+    matches!(&request.command, Command::Node(NodeCommand::Start { node, .. }) if from == Some(*node))
+        && request.session == SessionId(0)
+}
+
+/// Whether a client may send this request.
+fn may_be_proposed(request: &fs::Request, body: &Bytes) -> Result<(), Refusal> {
+    let by_leaders_only = matches!(
+        request.command,
+        Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_)
+    );
+    let opens = matches!(request.command, Command::OpenSession { .. });
+    if by_leaders_only || opens != (request.session == SessionId(0)) {
+        return Err(Refusal::Invalid);
+    }
+    check_body(&request.command, body)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::{ClusterTime, Ino, LogIndex, NodeStart, Request};
+
+    #[test]
+    fn requests_that_no_client_could_mean_are_refused_before_the_log() {
+        let in_session = |command| Request { session: SessionId(7), ..Request::sessionless(command) };
+        let write = |length| Command::Write { ino: Ino(2), offset: 0, length };
+        let body = Bytes::from_static(b"four");
+        let none = Bytes::new();
+        let refused = [
+            (Request::sessionless(Command::Tick), &none),
+            (in_session(Command::Expire { ino: Ino(2), deadline: ClusterTime(1) }), &none),
+            (in_session(Command::EndSession { session: SessionId(3), last_seen: ClusterTime(1) }), &none),
+            (Request::sessionless(Command::Node(NodeCommand::Allocate)), &none),
+            (Request::sessionless(write(4)), &body),
+            (in_session(Command::OpenSession { label: "n".into() }), &none),
+            (in_session(write(5)), &body),
+            (in_session(Command::CloseSession), &body),
+        ];
+        for (request, body) in refused {
+            assert_eq!(may_be_proposed(&request, body), Err(Refusal::Invalid), "{request:?}");
+        }
+        let start = NodeStart { instance: 1, incarnation: 1, run: 1, log_end: LogIndex(0) };
+        let started = Request::sessionless(Command::Node(NodeCommand::Start { node: 3, start }));
+        assert_eq!(may_be_proposed(&started, &none), Err(Refusal::Invalid));
+        assert_eq!([None, Some(2), Some(3)].map(|from| is_own_start(from, &started)), [false, false, true]);
+        assert_eq!(may_be_proposed(&in_session(write(4)), &body), Ok(()));
+        let open = Request::sessionless(Command::OpenSession { label: "n".into() });
+        assert_eq!(may_be_proposed(&open, &none), Ok(()));
+    }
+}

@@ -1,0 +1,286 @@
+//! Queries and reads from the state of this node.
+//!
+//! A node with a lease answers from its own state ([`Replica::leases`]). Otherwise, a linearizable read gets a log index from the
+//! leader ([`super::gate`] combines these requests), waits until this node has applied it, and uses the published state. The bytes
+//! of files come from this node's log. If its disk has lost some, they come from another node.
+
+use super::gate::ReadGate;
+use super::leader::LeaderPath;
+use crate::bugs::{Bug, planted};
+use crate::fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
+use crate::raft::{Local, Replica, StorageError, TryError, compute};
+use crate::volume::links::{Lane, To};
+use crate::volume::protocol::{
+    BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX,
+};
+use crate::volume::results::{Capacity, Tried};
+use bytes::{Bytes, BytesMut};
+use futures_util::{FutureExt, StreamExt, stream};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::timeout_at;
+
+/// How long one round of the gate may take. An election is shorter.
+const ROUND_TIME: Duration = Duration::from_secs(5);
+/// How long one node may take to send a piece that this disk has lost.
+const FETCH_TIME: Duration = Duration::from_secs(3);
+/// Pieces of one read that are read at the same time.
+const PIECES_AT_ONCE: usize = 8;
+/// How often a read starts again because the data was replaced and reclaimed meanwhile.
+const READ_TRIES: usize = 8;
+
+pub(in crate::volume) struct Reader {
+    replica: Replica,
+    leader: Arc<LeaderPath<Replica>>,
+    gate: ReadGate,
+}
+
+impl Reader {
+    pub(in crate::volume) fn new(replica: Replica, leader: Arc<LeaderPath<Replica>>) -> Reader {
+        let asked = leader.clone();
+        let gate = ReadGate::new(move || {
+            let leader = asked.clone();
+            async move { leader.read_index(false, Instant::now() + ROUND_TIME).await }.boxed()
+        });
+        Reader { replica, leader, gate }
+    }
+
+    /// An index at or above everything that completed before this call.
+    async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
+        // Without leases, every leader asks a majority, and nodes of earlier releases do not know the other request.
+        let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
+        match confirmed || self.leader.is_here() {
+            // openraft combines the requests itself. Another queue in front of it would only add waiting.
+            true => self.leader.read_index(confirmed, deadline).await,
+            false => self.gate.pass(deadline).await,
+        }
+    }
+
+    /// The published state, as fresh as requested.
+    async fn state(&self, freshness: Freshness, deadline: Instant) -> Result<Arc<State>, TryError> {
+        self.replica.going_on()?;
+        if freshness != Freshness::Nearest && !planted(Bug::LocalRead) {
+            let index = self.read_index(freshness, deadline).await?;
+            if !self.replica.wait_applied(index, deadline).await {
+                return Err(TryError::NoMajority);
+            }
+        }
+        Ok(self.replica.state())
+    }
+
+    /// Look at a state that is as fresh as requested. `look` returns also what its result depends on.
+    pub(super) async fn look<T>(
+        &self,
+        freshness: Freshness,
+        deadline: Instant,
+        look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
+    ) -> Result<T, TryError> {
+        self.replica.going_on()?;
+        if freshness == Freshness::Linearizable
+            && let Some(Local { value, .. }) = self.replica.leases().answer(deadline, &look).await
+        {
+            return Ok(value);
+        }
+        Ok(look(&self.state(freshness, deadline).await?).0)
+    }
+
+    pub(in crate::volume) async fn query(
+        &self,
+        query: &Query,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Tried<Answer> {
+        match freshness {
+            Freshness::Linearizable => Ok(self.leased_answer(query, deadline).await?.answer),
+            _ => Ok(answer(&*self.state(freshness, deadline).await?, query)),
+        }
+    }
+
+    /// Keep the published state, linearizable, for a backup. `None`: too many are kept.
+    pub(super) async fn keep_view(&self, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
+        self.state(Freshness::Linearizable, deadline).await?;
+        Ok(self.replica.views().keep())
+    }
+
+    pub(super) fn query_view(&self, at: LogIndex, query: &Query) -> Tried<Answer> {
+        self.replica.going_on()?;
+        Ok(self.kept_state(at).and_then(|state| answer(&state, query)))
+    }
+
+    /// At most [`READ_BYTES_MAX`] bytes.
+    pub(super) async fn read_view(&self, at: LogIndex, range: FileRange, deadline: Instant) -> Tried<(Head, Bytes)> {
+        match self.kept_state(at).and_then(|state| content(&state, &content_query(range))) {
+            Ok(content) => Ok(Ok(self.read_content(&content, deadline).await?)),
+            Err(refusal) => Ok(Err(refusal)),
+        }
+    }
+
+    fn kept_state(&self, at: LogIndex) -> Result<Arc<State>, Refusal> {
+        self.replica.views().get(at).ok_or(Refusal::SessionEnded)
+    }
+
+    /// A linearizable answer, for a client that may keep it.
+    pub(super) async fn leased_answer(&self, query: &Query, deadline: Instant) -> Result<LeasedAnswer, TryError> {
+        self.replica.going_on()?;
+        let leased_answer = |state: &Arc<State>| {
+            let answer = answer(state, query);
+            let dependencies = state.dependencies(query, &answer);
+            let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
+            (LeasedAnswer { answer, dependencies: None, without_xattrs }, dependencies)
+        };
+        match self.replica.leases().answer(deadline, leased_answer).await {
+            Some(Local { value, dependencies }) => Ok(LeasedAnswer { dependencies, ..value }),
+            None => Ok(leased_answer(&self.state(Freshness::Linearizable, deadline).await?).0),
+        }
+    }
+
+    /// At most [`READ_BYTES_MAX`] bytes of a file, linearizable, for a client that may keep them.
+    pub(in crate::volume) async fn read_kept(&self, range: FileRange, deadline: Instant) -> Tried<(LeasedHead, Bytes)> {
+        self.replica.going_on()?;
+        // An empty range has the same version and dependencies, and no extents to list.
+        let empty = content_query(FileRange { length: 0, ..range });
+        let find = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
+        let (state, dependencies) = match self.replica.leases().answer(deadline, find).await {
+            Some(Local { value, dependencies }) => (value, dependencies),
+            None => (self.state(Freshness::Linearizable, deadline).await?, None),
+        };
+        let version = content(&state, &empty).map(|content| content.version);
+        let read = self.read_from(state, &content_query(range), deadline).await?;
+        Ok(read.map(|(head, bytes)| {
+            // If the content was replaced while it was read, the bytes are newer than the state.
+            let dependencies = dependencies.filter(|_| version == Ok(head.version));
+            (LeasedHead { head, dependencies }, bytes)
+        }))
+    }
+
+    /// At most [`READ_BYTES_MAX`] bytes.
+    pub(in crate::volume) async fn read(
+        &self,
+        range: FileRange,
+        freshness: Freshness,
+        deadline: Instant,
+    ) -> Tried<(Head, Bytes)> {
+        if freshness == Freshness::Linearizable {
+            return Ok(self.read_kept(range, deadline).await?.map(|(leased, bytes)| (leased.head, bytes)));
+        }
+        let state = self.state(freshness, deadline).await?;
+        self.read_from(state, &content_query(range), deadline).await
+    }
+
+    async fn read_content(&self, content: &Content, deadline: Instant) -> Result<(Head, Bytes), TryError> {
+        let bytes = timeout_at(deadline.into(), self.bytes(&content.pieces, deadline)).await;
+        let bytes = bytes.unwrap_or(Err(TryError::NoMajority))?;
+        Ok((Head { version: content.version, size: content.size }, bytes))
+    }
+
+    /// Read from this state, or from a newer one if the data is replaced meanwhile.
+    async fn read_from(&self, mut state: Arc<State>, query: &Query, deadline: Instant) -> Tried<(Head, Bytes)> {
+        for _ in 0..READ_TRIES {
+            let content = match content(&state, query) {
+                Ok(content) => content,
+                Err(refusal) => return Ok(Err(refusal)),
+            };
+            let error = match self.read_content(&content, deadline).await {
+                Ok(read) => return Ok(Ok(read)),
+                Err(error) => error,
+            };
+            // The log reclaims replaced data also while it is being read. Then the newest state no longer refers to it.
+            state = self.replica.state();
+            if self::content(&state, query).as_ref() == Ok(&content) {
+                return Err(error);
+            }
+        }
+        Err(TryError::Unreadable { why: "the file changes faster than it can be read".into() })
+    }
+
+    async fn bytes(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
+        match pieces {
+            [] => Ok(Bytes::new()),
+            [piece] => self.piece(*piece, deadline).await,
+            _ => {
+                let reads = stream::iter(pieces.to_vec()).map(|piece| self.piece(piece, deadline));
+                let mut reads = reads.buffered(PIECES_AT_ONCE);
+                let mut bytes = BytesMut::new();
+                while let Some(piece) = reads.next().await {
+                    bytes.extend_from_slice(&piece?);
+                }
+                Ok(bytes.freeze())
+            }
+        }
+    }
+
+    async fn piece(&self, piece: Piece, deadline: Instant) -> Result<Bytes, TryError> {
+        match piece {
+            Piece::Hole { length } => Ok(BytesMut::zeroed(length as usize).freeze()),
+            Piece::Body { index, offset, length } => {
+                let part = BodyPart { index, offset, length };
+                match self.own_body(part).await {
+                    Ok(bytes) => Ok(bytes),
+                    Err(damage) => self.fetch(part, damage, deadline).await,
+                }
+            }
+        }
+    }
+
+    /// Exactly this part of a body, from this node's log.
+    pub(super) async fn own_body(&self, part: BodyPart) -> Result<Bytes, StorageError> {
+        let bytes = self.replica.read_body(part.index, part.offset, part.length).await?;
+        match bytes.len() == part.length as usize {
+            true => Ok(bytes),
+            false => Err(StorageError::NoBody { index: part.index.0 }),
+        }
+    }
+
+    /// A part that this disk has lost, from the first node that has it.
+    async fn fetch(&self, part: BodyPart, damage: StorageError, deadline: Instant) -> Result<Bytes, TryError> {
+        let others = self.replica.members().into_iter().filter(|(node, _)| *node != self.replica.id());
+        for (node, address) in others {
+            let to = To { address, node: Some(node), lane: Lane::Bulk };
+            let deadline = deadline.min(Instant::now() + FETCH_TIME);
+            match self.leader.links.ask(to, FetchBody { part }, Bytes::new(), deadline).await {
+                Ok(((), bytes)) if bytes.len() == part.length as usize => {
+                    tracing::debug!("read entry {} from node {node}, because here {damage}", part.index.0);
+                    self.replica.repair_body(part.index, &damage);
+                    return Ok(bytes);
+                }
+                _ => {}
+            }
+        }
+        Err(TryError::Unreadable { why: damage.to_string() })
+    }
+
+    /// The free bytes are those that can be written before the cluster is full: a majority's disks have room for them, beside
+    /// their reserves. The leader knows them. If it does not answer, this node's own disk counts.
+    pub(in crate::volume) async fn capacity(&self, deadline: Instant) -> Capacity {
+        let free_bytes = match self.leader.writable_bytes(deadline).await {
+            Some(bytes) => bytes,
+            None => self.replica.writable_bytes(),
+        };
+        Capacity { total_bytes: free_bytes.saturating_add(self.replica.status().log_bytes), free_bytes }
+    }
+}
+
+fn answer(state: &State, query: &Query) -> Result<Answer, Refusal> {
+    if query.may_take_long() { compute(|| state.answer(query)) } else { state.answer(query) }
+}
+
+fn content_query(FileRange { ino, offset, length }: FileRange) -> Query {
+    Query::Content { ino, offset, length: length.min(READ_BYTES_MAX).into() }
+}
+
+/// The inodes whose attributes an answer contains.
+fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
+    let (one, entries) = match answer {
+        Ok(Answer::Attributes(attributes)) => (Some(attributes.ino), &[][..]),
+        Ok(Answer::Directory { entries, .. }) => (None, &entries[..]),
+        _ => (None, &[][..]),
+    };
+    one.into_iter().chain(entries.iter().map(|entry| entry.attributes.ino))
+}
+
+fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
+    match state.answer(query)? {
+        Answer::Content(content) => Ok(content),
+        _ => Err(Refusal::WrongKind),
+    }
+}

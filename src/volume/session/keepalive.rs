@@ -1,0 +1,74 @@
+//! Keeps a volume's session: sends signs of life, and answers the cluster's questions about orphans.
+
+use super::current::State;
+use super::shared::Shared;
+use crate::fs::{Command, Credentials, Ino, SessionId};
+use crate::limits::SESSION_TTL_NS;
+use crate::volume::protocol::GetOrphans;
+use bytes::Bytes;
+use std::sync::Weak;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// How often the keeper checks whether the cluster asks this session about orphans. It then answers for all of them without a
+/// pause: each takes memory and disk space until it is answered for, and many files may be deleted in a second.
+pub(in crate::volume) const TICK: Duration = Duration::from_secs(1);
+/// The time between two signs of life.
+const ALIVE_EVERY: Duration = Duration::from_secs(5);
+/// How long the query for orphans may take. It delays the sign of life.
+const ORPHANS_TIME: Duration = Duration::from_secs(2);
+/// How long one sign of life may take.
+const ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
+
+const _: () = assert!(ALIVE_EVERY.as_nanos() as u64 * 4 < SESSION_TTL_NS);
+
+/// Keep the session of this volume until the volume is closed or dropped.
+pub(in crate::volume) async fn keep(volume: Weak<Shared>) {
+    let mut last_sign = Instant::now();
+    // The position in the list of orphans. Orphans in use stay in the list, and must not hide the later ones.
+    let mut after = Ino(0);
+    loop {
+        if after == Ino(0) {
+            sleep(TICK).await;
+        }
+        let Some(shared) = volume.upgrade() else { return };
+        let open_inodes = shared.opens.lock().len();
+        let session = match shared.current.state() {
+            State::Closed => return,
+            State::Never if open_inodes == 0 => continue,
+            State::Never | State::Ended => None,
+            State::Live(session) => Some(session.id),
+        };
+        let closed = match session {
+            Some(session) => shared.orphans_to_answer(session, &mut after, Instant::now() + ORPHANS_TIME).await,
+            None => Vec::new(),
+        };
+        if session.is_some() && closed.is_empty() && last_sign.elapsed() < ALIVE_EVERY {
+            continue;
+        }
+        // If there is no session, this opens one.
+        let (now, sign) = (Instant::now(), Command::KeepAlive { closed });
+        match shared.submit(None, Credentials::default(), sign, Bytes::new(), now + ALIVE_TIME).await {
+            Ok(_) => last_sign = now,
+            Err(failure) => {
+                tracing::warn!("cannot keep the session alive, trying again: {failure}");
+                after = Ino(0);
+            }
+        }
+    }
+}
+
+impl Shared {
+    /// The next orphans that the cluster asks about and that are not in use here.
+    async fn orphans_to_answer(&self, session: SessionId, after: &mut Ino, deadline: Instant) -> Vec<Ino> {
+        // Without an answer, the next tick asks again.
+        let orphans = self.client.ask(|_| GetOrphans { session, after: *after }, deadline).await.unwrap_or_default();
+        *after = orphans.last().copied().unwrap_or(Ino(0));
+        if orphans.is_empty() {
+            return orphans;
+        }
+        let closed = self.opens.lock().answer(orphans);
+        self.asked.notify_waiters();
+        closed
+    }
+}

@@ -1,0 +1,225 @@
+//! The client's side of a session: the sequence numbers of its requests.
+//!
+//! `first_outstanding` is the lowest number that is neither settled nor given up. Each request contains it, so that the
+//! cluster can delete the replies below it. A number is given up when its caller stops waiting. As soon as all lower numbers
+//! are done too, the cluster refuses a late copy of that request (`GivenUp`). A command that an older one could undo waits for
+//! that moment ([`Session::pass_unknown`]).
+//!
+//! The distance from `first_outstanding` to the newest number is bounded, because the cluster keeps all replies in between.
+
+pub mod current;
+pub mod keepalive;
+pub mod opens;
+pub mod shared;
+
+use crate::fs::{Command, Credentials, Request, Sequence, SessionId};
+use crate::limits::SESSION_OUTSTANDING_MAX;
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Instant;
+use tokio::sync::Notify;
+use tokio::time::timeout_at;
+
+/// The most numbers from the first outstanding to the newest one.
+const WINDOW_MAX: u64 = SESSION_OUTSTANDING_MAX as u64 / 2;
+
+/// The sequence numbers of one session.
+#[derive(Debug)]
+struct Window {
+    next: u64,
+    outstanding: BTreeSet<u64>,
+    /// The highest number that was given up; 0: none.
+    given_up: u64,
+}
+
+impl Window {
+    fn new() -> Window {
+        Window { next: 1, outstanding: BTreeSet::new(), given_up: 0 }
+    }
+
+    fn first_outstanding(&self) -> u64 {
+        self.outstanding.first().copied().unwrap_or(self.next)
+    }
+
+    /// The next number, unless the window is full.
+    fn begin(&mut self) -> Option<u64> {
+        if self.next - self.first_outstanding() >= WINDOW_MAX {
+            return None;
+        }
+        let sequence = self.next;
+        self.next += 1;
+        self.outstanding.insert(sequence);
+        Some(sequence)
+    }
+
+    fn finish(&mut self, sequence: u64, settled: bool) {
+        self.outstanding.remove(&sequence);
+        if !settled {
+            self.given_up = self.given_up.max(sequence);
+        }
+    }
+}
+
+/// A session that the cluster has opened.
+pub(super) struct Session {
+    pub(super) id: SessionId,
+    window: Mutex<Window>,
+    slid: Notify,
+    /// Held by the first request that waits for a number. Thousands may wait, and each number is for one of them.
+    front: tokio::sync::Mutex<()>,
+}
+
+impl Session {
+    pub(super) fn new(id: SessionId) -> Arc<Session> {
+        Arc::new(Session { id, window: Mutex::new(Window::new()), slid: Notify::new(), front: Default::default() })
+    }
+
+    /// Take a sequence number, waiting until the window has room. `None`: not in time.
+    pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<Ticket> {
+        let _front = timeout_at(deadline.into(), self.front.lock()).await.ok()?;
+        loop {
+            let slid = self.slid.notified();
+            if let Some(ticket) = self.try_begin() {
+                return Some(ticket);
+            }
+            timeout_at(deadline.into(), slid).await.ok()?;
+        }
+    }
+
+    fn try_begin(self: &Arc<Session>) -> Option<Ticket> {
+        let mut window = self.window.lock();
+        let sequence = window.begin()?;
+        let first_outstanding = Sequence(window.first_outstanding());
+        Some(Ticket { session: self.clone(), sequence: Sequence(sequence), first_outstanding, settled: false })
+    }
+
+    /// Wait until no command that has been given up so far can be executed after a later one. `None`: not in time.
+    pub(super) async fn pass_unknown(&self, deadline: Instant) -> Option<()> {
+        let given_up = self.window.lock().given_up;
+        loop {
+            let slid = self.slid.notified();
+            if self.window.lock().first_outstanding() > given_up {
+                return Some(());
+            }
+            timeout_at(deadline.into(), slid).await.ok()?;
+        }
+    }
+}
+
+/// A sequence number in use. Dropping it gives the number up, unless it is settled.
+pub(super) struct Ticket {
+    session: Arc<Session>,
+    sequence: Sequence,
+    first_outstanding: Sequence,
+    settled: bool,
+}
+
+impl Ticket {
+    /// The request was executed, or certainly will not be.
+    pub(super) fn settled(mut self) {
+        self.settled = true;
+    }
+
+    pub(super) fn request(&self, credentials: Credentials, command: Command) -> Request {
+        let Ticket { session, sequence, first_outstanding, .. } = self;
+        Request {
+            session: session.id,
+            sequence: *sequence,
+            first_outstanding: *first_outstanding,
+            credentials,
+            command,
+        }
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.session.window.lock().finish(self.sequence.0, self.settled);
+        self.session.slid.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::time::Duration;
+
+    proptest! {
+        /// `None` takes a number, `Some(i)` finishes the i-th number in use.
+        #[test]
+        fn the_first_outstanding_is_exact_and_never_falls_and_the_window_is_bounded(
+            steps in proptest::collection::vec(proptest::option::weighted(0.45, any::<prop::sample::Index>()), 1..6000)
+        ) {
+            let (mut window, mut out, mut before) = (Window::new(), Vec::<u64>::new(), 0);
+            for step in steps {
+                match step {
+                    None => match window.begin() {
+                        Some(sequence) => {
+                            prop_assert!(!out.contains(&sequence));
+                            out.push(sequence);
+                        }
+                        None => prop_assert_eq!(window.next - window.first_outstanding(), WINDOW_MAX),
+                    },
+                    Some(index) if !out.is_empty() => {
+                        let sequence = out.swap_remove(index.index(out.len()));
+                        window.finish(sequence, true);
+                    }
+                    Some(_) => {}
+                }
+                let first = window.first_outstanding();
+                prop_assert_eq!(first, out.iter().copied().min().unwrap_or(window.next));
+                prop_assert!(first >= before && window.next - first <= WINDOW_MAX);
+                before = first;
+            }
+        }
+    }
+
+    fn later() -> Instant {
+        Instant::now() + Duration::from_secs(20)
+    }
+
+    #[tokio::test]
+    async fn a_full_window_waits_for_its_oldest_number() {
+        let session = Session::new(SessionId(9));
+        let oldest = session.begin(later()).await.unwrap();
+        let mut rest = Vec::new();
+        while let Some(ticket) = session.try_begin() {
+            rest.push(ticket);
+        }
+        assert_eq!(rest.len() as u64 + 1, WINDOW_MAX);
+        rest.clear();
+        assert!(session.try_begin().is_none(), "the oldest number is still in use");
+        assert!(session.begin(Instant::now()).await.is_none());
+        let waiting = tokio::spawn({
+            let session = session.clone();
+            async move { session.begin(later()).await }
+        });
+        tokio::task::yield_now().await;
+        drop(oldest);
+        let ticket = waiting.await.unwrap().unwrap();
+        let request = ticket.request(Credentials::default(), Command::Tick);
+        assert_eq!((request.sequence.0, request.first_outstanding.0), (WINDOW_MAX + 1, WINDOW_MAX + 1));
+    }
+
+    #[tokio::test]
+    async fn a_number_that_was_given_up_is_passed_once_the_lower_ones_are_done() {
+        let session = Session::new(SessionId(9));
+        let mut tickets = Vec::new();
+        for _ in 0..4 {
+            tickets.push(session.begin(later()).await.unwrap());
+        }
+        tickets.remove(2).settled();
+        assert!(session.pass_unknown(Instant::now()).await.is_some(), "nothing was given up");
+        drop(tickets.remove(1));
+        assert!(session.pass_unknown(Instant::now()).await.is_none(), "a lower number is in use");
+        let waiting = tokio::spawn({
+            let session = session.clone();
+            async move { session.pass_unknown(later()).await }
+        });
+        tokio::task::yield_now().await;
+        tickets.remove(0).settled();
+        assert!(waiting.await.unwrap().is_some(), "the number above does not matter");
+    }
+}

@@ -1,0 +1,108 @@
+//! The parts of a volume, and how it submits a command in its session.
+
+use super::current::CurrentSession;
+use super::opens::Opens;
+use crate::bugs::{Bug, planted};
+use crate::fs::{Command, Credentials, Refusal, Reply, SessionId};
+use crate::limits::BODY_BYTES_MAX;
+use crate::volume::client::Client;
+use crate::volume::client::cache::Cache;
+use crate::volume::protocol::{Executed, check_body};
+use crate::volume::results::Failure;
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::sync::{Arc, OnceLock};
+use std::time::Instant;
+use tokio::sync::{Notify, Semaphore};
+use tokio::time::timeout_at;
+
+/// The most bytes of commands that one volume has in flight.
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
+/// What a command counts for, in addition to its body.
+const COMMAND_BYTES: usize = 1024;
+
+const _: () = assert!(IN_FLIGHT_BYTES_MAX > 8 * (BODY_BYTES_MAX + COMMAND_BYTES));
+
+pub(in crate::volume) struct Shared {
+    pub(in crate::volume) client: Client,
+    pub(in crate::volume) current: CurrentSession,
+    pub(in crate::volume) opens: Mutex<Opens>,
+    /// Set if this volume keeps answers.
+    pub(in crate::volume) cache: OnceLock<Arc<Cache>>,
+    /// The cluster has asked about orphans.
+    pub(in crate::volume) asked: Notify,
+    in_flight: Semaphore,
+}
+
+impl Shared {
+    pub(in crate::volume) fn new(client: Client, label: &str) -> Shared {
+        let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
+        let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
+        Shared { client, current, opens, cache, asked, in_flight }
+    }
+
+    pub(in crate::volume) async fn submit(
+        &self,
+        within: Option<SessionId>,
+        credentials: Credentials,
+        command: Command,
+        body: Bytes,
+        deadline: Instant,
+    ) -> Result<Reply, Failure> {
+        check_body(&command, &body)?;
+        if let Some(cache) = self.cache.get().filter(|_| planted(Bug::WriterNotInvalidated)) {
+            cache.drop_early(command.touched());
+        }
+        // Wait for room among the commands in flight.
+        let room = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
+        let Ok(Ok(_room)) = timeout_at(deadline.into(), room).await else { return Err(Failure::NoMajority) };
+        let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
+        match in_session().await? {
+            Some(reply) => Ok(reply),
+            None => in_session().await?.ok_or(Failure::NoMajority),
+        }
+    }
+
+    /// `None`: the session had ended, so the command was not executed and can be submitted again in a new session.
+    async fn submit_in_session(
+        &self,
+        within: Option<SessionId>,
+        credentials: Credentials,
+        command: &Command,
+        body: &Bytes,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, Failure> {
+        let session = self.current.session(deadline).await?;
+        if within.is_some_and(|only| only != session.id) {
+            return Err(Refusal::SessionEnded.into());
+        }
+        if is_about_locks(command) {
+            session.pass_unknown(deadline).await.ok_or(Failure::NoMajority)?;
+        }
+        let ticket = session.begin(deadline).await.ok_or(Failure::NoMajority)?;
+        let request = ticket.request(credentials, command.clone());
+        let result = match self.client.submit(&request, body, deadline).await {
+            Ok(Executed { outcome: Err(Refusal::SessionEnded), uncertain }) => {
+                self.current.ended(&session, self.opens.lock().len());
+                if uncertain { Err(Failure::Unknown) } else { Ok(None) }
+            }
+            // This comes before the log, and says nothing about an earlier try.
+            Ok(Executed { outcome: Err(Refusal::NoSpace), uncertain: true }) => Err(Failure::Unknown),
+            // The first copy of the request may have been executed.
+            Ok(Executed { outcome: Err(Refusal::GivenUp), .. }) => Err(Failure::Unknown),
+            Ok(Executed { outcome, .. }) => outcome.map(Some).map_err(Failure::Refused),
+            Err(failure) => Err(failure),
+        };
+        // Otherwise the command was executed, or certainly will not be.
+        if !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_))) {
+            ticket.settled();
+        }
+        result
+    }
+}
+
+/// Whether an earlier command of the same program would undo this one if it were executed later. For example, an unlock whose
+/// caller has given up would release a lock that the program has acquired since.
+fn is_about_locks(command: &Command) -> bool {
+    matches!(command, Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. })
+}
