@@ -63,8 +63,10 @@
 //! | version | the index of the entry that last changed the content of a file, or put the file in place of another |
 //! | orphan | an inode without a name that a session may still have open |
 
+mod backup;
 pub mod bugs;
 pub mod cli;
+pub mod client;
 pub mod codec;
 pub mod fs;
 pub mod fuse;

@@ -6,22 +6,17 @@
 //!
 //! Deliberately absent: any knowledge of Raft or of the log. The command line shows what the nodes report.
 
-mod archive;
 mod args;
 mod cluster;
-mod error;
+pub(crate) mod error;
 mod files;
 mod inspect;
 mod mount;
 mod node;
-mod output;
+pub(crate) mod output;
 mod process;
-mod remote;
-mod remove;
+pub(crate) mod remote;
 mod runtime;
-mod tree;
-mod tree_path;
-mod upload;
 
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;

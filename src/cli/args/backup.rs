@@ -1,7 +1,7 @@
 //! The arguments of `backup` and `restore`.
 
 use super::remote::RemoteArgs;
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use clap::Args;
 use std::convert::Infallible;
 use std::fmt;

@@ -4,7 +4,7 @@
 //! as for all verbs. An argument that looks like `HOST:PATH` is refused instead of taken for a local name.
 
 use crate::cli::output;
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
 use std::ffi::{OsStr, OsString};
 use std::fmt;

@@ -2,7 +2,7 @@
 
 use super::remote::RemoteArgs;
 use crate::cli::args::values::Ttl;
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use std::ffi::OsStr;

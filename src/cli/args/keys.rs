@@ -1,6 +1,6 @@
 //! The arguments of `keys`.
 
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 

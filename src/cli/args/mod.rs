@@ -30,7 +30,7 @@ pub use remote::*;
 pub use serve::*;
 pub use top::*;
 
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 

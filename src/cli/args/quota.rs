@@ -1,7 +1,7 @@
 //! The arguments of `keelfs quota`.
 
 use super::remote::RemoteArgs;
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use clap::Args;
 
 #[derive(Debug, Args)]

@@ -14,10 +14,10 @@ use crate::cli::args::{CasArgs, ContentArgs, PathArgs, RmArgs, StatArgs, TtlArgs
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{self, Output};
 use crate::cli::remote::Remote;
-use crate::cli::remove::remove_all;
-use crate::cli::tree::{Tree, own_credentials};
-use crate::cli::tree_path::TreePath;
-use crate::cli::upload::{self, Content, Target};
+use crate::client::calls::{Tree, own_credentials};
+use crate::client::path::TreePath;
+use crate::client::remove::remove_all;
+use crate::client::write::{self, Content, Target};
 use crate::fs::*;
 use crate::volume::{Failure, Freshness};
 use bytes::Bytes;
@@ -110,7 +110,7 @@ fn check_is_file(file: &Attributes, action: &str, path: &TreePath) -> CliResult 
 pub async fn write(args: WriteArgs, output: Output) -> CliResult {
     let (tree, content) = prepare(&args.content).await?;
     let target = Target::new(&args.path, Expected::Anything, expiry(args.content.ttl))?;
-    let result = upload::put(&tree, &target, content).await;
+    let result = write::put(&tree, &target, content).await;
     let result = result.map_err(|error| error.into_exit_error("write", &args.path));
     let shown = match result {
         Ok(version) => show_version(output, &args.path, version),
@@ -125,7 +125,7 @@ pub async fn cas(args: CasArgs, output: Output) -> CliResult {
     let (tree, content) = prepare(&args.content).await?;
     let expected = Expected::Version(LogIndex(args.version));
     let target = Target::new(&args.path, expected, expiry(args.content.ttl))?;
-    let result = match upload::put(&tree, &target, content).await {
+    let result = match write::put(&tree, &target, content).await {
         Ok(version) => show_version(output, &args.path, version),
         Err(error) => explain_mismatch(&tree, &args, error, output).await,
     };
@@ -152,10 +152,10 @@ fn show_version(output: Output, path: &TreePath, version: LogIndex) -> CliResult
 }
 
 /// The error of a failed `cas`. If the version differs, the current one is printed.
-async fn explain_mismatch(tree: &Tree, args: &CasArgs, error: upload::Error, output: Output) -> CliResult {
+async fn explain_mismatch(tree: &Tree, args: &CasArgs, error: write::Error, output: Output) -> CliResult {
     let current = match error {
-        upload::Error::Call(Failure::Refused(Refusal::VersionMismatch { current })) => current,
-        upload::Error::Call(Failure::Refused(Refusal::NameTaken)) => {
+        write::Error::Call(Failure::Refused(Refusal::VersionMismatch { current })) => current,
+        write::Error::Call(Failure::Refused(Refusal::NameTaken)) => {
             let now = tree.resolve(args.path.as_bytes()).await;
             now.map_err(|failure| ExitError::call("cas", &args.path, &failure))?.version
         }
@@ -189,7 +189,7 @@ pub async fn rm(args: RmArgs, output: Output) -> CliResult {
 
 async fn remove_with_entries(tree: &Tree, path: &TreePath) -> CliResult {
     let failed = |failure: Failure| ExitError::call("remove", path, &failure);
-    let (parent, name) = upload::place(path, "remove")?;
+    let (parent, name) = write::place(path, "remove")?;
     let parent = tree.resolve(parent).await.map_err(failed)?.ino;
     let attributes = tree.resolve(path.as_bytes()).await.map_err(failed)?;
     remove_all(tree, parent, &DirectoryEntry { name, cookie: 0, attributes }).await.map_err(failed)
@@ -197,7 +197,7 @@ async fn remove_with_entries(tree: &Tree, path: &TreePath) -> CliResult {
 
 async fn remove(tree: &Tree, path: &TreePath, directory: bool) -> CliResult {
     let failed = |failure: Failure| ExitError::call("remove", path, &failure);
-    let (parent, name) = upload::place(path, "remove")?;
+    let (parent, name) = write::place(path, "remove")?;
     let parent = tree.resolve(parent).await.map_err(failed)?.ino;
     let deadline = tree.deadline();
     // After `Raced` the name stands for another file than before: remove that one instead.

@@ -5,9 +5,9 @@ use crate::cli::error::{CliResult, ExitError};
 use crate::cli::files::kind;
 use crate::cli::output::{Output, for_stdout};
 use crate::cli::remote::Remote;
-use crate::cli::tree::Tree;
-use crate::cli::tree_path::TreePath;
-use crate::cli::upload;
+use crate::client::calls::Tree;
+use crate::client::path::TreePath;
+use crate::client::write;
 use crate::fs::{Attributes, Command, DirectoryEntry, FileKind, NewNode, Place, Refusal, RenameMode};
 use crate::volume::Failure;
 use bytes::Bytes;
@@ -102,7 +102,7 @@ async fn rename(tree: &Tree, args: &MvArgs) -> CliResult<TreePath> {
 }
 
 async fn place(tree: &Tree, path: &TreePath, action: &str) -> CliResult<Place> {
-    let (parent, name) = upload::place(path, action)?;
+    let (parent, name) = write::place(path, action)?;
     let parent = tree.resolve(parent).await.map_err(|failure| ExitError::call(action, path, &failure))?.ino;
     Ok(Place { parent, name })
 }

@@ -5,7 +5,7 @@ use crate::cli::error::{CliResult, ExitError};
 use crate::cli::inspect::sessions::{self, cannot_list};
 use crate::cli::output::{Output, columns, for_stdout, hex};
 use crate::cli::remote::Remote;
-use crate::cli::tree::{Tree, unexpected};
+use crate::client::calls::{Tree, unexpected};
 use crate::fs::{Answer, Ino, LockEntry, LockMode, LockOwner, LockRange, LockStanding, LockedFile, Query, SessionId};
 use crate::volume::Failure;
 use bytes::Bytes;

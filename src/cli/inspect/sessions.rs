@@ -4,7 +4,7 @@ use crate::cli::args::RemoteArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
-use crate::cli::tree::{Tree, unexpected};
+use crate::client::calls::{Tree, unexpected};
 use crate::fs::{Answer, Query, Refusal, SessionEntry, SessionId};
 use crate::limits::SESSION_FILES_COUNTED_MAX;
 use crate::volume::Failure;

@@ -5,7 +5,7 @@
 use crate::cli::args::{ClientArgs, IssueArgs, KeysVerb};
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::output::Output;
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use crate::limits::KEY_PATH_BYTES_MAX;
 use crate::net::keys::{CERTIFICATE_TIME, KeysError, create_authority, issue, issue_limited, revoke};
 use crate::net::{Keys, Limit, Role};

@@ -1,7 +1,6 @@
 //! How a verb reaches a running cluster: which nodes it contacts, with which keys, and for how long.
 
 pub mod cluster_file;
-pub mod clusters;
 pub mod local;
 pub mod settings;
 
@@ -11,9 +10,9 @@ use crate::cli::error::{CliResult, Context, Exit, ExitError, plain};
 use crate::cli::node::keys;
 use crate::cli::output::warn;
 use crate::cli::remote::cluster_file::ClusterDir;
-use crate::cli::remote::clusters::Survey;
 use crate::cli::remote::local::Local;
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
+use crate::client::survey::Survey;
 use crate::fs::{LogIndex, Query, Refusal};
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::raft::{CHANGE_IN_PROGRESS, MemberChange, MemberChanged, Roster};

@@ -1,6 +1,6 @@
 //! The checks that an increment will restore, before it is written.
 
-use crate::cli::archive::{Reader, Start};
+use crate::backup::archive::{Reader, Start};
 use crate::cli::args::Since;
 use crate::cli::error::{CliResult, ExitError, plain};
 use crate::net::lineage;

@@ -8,14 +8,14 @@
 
 mod destination;
 mod increment;
-mod walk;
 
-use crate::cli::archive::{Compression, FORMAT, Start, Writer};
+use crate::backup::archive::{Compression, FORMAT, Start, Writer};
+use crate::backup::save::Walk;
 use crate::cli::args::BackupArgs;
 use crate::cli::error::{CliResult, Exit, ExitError, plain};
 use crate::cli::output::{self, Output};
 use crate::cli::remote::Remote;
-use crate::cli::tree::Tree;
+use crate::client::calls::Tree;
 use crate::fs::{LogIndex, Refusal};
 use crate::volume::{Failure, View};
 use destination::Destination;
@@ -23,7 +23,6 @@ use serde_json::json;
 use std::io::{BufWriter, Write, stderr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use walk::Walk;
 
 /// How often the node is reminded of the view. The reader of the archive may be slow.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
@@ -98,9 +97,9 @@ async fn save(
     timeout: Duration,
 ) -> CliResult<Saved> {
     let unwritten = |error: std::io::Error| ExitError::failed(format!("cannot write the archive: {}", plain(&error)));
-    let failed = |error: walk::Error| match error {
-        walk::Error::Archive(error) => unwritten(error),
-        walk::Error::Call(path, Failure::Refused(Refusal::SessionEnded)) => ExitError::new(
+    let failed = |error: crate::backup::save::Error| match error {
+        crate::backup::save::Error::Archive(error) => unwritten(error),
+        crate::backup::save::Error::Call(path, Failure::Refused(Refusal::SessionEnded)) => ExitError::new(
             Exit::NoMajority,
             format!(
                 "cannot read {path}: the node no longer keeps entry {}, because it was restarted, its disk is full, or the \
@@ -108,15 +107,17 @@ async fn save(
                 start.entry
             ),
         ),
-        walk::Error::Call(path, Failure::NoMajority) => ExitError::new(
+        crate::backup::save::Error::Call(path, Failure::NoMajority) => ExitError::new(
             Exit::NoMajority,
             format!(
                 "cannot read {path}: the node that keeps entry {} does not respond; the archive is incomplete: start again",
                 start.entry
             ),
         ),
-        walk::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
-        walk::Error::NotDirectory => ExitError::failed(format!("cannot back up {}: it is not a directory", args.path)),
+        crate::backup::save::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
+        crate::backup::save::Error::NotDirectory => {
+            ExitError::failed(format!("cannot back up {}: it is not a directory", args.path))
+        }
     };
     let out = BufWriter::with_capacity(BUFFER_BYTES, compression.encoder(out).map_err(unwritten)?);
     let mut walk = Walk::new(view, Writer::new(out, &start).map_err(unwritten)?, start.since.map(LogIndex), timeout);

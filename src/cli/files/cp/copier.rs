@@ -1,6 +1,6 @@
 //! How this `cp` copies.
 
-use crate::cli::tree::Tree;
+use crate::client::calls::Tree;
 
 pub struct Copier<'a> {
     pub tree: &'a Tree,

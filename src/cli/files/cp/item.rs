@@ -5,8 +5,8 @@ use super::unfinished::Unfinished;
 use crate::cli::args::copy_path::Place;
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::files::names;
-use crate::cli::tree_path::TreePath;
-use crate::cli::upload;
+use crate::client::path::TreePath;
+use crate::client::write;
 use crate::fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Query, Refusal, TimeChange, Timestamp,
 };
@@ -130,7 +130,7 @@ impl Copier<'_> {
             Place::Tree(path) => match path.split() {
                 None => false,
                 Some(_) => {
-                    let (parent, name) = upload::place(path, "create")?;
+                    let (parent, name) = write::place(path, "create")?;
                     let made = async {
                         let parent = self.tree.resolve(parent).await?.ino;
                         let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0 };
@@ -161,7 +161,7 @@ impl Copier<'_> {
         match to {
             Place::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),
             Place::Tree(path) => {
-                let linked = upload::put_link(self.tree, path, target).await;
+                let linked = write::put_link(self.tree, path, target).await;
                 linked.map_err(|error| error.into_exit_error("create", path))
             }
         }
@@ -171,7 +171,7 @@ impl Copier<'_> {
         let ino = self.tree.resolve(path.as_bytes()).await?.ino;
         match self.tree.volume.query(Query::ReadLink { ino }, self.tree.deadline()).await? {
             Answer::Bytes(target) => Ok(target),
-            other => Err(crate::cli::tree::unexpected(&other)),
+            other => Err(crate::client::calls::unexpected(&other)),
         }
     }
 

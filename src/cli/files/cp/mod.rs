@@ -16,8 +16,8 @@ use crate::cli::args::copy_path::{CopyPath, Place};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, Progress, warn};
 use crate::cli::remote::Remote;
-use crate::cli::tree::Tree;
-use crate::cli::upload::{self, Content, Target};
+use crate::client::calls::Tree;
+use crate::client::write::{self, Content, Target};
 use crate::fs::{Expected, ExpiryChange, FileKind};
 use crate::node::signals::Signals;
 use crate::volume::Freshness;
@@ -254,10 +254,10 @@ impl Copier<'_> {
         };
         let target = Target::new(to, Expected::Anything, ExpiryChange::Clear)?.with_mode(self.new_mode(item.mode));
         let put = match from {
-            Place::Local(path) => upload::put_file(self.tree, &target, Content::open(path)?).await,
+            Place::Local(path) => write::put_file(self.tree, &target, Content::open(path)?).await,
             Place::Tree(_) => match self.small_content(from, item).await? {
-                Some(content) => upload::put_file(self.tree, &target, content).await,
-                None => upload::put_shared(self.tree, &target, item.inode()).await,
+                Some(content) => write::put_file(self.tree, &target, content).await,
+                None => write::put_shared(self.tree, &target, item.inode()).await,
             },
         };
         let file = put.map_err(|error| error.into_exit_error("write", to))?;

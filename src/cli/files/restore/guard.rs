@@ -1,11 +1,11 @@
 //! Refuses a restore that would delete more than its user can mean.
 
-use crate::cli::archive::Start;
+use crate::backup::archive::Start;
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::for_stderr;
 use crate::cli::remote::Remote;
-use crate::cli::tree_path::TreePath;
+use crate::client::path::TreePath;
 use crate::fs::Name;
 use crate::net::lineage;
 

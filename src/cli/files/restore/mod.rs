@@ -13,26 +13,22 @@
 
 mod guard;
 mod sources;
-mod steps;
-mod target;
-mod tasks;
-mod upload;
 
-use crate::cli::archive::Item;
+use crate::backup::archive::Item;
+use crate::backup::restore::target::{Plan, Target};
+use crate::backup::restore::tasks::Failed;
+use crate::backup::restore::upload::Upload;
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, Progress};
 use crate::cli::remote::Remote;
-use crate::cli::tree::Tree;
-use crate::cli::tree_path::TreePath;
+use crate::client::calls::Tree;
+use crate::client::path::TreePath;
 use crate::node::signals::Signals;
 use serde_json::json;
 use sources::Source;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use target::{Plan, Target};
-use tasks::Failed;
-use upload::Upload;
 
 const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
@@ -84,7 +80,7 @@ async fn run(
 }
 
 /// Create everything in the hidden directory, and verify the archives.
-async fn load(mut upload: Upload, sources: Vec<Source>) -> CliResult<(u64, upload::Top)> {
+async fn load(mut upload: Upload, sources: Vec<Source>) -> CliResult<(u64, crate::backup::restore::upload::Top)> {
     let (mut members, mut bytes, mut last) = (0, 0, String::new());
     let (mut progress, mut shown) = (Progress::new(), Instant::now());
     for source in sources {

@@ -1,11 +1,11 @@
 //! The archives of a restore. A thread reads each, so that a slow or silent pipe delays nothing else.
 
-use crate::cli::archive::{Item, Kind, Member, Reader, Start};
+use crate::backup::archive::{Item, Kind, Member, Reader, Start};
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::warn;
-use crate::cli::tree::own_credentials;
-use crate::cli::upload::Content;
+use crate::client::calls::own_credentials;
+use crate::client::write::Content;
 use crate::fs::AclKind;
 use crate::fs::syntax::{Virtual, virtual_name};
 use std::io::{IsTerminal, stdin};

@@ -2,7 +2,7 @@
 
 use super::finding::{Check, Finding};
 use crate::cli::remote::Remote;
-use crate::cli::remote::clusters::Survey;
+use crate::client::survey::Survey;
 use crate::monitor::health::{NodeReport, Problem, Severity, setup};
 use crate::net::NodeId;
 use crate::volume::NodeStatus;

@@ -9,10 +9,10 @@
 //! * Everything below a directory that was moved, because the inodes there have not changed ([`Details::moved`]).
 //! * Each directory with such names, with the list of its entries. So a restore finds what was deleted.
 
-use crate::cli::archive::{Content, Kind, Listed, Member, Segment, Writer};
+use crate::backup::archive::{Content, Kind, Listed, Member, Segment, Writer};
 use crate::cli::output::Progress;
-use crate::cli::tree::{PAGE_ENTRIES, unexpected};
-use crate::cli::tree_path::TreePath;
+use crate::client::calls::{PAGE_ENTRIES, unexpected};
+use crate::client::path::TreePath;
 use crate::fs::{Answer, Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex, Query};
 use crate::volume::{Failure, View};
 use bytes::Bytes;

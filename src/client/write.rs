@@ -9,8 +9,8 @@
 //! the target gets a new inode, so its other hard links, and programs that have it open, keep the old content.
 
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::tree::Tree;
-use crate::cli::tree_path::TreePath;
+use crate::client::calls::Tree;
+use crate::client::path::TreePath;
 use crate::fs::*;
 use crate::limits::{BODY_BYTES_MAX, FILE_BYTES_MAX, PUT_BYTES_MAX};
 use crate::volume::Failure;

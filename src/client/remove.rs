@@ -1,6 +1,6 @@
 //! Removes a directory with everything in it.
 
-use crate::cli::tree::Tree;
+use crate::client::calls::Tree;
 use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Name, Refusal};
 use crate::volume::Failure;
 use bytes::Bytes;

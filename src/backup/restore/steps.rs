@@ -1,6 +1,6 @@
 //! The commands that restore one inode. They are sent as root, because they set any owner, and quotas.
 
-use crate::cli::tree::Tree;
+use crate::client::calls::Tree;
 use crate::fs::syntax::{self, Virtual};
 use crate::fs::*;
 use crate::volume::Failure;

@@ -11,9 +11,9 @@
 
 use super::steps::{self, Steps};
 use super::tasks::{Failed, Tasks, Why};
-use crate::cli::archive::{Item, Kind, Listed, Member};
-use crate::cli::remove::remove_all;
-use crate::cli::tree::own_credentials;
+use crate::backup::archive::{Item, Kind, Listed, Member};
+use crate::client::calls::own_credentials;
+use crate::client::remove::remove_all;
 use crate::fs::syntax::Virtual;
 use crate::fs::*;
 use crate::limits::EXCHANGED_NAME_BYTES;

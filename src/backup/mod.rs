@@ -1,0 +1,5 @@
+//! Backups.
+
+pub mod archive;
+pub mod restore;
+pub mod save;
