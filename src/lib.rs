@@ -78,6 +78,7 @@ pub mod net;
 pub mod node;
 pub mod raft;
 pub mod telemetry;
+mod text;
 pub mod volume;
 
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! All limits of the system, with their units. Assertions at the end check at compile time that they fit together.
+//! The limits that users can meet, with their units. (Buffers and batches have theirs beside their code.) Assertions at the end check at compile time that they fit together.
 
 use rustix::process::{Resource, getrlimit};
 
@@ -30,6 +30,8 @@ pub const BODY_BYTES_MAX: usize = 1 << 20;
 pub const COMMAND_BYTES_MAX: usize = 256 * 1024;
 /// Largest file that one command can replace as a whole, in bytes.
 pub const PUT_BYTES_MAX: usize = BODY_BYTES_MAX;
+/// Largest file that the client library reads into memory as a whole, in bytes. Larger ones are streamed.
+pub const WHOLE_READ_BYTES_MAX: u64 = 1 << 30;
 
 /// Highest number of unacknowledged replies of one session.
 pub const SESSION_OUTSTANDING_MAX: usize = 4096;

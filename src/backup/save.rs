@@ -9,17 +9,15 @@
 //! * Everything below a directory that was moved, because the inodes there have not changed ([`Details::moved`]).
 //! * Each directory with such names, with the list of its entries. So a restore finds what was deleted.
 
-use crate::backup::archive::{Content, Kind, Listed, Member, Segment, Writer};
-use crate::cli::output::Progress;
-use crate::client::calls::{PAGE_ENTRIES, unexpected};
-use crate::client::path::TreePath;
-use crate::fs::{Answer, Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex, Query};
-use crate::volume::{Failure, View};
+use super::archive::{Content, Kind, Listed, Member, Segment, Writer};
+use crate::client::{Client, Pages, TreePath};
+use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
+use crate::volume::{Failure, View, ask};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use std::collections::HashMap;
 use std::io::{self, Write};
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 use std::vec::IntoIter;
 
 /// Files whose attributes and contents are read ahead.
@@ -29,7 +27,6 @@ const SMALL_BYTES: u64 = 128 << 10;
 /// Larger files are read in pieces of this size, some of them at a time.
 const PIECE_BYTES: u64 = 1 << 20;
 const PIECES_AHEAD: usize = 8;
-const PROGRESS_EVERY: Duration = Duration::from_millis(200);
 
 pub enum Error {
     Archive(io::Error),
@@ -43,18 +40,19 @@ impl From<io::Error> for Error {
     }
 }
 
-pub struct Walk<'a, W> {
+struct Walk<'a, W> {
+    /// Answers as of the view.
+    client: &'a Client,
     view: &'a View,
-    pub writer: Writer<W>,
+    writer: &'a mut Writer<W>,
     since: Option<LogIndex>,
-    timeout: Duration,
     /// The first name of each file that may have more.
     linked: HashMap<Ino, First>,
-    pub sockets: u64,
-    progress: Progress,
-    shown: Instant,
-    /// The saved directory, for messages.
-    top: Option<TreePath>,
+    sockets: u64,
+    /// Gets the members and the bytes so far.
+    progress: &'a mut dyn FnMut(u64, u64),
+    /// The saved directory.
+    top: &'a TreePath,
 }
 
 /// The first name of a file.
@@ -66,11 +64,10 @@ struct First {
 
 /// A directory whose entries are being written.
 struct Level {
-    ino: Ino,
     path: Vec<u8>,
     /// Everything below counts as changed.
     all: bool,
-    after: u64,
+    pages: Pages,
     subdirectories: IntoIter<DirectoryEntry>,
 }
 
@@ -82,16 +79,24 @@ struct Found {
     content: Option<Bytes>,
 }
 
-impl<W: Write> Walk<'_, W> {
-    pub fn new(view: &View, writer: Writer<W>, since: Option<LogIndex>, timeout: Duration) -> Walk<'_, W> {
-        let (linked, progress) = (HashMap::new(), Progress::new());
-        Walk { view, writer, since, timeout, linked, sockets: 0, progress, shown: Instant::now(), top: None }
-    }
+/// Write the directory `top` of a view, or what has changed there `since` an entry. Returns the number of sockets, which an archive
+/// cannot contain.
+pub async fn save<W: Write>(
+    (client, view): (&Client, &Arc<View>),
+    (top, since): (&TreePath, Option<LogIndex>),
+    writer: &mut Writer<W>,
+    progress: &mut dyn FnMut(u64, u64),
+) -> Result<u64, Error> {
+    let client = &client.as_of(view.clone());
+    let mut walk = Walk { client, view, writer, since, linked: HashMap::new(), sockets: 0, progress, top };
+    walk.run().await?;
+    Ok(walk.sockets)
+}
 
-    pub async fn run(&mut self, path: &TreePath) -> Result<(), Error> {
-        self.top = Some(path.clone());
-        let failed = |failure| Error::Call(path.clone(), failure);
-        let top = self.resolve(path.as_bytes()).await.map_err(failed)?;
+impl<W: Write> Walk<'_, W> {
+    async fn run(&mut self) -> Result<(), Error> {
+        let failed = |failure| Error::Call(self.top.clone(), failure);
+        let top = self.client.resolve(self.top).await.map_err(failed)?;
         if top.kind != FileKind::Directory {
             return Err(Error::NotDirectory);
         }
@@ -104,12 +109,11 @@ impl<W: Write> Walk<'_, W> {
                 open.push(level);
                 continue;
             }
-            let page = self.page(level.ino, level.after).await.map_err(|failure| self.failed(&level.path, failure))?;
-            let Some(last) = page.last() else {
+            let page = self.client.next_page(&mut level.pages).await;
+            let Some(page) = page.map_err(|failure| self.failed(&level.path, failure))? else {
                 open.pop();
                 continue;
             };
-            level.after = last.cookie;
             let (directories, files): (Vec<_>, Vec<_>) =
                 page.into_iter().partition(|entry| entry.attributes.kind == FileKind::Directory);
             level.subdirectories = directories.into_iter();
@@ -121,7 +125,7 @@ impl<W: Write> Walk<'_, W> {
     /// Write a directory, if it belongs to the backup.
     async fn open(&mut self, found: Attributes, path: Vec<u8>, all: bool) -> Result<Level, Error> {
         let failed = |failure| self.failed(&path, failure);
-        let details = self.details(found.ino).await.map_err(failed)?;
+        let details = self.client.ask(ask::details(found.ino)).await.map_err(failed)?;
         let all = all || self.since.is_none_or(|since| details.moved > since);
         let mut is_changed = all || self.is_newer(&found) || path.is_empty();
         let names = match self.since {
@@ -136,16 +140,13 @@ impl<W: Write> Walk<'_, W> {
             let member = member(path.clone(), &found, &details, Kind::Directory { names });
             self.writer.member(&member)?;
         }
-        Ok(Level { ino: found.ino, path, all, after: 0, subdirectories: Vec::new().into_iter() })
+        Ok(Level { path, all, pages: Pages::of(found.ino), subdirectories: Vec::new().into_iter() })
     }
 
     /// All names in a directory, and whether files among them have changed.
     async fn names(&self, ino: Ino) -> Result<(Vec<Listed>, bool), Failure> {
-        let (mut names, mut has_changed, mut after) = (Vec::new(), false, 0);
-        loop {
-            let page = self.page(ino, after).await?;
-            let Some(last) = page.last() else { break };
-            after = last.cookie;
+        let (mut names, mut has_changed, mut pages) = (Vec::new(), false, Pages::of(ino));
+        while let Some(page) = self.client.next_page(&mut pages).await? {
             for DirectoryEntry { name, attributes, .. } in page.iter().filter(|entry| !is_socket(entry)) {
                 let is_directory = attributes.kind == FileKind::Directory;
                 has_changed |= !is_directory && self.is_included(attributes);
@@ -170,8 +171,8 @@ impl<W: Write> Walk<'_, W> {
                 self.linked.entry(entry.attributes.ino).or_insert(first);
             }
         }
-        let (view, timeout) = (self.view, self.timeout);
-        let mut ahead = stream::iter(wanted).map(|entry| find(view, timeout, entry)).buffered(FILES_AHEAD);
+        let (client, view) = (self.client, self.view);
+        let mut ahead = stream::iter(wanted).map(|entry| find(client, view, entry)).buffered(FILES_AHEAD);
         while let Some((entry, found)) = ahead.next().await {
             let path = join(&level.path, &entry);
             match found {
@@ -217,12 +218,12 @@ impl<W: Write> Walk<'_, W> {
     }
 
     async fn content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
-        let (view, timeout) = (self.view, self.timeout);
+        let (client, view) = (self.client, self.view);
         let pieces = content.blocks().into_iter().flat_map(|Segment { offset, length }| {
             let starts = (offset..offset + length).step_by(PIECE_BYTES as usize);
             starts.map(move |start| (start, (offset + length - start).min(PIECE_BYTES) as u32))
         });
-        let read = |(offset, length)| view.read(ino, offset, length, Instant::now() + timeout);
+        let read = |(offset, length)| view.read(ino, offset, length, client.deadline());
         let mut pieces = stream::iter(pieces).map(read).buffered(PIECES_AHEAD);
         while let Some(piece) = pieces.next().await {
             let piece = piece.map_err(|failure| self.failed(path, failure))?;
@@ -239,8 +240,8 @@ impl<W: Write> Walk<'_, W> {
         }
         let (mut segments, ino) = (Vec::new(), file.ino);
         let mut at = 0;
-        while let Some(offset) = self.seek(Query::Seek { ino, offset: at, hole: false }).await? {
-            at = self.seek(Query::Seek { ino, offset, hole: true }).await?.unwrap_or(file.size);
+        while let Some(offset) = self.client.ask(ask::seek(ino, at, false)).await? {
+            at = self.client.ask(ask::seek(ino, offset, true)).await?.unwrap_or(file.size);
             segments.push(Segment { offset, length: at - offset });
         }
         Ok(Some(segments))
@@ -260,103 +261,44 @@ impl<W: Write> Walk<'_, W> {
         let Some(since) = self.since else { return Ok(false) };
         let mut at = top;
         loop {
-            if self.details(at).await?.moved > since {
+            if self.client.ask(ask::details(at)).await?.moved > since {
                 return Ok(true);
             }
             if at == Ino::ROOT {
                 return Ok(false);
             }
-            at = self.attributes(Query::Parent { ino: at }).await?.ino;
+            at = self.client.ask(ask::parent(at)).await?.ino;
         }
     }
-
-    // --- queries
-
-    async fn query(&self, query: Query) -> Result<Answer, Failure> {
-        self.view.query(query, Instant::now() + self.timeout).await
-    }
-
-    async fn resolve(&self, path: &[u8]) -> Result<Attributes, Failure> {
-        self.attributes(Query::Resolve { path: Bytes::copy_from_slice(path) }).await
-    }
-
-    async fn attributes(&self, query: Query) -> Result<Attributes, Failure> {
-        match self.query(query).await? {
-            Answer::Attributes(attributes) => Ok(attributes),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    async fn details(&self, ino: Ino) -> Result<Details, Failure> {
-        details(self.view, self.timeout, ino).await
-    }
-
-    async fn page(&self, ino: Ino, after: u64) -> Result<Vec<DirectoryEntry>, Failure> {
-        match self.query(Query::ReadDirectory { ino, after, limit: PAGE_ENTRIES }).await? {
-            Answer::Directory { entries, .. } => Ok(entries),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    async fn seek(&self, query: Query) -> Result<Option<u64>, Failure> {
-        match self.query(query).await? {
-            Answer::Offset(offset) => Ok(offset),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    // --- messages
 
     fn failed(&self, path: &[u8], failure: Failure) -> Error {
-        let top = self.top.as_ref().map_or(&b"/"[..], TreePath::as_bytes);
-        let whole = [top, b"/", path].concat();
-        let path = TreePath::new(std::os::unix::ffi::OsStrExt::from_bytes(&whole));
-        match path {
-            Ok(path) => Error::Call(path, failure),
-            Err(why) => Error::Archive(io::Error::other(why)),
-        }
+        Error::Call(if path.is_empty() { self.top.clone() } else { self.top.join(path) }, failure)
     }
 
     fn show_progress(&mut self) {
-        if self.shown.elapsed() >= PROGRESS_EVERY {
-            self.shown = Instant::now();
-            let (members, mib) = (self.writer.members, self.writer.bytes >> 20);
-            self.progress.show(&format!("saving: {members} names, {mib} MiB"));
-        }
+        (self.progress)(self.writer.members, self.writer.bytes);
     }
 }
 
 /// Read ahead what is needed to write this entry.
-async fn find(view: &View, timeout: Duration, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
+async fn find(client: &Client, view: &View, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
     let found = async {
         let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
-        let deadline = Instant::now() + timeout;
         let target = match kind {
-            FileKind::Symlink => match view.query(Query::ReadLink { ino }, deadline).await? {
-                Answer::Bytes(target) => target,
-                other => return Err(unexpected(&other)),
-            },
+            FileKind::Symlink => client.ask(ask::read_link(ino)).await?,
             _ => Bytes::new(),
         };
         let content = match kind {
             FileKind::File if size == 0 => Some(Bytes::new()),
             FileKind::File if size <= SMALL_BYTES && allocated == size => {
-                Some(view.read(ino, 0, size as u32, deadline).await?)
+                Some(view.read(ino, 0, size as u32, client.deadline()).await?)
             }
             _ => None,
         };
-        Ok(Found { entry: entry.clone(), details: details(view, timeout, ino).await?, target, content })
+        Ok(Found { entry: entry.clone(), details: client.ask(ask::details(ino)).await?, target, content })
     };
     let found = found.await;
     (entry, found)
-}
-
-async fn details(view: &View, timeout: Duration, ino: Ino) -> Result<Details, Failure> {
-    match view.query(Query::Details { ino }, Instant::now() + timeout).await {
-        Ok(Answer::Details(details)) => Ok(details),
-        Ok(other) => Err(unexpected(&other)),
-        Err(failure) => Err(failure),
-    }
 }
 
 fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: Kind) -> Member {

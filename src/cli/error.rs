@@ -1,6 +1,7 @@
 //! Errors of the command line: how failed calls and IO errors become an [`ExitError`].
 
-use crate::fs::Refusal;
+use crate::client::{self, ErrorKind};
+use crate::text::plain;
 use crate::volume::Failure;
 use std::fmt;
 
@@ -12,23 +13,21 @@ pub type CliResult<T = ()> = Result<T, ExitError>;
 impl ExitError {
     /// The error for a call on `path` that the cluster refused or did not complete.
     pub fn call(action: &str, path: impl fmt::Display, failure: &Failure) -> ExitError {
-        let (exit, next) = match failure {
-            Failure::Refused(refusal) => (exit_of(refusal), ""),
-            Failure::NoMajority => (Exit::NoMajority, "; not sent. See `keelfs status`, then try again"),
-            Failure::Unknown => (Exit::NoMajority, "; outcome unknown. Check with `keelfs stat` before you try again"),
-            Failure::Damaged(_) => (Exit::Damaged, ""),
-            Failure::Stopped(_) => (Exit::Failed, ""),
-        };
-        ExitError::new(exit, format!("cannot {action} {path}: {failure}{next}"))
+        client::Error::call(action, &path, failure).into()
     }
 }
 
-fn exit_of(refusal: &Refusal) -> Exit {
-    match refusal {
-        Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::NoSuchXattr => Exit::NotFound,
-        Refusal::VersionMismatch { .. } => Exit::VersionMismatch,
-        Refusal::LockConflict | Refusal::Deadlock => Exit::LockBusy,
-        _ => Exit::Failed,
+impl From<client::Error> for ExitError {
+    fn from(error: client::Error) -> ExitError {
+        let exit = match error.kind() {
+            ErrorKind::NotFound => Exit::NotFound,
+            ErrorKind::VersionMismatch { .. } => Exit::VersionMismatch,
+            ErrorKind::Unavailable | ErrorKind::Unknown => Exit::NoMajority,
+            ErrorKind::Damaged => Exit::Damaged,
+            _ if error.is_usage() => Exit::Usage,
+            _ => Exit::Failed,
+        };
+        ExitError::new(exit, error.to_string())
     }
 }
 
@@ -43,17 +42,10 @@ impl<T, E: fmt::Display> Context<T> for Result<T, E> {
     }
 }
 
-/// An error in lower case, without the number that `std::io::Error` appends.
-pub fn plain(why: &impl fmt::Display) -> String {
-    let text = why.to_string();
-    let text = text.split(" (os error").next().unwrap_or(&text);
-    text.chars().take(1).flat_map(char::to_lowercase).chain(text.chars().skip(1)).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::LogIndex;
+    use crate::fs::{LogIndex, Refusal};
 
     #[test]
     fn a_failure_reports_whether_the_command_was_sent() {
@@ -69,7 +61,7 @@ mod tests {
         let exit = |refusal: Refusal| ExitError::call("cas", "/a", &Failure::Refused(refusal)).exit;
         assert_eq!(exit(Refusal::VersionMismatch { current: LogIndex(7) }), Exit::VersionMismatch);
         assert_eq!(exit(Refusal::NoSuchName), Exit::NotFound);
-        assert_eq!(exit(Refusal::LockConflict), Exit::LockBusy);
+        assert_eq!(exit(Refusal::IntoItself), Exit::Failed);
         assert_eq!(exit(Refusal::NotEmpty), Exit::Failed);
     }
 

@@ -8,14 +8,14 @@
 
 mod args;
 mod cluster;
-pub(crate) mod error;
+mod error;
 mod files;
 mod inspect;
 mod mount;
 mod node;
-pub(crate) mod output;
+mod output;
 mod process;
-pub(crate) mod remote;
+mod remote;
 mod runtime;
 
 use crate::node::Exit;
@@ -23,7 +23,7 @@ use crate::raft::LOG_FILTER;
 use args::{CommandLine, Verb};
 use clap::Parser;
 use error::CliResult;
-use files::{backup, cp, names, quota, restore};
+use files::{backup, contents, cp, names, quota, restore, stat};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
 use node::{generate, keys, log, member, recover, serve};
 use output::Output;
@@ -75,18 +75,18 @@ fn run(verb: Verb, output: Output) -> CliResult {
         Verb::Metrics(args) => block_on(metrics::metrics(args, output)),
         Verb::Bench(args) => block_on(bench::bench(args, output)),
         Verb::Log(args) => log::log(args, output),
-        Verb::Read(args) => block_on(files::read(args, output)),
-        Verb::Write(args) => block_on(files::write(args, output)),
-        Verb::Cas(args) => block_on(files::cas(args, output)),
-        Verb::Rm(args) => block_on(files::rm(args, output)),
+        Verb::Read(args) => block_on(contents::read(args, output)),
+        Verb::Write(args) => block_on(contents::write(args, output)),
+        Verb::Cas(args) => block_on(contents::cas(args, output)),
+        Verb::Rm(args) => block_on(names::rm(args, output)),
         Verb::Ls(args) => block_on(names::ls(args, output)),
         Verb::Mkdir(args) => block_on(names::mkdir(args, output)),
         Verb::Mv(args) => block_on(names::mv(args, output)),
         Verb::Cp(args) => block_on(cp::cp(args, output)),
-        Verb::Stat(args) => block_on(files::stat(args, output)),
+        Verb::Stat(args) => block_on(stat::stat(args, output)),
         Verb::Backup(args) => block_on(backup::backup(args, output)),
         Verb::Restore(args) => block_on(restore::restore(args, output)),
-        Verb::Ttl(args) => block_on(files::ttl(args, output)),
+        Verb::Ttl(args) => block_on(stat::ttl(args, output)),
         Verb::Quota(args) => block_on(quota::quota(args, output)),
         Verb::Reload(args) => remote::local::reload(args, output),
         Verb::Generate { dir } => generate::generate(&dir),

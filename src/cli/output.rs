@@ -3,8 +3,12 @@
 //! If the reader of the output has ended (`keelfs … | head`), the verb ends without an error.
 
 use crate::cli::error::{CliResult, Context, ExitError};
+use crate::client::TreePath;
+use crate::text::{printable, size, unicode};
 use serde::Serialize;
+use serde_json::Value;
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdin, stdout};
+use std::time::{Duration, Instant};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
@@ -94,30 +98,23 @@ pub fn confirm(question: &str) -> CliResult<Option<bool>> {
     Ok(Some(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")))
 }
 
-/// Prepare text that users chose (a name, a path, a label) for standard output.
+/// Prepare text that users chose (a name, a path, a label) for standard output. Programs get control characters unchanged.
 pub fn for_stdout(text: &[u8]) -> String {
-    escaped(text, stdout().is_terminal())
+    if stdout().is_terminal() { printable(text) } else { unicode(text) }
 }
 
-/// Prepare text that users chose for standard error. All messages go there.
+/// The same for standard error. All messages go there.
 pub fn for_stderr(text: &[u8]) -> String {
-    escaped(text, stderr().is_terminal())
+    if stderr().is_terminal() { printable(text) } else { unicode(text) }
 }
 
-/// On a terminal, control characters could move the cursor or imitate other output, so they are printed as `\n` or `\u{1b}`.
-/// Bytes that are not UTF-8 are always printed as `\xff`. All other text stays unchanged.
-fn escaped(text: &[u8], for_terminal: bool) -> String {
-    let mut escaped = String::new();
-    for chunk in text.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            match for_terminal && character.is_control() {
-                true => escaped.extend(character.escape_default()),
-                false => escaped.push(character),
-            }
-        }
-        escaped.push_str(&chunk.invalid().escape_ascii().to_string());
+/// Add a path to a JSON object: as `path`, or in hexadecimal as `path_hex` if it is not UTF-8, which JSON requires.
+pub fn with_path(path: &TreePath, mut object: Value) -> Value {
+    match std::str::from_utf8(path.as_bytes()) {
+        Ok(text) => object["path"] = text.into(),
+        Err(_) => object["path_hex"] = hex(path.as_bytes()).into(),
     }
-    escaped
+    object
 }
 
 /// Bytes in hexadecimal, two digits each.
@@ -128,11 +125,20 @@ pub fn hex(bytes: &[u8]) -> String {
 /// A progress line on standard error, overwritten by each update. Nothing is printed unless standard error is a terminal.
 pub struct Progress {
     shown: bool,
+    counted: Instant,
 }
 
 impl Progress {
     pub fn new() -> Progress {
-        Progress { shown: false }
+        Progress { shown: false, counted: Instant::now() }
+    }
+
+    /// Show how far a backup or a restore is, a few times a second.
+    pub fn count(&mut self, doing: &str, names: u64, bytes: u64) {
+        if self.counted.elapsed() >= Duration::from_millis(200) {
+            self.counted = Instant::now();
+            self.show(&format!("{doing}: {names} names, {}", size(bytes)));
+        }
     }
 
     pub fn show(&mut self, line: &str) {
@@ -156,9 +162,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_characters_of_users_are_escaped_on_a_terminal() {
-        let name = b"a\n\x1b[31m \xc2\x9b\xc3\xa9\\ \xff";
-        assert_eq!(escaped(name, true), "a\\n\\u{1b}[31m \\u{9b}é\\ \\xff");
-        assert_eq!(escaped(name, false), "a\n\x1b[31m \u{9b}é\\ \\xff");
+    fn every_name_can_be_printed_as_json() {
+        let printed = |bytes| with_path(&TreePath::new(bytes).unwrap(), serde_json::json!({ "version": 7 }));
+        assert_eq!(printed("/é\n".as_bytes()), serde_json::json!({ "path": "/é\n", "version": 7 }));
+        assert_eq!(printed(b"/a\xff"), serde_json::json!({ "path_hex": "2f61ff", "version": 7 }));
     }
 }

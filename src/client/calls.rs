@@ -1,98 +1,174 @@
-//! The tree of a running cluster, as the verbs on files use it.
+//! The client, and its calls by inode. The operations by path consist of these.
 
-use crate::cli::error::CliResult;
-use crate::cli::remote::Remote;
-use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Query, Refusal, Reply};
-use crate::volume::{Failure, Volume};
+use super::error::Result as ClientResult;
+use super::path::TreePath;
+use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Place, Query, Refusal, Reply};
+use crate::volume::ask::{self, Ask, Within, typed};
+use crate::volume::{Failure, View, Volume};
 use bytes::Bytes;
+use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How many entries of a directory are requested at a time.
-pub const PAGE_ENTRIES: u32 = 1000;
+const PAGE_ENTRIES: u32 = 1000;
 
-/// The connection of one verb.
-pub struct Tree {
-    pub volume: Volume,
-    /// Applies to each call and not to the whole verb, because an upload takes as long as its size requires.
-    timeout: Duration,
+/// A client of one cluster.
+///
+/// It finds the other nodes itself, and repeats a request at another node until its [timeout](super::ConnectOptions::timeout).
+/// A change is executed once, however often it was sent. Clones are cheap and share the connections, and many tasks may use one
+/// client at the same time. It needs a tokio runtime.
+///
+/// If the future of a change is dropped, the change may or may not be made.
+#[derive(Clone)]
+pub struct Client {
+    pub(crate) volume: Volume,
+    /// Answers the queries instead of the volume.
+    view: Option<Arc<View>>,
+    /// Applies to each call and not to a whole operation, because an upload takes as long as its size requires.
+    pub(crate) timeout: Duration,
+    credentials: Credentials,
 }
 
-impl Tree {
-    pub async fn connect(remote: &Remote) -> CliResult<Tree> {
-        remote.check_access().await?;
-        Ok(Tree { volume: remote.volume("command"), timeout: remote.timeout })
-    }
-
-    pub fn deadline(&self) -> Instant {
-        Instant::now() + self.timeout
-    }
-
-    pub async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
-        self.volume.submit(own_credentials(), command, body, self.deadline()).await
-    }
-
-    pub async fn resolve(&self, path: &[u8]) -> Result<Attributes, Failure> {
-        let query = Query::Resolve { path: Bytes::copy_from_slice(path) };
-        match self.volume.query(query, self.deadline()).await? {
-            Answer::Attributes(attributes) => Ok(attributes),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    pub async fn attributes(&self, ino: Ino) -> Result<Attributes, Failure> {
-        match self.volume.query(Query::Attributes { ino }, self.deadline()).await? {
-            Answer::Attributes(attributes) => Ok(attributes),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// The next entries of a directory after this position, at most [`PAGE_ENTRIES`]. None: there are no more.
-    pub async fn entries(&self, directory: Ino, after: u64) -> Result<Vec<DirectoryEntry>, Failure> {
-        let query = Query::ReadDirectory { ino: directory, after, limit: PAGE_ENTRIES };
-        match self.volume.query(query, self.deadline()).await? {
-            Answer::Directory { entries, .. } => Ok(entries),
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    pub async fn xattr(&self, ino: Ino, name: impl Into<Bytes>) -> Result<Option<Bytes>, Failure> {
-        let query = Query::Xattr { ino, name: name.into() };
-        match self.volume.query(query, self.deadline()).await {
-            Ok(Answer::Bytes(value)) => Ok(Some(value)),
-            Ok(other) => Err(unexpected(&other)),
-            Err(Failure::Refused(Refusal::NoSuchXattr)) => Ok(None),
-            Err(failure) => Err(failure),
-        }
-    }
-
-    /// The names of the stored extended attributes.
-    pub async fn xattr_names(&self, ino: Ino) -> Result<Vec<Bytes>, Failure> {
-        match self.volume.query(Query::ListXattrs { ino }, self.deadline()).await? {
-            Answer::Bytes(list) => {
-                let names = list.split(|byte| *byte == 0).filter(|name| !name.is_empty());
-                Ok(names.map(Bytes::copy_from_slice).collect())
-            }
-            other => Err(unexpected(&other)),
-        }
-    }
-
-    /// The remaining seconds of the file's life (`user.keelfs.ttl`); `None` if it does not expire.
-    pub async fn ttl(&self, ino: Ino) -> Result<Option<String>, Failure> {
-        let value = self.xattr(ino, &b"user.keelfs.ttl"[..]).await?;
-        Ok(value.map(|value| String::from_utf8_lossy(&value).into_owned()))
-    }
-
-    /// End the session.
-    pub async fn close(&self) {
-        self.volume.close().await;
-    }
+/// A position in the listing of a directory.
+pub struct Pages {
+    directory: Ino,
+    after: u64,
 }
 
-pub fn unexpected(answer: &Answer) -> Failure {
-    Failure::Stopped(format!("unexpected kind of answer: {answer:?}"))
+impl Pages {
+    pub fn of(directory: Ino) -> Pages {
+        Pages { directory, after: 0 }
+    }
 }
 
 /// New files belong to the current user.
 pub fn own_credentials() -> Credentials {
     Credentials { uid: rustix::process::geteuid().as_raw(), gid: rustix::process::getegid().as_raw() }
+}
+
+impl Client {
+    /// End the client's session, also for its clones. Without this, the cluster ends it 30 seconds after the last clone was dropped.
+    pub async fn close(&self) {
+        self.volume.close().await;
+    }
+
+    pub(crate) fn new(volume: Volume, timeout: Duration) -> Client {
+        Client { volume, view: None, timeout, credentials: own_credentials() }
+    }
+
+    /// A client whose metadata are those of one log entry. Its contents must be read from the view.
+    pub(crate) fn as_of(&self, view: Arc<View>) -> Client {
+        Client { view: Some(view), ..self.clone() }
+    }
+
+    /// A client that may set any owner, and quotas.
+    pub(crate) fn as_root(&self) -> Client {
+        Client { credentials: Credentials { uid: 0, gid: 0 }, ..self.clone() }
+    }
+
+    pub(crate) fn deadline(&self) -> Instant {
+        Instant::now() + self.timeout
+    }
+
+    pub(crate) async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
+        typed(self.query(ask.query).await?)
+    }
+
+    /// Ask the nearest node, however old its state is.
+    pub(crate) async fn peek<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
+        typed(Box::pin(self.volume.peek(ask.query, self.deadline())).await?)
+    }
+
+    // Boxed: these futures are large, and each operation would contain them several times.
+    async fn query(&self, query: Query) -> Result<Answer, Failure> {
+        match &self.view {
+            Some(view) => Box::pin(view.query(query, self.deadline())).await,
+            None => Box::pin(self.volume.query(query, self.deadline())).await,
+        }
+    }
+
+    /// Execute a command without a body, whose reply does not matter.
+    pub(crate) async fn run(&self, command: Command) -> Result<(), Failure> {
+        self.submit(command, Bytes::new()).await.map(drop)
+    }
+
+    /// Execute a command, and return what its reply contains.
+    pub(crate) async fn execute<T: Within<Reply>>(&self, command: Command, body: Bytes) -> Result<T, Failure> {
+        typed(self.submit(command, body).await?)
+    }
+
+    pub(crate) async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
+        match Box::pin(self.volume.submit(self.credentials, command, body, self.deadline())).await {
+            // A command reads no data, so it is the response that was unreadable.
+            Err(Failure::Damaged(_)) => Err(Failure::Unknown),
+            reply => reply,
+        }
+    }
+
+    pub(crate) async fn resolve(&self, path: &TreePath) -> Result<Attributes, Failure> {
+        self.ask(ask::resolve(path.as_bytes())).await
+    }
+
+    /// The same. `None`: there is nothing.
+    pub(crate) async fn find(&self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
+        match self.resolve(path).await {
+            Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
+    /// Make a call on the inode at a path. If another one has replaced it before the call, make it on that one.
+    pub(crate) async fn on_file<T, F>(&self, path: &TreePath, call: impl Fn(Attributes) -> F) -> Result<T, Failure>
+    where
+        F: Future<Output = Result<T, Failure>>,
+    {
+        let deadline = self.deadline();
+        loop {
+            match call(self.resolve(path).await?).await {
+                Err(Failure::Refused(Refusal::NoSuchInode)) if Instant::now() < deadline => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// The directory and the name of a path that is to be created or removed.
+    pub(crate) async fn locate(&self, path: &TreePath) -> ClientResult<Place> {
+        let (parent, name) = path.parent_and_name()?;
+        let parent = if parent.is_root() { Ino::ROOT } else { self.resolve(&parent).await?.ino };
+        Ok(Place { parent, name })
+    }
+
+    /// An extended attribute, stored or virtual.
+    pub(crate) async fn xattr(&self, ino: Ino, name: Bytes) -> Result<Option<Bytes>, Failure> {
+        match self.ask(ask::xattr(ino, name)).await {
+            Err(Failure::Refused(Refusal::NoSuchXattr)) => Ok(None),
+            value => value.map(Some),
+        }
+    }
+
+    /// The next entries of a listing. `None`: there are no more.
+    pub(crate) async fn next_page(&self, pages: &mut Pages) -> Result<Option<Vec<DirectoryEntry>>, Failure> {
+        let entries = self.ask(ask::read_directory(pages.directory, pages.after, PAGE_ENTRIES)).await?.entries;
+        let Some(last) = entries.last() else { return Ok(None) };
+        pages.after = last.cookie;
+        Ok(Some(entries))
+    }
+
+    /// The entries of a directory, oldest first. Stops after the page that reaches `limit`.
+    pub(crate) async fn entries(&self, directory: Ino, limit: usize) -> Result<Vec<DirectoryEntry>, Failure> {
+        let (mut all, mut pages) = (Vec::new(), Pages::of(directory));
+        while all.len() < limit
+            && let Some(page) = self.next_page(&mut pages).await?
+        {
+            all.extend(page);
+        }
+        Ok(all)
+    }
+}
+
+impl fmt::Debug for Client {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Client").field("timeout", &self.timeout).finish_non_exhaustive()
+    }
 }

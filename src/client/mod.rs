@@ -1,7 +1,45 @@
-//! The tree by path.
+//! The tree by path, for Rust programs: files, directories, compare-and-swap and expiry, without a mount.
+//!
+//! [`Client`] has all operations, and [`Error`] is their only error. Every operation is linearizable: it sees all changes that
+//! completed before it began, through any client or mount. A change that has returned is durable on a majority of the nodes.
+//!
+//! Paths begin at the root of the tree, or at the directory of a limited key. Symbolic links are never followed, because they are
+//! for the machines that mount the tree. No permissions are checked: the client may do all that its keys allow. New files belong to
+//! the user who runs the program.
 
-pub(crate) mod calls;
-pub(crate) mod path;
-pub(crate) mod remove;
-pub(crate) mod survey;
-pub(crate) mod write;
+// | file | contents |
+// |---|---|
+// | `error`, `path`, `metadata` | the types of arguments and results |
+// | `calls` | the client, and its calls by inode: the only way to the volume |
+// | `survey`, `connect` | which nodes, which keys, which cluster |
+// | `read`, `write`, `names`, `remove`, `expiry` | the operations by path |
+//
+// The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the kernel
+// speaks of inodes.
+
+mod calls;
+mod connect;
+mod error;
+mod expiry;
+mod metadata;
+mod names;
+mod path;
+mod read;
+mod remove;
+mod survey;
+mod write;
+
+pub use crate::fs::FileKind;
+pub use calls::Client;
+pub use connect::ConnectOptions;
+pub use error::{Error, ErrorKind, Result};
+pub use metadata::{DirEntry, Metadata};
+pub use read::{Contents, Reader};
+pub use write::WriteOptions;
+
+pub(crate) use calls::{Pages, own_credentials};
+pub(crate) use connect::{KEYS_VARIABLE, NODES_VARIABLE, keys_directory, load_keys, look_up, nodes_of_environment};
+pub(crate) use path::TreePath;
+pub(crate) use read::ATTEMPTS;
+pub(crate) use remove::remove_entry;
+pub(crate) use survey::{Chosen, Survey, choose_cluster, no_response};

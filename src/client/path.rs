@@ -1,38 +1,55 @@
-//! Arguments that are paths in the tree. They may contain any name that a mount can have, also names that are not UTF-8.
+//! Paths in the tree. They may contain any name that a mount can have, also names that are not UTF-8.
 
-use crate::cli::output;
-use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
-use serde_json::Value;
+use super::error::{Error, ErrorKind, Result};
+use crate::fs::Name;
+use crate::text::printable;
 use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// A path from the root of the tree: `/` or `/a/b`, without `.`, `..` and empty components.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TreePath(Vec<u8>);
 
 impl TreePath {
-    pub fn new(path: &OsStr) -> Result<TreePath, String> {
-        let path = path.as_bytes();
+    pub fn new(path: &[u8]) -> Result<TreePath> {
         let parts: Vec<&[u8]> = path.split(|byte| *byte == b'/').filter(|part| !matches!(*part, b"" | b".")).collect();
         if parts.contains(&&b".."[..]) {
-            return Err("a path in the tree cannot contain '..': give the full path from the tree's root".into());
+            return Err(invalid("a path in the tree cannot contain '..': give the full path from the tree's root"));
         }
         let whole = TreePath([b"/", parts.join(&b'/').as_slice()].concat());
-        match path.starts_with(b"/") {
-            true => Ok(whole),
-            false => Err(format!("paths begin at the root of the tree, not at the mount point: use {whole}")),
+        if !path.starts_with(b"/") {
+            return Err(invalid(format!("paths begin at the root of the tree, not at the mount point: use {whole}")));
         }
+        Ok(whole)
+    }
+
+    /// Run an operation on the path that a user has given, and say in its error what has failed.
+    pub async fn with<T, F>(path: &Path, action: &str, operation: impl FnOnce(TreePath) -> F) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let given = path.as_os_str().as_bytes();
+        let result = match TreePath::new(given) {
+            Ok(path) => operation(path).await,
+            Err(error) => Err(error),
+        };
+        result.map_err(|error| error.during(action, &printable(given)))
     }
 
     pub fn root() -> TreePath {
         TreePath(b"/".into())
     }
 
+    pub fn is_root(&self) -> bool {
+        self.0 == b"/"
+    }
+
     /// The path of an entry in this directory.
-    pub fn of_entry(directory: &TreePath, name: &[u8]) -> TreePath {
-        let slash: &[u8] = if directory.0.ends_with(b"/") { b"" } else { b"/" };
-        TreePath([&directory.0, slash, name].concat())
+    pub fn join(&self, name: &[u8]) -> TreePath {
+        let slash: &[u8] = if self.is_root() { b"" } else { b"/" };
+        TreePath([&self.0, slash, name].concat())
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -40,63 +57,50 @@ impl TreePath {
     }
 
     /// The directory and the name in it; `None` for the root.
-    pub fn split(&self) -> Option<(&[u8], &[u8])> {
-        let slash = self.0.iter().rposition(|byte| *byte == b'/')?;
-        let (parent, name) = (&self.0[..slash], &self.0[slash + 1..]);
-        let parent = if parent.is_empty() { b"/" } else { parent };
-        (!name.is_empty()).then_some((parent, name))
+    pub fn split(&self) -> Option<(TreePath, &[u8])> {
+        let slash = self.0.iter().rposition(|byte| *byte == b'/').filter(|_| !self.is_root())?;
+        Some((TreePath(self.0[..slash.max(1)].into()), &self.0[slash + 1..]))
     }
 
-    /// Add the path to a JSON object: as `path`, or in hexadecimal as `path_hex` if it is not UTF-8, which JSON requires.
-    pub fn with(&self, mut object: Value) -> Value {
-        match std::str::from_utf8(&self.0) {
-            Ok(text) => object["path"] = text.into(),
-            Err(_) => object["path_hex"] = output::hex(&self.0).into(),
-        }
-        object
+    /// The same, for a name that is to be created or removed.
+    pub fn parent_and_name(&self) -> Result<(TreePath, Name)> {
+        let (parent, name) = self.split().ok_or_else(|| invalid("it is the root directory"))?;
+        Ok((parent, Name::new(name).map_err(|why| invalid(why.to_string()))?))
     }
 }
 
-/// For messages on standard error.
+fn invalid(why: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidInput, why)
+}
+
+impl AsRef<Path> for TreePath {
+    fn as_ref(&self) -> &Path {
+        Path::new(OsStr::from_bytes(&self.0))
+    }
+}
+
+/// For messages.
 impl fmt::Display for TreePath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&output::for_stderr(&self.0))
-    }
-}
-
-impl ValueParserFactory for TreePath {
-    type Parser = ValueParser;
-    fn value_parser() -> ValueParser {
-        ValueParser::new(OsStringValueParser::new().try_map(|path| TreePath::new(&path)))
+        f.write_str(&printable(&self.0))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
-
-    fn path(bytes: &[u8]) -> Result<TreePath, String> {
-        TreePath::new(OsStr::from_bytes(bytes))
-    }
 
     #[test]
     fn paths_begin_at_the_root_and_stay_in_the_tree() {
-        let split = |bytes| path(bytes).unwrap().split().map(|(parent, name)| (parent.to_vec(), name.to_vec()));
-        assert_eq!(path(b"//a/./b/").unwrap().as_bytes(), b"/a/b");
+        let split = |bytes| TreePath::new(bytes).unwrap().split().map(|(parent, name)| (parent.0, name.to_vec()));
+        assert_eq!(TreePath::new(b"//a/./b/").unwrap().as_bytes(), b"/a/b");
         assert_eq!(split(b"/a/b"), Some((b"/a".to_vec(), b"b".to_vec())));
         assert_eq!(split(b"/\xff"), Some((b"/".to_vec(), b"\xff".to_vec())));
         assert_eq!(split(b"/"), None);
         for (given, advice) in [(&b"a"[..], "use /a"), (b"./a/b", "use /a/b"), (b"", "use /"), (b"/a/../b", "'..'")] {
-            let refused = path(given).unwrap_err();
+            let refused = TreePath::new(given).unwrap_err().to_string();
             assert!(refused.contains(advice), "{refused}");
         }
-    }
-
-    #[test]
-    fn every_name_can_be_printed_as_json() {
-        let printed = |bytes| path(bytes).unwrap().with(json!({ "version": 7 }));
-        assert_eq!(printed("/é\n".as_bytes()), json!({ "path": "/é\n", "version": 7 }));
-        assert_eq!(printed(b"/a\xff"), json!({ "path_hex": "2f61ff", "version": 7 }));
+        assert!(TreePath::root().parent_and_name().unwrap_err().to_string().contains("root directory"));
     }
 }

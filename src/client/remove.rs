@@ -1,12 +1,14 @@
-//! Removes a directory with everything in it.
+//! Removing files and directories.
 
-use crate::client::calls::Tree;
-use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Name, Refusal};
-use crate::volume::Failure;
-use bytes::Bytes;
+use super::calls::{Client, Pages};
+use super::error::Result as ClientResult;
+use super::path::TreePath;
+use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Name, Place, Refusal};
+use crate::volume::{Failure, ask};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::HashMap;
+use std::path::Path;
 
 /// Commands in flight.
 const AT_ONCE: usize = 128;
@@ -27,10 +29,39 @@ impl Task {
     }
 }
 
-/// Remove the entry `name`, whatever it is. What others create meanwhile is removed as well.
+impl Client {
+    /// Remove a file, a symbolic link, or anything else that is not a directory.
+    pub async fn remove_file(&self, path: impl AsRef<Path>) -> ClientResult {
+        self.remove_name(path.as_ref(), |Place { parent, name }| Command::Unlink { parent, name, expected: None }).await
+    }
+
+    /// Remove an empty directory.
+    pub async fn remove_dir(&self, path: impl AsRef<Path>) -> ClientResult {
+        let command = |Place { parent, name }| Command::RemoveDirectory { parent, name, expected: None };
+        self.remove_name(path.as_ref(), command).await
+    }
+
+    async fn remove_name(&self, path: &Path, command: fn(Place) -> Command) -> ClientResult {
+        TreePath::with(path, "remove", |path| async move { Ok(self.run(command(self.locate(&path).await?)).await?) })
+            .await
+    }
+
+    /// Remove a file, or a directory with everything in it. This takes one step for each name, so others can see a part of the
+    /// directory, and after an error a part is left.
+    pub async fn remove_all(&self, path: impl AsRef<Path>) -> ClientResult {
+        let remove = |path| async move {
+            let Place { parent, name } = self.locate(&path).await?;
+            let attributes = self.ask(ask::lookup(parent, name.clone())).await?;
+            Ok(remove_entry(self, parent, &DirectoryEntry { name, cookie: 0, attributes }).await?)
+        };
+        TreePath::with(path.as_ref(), "remove", remove).await
+    }
+}
+
+/// Remove an entry, whatever it is. What others create in it meanwhile is removed as well.
 ///
 /// Not recursive: each reply would pass through one future for each level of the tree.
-pub async fn remove_all(tree: &Tree, parent: Ino, entry: &DirectoryEntry) -> Result<(), Failure> {
+pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) -> Result<(), Failure> {
     let (mut waiting, mut running) = (vec![Task::new(parent, entry.clone(), None)], FuturesUnordered::new());
     // By listing: the directory, which is tried again afterwards, and how many of the listed entries are left.
     let (mut listed, mut listings) = (HashMap::<u64, (Task, usize)>::new(), 0);
@@ -38,7 +69,7 @@ pub async fn remove_all(tree: &Tree, parent: Ino, entry: &DirectoryEntry) -> Res
         while running.len() < AT_ONCE
             && let Some(task) = waiting.pop()
         {
-            running.push(async move { remove(tree, &task).await.map(|entries| (task, entries)) });
+            running.push(async move { remove(client, &task).await.map(|entries| (task, entries)) });
         }
         let Some((task, entries)) = running.next().await.transpose()? else { return Ok(()) };
         if !entries.is_empty() {
@@ -58,20 +89,20 @@ pub async fn remove_all(tree: &Tree, parent: Ino, entry: &DirectoryEntry) -> Res
 }
 
 /// Remove a name. Of a directory that is not empty, returns some entries instead.
-async fn remove(tree: &Tree, task: &Task) -> Result<Vec<DirectoryEntry>, Failure> {
+async fn remove(client: &Client, task: &Task) -> Result<Vec<DirectoryEntry>, Failure> {
     let (parent, expected) = (task.parent, Some(task.ino));
     if task.kind != FileKind::Directory {
         let command = Command::Unlink { parent, name: task.name.clone(), expected };
-        return ignore_missing(tree.submit(command, Bytes::new()).await).map(|()| Vec::new());
+        return ignore_missing(client.run(command).await).map(|()| Vec::new());
     }
     loop {
-        match tree.entries(task.ino, 0).await {
-            Ok(entries) if !entries.is_empty() => return Ok(entries),
-            Ok(_) | Err(Failure::Refused(Refusal::NoSuchInode)) => {}
+        match client.next_page(&mut Pages::of(task.ino)).await {
+            Ok(Some(entries)) => return Ok(entries),
+            Ok(None) | Err(Failure::Refused(Refusal::NoSuchInode)) => {}
             Err(failure) => return Err(failure),
         }
         let command = Command::RemoveDirectory { parent, name: task.name.clone(), expected };
-        match tree.submit(command, Bytes::new()).await {
+        match client.run(command).await {
             Err(Failure::Refused(Refusal::NotEmpty)) => {}
             removed => return ignore_missing(removed).map(|()| Vec::new()),
         }
@@ -79,9 +110,9 @@ async fn remove(tree: &Tree, task: &Task) -> Result<Vec<DirectoryEntry>, Failure
 }
 
 /// Somebody else may have removed or replaced it, or it expired.
-fn ignore_missing<T>(removed: Result<T, Failure>) -> Result<(), Failure> {
+fn ignore_missing(removed: Result<(), Failure>) -> Result<(), Failure> {
     match removed {
-        Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::Raced)) | Ok(_) => Ok(()),
+        Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::Raced)) | Ok(()) => Ok(()),
         Err(failure) => Err(failure),
     }
 }

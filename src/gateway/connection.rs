@@ -7,8 +7,8 @@ use super::clients::IdleTimer;
 use super::operations::{self, Contents};
 use super::parser::{Event, Parser, Request};
 use super::responses::Response;
+use crate::client::Client;
 use crate::limits::{CS733_IDLE_SECONDS_MAX, CS733_TRANSFER_SECONDS_MAX};
-use crate::volume::Volume;
 use std::io;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,7 +26,7 @@ const BATCH_BYTES: usize = 64 << 10;
 /// Shared by all clients.
 #[derive(Clone)]
 pub struct Common {
-    pub volume: Volume,
+    pub client: Client,
     pub budget: Budget,
 }
 
@@ -114,17 +114,17 @@ impl Connection {
 
     async fn execute(&mut self, request: Request) -> io::Result<()> {
         let response = match request {
-            Request::Read { name } => match operations::open(&self.common.volume, &self.common.budget, &name).await {
+            Request::Read { name } => match operations::open(&self.common.client, &self.common.budget, &name).await {
                 Ok(contents) => return self.send_contents(contents).await,
-                Err(failure) => failure.into(),
+                Err(error) => error.into(),
             },
             Request::Write { name, expiry_ns, content } => {
-                operations::write(&self.common.volume, name, expiry_ns, content).await
+                operations::write(&self.common.client, name, None, expiry_ns, content).await
             }
             Request::Cas { name, version, expiry_ns, content } => {
-                operations::compare_and_swap(&self.common.volume, name, version, expiry_ns, content).await
+                operations::write(&self.common.client, name, Some(version), expiry_ns, content).await
             }
-            Request::Delete { name } => operations::delete(&self.common.volume, name).await,
+            Request::Delete { name } => operations::delete(&self.common.client, name).await,
         };
         self.respond(response).await
     }
@@ -138,8 +138,7 @@ impl Connection {
     /// changed, the connection is closed: the client gets fewer bytes than announced, but never bytes of another version.
     async fn send_contents(&mut self, mut contents: Contents) -> io::Result<()> {
         contents.first_line().append_to(&mut self.out);
-        let mut piece = contents.take_first();
-        loop {
+        while let Some(piece) = contents.reader.chunk().await? {
             if piece.len() < BATCH_BYTES {
                 self.out.extend_from_slice(&piece);
                 self.send_if_full().await?;
@@ -150,13 +149,6 @@ impl Connection {
                     () = self.common.budget.used_up() => return Err(too_slow()),
                 }
             }
-            piece = match operations::next_piece(&self.common.volume, &mut contents).await {
-                Ok(Some(piece)) => piece,
-                Ok(None) => break,
-                Err(failure) => {
-                    return Err(io::Error::other(format!("cannot send the rest of a file: {failure}")));
-                }
-            };
         }
         self.out.extend_from_slice(b"\r\n");
         self.send_if_full().await

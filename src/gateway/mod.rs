@@ -8,7 +8,7 @@
 //! | `connection` | one client: bytes in, responses out in the order of the requests, deadlines |
 //! | `budget` | the memory limit for large contents |
 //! | `parser` | bytes → requests, pure |
-//! | `operations` | requests → commands and queries of the volume |
+//! | `operations` | requests → calls of the client |
 //! | `responses` | results → lines of the protocol |
 //!
 //! Names are those of the root directory. Files written here are ordinary files on every mount, owned by the user that the node
@@ -36,7 +36,8 @@ mod operations;
 mod parser;
 mod responses;
 
-use crate::limits::{CS733_CONNECTIONS_MAX, within_open_files};
+use crate::client::Client;
+use crate::limits::{CS733_CONNECTIONS_MAX, CS733_OPERATION_SECONDS_MAX, within_open_files};
 use crate::telemetry::repeated::Repeated;
 use crate::volume::Volume;
 use clients::Clients;
@@ -75,7 +76,10 @@ pub async fn serve(volume: Volume, listener: TcpListener, stop: CancellationToke
 }
 
 async fn serve_at_most(connections: usize, volume: Volume, listener: TcpListener, stop: CancellationToken) {
-    let common = Common { volume, budget: Default::default() };
+    let common = Common {
+        client: Client::new(volume, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
+        budget: Default::default(),
+    };
     let (mut clients, warnings) = (Clients::at_most(connections), Repeated::default());
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         match accepted {

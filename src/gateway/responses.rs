@@ -3,8 +3,8 @@
 //! The protocol has four error responses. The match below maps each refusal to one of them. It has no wildcard, so a new refusal
 //! does not compile until somebody has chosen its response.
 
-use crate::fs::{LogIndex, Refusal};
-use crate::volume::Failure;
+use crate::client::{Error, ErrorKind};
+use crate::fs::LogIndex;
 use std::io::Write;
 
 /// A complete response, or the first line of a `CONTENTS` response.
@@ -47,52 +47,22 @@ impl Response {
     }
 }
 
-impl From<Failure> for Response {
-    fn from(failure: Failure) -> Response {
-        match failure {
-            Failure::Refused(refusal) => refused(&refusal),
-            Failure::NoMajority | Failure::Unknown | Failure::Damaged(_) | Failure::Stopped(_) => Response::Internal,
+impl From<Error> for Response {
+    fn from(error: Error) -> Response {
+        match error.kind() {
+            ErrorKind::VersionMismatch { current } => Response::VersionMismatch { current: LogIndex(current) },
+            // `read` and `delete` are for files, so for them there is no *file* of this name.
+            ErrorKind::NotFound | ErrorKind::IsADirectory | ErrorKind::WrongKind => Response::FileNotFound,
+            _ => Response::Internal,
         }
-    }
-}
-
-fn refused(refusal: &Refusal) -> Response {
-    match refusal {
-        Refusal::VersionMismatch { current } => Response::VersionMismatch { current: *current },
-        // `read` and `delete` are for files, so for them there is no *file* of this name.
-        Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::IsDirectory | Refusal::WrongKind => {
-            Response::FileNotFound
-        }
-        Refusal::NameTaken
-        | Refusal::NotDirectory
-        | Refusal::NotEmpty
-        | Refusal::IntoItself
-        | Refusal::TooManyLinks
-        | Refusal::FileTooLarge
-        | Refusal::NoSpace
-        | Refusal::Invalid
-        | Refusal::NotPermitted
-        | Refusal::NoSuchXattr
-        | Refusal::XattrExists
-        | Refusal::XattrTooLarge
-        | Refusal::XattrsFull
-        | Refusal::LockConflict
-        | Refusal::Deadlock
-        | Refusal::TooManyLocks
-        | Refusal::Raced
-        | Refusal::SessionEnded
-        | Refusal::GivenUp
-        | Refusal::TooManySessions
-        | Refusal::TooManyOutstanding
-        | Refusal::Unsupported
-        | Refusal::ReadOnly
-        | Refusal::QuotaExceeded => Response::Internal,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fs::Refusal;
+    use crate::volume::Failure;
 
     #[test]
     fn responses_are_the_lines_of_the_protocol() {
@@ -100,9 +70,12 @@ mod tests {
             (Response::Deleted, "OK\r\n"),
             (Response::Written { version: LogIndex(7) }, "OK 7\r\n"),
             (Response::Contents { version: LogIndex(7), bytes: 3, seconds_left: 30 }, "CONTENTS 7 3 30\r\n"),
-            (Failure::Refused(Refusal::VersionMismatch { current: LogIndex(9) }).into(), "ERR_VERSION 9\r\n"),
-            (Failure::Refused(Refusal::NoSuchName).into(), "ERR_FILE_NOT_FOUND\r\n"),
-            (Failure::Unknown.into(), "ERR_INTERNAL\r\n"),
+            (
+                Error::from(Failure::Refused(Refusal::VersionMismatch { current: LogIndex(9) })).into(),
+                "ERR_VERSION 9\r\n",
+            ),
+            (Error::from(Failure::Refused(Refusal::NoSuchName)).into(), "ERR_FILE_NOT_FOUND\r\n"),
+            (Error::from(Failure::Unknown).into(), "ERR_INTERNAL\r\n"),
             (Response::Malformed, "ERR_CMD_ERR\r\n"),
         ];
         for (response, line) in rows {

@@ -203,6 +203,43 @@ impl Resolver {
     }
 }
 
+/// `HOST[:PORT][,…]`; hosts may be names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeList(pub Vec<NodeAddress>);
+
+impl FromStr for NodeList {
+    type Err = String;
+    fn from_str(text: &str) -> Result<NodeList, String> {
+        let mut parts: Vec<&str> =
+            text.split(|c: char| c == ',' || c.is_whitespace()).filter(|part| !part.is_empty()).collect();
+        parts.extend(parts.is_empty().then_some(""));
+        parts.into_iter().map(str::parse).collect::<Result<_, _>>().map(NodeList)
+    }
+}
+
+impl fmt::Display for NodeList {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.iter().map(NodeAddress::to_string).collect::<Vec<_>>().join(","))
+    }
+}
+
+impl NodeList {
+    /// The current addresses. It is enough if one name can be resolved, because users name several nodes in case one is down.
+    pub fn resolve_blocking(&self) -> Result<Vec<SocketAddr>, LookupError> {
+        let (mut found, mut failed) = (Vec::new(), None);
+        for node in &self.0 {
+            match node.resolve_blocking() {
+                Ok(address) => found.push(address),
+                Err(why) => failed = Some(why),
+            }
+        }
+        match failed {
+            Some(why) if found.is_empty() => Err(why),
+            _ => Ok(found),
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -248,5 +285,13 @@ mod tests {
             assert!(Instant::now() < deadline, "no lookup");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
+    }
+
+    #[test]
+    fn a_node_list_accepts_addresses_and_names() {
+        let list: NodeList = " 127.0.0.1, [::1]:2 localhost:3,\n".parse().unwrap();
+        let addresses = ["127.0.0.1:7700", "[::1]:2", "127.0.0.1:3"].map(|address| address.parse().unwrap());
+        assert_eq!(list.resolve_blocking(), Ok(addresses.to_vec()));
+        assert!("127.0.0.1:x".parse::<NodeList>().unwrap_err().contains("HOST:PORT"));
     }
 }

@@ -47,7 +47,7 @@ mod tls;
 mod tls_error;
 mod wire;
 
-pub use address::{LookupError, NodeAddress, Resolver};
+pub use address::{LookupError, NodeAddress, NodeList, Resolver};
 pub use frame::PROTOCOL;
 pub use identity::{Caller, Expulsion, Identity, Judge, NodeId, Start};
 pub use keys::{Keys, Limit, Role};

@@ -15,6 +15,7 @@ pub enum Exit {
     NotFound = 4,
     /// No majority, or no response in time.
     NoMajority = 5,
+    /// No subcommand ends with this code.
     LockBusy = 6,
     /// Another process uses the data directory. That process may be about to end.
     InUse = 73,

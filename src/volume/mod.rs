@@ -6,21 +6,19 @@
 //! * A query and a read reflect every command that completed before they began.
 //! * No call takes longer than its deadline, and [`Failure`] says exactly what is known then.
 //!
-//! | file | contents |
+//! | part | contents |
 //! |---|---|
-//! | `results`, `status`, `protocol` | requests and responses, on the wire |
-//! | `links` | connections to nodes |
-//! | `leader`, `gate`, `reading`, `server` | how a node answers: it tries each request once |
-//! | `limited` | the same for clients whose keys are limited |
-//! | `nodes`, `client` | how a client sends a request: the only place that retries |
-//! | `session`, `current`, `opens`, `shared`, `keeper` | sequence numbers, files in use, and how a session is used and kept alive |
-//! | `view` | the state of one log entry, for backups |
-//! | `cache`, `lease` | answers that a mount keeps, and how it learns that they are outdated |
+//! | `results`, `status`, `protocol`, `links` | requests and responses on the wire, and connections to nodes |
+//! | `ask` | queries and commands with typed results |
+//! | `server` | how a node answers: it tries each request once |
+//! | `client` | how a client sends a request: the only place that retries. Also the answers that a mount keeps, and views for backups |
+//! | `session` | sequence numbers, files in use, and how a session is used and kept alive |
 //!
 //! Deliberately absent: errno, and everything else that only some front ends need.
 //!
 //! The design of sessions is from Ongaro's thesis, chapter 6.
 
+pub(crate) mod ask;
 mod client;
 mod links;
 mod protocol;
@@ -153,7 +151,7 @@ impl Volume {
     }
 
     /// The same with a choice of freshness. Also returns the version and size of the file. All bytes are of that version, even
-    /// if they came in several responses.
+    /// if they came in several responses. If the file changes during each attempt, this is refused as `VersionMismatch`.
     pub async fn read_as(
         &self,
         ino: Ino,
@@ -167,10 +165,8 @@ impl Volume {
         {
             return Ok(read?);
         }
-        let read = async |offset, length| {
-            self.shared.client.read(FileRange { ino, offset, length }, freshness, deadline).await
-        };
-        loop {
+        let read = |offset, length| self.shared.client.read(FileRange { ino, offset, length }, freshness, deadline);
+        let read_all = || async {
             let (head, first) = read(offset, length).await?;
             let wanted = FileRange { ino, offset, length }.bytes_in(head);
             if first.len() >= wanted {
@@ -180,21 +176,23 @@ impl Volume {
             while bytes.len() < wanted {
                 let (newer, more) = read(offset + bytes.len() as u64, length - bytes.len() as u32).await?;
                 if newer != head || more.is_empty() {
-                    break;
+                    return Err(Refusal::VersionMismatch { current: newer.version }.into());
                 }
                 bytes.extend_from_slice(&more);
             }
-            if bytes.len() == wanted {
-                return Ok((head, bytes.freeze()));
-            }
-            // The file changed between two responses: read all of the newer version.
-            if Instant::now() >= deadline {
-                return Err(Failure::NoMajority);
+            Ok((head, bytes.freeze()))
+        };
+        // The last attempt needs time to end. Otherwise a busy file would look like a cluster without a majority.
+        let last_attempt = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+        loop {
+            match read_all().await {
+                Err(Failure::Refused(Refusal::VersionMismatch { .. })) if Instant::now() < last_attempt => {}
+                read => return read,
             }
         }
     }
 
-    /// Read from memory, or read whole pieces to keep them. `None`: there is no lease.
+    /// Read from memory, or read whole pieces to keep them. `None`: there is no lease, or the file is too busy.
     async fn read_kept(&self, range: FileRange, deadline: Instant) -> Option<Result<(Head, Bytes), Refusal>> {
         let cache = self.shared.cache.get()?;
         if let Some(kept) = cache.read(range) {
@@ -205,6 +203,7 @@ impl Volume {
         let (leased, bytes) = self.shared.client.ask_at(question.node, ask, deadline).await?;
         let LeasedHead { head, dependencies } = match leased {
             Ok(leased) => leased,
+            Err(Refusal::VersionMismatch { .. }) => return None,
             Err(refusal) => return Some(Err(refusal)),
         };
         if let Some(dependencies) = dependencies {

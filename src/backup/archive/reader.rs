@@ -6,9 +6,9 @@ use super::header::{self, BLOCK_BYTES, Header, before_nul};
 use super::member::{Headers, Map};
 use super::record::{self, Record, number};
 use super::types::{DAMAGED, END, End, FORMAT, Kind, Member, Result, START, Segment, Start};
-use crate::cli::error::plain;
-use crate::cli::output::for_stderr;
 use crate::limits::BODY_BYTES_MAX;
+use crate::text::plain;
+use crate::text::printable;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{ErrorKind, Read};
@@ -334,7 +334,7 @@ fn not_an_archive(first: &[u8]) -> String {
 }
 
 fn of_member(name: &[u8], why: String) -> String {
-    if why == TRUNCATED { why } else { format!("{}: {why}", for_stderr(&name[..name.len().min(SHOWN_BYTES_MAX)])) }
+    if why == TRUNCATED { why } else { format!("{}: {why}", printable(&name[..name.len().min(SHOWN_BYTES_MAX)])) }
 }
 
 fn too_many_pieces() -> String {

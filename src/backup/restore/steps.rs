@@ -1,26 +1,22 @@
 //! The commands that restore one inode. They are sent as root, because they set any owner, and quotas.
 
-use crate::client::calls::Tree;
+use crate::client::Client;
 use crate::fs::syntax::{self, Virtual};
 use crate::fs::*;
 use crate::volume::Failure;
 use bytes::Bytes;
-use std::sync::Arc;
 
 #[derive(Clone)]
 pub struct Steps {
-    pub tree: Arc<Tree>,
+    /// Acts as root.
+    pub client: Client,
     /// All nodes know [`Command::Restore`]. Before that, the ordinary commands are used, which quotas judge.
     pub is_known: bool,
 }
 
 impl Steps {
-    pub async fn submit(&self, command: Command) -> Result<Reply, Failure> {
-        self.submit_with(command, Bytes::new()).await
-    }
-
-    async fn submit_with(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
-        self.tree.volume.submit(Credentials { uid: 0, gid: 0 }, command, body, self.tree.deadline()).await
+    pub async fn submit(&self, command: Command) -> Result<(), Failure> {
+        self.client.run(command).await
     }
 
     pub async fn make(
@@ -37,10 +33,7 @@ impl Steps {
             NewNode::File => Command::Put { parent, name, expected, expiry, mode: 0, length },
             _ => Command::Make { parent, name, node, mode: 0, umask: 0 },
         };
-        let made = match self.submit_with(command, data).await? {
-            Reply::Attributes(made) => made,
-            other => return Err(Failure::Stopped(format!("unexpected kind of reply: {other:?}"))),
-        };
+        let made: Attributes = self.client.execute(command, data).await?;
         if !self.is_known {
             self.set_attributes(made.ino, changes).await?;
         }
@@ -53,7 +46,7 @@ impl Steps {
             true => Command::Restore(RestoreStep::Write { ino, offset, length }),
             false => Command::Write { ino, offset, length },
         };
-        self.submit_with(command, data).await.map(drop)
+        self.client.submit(command, data).await.map(drop)
     }
 
     pub async fn link(&self, ino: Ino, Place { parent, name }: Place) -> Result<(), Failure> {
@@ -61,15 +54,15 @@ impl Steps {
             true => Command::Restore(RestoreStep::Link { ino, parent, name }),
             false => Command::Link { ino, parent, name },
         };
-        self.submit(command).await.map(drop)
+        self.submit(command).await
     }
 
     pub async fn unlink(&self, Place { parent, name }: Place) -> Result<(), Failure> {
-        self.submit(Command::Unlink { parent, name, expected: None }).await.map(drop)
+        self.submit(Command::Unlink { parent, name, expected: None }).await
     }
 
     pub async fn set_attributes(&self, ino: Ino, changes: AttributeChanges) -> Result<(), Failure> {
-        self.submit(Command::SetAttributes { ino, changes }).await.map(drop)
+        self.submit(Command::SetAttributes { ino, changes }).await
     }
 
     /// All but the expiry. They must come after the owner and the content, whose changes remove capabilities.

@@ -1,7 +1,7 @@
 //! The tasks of a restore that are in flight. Their number and their data are bounded.
 
-use crate::cli::error::ExitError;
-use crate::cli::output::for_stderr;
+use crate::client::Error;
+use crate::text::printable;
 use crate::volume::Failure;
 use std::collections::VecDeque;
 use tokio_util::task::AbortOnDropHandle;
@@ -13,12 +13,7 @@ const BYTES_MAX: usize = 32 << 20;
 pub struct Failed {
     /// In the archive.
     pub path: Vec<u8>,
-    pub why: Why,
-}
-
-pub enum Why {
-    Call(Failure),
-    Text(String),
+    pub why: Error,
 }
 
 /// Tasks have numbers in the order of their start. A task may wait for earlier ones only. So the oldest one always ends, and its
@@ -33,15 +28,11 @@ pub struct Tasks {
 
 impl Failed {
     pub fn because(path: &[u8], why: impl Into<String>) -> Failed {
-        Failed { path: path.into(), why: Why::Text(why.into()) }
+        Failed { path: path.into(), why: Error::other(why) }
     }
 
-    pub fn into_exit_error(self, archive: &str) -> ExitError {
-        let what = format!("{archive}: ./{}", for_stderr(&self.path));
-        match self.why {
-            Why::Call(failure) => ExitError::call("restore", what, &failure),
-            Why::Text(why) => ExitError::failed(format!("cannot restore {what}: {why}")),
-        }
+    pub fn in_archive(self, archive: &str) -> Error {
+        self.why.during("restore", &format_args!("{archive}: ./{}", printable(&self.path)))
     }
 }
 
@@ -57,7 +48,7 @@ impl Tasks {
         while self.running.front().is_some_and(|(oldest, _)| oldest.is_finished() || is_full(self)) {
             self.wait_for(self.first).await?;
         }
-        let task = async move { task.await.map_err(|failure| Failed { path, why: Why::Call(failure) }) };
+        let task = async move { task.await.map_err(|failure| Failed { path, why: failure.into() }) };
         self.running.push_back((AbortOnDropHandle::new(tokio::spawn(task)), bytes));
         self.bytes += bytes;
         Ok(self.first + self.running.len() as u64 - 1)

@@ -10,14 +10,13 @@
 //! 5. Deadlines come last of all, because nothing may expire during the upload.
 
 use super::steps::{self, Steps};
-use super::tasks::{Failed, Tasks, Why};
+use super::tasks::{Failed, Tasks};
 use crate::backup::archive::{Item, Kind, Listed, Member};
-use crate::client::calls::own_credentials;
-use crate::client::remove::remove_all;
+use crate::client::{own_credentials, remove_entry};
 use crate::fs::syntax::Virtual;
 use crate::fs::*;
 use crate::limits::EXCHANGED_NAME_BYTES;
-use crate::volume::Failure;
+use crate::volume::{Failure, ask};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -196,7 +195,7 @@ impl Upload {
         for (ino, expiry) in deadlines {
             let steps = self.steps.clone();
             self.tasks
-                .start(Vec::new(), 0, async move { steps.submit(Command::SetExpiry { ino, expiry }).await.map(drop) })
+                .start(Vec::new(), 0, async move { steps.submit(Command::SetExpiry { ino, expiry }).await })
                 .await?;
         }
         self.tasks.wait_for_all().await?;
@@ -340,16 +339,16 @@ impl Upload {
             Some(Entry::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
             Some(Entry::Directory(directory)) => {
                 self.tasks.wait_for_all().await?;
-                let (Directory { ino, path, .. }, tree) = (&self.directories[directory], &self.steps.tree);
+                let (Directory { ino, path, .. }, client) = (&self.directories[directory], &self.steps.client);
                 let removed = async {
                     let entry = DirectoryEntry {
                         name: name.clone(),
                         cookie: 0,
-                        attributes: tree.attributes(*ino.wait().await).await?,
+                        attributes: client.ask(ask::attributes(*ino.wait().await)).await?,
                     };
-                    remove_all(tree, *parent.wait().await, &entry).await
+                    remove_entry(client, *parent.wait().await, &entry).await
                 };
-                removed.await.map_err(|failure| Failed { path: path.clone(), why: Why::Call(failure) })?;
+                removed.await.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
             }
         }
         Ok(Vacancy { parent, name, is_taken: matches!(old, Some(Entry::File(_))) })

@@ -1,7 +1,7 @@
 //! The arguments of `backup` and `restore`.
 
 use super::remote::RemoteArgs;
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use clap::Args;
 use std::convert::Infallible;
 use std::fmt;

@@ -4,7 +4,7 @@
 //! as for all verbs. An argument that looks like `HOST:PATH` is refused instead of taken for a local name.
 
 use crate::cli::output;
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -25,7 +25,7 @@ impl Place {
     pub fn entry(&self, name: &[u8]) -> Place {
         match self {
             Place::Local(path) => Place::Local(path.join(OsStr::from_bytes(name))),
-            Place::Tree(path) => Place::Tree(TreePath::of_entry(path, name)),
+            Place::Tree(path) => Place::Tree(path.join(name)),
         }
     }
 }
@@ -54,7 +54,7 @@ impl CopyPath {
     pub fn new(argument: &OsStr) -> Result<CopyPath, String> {
         let bytes = argument.as_bytes();
         let place = match bytes.strip_prefix(b":") {
-            Some(path) => Place::Tree(TreePath::new(OsStr::from_bytes(path)).map_err(|_| {
+            Some(path) => Place::Tree(TreePath::new(path).map_err(|_| {
                 format!(
                     "a path in the tree begins with ':/' and contains no '..', as in :/dir/name; a local file is ./{}",
                     shown(bytes)

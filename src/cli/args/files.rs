@@ -2,7 +2,7 @@
 
 use super::remote::RemoteArgs;
 use crate::cli::args::values::Ttl;
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use clap::Args;
 use clap::builder::{OsStringValueParser, TypedValueParser};
 use std::ffi::OsStr;
@@ -46,9 +46,9 @@ pub struct MvTarget {
 }
 
 impl MvTarget {
-    fn new(text: &OsStr) -> Result<MvTarget, String> {
+    fn new(text: &OsStr) -> crate::client::Result<MvTarget> {
         let last = text.as_encoded_bytes().rsplit(|byte| *byte == b'/').next();
-        Ok(MvTarget { path: TreePath::new(text)?, is_directory: matches!(last, Some(b"" | b".")) })
+        Ok(MvTarget { path: TreePath::new(text.as_encoded_bytes())?, is_directory: matches!(last, Some(b"" | b".")) })
     }
 }
 

@@ -1,6 +1,6 @@
 //! The arguments of `keys`.
 
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 

@@ -30,7 +30,7 @@ pub use remote::*;
 pub use serve::*;
 pub use top::*;
 
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use clap::{Args, Parser, Subcommand};
 use std::path::PathBuf;
 
@@ -41,7 +41,7 @@ use std::path::PathBuf;
     about = "One directory, the same on every machine of a small cluster",
     after_help = "Exit codes:\n  \
         0 done   1 failed   2 usage   3 version mismatch   4 not found   5 no majority or timeout\n  \
-        6 lock busy   73 data directory in use   74 storage failed   75 data damaged\n  \
+        73 data directory in use   74 storage failed   75 data damaged\n  \
         78 the node is not set up, or its setup is wrong (only from serve)\n\n\
         Start here:\n  keelfs cluster start\n  echo hello > mnt/greeting",
     max_term_width = 110

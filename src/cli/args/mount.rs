@@ -1,6 +1,6 @@
 //! The arguments of `mount` and `umount`.
 
-use crate::cli::args::values::NodeList;
+use crate::net::NodeList;
 use clap::Args;
 use std::ffi::OsString;
 use std::fmt;

@@ -1,7 +1,7 @@
 //! The arguments of `keelfs quota`.
 
 use super::remote::RemoteArgs;
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use clap::Args;
 
 #[derive(Debug, Args)]

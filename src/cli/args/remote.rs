@@ -1,6 +1,6 @@
 //! The arguments that select a cluster.
 
-use crate::cli::args::values::NodeList;
+use crate::net::NodeList;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,13 +1,22 @@
-//! The syntax of single arguments: nodes, mounts, durations, sizes, signals.
+//! The syntax of single arguments: paths, nodes, mounts, durations, sizes, signals.
 
+use crate::client::TreePath;
 use crate::fs::syntax;
-use crate::net::{LookupError, NodeAddress, NodeId};
+use crate::net::{NodeAddress, NodeId};
+use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
 use rustix::process::Signal;
-use std::fmt;
 use std::net::SocketAddr;
+use std::os::unix::ffi::OsStrExt;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
+
+impl ValueParserFactory for TreePath {
+    type Parser = ValueParser;
+    fn value_parser() -> ValueParser {
+        ValueParser::new(OsStringValueParser::new().try_map(|path| TreePath::new(path.as_bytes())))
+    }
+}
 
 /// `NODE=PATH`
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,43 +53,6 @@ fn node_and<'t>(text: &'t str, what: &str, example: &str) -> Result<(NodeId, &'t
     let (node, rest) = text.split_once('=').ok_or_else(usage)?;
     let node = node.parse().ok().filter(|n| *n > 0).ok_or_else(usage)?;
     if rest.is_empty() { Err(usage()) } else { Ok((node, rest)) }
-}
-
-/// `HOST[:PORT][,…]`; hosts may be names.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodeList(pub Vec<NodeAddress>);
-
-impl FromStr for NodeList {
-    type Err = String;
-    fn from_str(text: &str) -> Result<NodeList, String> {
-        let mut words: Vec<&str> =
-            text.split(|c: char| c == ',' || c.is_whitespace()).filter(|word| !word.is_empty()).collect();
-        words.extend(words.is_empty().then_some(""));
-        words.into_iter().map(str::parse).collect::<Result<_, _>>().map(NodeList)
-    }
-}
-
-impl fmt::Display for NodeList {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0.iter().map(NodeAddress::to_string).collect::<Vec<_>>().join(","))
-    }
-}
-
-impl NodeList {
-    /// The current addresses. It is enough if one name can be resolved, because users name several nodes in case one is down.
-    pub fn resolve_blocking(&self) -> Result<Vec<SocketAddr>, LookupError> {
-        let (mut found, mut failed) = (Vec::new(), None);
-        for place in &self.0 {
-            match place.resolve_blocking() {
-                Ok(address) => found.push(address),
-                Err(why) => failed = Some(why),
-            }
-        }
-        match failed {
-            Some(why) if found.is_empty() => Err(why),
-            _ => Ok(found),
-        }
-    }
 }
 
 /// The address, `HOST[:PORT]`, at which a node listens.
@@ -194,14 +166,6 @@ mod tests {
         for bad in ["", "1", "1=", "0=./m", "x=./m", "=./m"] {
             assert!(bad.parse::<MountAt>().unwrap_err().contains("NODE=PATH"), "{bad}");
         }
-    }
-
-    #[test]
-    fn a_node_list_accepts_addresses_and_names() {
-        let list: NodeList = " 127.0.0.1, [::1]:2 localhost:3,\n".parse().unwrap();
-        let addresses = ["127.0.0.1:7700", "[::1]:2", "127.0.0.1:3"].map(|address| address.parse().unwrap());
-        assert_eq!(list.resolve_blocking(), Ok(addresses.to_vec()));
-        assert!("127.0.0.1:x".parse::<NodeList>().unwrap_err().contains("HOST:PORT"));
     }
 
     #[test]

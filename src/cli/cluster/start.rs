@@ -5,7 +5,6 @@ use super::status::{is_foreign_mount, mount_server, report, server};
 use super::{ports, recover};
 use crate::cli::args::StartArgs;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::files;
 use crate::cli::inspect::status::table;
 use crate::cli::mount::beside_node::NodeMount;
 use crate::cli::mount::guard::hidden_by_mount;
@@ -15,6 +14,8 @@ use crate::cli::process::children;
 use crate::cli::remote::Remote;
 use crate::cli::remote::cluster_file::{ClusterConfig, ClusterDir, NodeConfig};
 use crate::cli::runtime::block_on;
+use crate::client::{Client, own_credentials};
+use crate::fs::{AttributeChanges, Command as Change, Credentials, Ino};
 use crate::monitor::health::{NodeReport, leader};
 use crate::net::{NodeAddress, NodeId};
 use crate::node::{CS733_WARNING, DataDirectory, InitOptions};
@@ -53,7 +54,7 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
     bring_up(&cluster, &all, args.timeout)?;
     if !rustix::process::geteuid().is_root() {
         let remote = Remote::of_cluster(&cluster, args.timeout)?;
-        block_on(files::take_root_directory(&remote))?;
+        block_on(take_root_directory(&remote))?;
     }
     if args.tls {
         warn(CS733_WARNING);
@@ -358,6 +359,21 @@ fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
         Exit::NoMajority,
         format!("the cluster was not ready in time (--timeout): {reasons}; its processes keep running{quoted}"),
     )
+}
+
+/// Give the root directory of a new tree, which belongs to root, to the current user. Otherwise a user who is not root could not
+/// write to the mount of a cluster that he started.
+async fn take_root_directory(remote: &Remote) -> CliResult {
+    let take = async |client: &Client| {
+        if client.metadata("/").await?.uid() != 0 {
+            return Ok(());
+        }
+        let Credentials { uid, gid } = own_credentials();
+        let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
+        let taken = client.run(Change::SetAttributes { ino: Ino::ROOT, changes }).await;
+        taken.map_err(|failure| ExitError::call("take over", "/", &failure))
+    };
+    remote.with_tree(take).await
 }
 
 #[cfg(test)]

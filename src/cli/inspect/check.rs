@@ -11,7 +11,7 @@ use crate::cli::args::CheckArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, Progress};
 use crate::cli::remote::Remote;
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use crate::fs::LogIndex;
 use crate::monitor::health::{NodeReport, gather};
 use crate::net::NodeId;

@@ -5,9 +5,10 @@ use crate::cli::error::{CliResult, ExitError};
 use crate::cli::inspect::sessions::{self, cannot_list};
 use crate::cli::output::{Output, columns, for_stdout, hex};
 use crate::cli::remote::Remote;
-use crate::client::calls::{Tree, unexpected};
-use crate::fs::{Answer, Ino, LockEntry, LockMode, LockOwner, LockRange, LockStanding, LockedFile, Query, SessionId};
-use crate::volume::Failure;
+use crate::client::Client;
+use crate::fs::{Ino, LockEntry, LockMode, LockOwner, LockRange, LockStanding, LockedFile, SessionId};
+use crate::volume::ask::LockedFiles;
+use crate::volume::{Failure, ask};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -20,11 +21,11 @@ type Clients = BTreeMap<SessionId, String>;
 
 /// `keelfs locks`
 pub async fn locks(args: LocksArgs, output: Output) -> CliResult {
-    let tree = Tree::connect(&Remote::new(&args.remote)?).await?;
+    let tree = Remote::new(&args.remote)?.tree().await?;
     let under = match &args.path {
         None => Ino::ROOT,
         Some(path) => {
-            let found = tree.resolve(path.as_bytes()).await;
+            let found = tree.resolve(path).await;
             found.map_err(|failure| ExitError::call("list the locks of", path, &failure))?.ino
         }
     };
@@ -35,17 +36,13 @@ pub async fn locks(args: LocksArgs, output: Output) -> CliResult {
     })
 }
 
-async fn all(tree: &Tree, under: Ino) -> Result<(Vec<LockedFile>, Clients), Failure> {
+async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, Clients), Failure> {
     let (mut all, mut after) = (Vec::new(), Ino(0));
     loop {
-        match tree.volume.query(Query::Locks { under, after, limit: STEP }, tree.deadline()).await? {
-            Answer::Locks { files, next } => {
-                all.extend(files);
-                let Some(next) = next else { break };
-                after = next;
-            }
-            other => return Err(unexpected(&other)),
-        }
+        let LockedFiles { files, next } = tree.ask(ask::locks(under, after, STEP)).await?;
+        all.extend(files);
+        let Some(next) = next else { break };
+        after = next;
     }
     let sessions = sessions::all(tree).await?;
     Ok((all, sessions.into_iter().map(|entry| (entry.session, entry.label)).collect()))

@@ -4,10 +4,10 @@ use crate::cli::args::RemoteArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
-use crate::client::calls::{Tree, unexpected};
-use crate::fs::{Answer, Query, Refusal, SessionEntry, SessionId};
+use crate::client::Client;
+use crate::fs::{Refusal, SessionEntry, SessionId};
 use crate::limits::SESSION_FILES_COUNTED_MAX;
-use crate::volume::Failure;
+use crate::volume::{Failure, ask};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const STEP: u32 = 1000;
 
 /// `keelfs sessions`
 pub async fn sessions(args: RemoteArgs, output: Output) -> CliResult {
-    let tree = Tree::connect(&Remote::new(&args)?).await?;
+    let tree = Remote::new(&args)?.tree().await?;
     let sessions = all(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
     output.show(&sessions.iter().map(object).collect::<Vec<_>>(), || match sessions.is_empty() {
         true => "no client is connected".into(),
@@ -25,15 +25,15 @@ pub async fn sessions(args: RemoteArgs, output: Output) -> CliResult {
 }
 
 /// All sessions, the oldest first.
-pub async fn all(tree: &Tree) -> Result<Vec<SessionEntry>, Failure> {
+pub async fn all(tree: &Client) -> Result<Vec<SessionEntry>, Failure> {
     let mut all: Vec<SessionEntry> = Vec::new();
     loop {
         let after = all.last().map_or(SessionId(0), |last| last.session);
-        match tree.volume.query(Query::Sessions { after, limit: STEP }, tree.deadline()).await? {
-            Answer::Sessions(sessions) if sessions.is_empty() => return Ok(all),
-            Answer::Sessions(sessions) => all.extend(sessions),
-            other => return Err(unexpected(&other)),
+        let sessions = tree.ask(ask::sessions(after, STEP)).await?;
+        if sessions.is_empty() {
+            return Ok(all);
         }
+        all.extend(sessions);
     }
 }
 

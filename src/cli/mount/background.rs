@@ -2,10 +2,10 @@
 
 use crate::cli::args::MountArgs;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::node::keys::{self, KEYS_VARIABLE};
 use crate::cli::output::{Output, raw, warn};
 use crate::cli::process::children::leave_session;
 use crate::cli::process::system_log::Log;
+use crate::client::{self, KEYS_VARIABLE};
 use crate::fuse::Retry;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -112,7 +112,7 @@ fn words(args: &MountArgs, dir: &Path, log: &Log) -> CliResult<Vec<OsString>> {
     words.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
     let mut add = |name: &str, value: Option<OsString>| words.extend(value.into_iter().flat_map(|v| [name.into(), v]));
     add("--cluster", args.cluster.map(|cluster| cluster.to_string().into()));
-    add("--tls", keys::directory(args.keys_directory())?.map(Into::into));
+    add("--tls", client::keys_directory(args.keys_directory())?.map(Into::into));
     add("--log-to", log.argument());
     add("--namespace", args.namespace.clone().map(Into::into));
     add("-o", (!args.options.is_empty()).then(|| args.options.join(",").into()));

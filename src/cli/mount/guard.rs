@@ -5,7 +5,8 @@
 //! former mode and marks the directory as closed by keelfs. The directory stays closed when the mount's process or the machine
 //! ends. It is reopened by `keelfs umount`, or when its node leaves the cluster.
 
-use crate::cli::error::{CliResult, Context, ExitError, plain};
+use crate::cli::error::{CliResult, Context, ExitError};
+use crate::text::plain;
 use rustix::fs::{
     CWD, IFlags, Mode, OFlags, XattrFlags, chmod, fchmod, fgetxattr, fremovexattr, fsetxattr, fstat, ioctl_getflags,
     ioctl_setflags, lstat, open, openat,

@@ -6,14 +6,14 @@ use super::overlap::Shown;
 use crate::cli::args::{Export, MountArgs};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::mount::guard::MountPoint;
-use crate::cli::node::keys;
-use crate::cli::remote::{Remote, resolve_blocking};
-use crate::fs::{Answer, FileKind, Ino, Query};
+use crate::cli::remote::Remote;
+use crate::client;
+use crate::fs::{FileKind, Ino};
 use crate::fuse::{Mount, MountOptions, Namespace, Retry, Unserved};
 use crate::net::Keys;
 use crate::net::keys::reload_on_sighup;
 use crate::node::signals::Signals;
-use crate::volume::{Failure, Freshness, Volume};
+use crate::volume::{Failure, Freshness, Volume, ask};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
@@ -34,7 +34,7 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     let (mut signals, mut parent) = (Signals::listen()?, Parent::of(args));
     let namespace =
         Namespace::named(args.namespace.as_deref()).context(|| "cannot mount in another namespace".into())?;
-    let keys = keys::of_client(args.keys_directory())?;
+    let keys = client::load_keys(args.keys_directory())?;
     reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
     let may_write = keys.as_ref().and_then(Keys::limit).is_none_or(|limit| !limit.read_only);
     let options = MountOptions { read_only: options.read_only || !may_write, ..options };
@@ -100,7 +100,7 @@ async fn unmount(mounted: Mount, volume: &Volume) -> CliResult {
 
 /// Check that the cluster could be mounted, without mounting it.
 pub async fn probe(args: &MountArgs, dir: &Path, options: &MountOptions) -> CliResult {
-    let keys = keys::of_client(args.keys_directory())?;
+    let keys = client::load_keys(args.keys_directory())?;
     Cluster { args, keys, dir, freshness: options.freshness }.connect().await.map(drop)
 }
 
@@ -173,7 +173,7 @@ impl Cluster<'_> {
     async fn connect(&self) -> CliResult<Tree> {
         let Export { nodes, path } = &self.args.export;
         let names = nodes.clone();
-        let found = tokio::task::spawn_blocking(move || resolve_blocking(&names)).await;
+        let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
         let found = found.context(|| format!("cannot look up {nodes}"))??;
         // Nil: any cluster that responds now, and from then on only that one.
         let cluster = self.args.cluster.unwrap_or_default();
@@ -182,15 +182,13 @@ impl Cluster<'_> {
         if path == "/" && !self.args.tell && !self.args.at_once {
             return Ok(Tree { volume, cluster, root: Ino::ROOT });
         }
-        let (query, deadline) = (Query::Resolve { path: path.clone().into() }, Instant::now() + ATTEMPT_TIMEOUT);
-        let answer = match self.freshness {
-            Freshness::Linearizable | Freshness::Confirmed => volume.query(query, deadline).await,
-            Freshness::Nearest => volume.peek(query, deadline).await,
+        let (client, find) = (client::Client::new(volume.clone(), ATTEMPT_TIMEOUT), ask::resolve(path.as_bytes()));
+        let found = match self.freshness {
+            Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,
+            Freshness::Nearest => client.peek(find).await,
         };
-        match answer {
-            Ok(Answer::Attributes(found)) if found.kind == FileKind::Directory => {
-                Ok(Tree { volume, cluster, root: found.ino })
-            }
+        match found {
+            Ok(found) if found.kind == FileKind::Directory => Ok(Tree { volume, cluster, root: found.ino }),
             Ok(_) => Err(ExitError::failed(format!("{path} in the tree at {nodes} is not a directory"))),
             Err(why @ Failure::Refused(_)) => {
                 Err(ExitError::call("mount", format!("{path} of the tree at {nodes}"), &why))

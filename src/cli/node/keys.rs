@@ -3,16 +3,14 @@
 //! Arguments name only directories, never a secret, because other users of the machine can read the arguments of a process.
 
 use crate::cli::args::{ClientArgs, IssueArgs, KeysVerb};
-use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::Output;
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use crate::limits::KEY_PATH_BYTES_MAX;
 use crate::net::keys::{CERTIFICATE_TIME, KeysError, create_authority, issue, issue_limited, revoke};
-use crate::net::{Keys, Limit, Role};
+use crate::net::{Limit, Role};
 use serde_json::json;
 use std::path::{Path, PathBuf};
-
-pub const KEYS_VARIABLE: &str = "KEELFS_TLS";
 
 pub fn run(verb: KeysVerb, output: Output) -> CliResult {
     match verb {
@@ -72,20 +70,6 @@ fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> CliResult 
         let list = list.display();
         format!("{list} contains {keys}. Copy it into the key directory of each node, and reload the nodes (SIGHUP)")
     })
-}
-
-/// The absolute path of a client's keys: the directory in the arguments, or else in KEELFS_TLS. `None`: the client has no keys,
-/// and nothing is encrypted.
-pub fn directory(named: Option<&Path>) -> CliResult<Option<PathBuf>> {
-    let variable = || std::env::var_os(KEYS_VARIABLE).filter(|text| !text.is_empty()).map(PathBuf::from);
-    let Some(dir) = named.map(Path::to_owned).or_else(variable) else { return Ok(None) };
-    let absolute = std::path::absolute(&dir).context(|| format!("cannot use the keys in {}", dir.display()))?;
-    Ok(Some(absolute))
-}
-
-/// The keys for a client's verb, see [`directory`].
-pub fn of_client(named: Option<&Path>) -> CliResult<Option<Keys>> {
-    Ok(directory(named)?.map(|dir| Keys::load(&dir)).transpose()?)
 }
 
 impl From<KeysError> for ExitError {

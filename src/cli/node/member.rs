@@ -3,18 +3,19 @@
 //! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns the id of
 //! a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the new one.
 
-use crate::cli::args::values::NodeList;
 use crate::cli::args::{AddArgs, JoinArgs, LeaveArgs, MemberVerb, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
-use crate::cli::error::{CliResult, Exit, ExitError, plain};
-use crate::cli::node::keys;
+use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
+use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
-use crate::cli::remote::{Remote, resolve_blocking};
 use crate::cli::runtime::block_on;
+use crate::client;
 use crate::fs::Refusal;
+use crate::net::NodeList;
 use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
 use crate::node::{DataDirectory, InitOptions};
 use crate::raft::{Becomes, FailureTolerance, MemberChange, MemberChanged, Roster, RosterEntry};
+use crate::text::plain;
 use crate::volume::Failure;
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -448,9 +449,9 @@ pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
     let others = directory.members.iter().filter(|(member, _)| **member != node).map(|(_, place)| place);
     let nodes = NodeList(directory.address().into_iter().chain(others).cloned().collect());
     let remote = Remote::to(
-        resolve_blocking(&nodes)?,
+        client::look_up(&nodes)?,
         directory.cluster,
-        keys::of_client(local.keys(args.tls.as_deref()).as_deref())?,
+        client::load_keys(local.keys(args.tls.as_deref()).as_deref())?,
         args.timeout,
     )?;
     remove_member(&remote, node).await?;

@@ -1,14 +1,14 @@
 //! `keelfs recover`: a new cluster from one node, when a majority of the old one is lost for good.
 
 use crate::cli::args::RecoverArgs;
-use crate::cli::args::values::NodeList;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::node::keys;
 use crate::cli::node::log::open;
 use crate::cli::output::{Output, confirm, warn};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
+use crate::client;
 use crate::log::{DirectoryLock, Log};
+use crate::net::NodeList;
 use crate::net::{Keys, lineage};
 use crate::node::DataDirectory;
 use crate::raft::{Remains, lead_alone, remains};
@@ -36,7 +36,7 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     if args.dry_run {
         return report(&directory, &remains, output);
     }
-    check_others(&directory, &remains, keys::of_client(local.keys(args.tls.as_deref()).as_deref())?).await?;
+    check_others(&directory, &remains, client::load_keys(local.keys(args.tls.as_deref()).as_deref())?).await?;
     if !args.yes {
         output.print_text(&text(&directory, &remains))?;
         let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \

@@ -9,7 +9,7 @@
 //! device and inode, and paths only with processes in our mount namespace.
 
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::node::keys::KEYS_VARIABLE;
+use crate::client::KEYS_VARIABLE;
 use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, openat, openat2, stat, statx};
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};

@@ -1,7 +1,8 @@
 //! Where a mount in the background writes its log: to the journal, else to syslog, else to a file of its own with a limited size.
 
-use crate::cli::error::{CliResult, Context, plain};
+use crate::cli::error::{CliResult, Context};
 use crate::cli::output::{is_journal, warn};
+use crate::text::plain;
 use rustix::fs::fstat;
 use rustix::net::{Shutdown, shutdown};
 use std::ffi::{CString, OsStr, OsString};

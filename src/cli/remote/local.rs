@@ -2,9 +2,9 @@
 
 use crate::cli::args::{DATA_DIRECTORY, LocalArgs, ReloadArgs, SETTINGS, ServeArgs};
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::node::keys::KEYS_VARIABLE;
 use crate::cli::output::Output;
 use crate::cli::remote::settings;
+use crate::client::KEYS_VARIABLE;
 use crate::net::{Keys, NodeAddress};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;

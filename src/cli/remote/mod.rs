@@ -5,17 +5,18 @@ pub mod local;
 pub mod settings;
 
 use crate::cli::args::RemoteArgs;
-use crate::cli::args::values::NodeList;
-use crate::cli::error::{CliResult, Context, Exit, ExitError, plain};
-use crate::cli::node::keys;
+use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::output::warn;
 use crate::cli::remote::cluster_file::ClusterDir;
 use crate::cli::remote::local::Local;
-use crate::client::path::TreePath;
-use crate::client::survey::Survey;
+use crate::client;
+use crate::client::TreePath;
+use crate::client::{Chosen, NODES_VARIABLE, choose_cluster, look_up, no_response, nodes_of_environment};
 use crate::fs::{LogIndex, Query, Refusal};
+use crate::net::NodeList;
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::raft::{CHANGE_IN_PROGRESS, MemberChange, MemberChanged, Roster};
+use crate::text::plain;
 use crate::volume::{Client, Failure, NodeStatus, Volume};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -30,15 +31,9 @@ const DEFAULT_DIR: &str = "./cluster";
 /// How long the leader may take to respond when another node has responded already.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long each node may take to show whether it accepts this client.
-const ACCESS_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long to wait for a node that is just restarting.
-const RESTART_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a node may take to test whether it can reach an address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
-
-const NODES_VARIABLE: &str = "KEELFS_NODES";
 
 /// A running cluster: the nodes to contact, the keys, and the time limit of the verb.
 pub struct Remote {
@@ -58,8 +53,8 @@ impl Remote {
         let here = Path::new(DEFAULT_DIR);
         // Nil: any cluster that responds at the addresses.
         let at = |nodes: NodeList| {
-            let keys = keys::of_client(args.tls.as_deref())?;
-            Remote::to(resolve_blocking(&nodes)?, Uuid::nil(), keys, args.timeout)
+            let keys = client::load_keys(args.tls.as_deref())?;
+            Remote::to(look_up(&nodes)?, Uuid::nil(), keys, args.timeout)
         };
         if let Some(nodes) = &args.node {
             return at(nodes.clone());
@@ -117,7 +112,7 @@ impl Remote {
     pub fn whole_path(&self, path: &TreePath) -> String {
         let above =
             self.keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).filter(|above| above != b"/");
-        let below = if above.is_some() && path.split().is_none() { &[][..] } else { path.as_bytes() };
+        let below = if above.is_some() && path.is_root() { &[][..] } else { path.as_bytes() };
         [&above.unwrap_or_default()[..], below].concat().escape_ascii().to_string()
     }
 
@@ -126,36 +121,33 @@ impl Remote {
         self.started + self.timeout
     }
 
-    /// The tree. Its session is named after this process and the purpose.
+    /// The tree, with a session for this purpose.
     pub fn volume(&self, purpose: &str) -> Volume {
-        let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        self.client().volume(&format!("{}, process {}, {purpose}", host.trim(), std::process::id()))
+        client::Client::with_session(self.client(), purpose, self.timeout).volume
     }
 
-    /// Fails early if waiting does not help: if a node refuses this client, none is running, or they belong to unrelated clusters.
-    /// From then on, only the cluster that has responded is used.
+    /// The tree, for a subcommand that only reads metadata.
+    pub async fn tree(&self) -> CliResult<client::Client> {
+        self.check_access().await?;
+        Ok(client::Client::with_session(self.client(), "command", self.timeout))
+    }
+
+    /// Use the tree, and end the session afterwards.
+    pub async fn with_tree<T>(&self, work: impl AsyncFnOnce(&client::Client) -> CliResult<T>) -> CliResult<T> {
+        let tree = self.tree().await?;
+        let result = work(&tree).await;
+        tree.close().await;
+        result
+    }
+
+    /// [Choose the cluster](choose_cluster). From then on, only that one is used.
     pub async fn check_access(&self) -> CliResult {
-        let restarted = self.deadline().min(Instant::now() + RESTART_TIMEOUT);
-        while self.found.get().is_none() {
-            let survey =
-                Survey::of(&self.client, &self.nodes, self.deadline().min(Instant::now() + ACCESS_TIMEOUT)).await;
-            match (survey.choose()?, &survey.refusal) {
-                (Some((cluster, warning)), _) => {
-                    warning.inspect(|warning| warn(warning));
-                    let is_of_other = |node: &SocketAddr| {
-                        survey.clusters.iter().any(|(id, nodes)| *id != cluster && nodes.contains(node))
-                    };
-                    let nodes = self.nodes.iter().copied().filter(|node| !is_of_other(node)).collect();
-                    let client = Client::with_keys(nodes, cluster, self.keys.clone())
-                        .context(|| "cannot reach a cluster".into())?;
-                    let _ = self.found.set((cluster, client));
-                }
-                _ if survey.has_silent => break,
-                (None, Some(why)) => return Err(ExitError::failed(why.to_string())),
-                // The last attempt needs time for a response.
-                _ if Instant::now() + 2 * RETRY_INTERVAL >= restarted => return Err(self.no_response()),
-                _ => tokio::time::sleep(RETRY_INTERVAL).await,
-            }
+        if self.found.get().is_none()
+            && let Some(Chosen { cluster, client, warning }) =
+                choose_cluster(&self.client, &self.nodes, self.keys.as_ref(), self.deadline()).await?
+        {
+            warning.inspect(|warning| warn(warning));
+            let _ = self.found.set((cluster, client));
         }
         Ok(())
     }
@@ -233,11 +225,7 @@ impl Remote {
     }
 
     fn no_response(&self) -> ExitError {
-        let nodes: Vec<_> = self.nodes.iter().map(SocketAddr::to_string).collect();
-        ExitError::new(
-            Exit::NoMajority,
-            format!("no node responds at {}: are they running, and are these their addresses?", nodes.join(", ")),
-        )
+        no_response(&self.nodes).into()
     }
 
     /// The members according to the node at this address; none if it does not respond.
@@ -296,15 +284,4 @@ impl Remote {
     fn only(&self, address: SocketAddr) -> Result<Client, String> {
         Client::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
     }
-}
-
-/// The addresses of these nodes. Fails with the exit code for a missing response, because the cause may be temporary.
-pub fn resolve_blocking(nodes: &NodeList) -> CliResult<Vec<SocketAddr>> {
-    nodes.resolve_blocking().map_err(|why| ExitError::new(Exit::NoMajority, why.to_string()))
-}
-
-fn nodes_of_environment() -> CliResult<Option<NodeList>> {
-    let Some(text) = std::env::var_os(NODES_VARIABLE).filter(|text| !text.is_empty()) else { return Ok(None) };
-    let nodes = text.to_string_lossy().parse();
-    nodes.map(Some).map_err(|why| ExitError::usage(format!("cannot use {NODES_VARIABLE}: {why}")))
 }

@@ -6,7 +6,8 @@
 //! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 
 use crate::cli::args::{CommandLine, ServeArgs, Verb};
-use crate::cli::error::{CliResult, ExitError, plain};
+use crate::cli::error::{CliResult, ExitError};
+use crate::text::plain;
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};

@@ -13,6 +13,7 @@ use crate::fuse::state::lock_table::LockTable;
 use crate::fuse::state::overlay::Overlay;
 use crate::fuse::state::prefetch::Prefetch;
 use crate::telemetry::repeated::Repeated;
+use crate::volume::ask::{self, Ask, Within};
 use crate::volume::{Failure, Freshness, Volume};
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
@@ -76,7 +77,7 @@ impl Call {
         }
         let path = || root.path.iter().map(|name| format!("/{}", name.as_bytes().escape_ascii())).collect::<String>();
         for name in &root.path {
-            match self.query(Query::Lookup { parent: at, name: name.clone() }).await.and_then(attributes_of) {
+            match self.ask(ask::lookup(at, name.clone())).await {
                 Ok(found) if found.kind == FileKind::Directory => at = found.ino,
                 Err(errno) if ![Errno::ENOENT, Errno::ESTALE].contains(&errno) => return Err(errno),
                 _ => {
@@ -120,6 +121,10 @@ impl Call {
     }
 
     /// Run a query with the consistency that the mount options chose.
+    pub async fn ask<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Errno> {
+        typed(self.query(ask.query).await?)
+    }
+
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
         match self.cached(&query) {
             Some(answer) => answer,
@@ -144,13 +149,13 @@ impl Call {
     }
 
     /// Run a linearizable query that prepares a change. If there is no majority, it fails as the change would.
-    pub async fn query_for_change(&self, query: Query) -> Result<Answer, Errno> {
-        let answer = self.volume().query(query, self.deadline).await;
-        answer.map_err(|failure| of_failure(&failure, Kind::Change))
+    pub async fn ask_for_change(&self, ask: Ask<Attributes>) -> Result<Attributes, Errno> {
+        let answer = self.volume().query(ask.query, self.deadline).await;
+        typed(answer.map_err(|failure| of_failure(&failure, Kind::Change))?)
     }
 
     pub async fn attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
-        attributes_of(self.query(Query::Attributes { ino }).await?)
+        self.ask(ask::attributes(ino)).await
     }
 
     pub fn is_past_deadline(&self) -> bool {
@@ -158,32 +163,7 @@ impl Call {
     }
 }
 
-/// The attributes in an answer.
-pub fn attributes_of(answer: Answer) -> Result<Attributes, Errno> {
-    match answer {
-        Answer::Attributes(attributes) => Ok(attributes),
-        other => Err(unexpected(&other)),
-    }
-}
-
-/// The bytes in an answer.
-pub fn bytes_of(answer: Answer) -> Result<Bytes, Errno> {
-    match answer {
-        Answer::Bytes(bytes) => Ok(bytes),
-        other => Err(unexpected(&other)),
-    }
-}
-
-/// The attributes in a reply.
-pub fn changed_attributes(reply: Reply) -> Result<Attributes, Errno> {
-    match reply {
-        Reply::Attributes(attributes) => Ok(attributes),
-        other => Err(unexpected(&other)),
-    }
-}
-
-/// The error for an answer or reply of the wrong type: a defect of keelfs, not of the caller.
-pub fn unexpected(got: &impl std::fmt::Debug) -> Errno {
-    tracing::error!(?got, "the cluster returned a response of the wrong type");
-    Errno::EIO
+/// What an answer or a reply contains.
+pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Errno> {
+    ask::typed(result).map_err(|failure| of_failure(&failure, Kind::Query))
 }

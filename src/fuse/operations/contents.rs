@@ -4,7 +4,7 @@
 //! whose offset is determined when it is applied: the offset that the kernel sends is only the size that this mount last saw.
 //! Pages of a shared mapping are never appended, whatever handle the kernel writes them back with.
 
-use super::call::{Call, changed_attributes, unexpected};
+use super::call::{Call, typed};
 use crate::fs::{
     AllocateMode, Answer, AttributeChanges, Attributes, Command, Ino, Query, Refusal, Reply, Space, TimeChange,
 };
@@ -13,6 +13,7 @@ use crate::fuse::abi::translate;
 use crate::fuse::kernel_cache::inodes::Purpose;
 use crate::fuse::respond::{READS_PAGES, Reported};
 use crate::fuse::state::overlay::{Overlay, PageRead, Ticket};
+use crate::volume::ask::{self, Ask, Copied, Within};
 use crate::volume::{Capacity, Failure};
 use bytes::Bytes;
 use fuser::Errno;
@@ -134,7 +135,7 @@ impl Call {
                 return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
             }
         };
-        let written = changed_attributes(self.change(ino, Some(handle), command, data.clone()).await?)?;
+        let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
         let offset = if target == Target::End { written.size.saturating_sub(length.into()) } else { at.offset };
         ticket.completed(offset, written.version, written.size, data);
         self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
@@ -168,10 +169,7 @@ impl Call {
             written => return written.map(drop),
         }
         // With nodes of earlier releases it takes two steps, between which a truncation can still come.
-        let size = match self.volume().query(Query::Attributes { ino }, deadline).await? {
-            Answer::Attributes(file) => file.size,
-            _ => u64::MAX,
-        };
+        let Attributes { size, .. } = ask::typed(self.volume().query(Query::Attributes { ino }, deadline).await?)?;
         let within = pages.slice(..size.saturating_sub(offset).min(pages.len() as u64) as usize);
         submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await.map(drop)
     }
@@ -201,7 +199,7 @@ impl Call {
             self.write_back_pages(ino).await;
         }
         let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
-        let attributes = changed_attributes(changed)?;
+        let attributes: Attributes = typed(changed)?;
         if let Some(size) = size {
             self.mounted.overlay.cleared(ino, size..u64::MAX, attributes.version);
         }
@@ -225,7 +223,7 @@ impl Call {
         let mode = translate::allocate_mode(mode)?;
         self.check_free_space(ino, mode, length).await?;
         let command = Command::Allocate { ino, mode, offset, length };
-        let allocated = changed_attributes(self.change(ino, Some(handle), command, Bytes::new()).await?)?;
+        let allocated: Attributes = typed(self.change(ino, Some(handle), command, Bytes::new()).await?)?;
         if matches!(mode, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. }) {
             self.mounted.overlay.cleared(ino, offset..offset.saturating_add(length), allocated.version);
         }
@@ -255,11 +253,8 @@ impl Call {
             _ => return Err(Errno::EINVAL),
         };
         let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
-        match self.query(Query::Seek { ino, offset, hole }).await? {
-            Answer::Offset(Some(found)) => i64::try_from(found).map_err(|_| Errno::EOVERFLOW),
-            Answer::Offset(None) => Err(Errno::ENXIO),
-            other => Err(unexpected(&other)),
-        }
+        let found = self.ask(ask::seek(ino, offset, hole)).await?.ok_or(Errno::ENXIO)?;
+        i64::try_from(found).map_err(|_| Errno::EOVERFLOW)
     }
 
     /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.
@@ -271,39 +266,33 @@ impl Call {
             to_offset: to.offset,
             length: length.min(COPY_BYTES_MAX),
         };
-        match self.change(to.ino, Some(to_handle), command, Bytes::new()).await? {
-            Reply::Copied(bytes) => {
-                let end = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
-                self.after_change(to.ino, None, end).await;
-                u32::try_from(bytes).map_err(|_| unexpected(&bytes))
-            }
-            other => Err(unexpected(&other)),
-        }
+        let Copied(bytes) = typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?;
+        let end = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
+        self.after_change(to.ino, None, end).await;
+        u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
 
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
     pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
         let query_error = |failure| of_failure(&failure, Kind::Query);
-        let space = match self.usage(Query::Space { ino }).await {
+        let space = match self.usage(ask::space(ino)).await {
             // Nodes of earlier releases have no quotas.
-            Err(Failure::Refused(Refusal::Unsupported)) => self.usage(Query::Usage).await,
+            Err(Failure::Refused(Refusal::Unsupported)) => {
+                self.usage(ask::usage()).await.map(|usage| Space { usage, bytes: None, files: None })
+            }
             answered => answered,
         };
-        let space = match space.map_err(query_error)? {
-            Answer::Space(space) => space,
-            Answer::Usage(usage) => Space { usage, bytes: None, files: None },
-            other => return Err(unexpected(&other)),
-        };
+        let space = space.map_err(query_error)?;
         Ok((self.volume().capacity(self.deadline).await.map_err(query_error)?, space))
     }
 
     /// Without a majority, the answer is that of the nearest state, so that `df` still works on a cluster that has failed.
-    async fn usage(&self, query: Query) -> Result<Answer, Failure> {
+    async fn usage<T: Within<Answer>>(&self, Ask { query, .. }: Ask<T>) -> Result<T, Failure> {
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
-        match self.volume().query(query.clone(), soon).await {
-            Err(Failure::NoMajority) => self.volume().peek(query, self.deadline).await,
-            answered => answered,
-        }
+        ask::typed(match self.volume().query(query.clone(), soon).await {
+            Err(Failure::NoMajority) => self.volume().peek(query, self.deadline).await?,
+            answered => answered?,
+        })
     }
 }
 

@@ -5,10 +5,11 @@
 //! are added or removed while it runs. It ends at the last entry that existed when it began: a renamed entry moves to the end, so
 //! a program that renames each listed entry would otherwise never finish.
 
-use super::call::{Call, attributes_of, unexpected};
-use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Query};
+use super::call::{Call, typed};
+use crate::fs::{Attributes, DirectoryEntry, Ino};
 use crate::fuse::abi::translate::file_type;
 use crate::fuse::state::handles::Cursor;
+use crate::volume::ask::{self, Ask, Page};
 use fuser::{Errno, INodeNo, ReplyDirectory};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -69,7 +70,7 @@ impl Call {
     }
 
     fn cached_page(&self, ino: Ino, after: u64) -> Option<Vec<DirectoryEntry>> {
-        self.cached(&page_query(ino, after))?.and_then(page_of).ok().map(|(entries, _)| entries)
+        self.cached(&page_query(ino, after).query)?.and_then(typed).ok().map(|Page { entries, .. }| entries)
     }
 
     /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::fuse::state::prefetch).
@@ -91,26 +92,19 @@ impl Call {
         // The parent of a removed directory may be deleted, and the parent of the mount's root is outside the mount.
         let parent = match ino == self.mounted.root.ino() {
             true => None,
-            false => self.query(Query::Parent { ino }).await.and_then(attributes_of).ok(),
+            false => self.ask(ask::parent(ino)).await.ok(),
         };
         Ok(listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(&own)))
     }
 
     /// A page of entries, and a cookie that is greater than all current ones.
     async fn page(&self, ino: Ino, after: u64) -> Result<(Vec<DirectoryEntry>, u64), Errno> {
-        page_of(self.query(page_query(ino, after)).await?)
+        self.ask(page_query(ino, after)).await.map(|Page { entries, end }| (entries, end))
     }
 }
 
-fn page_query(ino: Ino, after: u64) -> Query {
-    Query::ReadDirectory { ino, after, limit: PAGE_ENTRIES }
-}
-
-fn page_of(answer: Answer) -> Result<(Vec<DirectoryEntry>, u64), Errno> {
-    match answer {
-        Answer::Directory { entries, end } => Ok((entries, end)),
-        other => Err(unexpected(&other)),
-    }
+fn page_query(ino: Ino, after: u64) -> Ask<Page> {
+    ask::read_directory(ino, after, PAGE_ENTRIES)
 }
 
 /// The cookie after which the next page begins, unless this page is the last one.

@@ -18,16 +18,17 @@
 //! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again, so that a
 //! program cannot continue as if it still held the lock.
 
-use super::call::{Call, Mounted, unexpected};
+use super::call::{Call, Mounted};
 use crate::fs::{
-    Answer, Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStanding, LogIndex, Query,
-    Refusal, Reply, SessionId,
+    Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStanding, LogIndex, Refusal, Reply,
+    SessionId,
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::waiting;
 use crate::fuse::state::claims::{self, CLAIM_MODE, CLAIMANT, CLAIMED};
 use crate::fuse::state::lock_table::{Begin, Requester};
 use crate::volume::Failure;
+use crate::volume::ask;
 use bytes::Bytes;
 use fuser::Errno;
 use std::sync::Arc;
@@ -81,11 +82,7 @@ impl Call {
         released.map_err(|_| Errno::ETIMEDOUT)?;
         let session = self.volume().session(self.deadline).await;
         let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
-        let test =
-            async |owner, range, mode| match self.query(Query::TestLock { ino, session, owner, range, mode }).await? {
-                Answer::Lock(holder) => Ok(holder),
-                other => Err(unexpected(&other)),
-            };
+        let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
         let holder = match self.mounted.locks.needs_claim(ino) {
             false => test(owner, range, mode).await?,
             true => {
@@ -206,17 +203,13 @@ impl Call {
     /// query is needed. But only a linearizable query can confirm the grant, because a stale state may show an older lock.
     async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStanding> {
         let LockRequest { ino, owner, range, .. } = request;
-        let query = Query::LockStanding { ino, session, owner, range };
+        let query = ask::lock_status(ino, session, owner, range).query;
         let deadline = Instant::now() + SIGNAL_INTERVAL;
-        if let Ok(Answer::LockStanding(LockStanding::Waiting)) = self.volume().peek(query.clone(), deadline).await {
+        if let Ok(LockStanding::Waiting) = self.volume().peek(query.clone(), deadline).await.and_then(ask::typed) {
             return Some(LockStanding::Waiting);
         }
-        match self.volume().query(query, deadline).await {
-            Ok(Answer::LockStanding(standing)) => Some(standing),
-            Ok(other) => {
-                unexpected(&other);
-                None
-            }
+        match self.volume().query(query, deadline).await.and_then(ask::typed) {
+            Ok(standing) => Some(standing),
             // The inode was deleted, and its locks with it.
             Err(Failure::Refused(_)) => Some(LockStanding::Gone),
             Err(_) => None,

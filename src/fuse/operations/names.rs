@@ -5,7 +5,7 @@
 //! as `Raced`; only then the name is looked up linearizably and the command sent again. A name that the nearest state does not
 //! have is looked up linearizably at once, because another mount may just have created it.
 
-use super::call::{Call, attributes_of, changed_attributes};
+use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
 use crate::fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Place, Query, Refusal, RenameMode,
@@ -14,6 +14,7 @@ use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::translate::{self, CreateMode, RenameOptions};
 use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
 use crate::fuse::state::handles::{LookupGuard, OpenGuard};
+use crate::volume::ask;
 use crate::volume::{Failure, Freshness};
 use fuser::Errno;
 use std::ffi::OsStr;
@@ -53,13 +54,13 @@ impl Call {
     pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
         let (query, found) = match name.as_encoded_bytes() {
             b"." => (None, self.by_number(parent).await?),
-            b".." => (None, attributes_of(self.query(Query::Parent { ino: parent }).await?)?),
+            b".." => (None, self.ask(ask::parent(parent)).await?),
             bytes => {
                 let name = translate::name(name)?;
                 self.check_lookup(parent).await?;
                 self.mounted.handles.note_name(parent, bytes);
                 let query = Query::Lookup { parent, name };
-                let found = attributes_of(self.lookup_and_prefetch(parent, &query).await?)?;
+                let found: Attributes = typed(self.lookup_and_prefetch(parent, &query).await?)?;
                 (Some(query), found)
             }
         };
@@ -101,7 +102,7 @@ impl Call {
 
     pub async fn make(&self, parent: Ino, name: &OsStr, node: NewNode, mode: CreateMode) -> Result<Entry, Errno> {
         let (name, CreateMode { mode, umask }) = (translate::name(name)?, mode);
-        self.entry(changed_attributes(self.submit(Command::Make { parent, name, node, mode, umask }).await?)?).await
+        self.entry(typed(self.submit(Command::Make { parent, name, node, mode, umask }).await?)?).await
     }
 
     pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
@@ -111,7 +112,7 @@ impl Call {
             true => Command::LinkNameless { ino, parent, name },
             false => Command::Link { ino, parent, name },
         };
-        let linked = changed_attributes(self.submit(command).await?)?;
+        let linked: Attributes = typed(self.submit(command).await?)?;
         self.mounted.handles.set_named(ino);
         self.entry(linked).await
     }
@@ -120,7 +121,7 @@ impl Call {
     pub async fn create_nameless(&self, parent: Ino, mode: CreateMode) -> Result<Created, Errno> {
         let CreateMode { mode, umask } = mode;
         while !self.is_past_deadline() {
-            let made = changed_attributes(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
+            let made: Attributes = typed(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
             // This fails if the cluster has already asked whether this mount uses the inode, and the answer was no.
             if let Some(open) = self.mounted.handles.open_nameless(made.ino) {
                 return Ok(Created { entry: self.entry(made).await?, open });
@@ -185,7 +186,7 @@ impl Call {
             }
             outcome => {
                 let reply = outcome.map_err(|failure| of_failure(&failure, Kind::Change))?;
-                let made = changed_attributes(reply)?;
+                let made: Attributes = typed(reply)?;
                 self.mounted.locks.indexes.record(made.ino, place.name.as_bytes());
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
@@ -199,7 +200,7 @@ impl Call {
     /// makes the kernel look up the name again and check the permissions itself.
     async fn open_existing(&self, place: &Place, flags: i32) -> Result<Created, Errno> {
         let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
-        let found = self.query(query).await.and_then(attributes_of).map_err(|_| Errno::ESTALE)?;
+        let found: Attributes = self.query(query).await.and_then(typed).map_err(|_| Errno::ESTALE)?;
         // Files of other owners may have an access list, and the sysctl fs.protected_regular may apply to them.
         let is_own = found.kind == FileKind::File && found.uid == self.credentials.uid;
         if !is_own || !mode_permits_open(&found, self.credentials, flags) {
@@ -251,14 +252,13 @@ impl Call {
         {
             return Ok(found);
         }
-        let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
-        attributes_of(self.query_for_change(query).await?)
+        self.ask_for_change(ask::lookup(place.parent, place.name.clone())).await
     }
 
     async fn find_nearest(&self, place: &Place) -> Option<Attributes> {
         let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
         let answer = self.volume().peek(query, self.deadline).await.ok()?;
-        attributes_of(answer).ok()
+        typed(answer).ok()
     }
 
     /// What a rename expects at its target. `None`: nothing is checked here, because the state machine refuses `NoReplace`

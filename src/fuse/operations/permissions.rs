@@ -3,10 +3,11 @@
 //! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last accepted,
 //! and another mount may have changed them since.
 
-use super::call::{Call, attributes_of};
+use super::call::{Call, typed};
 use crate::fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
 use crate::fuse::abi::caller::{self, EXECUTE, READ, WRITE};
 use crate::fuse::abi::errno::{Kind, of_failure};
+use crate::volume::ask;
 use fuser::Errno;
 use std::ffi::OsStr;
 
@@ -121,12 +122,12 @@ impl Call {
             return Ok(());
         }
         let nearest = self.volume().peek(Query::Attributes { ino: directory }, self.deadline).await;
-        let nearest = nearest.map_err(|failure| of_failure(&failure, Kind::Change)).and_then(attributes_of)?;
+        let nearest = nearest.map_err(|failure| of_failure(&failure, Kind::Change)).and_then(typed)?;
         if !is_restricted(&nearest, file, uid) || caller::may_override_sticky(self.tid, self.credentials, file) {
             return Ok(());
         }
-        let directory = attributes_of(self.query_for_change(Query::Attributes { ino: directory }).await?)?;
-        let file = attributes_of(self.query_for_change(Query::Attributes { ino: file.ino }).await?)?;
+        let directory = self.ask_for_change(ask::attributes(directory)).await?;
+        let file = self.ask_for_change(ask::attributes(file.ino)).await?;
         if is_restricted(&directory, &file, uid) { Err(Errno::ESTALE) } else { Ok(()) }
     }
 }

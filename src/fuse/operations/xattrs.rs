@@ -10,12 +10,13 @@
 //! `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether they are
 //! valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
 
-use super::call::{Call, bytes_of};
+use super::call::Call;
 use crate::fs::syntax;
-use crate::fs::{AclKind, Command, Ino, Query, Refusal};
+use crate::fs::{AclKind, Command, Ino, Refusal};
 use crate::fuse::abi::caller;
 use crate::fuse::abi::errno::of_refusal;
 use crate::fuse::abi::translate;
+use crate::volume::ask;
 use bytes::Bytes;
 use fuser::Errno;
 use std::ffi::OsStr;
@@ -94,20 +95,20 @@ impl Call {
     }
 
     pub async fn xattr(&self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
-        bytes_of(self.query(Query::Xattr { ino, name: full_name(name) }).await?)
+        self.ask(ask::xattr(ino, full_name(name))).await
     }
 
     /// All names, each followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read it,
     /// because programs that copy files fail if they cannot read a listed attribute.
     pub async fn xattr_names(&self, ino: Ino) -> Result<Bytes, Errno> {
-        let names = bytes_of(self.query(Query::ListXattrs { ino }).await?)?;
+        let names = self.ask(ask::list_xattrs(ino)).await?;
         let public = without_trusted(&names);
         // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each file.
         Ok(if public == names || caller::is_administrator(self.tid, self.credentials) { names } else { public })
     }
 
     pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {
-        bytes_of(self.query(Query::ReadLink { ino }).await?)
+        self.ask(ask::read_link(ino)).await
     }
 }
 

@@ -1,28 +1,24 @@
 //! Who uses the tree: mounts and other clients, their locks, and quotas. A path is shown only if every user could list it.
 
-use super::files::{Denied, TIMEOUT, is_listed_for_all, printable};
+use super::files::{Denied, is_listed_for_all};
 use super::json::{encoded, json};
-use crate::fs::{Answer, Ino, LockEntry, LockMode, LockStanding, Query, SessionId};
-use crate::volume::{Failure, Volume};
+use crate::client::Client;
+use crate::fs::{Ino, LockEntry, LockMode, LockStanding, SessionId};
+use crate::text::printable;
+use crate::volume::ask::{self, LockedFiles};
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
-use std::time::Instant;
 
 /// The most rows of each table. The commands `sessions`, `locks` and `quota` list all.
 const ROWS_MAX: usize = 100;
 
-pub async fn clients(State(volume): State<Volume>) -> Result<Response, Denied> {
-    let (ask, limit) = (async |query| volume.query(query, Instant::now() + TIMEOUT).await, ROWS_MAX as u32 + 1);
-    let answers = (
-        ask(Query::Sessions { after: SessionId(0), limit }).await?,
-        ask(Query::Locks { under: Ino::ROOT, after: Ino(0), limit }).await?,
-        ask(Query::Quotas { below: Ino::ROOT, after: Ino(0), limit }).await?,
-    );
-    let (Answer::Sessions(sessions), Answer::Locks { files, next }, Answer::Quotas(quotas)) = answers else {
-        return Err(Failure::Stopped("unexpected kind of answer".into()).into());
-    };
-    let shown = async |path: &[u8]| is_listed_for_all(&volume, path).await.then(|| printable(path));
+pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
+    let limit = ROWS_MAX as u32 + 1;
+    let sessions = tree.ask(ask::sessions(SessionId(0), limit)).await?;
+    let LockedFiles { files, next } = tree.ask(ask::locks(Ino::ROOT, Ino(0), limit)).await?;
+    let quotas = tree.ask(ask::quotas(Ino::ROOT, Ino(0), limit)).await?;
+    let shown = async |path: &[u8]| is_listed_for_all(&tree, path).await.then(|| printable(path));
     let client = |id: SessionId| {
         let session = sessions.iter().find(|session| session.session == id);
         session.map_or_else(|| format!("session {}", id.0), |session| printable(session.label.as_bytes()))

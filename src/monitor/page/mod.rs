@@ -35,14 +35,18 @@ use uuid::Uuid;
 /// Browsers that ask within this time get the same overview, so that many of them cost the nodes as much as one.
 const OVERVIEW_TIME: Duration = Duration::from_millis(900);
 
+/// How long one question about the tree may take.
+const TREE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
 /// `client` asks all nodes for their state; `volume` reads the tree.
 pub fn routes(client: Client, volume: Volume) -> Router {
+    let tree = crate::client::Client::new(volume, TREE_TIMEOUT);
     let overview = Arc::new(Mutex::new(Latest { watch: Watch::new(client), text: None }));
     Router::new()
         .route("/", get(document))
         .route("/overview", get(self::overview).with_state(overview))
-        .route("/clients", get(clients::clients).with_state(volume.clone()))
-        .merge(files::routes(volume))
+        .route("/clients", get(clients::clients).with_state(tree.clone()))
+        .merge(files::routes(tree))
         .layer(map_response(protect))
 }
 

@@ -7,7 +7,7 @@ use super::{Answered, Client, Target};
 use crate::fs::{Answer, Ino, LogIndex, Query, Refusal};
 use crate::volume::protocol::{EndView, FileRange, QueryView, ReadView};
 use crate::volume::results::Failure;
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use std::time::{Duration, Instant};
 
 /// How long the end of a view may take. Without it, the node ends the view later.
@@ -31,14 +31,24 @@ impl View {
         Ok(self.client.ask_of(Some(&self.node), request, deadline).await?.response?)
     }
 
-    /// Exactly `length` bytes of a file from `offset`: at most 1 MiB, and not beyond its end.
+    /// Up to `length` bytes of a file from `offset`. The result is shorter only at the end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
-        let read = |wait_ms| ReadView { at: self.at, range: FileRange { ino, offset, length }, wait_ms };
-        let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), read, deadline).await?;
-        response?;
-        match body.len() == length as usize {
-            true => Ok(body),
-            false => Err(Failure::Damaged(format!("got {} bytes instead of {length}", body.len()))),
+        let mut bytes = BytesMut::new();
+        loop {
+            let range = FileRange { ino, offset: offset + bytes.len() as u64, length: length - bytes.len() as u32 };
+            let read = |wait_ms| ReadView { at: self.at, range, wait_ms };
+            let Answered { response, body, .. } = self.client.ask_of(Some(&self.node), read, deadline).await?;
+            let missing = range.bytes_in(response?);
+            if body.len() > missing || (body.is_empty() && missing > 0) {
+                return Err(Failure::Damaged(format!("got {} bytes instead of {missing}", body.len())));
+            }
+            if bytes.is_empty() && body.len() == missing {
+                return Ok(body);
+            }
+            bytes.extend_from_slice(&body);
+            if body.len() == missing {
+                return Ok(bytes.freeze());
+            }
         }
     }
 

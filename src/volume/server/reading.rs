@@ -9,6 +9,7 @@ use super::leader::LeaderPath;
 use crate::bugs::{Bug, planted};
 use crate::fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
 use crate::raft::{Local, Replica, StorageError, TryError, compute};
+use crate::volume::ask::Within;
 use crate::volume::links::{Lane, To};
 use crate::volume::protocol::{
     BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX,
@@ -175,7 +176,8 @@ impl Reader {
 
     /// Read from this state, or from a newer one if the data is replaced meanwhile.
     async fn read_from(&self, mut state: Arc<State>, query: &Query, deadline: Instant) -> Tried<(Head, Bytes)> {
-        for _ in 0..READ_TRIES {
+        let mut tries = 0;
+        loop {
             let content = match content(&state, query) {
                 Ok(content) => content,
                 Err(refusal) => return Ok(Err(refusal)),
@@ -189,8 +191,12 @@ impl Reader {
             if self::content(&state, query).as_ref() == Ok(&content) {
                 return Err(error);
             }
+            tries += 1;
+            if tries == READ_TRIES {
+                let newest = self::content(&state, query);
+                return Ok(newest.and_then(|newest| Err(Refusal::VersionMismatch { current: newest.version })));
+            }
         }
-        Err(TryError::Unreadable { why: "the file changes faster than it can be read".into() })
     }
 
     async fn bytes(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
@@ -279,8 +285,5 @@ fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
 }
 
 fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
-    match state.answer(query)? {
-        Answer::Content(content) => Ok(content),
-        _ => Err(Refusal::WrongKind),
-    }
+    Within::take(state.answer(query)?).ok_or(Refusal::WrongKind)
 }

@@ -1,8 +1,9 @@
 //! The session that a volume has now: opened when needed, and again after its end.
 
 use super::Session;
-use crate::fs::{Command, Reply, Request};
+use crate::fs::{Command, Request};
 use crate::limits::SESSION_LABEL_BYTES_MAX;
+use crate::volume::ask::typed;
 use crate::volume::client::Client;
 use crate::volume::protocol::Executed;
 use crate::volume::results::Failure;
@@ -62,9 +63,7 @@ impl CurrentSession {
     async fn open(&self, deadline: Instant) -> Result<Arc<Session>, Failure> {
         let request = Request::sessionless(Command::OpenSession { label: self.label.clone() });
         match self.client.submit(&request, &Bytes::new(), deadline).await {
-            Ok(Executed { outcome: Ok(Reply::Session(id)), .. }) => Ok(Session::new(id)),
-            Ok(Executed { outcome: Ok(other), .. }) => Err(Failure::Damaged(format!("unexpected reply: {other:?}"))),
-            Ok(Executed { outcome: Err(refusal), .. }) => Err(refusal.into()),
+            Ok(Executed { outcome, .. }) => typed(outcome?).map(Session::new),
             // The command that needs the session has not been sent.
             Err(Failure::Unknown) => Err(Failure::NoMajority),
             Err(failure) => Err(failure),

@@ -2,8 +2,9 @@
 
 use crate::backup::archive::{Reader, Start};
 use crate::cli::args::Since;
-use crate::cli::error::{CliResult, ExitError, plain};
+use crate::cli::error::{CliResult, ExitError};
 use crate::net::lineage;
+use crate::text::plain;
 use std::fs::File;
 use std::path::Path;
 

@@ -10,13 +10,14 @@ mod destination;
 mod increment;
 
 use crate::backup::archive::{Compression, FORMAT, Start, Writer};
-use crate::backup::save::Walk;
+use crate::backup::save;
 use crate::cli::args::BackupArgs;
-use crate::cli::error::{CliResult, Exit, ExitError, plain};
-use crate::cli::output::{self, Output};
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::output::{self, Output, Progress};
 use crate::cli::remote::Remote;
-use crate::client::calls::Tree;
+use crate::client::Client;
 use crate::fs::{LogIndex, Refusal};
+use crate::text::plain;
 use crate::volume::{Failure, View};
 use destination::Destination;
 use serde_json::json;
@@ -45,7 +46,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
     let destination = Destination::open(args.to.as_deref())?;
     let remote = Remote::new(&args.remote)?;
     let cluster = remote.cluster().await?;
-    let tree = Arc::new(Tree::connect(&remote).await?);
+    let tree = remote.tree().await?;
     let view = Arc::new(keep_view(&tree, &args).await?);
     let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
     let saved = async {
@@ -55,7 +56,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
         if let (Some(file), Some(since)) = (destination.file(), &args.since) {
             increment::check_replaced(file, since, &start)?;
         }
-        save(&args, &view, start, (destination.writer(), compression), remote.timeout).await
+        write(&args, (&tree, &view), start, (destination.writer(), compression)).await
     };
     let saved = saved.await;
     renewing.abort();
@@ -65,7 +66,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
     report(&args, &saved, is_on_stdout, output)
 }
 
-async fn keep_view(tree: &Tree, args: &BackupArgs) -> CliResult<View> {
+async fn keep_view(tree: &Client, args: &BackupArgs) -> CliResult<View> {
     let path = &args.path;
     match tree.volume.view(tree.deadline()).await {
         Ok(Some(view)) => Ok(view),
@@ -89,17 +90,16 @@ async fn renew(view: Arc<View>, timeout: Duration) {
     }
 }
 
-async fn save(
+async fn write(
     args: &BackupArgs,
-    view: &View,
+    view: (&Client, &Arc<View>),
     start: Start,
     (out, compression): (impl Write, Compression),
-    timeout: Duration,
 ) -> CliResult<Saved> {
     let unwritten = |error: std::io::Error| ExitError::failed(format!("cannot write the archive: {}", plain(&error)));
-    let failed = |error: crate::backup::save::Error| match error {
-        crate::backup::save::Error::Archive(error) => unwritten(error),
-        crate::backup::save::Error::Call(path, Failure::Refused(Refusal::SessionEnded)) => ExitError::new(
+    let failed = |error: save::Error| match error {
+        save::Error::Archive(error) => unwritten(error),
+        save::Error::Call(path, Failure::Refused(Refusal::SessionEnded)) => ExitError::new(
             Exit::NoMajority,
             format!(
                 "cannot read {path}: the node no longer keeps entry {}, because it was restarted, its disk is full, or the \
@@ -107,23 +107,22 @@ async fn save(
                 start.entry
             ),
         ),
-        crate::backup::save::Error::Call(path, Failure::NoMajority) => ExitError::new(
+        save::Error::Call(path, Failure::NoMajority) => ExitError::new(
             Exit::NoMajority,
             format!(
                 "cannot read {path}: the node that keeps entry {} does not respond; the archive is incomplete: start again",
                 start.entry
             ),
         ),
-        crate::backup::save::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
-        crate::backup::save::Error::NotDirectory => {
-            ExitError::failed(format!("cannot back up {}: it is not a directory", args.path))
-        }
+        save::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
+        save::Error::NotDirectory => ExitError::failed(format!("cannot back up {}: it is not a directory", args.path)),
     };
     let out = BufWriter::with_capacity(BUFFER_BYTES, compression.encoder(out).map_err(unwritten)?);
-    let mut walk = Walk::new(view, Writer::new(out, &start).map_err(unwritten)?, start.since.map(LogIndex), timeout);
-    walk.run(&args.path).await.map_err(failed)?;
-    let (sockets, members, bytes) = (walk.sockets, walk.writer.members, walk.writer.bytes);
-    let finished = walk.writer.finish().and_then(|out| out.into_inner()?.finish()?.flush());
+    let (mut writer, mut progress) = (Writer::new(out, &start).map_err(unwritten)?, Progress::new());
+    let show = &mut |members, bytes| progress.count("saving", members, bytes);
+    let sockets = save::save(view, (&args.path, start.since.map(LogIndex)), &mut writer, show).await.map_err(failed)?;
+    let (members, bytes) = (writer.members, writer.bytes);
+    let finished = writer.finish().and_then(|out| out.into_inner()?.finish()?.flush());
     finished.map_err(unwritten)?;
     Ok(Saved { start, members, bytes, sockets })
 }
@@ -133,7 +132,8 @@ fn report(args: &BackupArgs, saved: &Saved, is_on_stdout: bool, output: Output) 
     if sockets > 0 {
         output::warn(&format!("{sockets} sockets were left out, because tar archives cannot contain them"));
     }
-    let value = args.path.with(json!({ "entry": entry, "since": since, "members": members, "bytes": bytes }));
+    let value =
+        output::with_path(&args.path, json!({ "entry": entry, "since": since, "members": members, "bytes": bytes }));
     if !is_on_stdout {
         return output.show(&value, || entry.to_string());
     }

@@ -1,9 +1,9 @@
 //! How this `cp` copies.
 
-use crate::client::calls::Tree;
+use crate::client::Client;
 
 pub struct Copier<'a> {
-    pub tree: &'a Tree,
+    pub tree: &'a Client,
     pub recursive: bool,
     pub preserve: bool,
     /// The permissions that new files do not get.

@@ -1,18 +1,12 @@
 //! What there is at a place, on either side: its attributes, the entries of directories, and how to make the same elsewhere.
 
 use super::copier::Copier;
-use super::unfinished::Unfinished;
 use crate::cli::args::copy_path::Place;
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::files::names;
-use crate::client::path::TreePath;
-use crate::client::write;
-use crate::fs::{
-    Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Query, Refusal, TimeChange, Timestamp,
-};
+use crate::client::{self, DirEntry};
+use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
 use crate::fuse::table::mounts;
-use crate::volume::Failure;
-use bytes::Bytes;
+use crate::volume::ask;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, major, minor, utimensat};
 use std::fmt::Display;
 use std::fs::{DirBuilder, Metadata, Permissions};
@@ -20,6 +14,7 @@ use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
+use tempfile::NamedTempFile;
 
 /// The attributes of a file that a copy can have as well.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,13 +35,6 @@ pub struct Item {
 pub enum Links {
     Follow,
     Keep,
-}
-
-impl Item {
-    /// Of a file in the tree.
-    pub fn inode(&self) -> Ino {
-        Ino(self.ino)
-    }
 }
 
 impl From<&Attributes> for Item {
@@ -100,11 +88,10 @@ impl Copier<'_> {
                 Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
                 Err(why) => Err(why).context(|| format!("cannot read {place}")),
             },
-            Place::Tree(path) => match self.tree.resolve(path.as_bytes()).await {
-                Ok(found) => Ok(Some(Item::from(&found))),
-                Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
-                Err(failure) => Err(ExitError::call("read", place, &failure)),
-            },
+            Place::Tree(path) => {
+                let found = self.tree.find(path).await.map_err(|failure| ExitError::call("read", place, &failure))?;
+                Ok(found.as_ref().map(Item::from))
+            }
         }
     }
 
@@ -112,9 +99,8 @@ impl Copier<'_> {
         match directory {
             Place::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
             Place::Tree(path) => {
-                let found = names::list(self.tree, path).await;
-                let found = found.map_err(|failure| ExitError::call("read", directory, &failure))?;
-                Ok(found.iter().map(|(name, file)| (name.clone(), Item::from(file))).collect())
+                let item = |entry: &DirEntry| (entry.name().as_bytes().to_vec(), Item::from(&entry.metadata().0));
+                Ok(self.tree.read_dir(path).await?.iter().map(item).collect())
             }
         }
     }
@@ -127,21 +113,10 @@ impl Copier<'_> {
                 Err(why) if why.kind() == ErrorKind::AlreadyExists => true,
                 made => return made.context(|| format!("cannot create {place}")),
             },
-            Place::Tree(path) => match path.split() {
-                None => false,
-                Some(_) => {
-                    let (parent, name) = write::place(path, "create")?;
-                    let made = async {
-                        let parent = self.tree.resolve(parent).await?.ino;
-                        let make = Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0 };
-                        self.tree.submit(make, Bytes::new()).await
-                    };
-                    match made.await {
-                        Ok(_) => false,
-                        Err(Failure::Refused(Refusal::NameTaken)) => true,
-                        Err(failure) => return Err(ExitError::call("create", place, &failure)),
-                    }
-                }
+            Place::Tree(path) if path.is_root() => false,
+            Place::Tree(path) => match self.tree.make_directory(path, mode).await {
+                Err(error) if error.kind() == client::ErrorKind::AlreadyExists => true,
+                made => return Ok(made.map_err(|error| error.during("create", place))?),
             },
         };
         match is_taken && self.look(place, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
@@ -152,26 +127,12 @@ impl Copier<'_> {
 
     pub async fn copy_link(&self, from: &Place, to: &Place) -> CliResult {
         let target = match from {
-            Place::Local(path) => {
-                let target = std::fs::read_link(path).context(|| format!("cannot read {from}"))?;
-                Bytes::copy_from_slice(target.as_os_str().as_bytes())
-            }
-            Place::Tree(path) => self.link_target(path).await.map_err(|why| ExitError::call("read", from, &why))?,
+            Place::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
+            Place::Tree(path) => self.tree.read_link(path).await?,
         };
         match to {
             Place::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),
-            Place::Tree(path) => {
-                let linked = write::put_link(self.tree, path, target).await;
-                linked.map_err(|error| error.into_exit_error("create", path))
-            }
-        }
-    }
-
-    async fn link_target(&self, path: &TreePath) -> Result<Bytes, Failure> {
-        let ino = self.tree.resolve(path.as_bytes()).await?.ino;
-        match self.tree.volume.query(Query::ReadLink { ino }, self.tree.deadline()).await? {
-            Answer::Bytes(target) => Ok(target),
-            other => Err(crate::client::calls::unexpected(&other)),
+            Place::Tree(path) => Ok(self.tree.symlink(target, path).await?),
         }
     }
 
@@ -180,7 +141,7 @@ impl Copier<'_> {
         match place {
             Place::Local(path) => set_local(path, like).context(|| format!("cannot set the attributes of {place}")),
             Place::Tree(path) => {
-                let found = self.tree.resolve(path.as_bytes()).await;
+                let found = self.tree.resolve(path).await;
                 let ino = found.map_err(|failure| ExitError::call("set the attributes of", place, &failure))?.ino;
                 self.set_in_tree(place, ino, like).await
             }
@@ -197,8 +158,8 @@ impl Copier<'_> {
             atime: Some(TimeChange::To(like.atime)),
             mtime: Some(TimeChange::To(like.mtime)),
         };
-        let set = self.tree.submit(Command::SetAttributes { ino, changes }, Bytes::new()).await;
-        set.map(drop).map_err(|failure| ExitError::call("set the attributes of", place, &failure))
+        let set = self.tree.run(Command::SetAttributes { ino, changes }).await;
+        set.map_err(|failure| ExitError::call("set the attributes of", place, &failure))
     }
 
     /// The inode of the target in the tree, if the source is in the same tree. A mount on this machine may show that tree.
@@ -217,7 +178,7 @@ impl Copier<'_> {
         if !mounts().iter().any(|mount| mount.is_ours() && mount.device == device) {
             return false;
         }
-        let same = self.tree.attributes(Ino(found.ino())).await;
+        let same = self.tree.ask(ask::attributes(Ino(found.ino()))).await;
         same.is_ok_and(|same| (same.ctime.seconds, i64::from(same.ctime.nanos)) == (found.ctime(), found.ctime_nsec()))
     }
 }
@@ -238,16 +199,22 @@ fn local_entries(path: &Path) -> std::io::Result<Vec<(Vec<u8>, Item)>> {
 }
 
 /// Replaces a file, but no directory.
-fn local_link(target: &[u8], path: &Path) -> std::io::Result<()> {
-    let target = std::ffi::OsStr::from_bytes(target);
+fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
     match symlink(target, path) {
         Err(why) if why.kind() == ErrorKind::AlreadyExists => {
-            let new = Unfinished::beside(path);
-            symlink(target, new.path())?;
-            new.rename(path)
+            Ok(hidden_beside(path, |new| symlink(target, new))?.persist(path)?)
         }
         made => made,
     }
+}
+
+/// Create something under a hidden name in the directory of `target`. Unless it gets a name, it is deleted when it is dropped, also if
+/// the copy is interrupted.
+pub fn hidden_beside<T>(
+    target: &Path,
+    create: impl FnMut(&Path) -> std::io::Result<T>,
+) -> std::io::Result<NamedTempFile<T>> {
+    tempfile::Builder::new().prefix(".keelfs-cp-").rand_bytes(32).make_in(target.with_file_name("."), create)
 }
 
 /// Set the owner, if this is root, the mode and the times.

@@ -9,18 +9,17 @@
 mod copier;
 mod download;
 mod item;
-mod unfinished;
 
+use super::input::Input;
 use crate::cli::args::CpArgs;
 use crate::cli::args::copy_path::{CopyPath, Place};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, Progress, warn};
 use crate::cli::remote::Remote;
-use crate::client::calls::Tree;
-use crate::client::write::{self, Content, Target};
-use crate::fs::{Expected, ExpiryChange, FileKind};
+use crate::client::WriteOptions;
+use crate::fs::FileKind;
 use crate::node::signals::Signals;
-use crate::volume::Freshness;
+use crate::text::size;
 use copier::Copier;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -31,8 +30,6 @@ use std::collections::HashMap;
 
 /// How many files and directories are copied at the same time.
 const AT_ONCE: usize = 16;
-/// Within the tree, larger files share their data. Smaller ones are copied, in bytes: that takes one command, and sharing five.
-const COPIED_BYTES_MAX: u32 = 64 << 10;
 /// After so many errors, the rest is not tried.
 const ERRORS_MAX: usize = 100;
 
@@ -70,7 +67,7 @@ pub async fn cp(args: CpArgs, output: Output) -> CliResult {
             source.place, target.place
         )));
     }
-    let tree = Tree::connect(&Remote::new(&args.remote)?).await?;
+    let tree = Remote::new(&args.remote)?.tree().await?;
     let copier = Copier { tree: &tree, recursive: args.recursive, preserve: args.preserve, umask: umask() };
     let mut signals = Signals::listen()?;
     let mut copied = Copied::default();
@@ -211,7 +208,7 @@ impl Copier<'_> {
                     copied.errors[ERRORS_MAX - 1]
                 )));
             }
-            progress.show(&format!("{} files, {} MiB", copied.files, copied.bytes >> 20));
+            progress.show(&format!("{} files, {}", copied.files, size(copied.bytes)));
         }
     }
 
@@ -240,7 +237,7 @@ impl Copier<'_> {
                 Ok(Done::File { bytes: 0 })
             }
             kind => {
-                let kind = crate::cli::files::kind(kind);
+                let kind = super::stat::kind(kind);
                 Err(ExitError::failed(format!("cannot copy {from}: is a {kind}, not a regular file")))
             }
         }
@@ -248,35 +245,20 @@ impl Copier<'_> {
 
     /// Returns the size.
     async fn copy_file(&self, from: &Place, to: &Place, item: &Item, is_named: bool) -> CliResult<u64> {
-        let to = match to {
-            Place::Local(to) => return self.download(from, to, item, is_named).await,
-            Place::Tree(to) => to,
+        let to = match (from, to) {
+            (Place::Tree(from), Place::Local(to)) => return self.download(from, to, item, is_named).await,
+            (_, Place::Tree(to)) => to,
+            (Place::Local(_), Place::Local(_)) => unreachable!("`cp` refuses two paths of this machine"),
         };
-        let target = Target::new(to, Expected::Anything, ExpiryChange::Clear)?.with_mode(self.new_mode(item.mode));
-        let put = match from {
-            Place::Local(path) => write::put_file(self.tree, &target, Content::open(path)?).await,
-            Place::Tree(_) => match self.small_content(from, item).await? {
-                Some(content) => write::put_file(self.tree, &target, content).await,
-                None => write::put_shared(self.tree, &target, item.inode()).await,
-            },
+        let options = WriteOptions::new().mode(self.new_mode(item.mode));
+        let file = match from {
+            Place::Local(path) => self.tree.write_from(to, Input::open(path)?, options).await?,
+            Place::Tree(from) => self.tree.copy(from, to, options).await?,
         };
-        let file = put.map_err(|error| error.into_exit_error("write", to))?;
         if self.preserve {
-            self.set_in_tree(to, file.ino, item).await?;
+            self.set_in_tree(to, file.0.ino, item).await?;
         }
-        Ok(file.size)
-    }
-
-    /// The content of a file in the tree, if it is so small that a copy costs less than sharing.
-    async fn small_content(&self, from: &Place, item: &Item) -> CliResult<Option<Content>> {
-        if item.size > COPIED_BYTES_MAX.into() {
-            return Ok(None);
-        }
-        let (ino, deadline) = (item.inode(), self.tree.deadline());
-        let read = self.tree.volume.read_as(ino, 0, COPIED_BYTES_MAX, Freshness::Linearizable, deadline).await;
-        let (head, bytes) = read.map_err(|failure| ExitError::call("read", from, &failure))?;
-        // It may have grown.
-        Ok((head.size == bytes.len() as u64).then(|| Content::of(bytes, from.to_string())))
+        Ok(file.size())
     }
 }
 

@@ -5,7 +5,7 @@ use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::for_stderr;
 use crate::cli::remote::Remote;
-use crate::client::path::TreePath;
+use crate::client::TreePath;
 use crate::fs::Name;
 use crate::net::lineage;
 

@@ -3,9 +3,9 @@
 use crate::backup::archive::{Item, Kind, Member, Reader, Start};
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
+use crate::cli::files::input::Input;
 use crate::cli::output::warn;
-use crate::client::calls::own_credentials;
-use crate::client::write::Content;
+use crate::client::{Error, own_credentials};
 use crate::fs::AclKind;
 use crate::fs::syntax::{Virtual, virtual_name};
 use std::io::{IsTerminal, stdin};
@@ -51,7 +51,7 @@ pub fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
         let mut source = open(path)?;
         source.reader.needs_all_files = args.replace;
         if let Some(why) = misplaced(sources.last(), source.start.as_ref()) {
-            return Err(unusable(&source.name, &why));
+            return Err(unusable(&source.name, &why).into());
         }
         sources.push(source);
     }
@@ -59,13 +59,13 @@ pub fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
 }
 
 fn open(path: &Path) -> CliResult<Source> {
-    let Content { source, name } = Content::open(path)?;
+    let Input { source, name } = Input::open(path)?;
     let reader = Reader::open(source).map_err(|why| unusable(&name, &why))?;
     Ok(Source { name, start: reader.start.clone(), reader })
 }
 
-fn unusable(name: &str, why: &str) -> ExitError {
-    ExitError::failed(format!("cannot restore {name}: {why}"))
+fn unusable(name: &str, why: &str) -> Error {
+    Error::other(format!("cannot restore {name}: {why}"))
 }
 
 /// Why this archive cannot follow the one before.
@@ -108,7 +108,7 @@ impl Source {
 
 impl Items {
     /// `None`: the archive has ended, and was intact.
-    pub async fn next(&mut self) -> CliResult<Option<Item>> {
+    pub async fn next(&mut self) -> Result<Option<Item>, Error> {
         let next = self.received.recv().await.unwrap_or_else(|| Err("its reader has failed".into()));
         let mut next = next.map_err(|why| unusable(&self.name, &why))?;
         match &mut next {

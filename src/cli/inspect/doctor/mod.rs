@@ -11,10 +11,10 @@ mod nodes;
 
 use crate::cli::args::{DoctorArgs, RemoteArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::node::keys;
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
+use crate::client;
 use finding::{Check, Finding};
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
@@ -28,7 +28,7 @@ const CHECK_TIME: Duration = Duration::from_secs(4);
 pub async fn doctor(args: DoctorArgs, output: Output) -> CliResult {
     let local = Local::of(&args.local)?;
     let data = Some(local.data.clone()).filter(|data| args.local.data.is_some() || data.exists());
-    let keys = keys::directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
+    let keys = client::keys_directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
     let (machine, connections) = tokio::join!(check_machine(data, keys), check_connections(args.remote, local));
     let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
     findings.sort_by_key(|finding| (finding.change.is_none(), finding.skipped, finding.check));

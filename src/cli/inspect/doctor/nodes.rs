@@ -2,7 +2,7 @@
 
 use super::finding::{Check, Finding};
 use crate::cli::remote::Remote;
-use crate::client::survey::Survey;
+use crate::client::Survey;
 use crate::monitor::health::{NodeReport, Problem, Severity, setup};
 use crate::net::NodeId;
 use crate::volume::NodeStatus;
@@ -85,7 +85,7 @@ pub fn reached(probes: &[Probe]) -> Vec<Finding> {
     let mut survey = Survey::default();
     responding(probes)
         .for_each(|(probe, status)| survey.clusters.entry(status.cluster).or_default().push(probe.address));
-    let mixed = survey.choose().map_or_else(|error| Some(error.message), |chosen| chosen?.1);
+    let mixed = survey.choose().map_or_else(|error| Some(error.to_string()), |chosen| chosen?.1);
     findings.extend(mixed.map(|mixed| check.bad(mixed, "correct the list of nodes, on all machines")));
     let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
     let members: BTreeSet<NodeId> = probes.iter().flat_map(|probe| probe.members.iter().copied()).collect();

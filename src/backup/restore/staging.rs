@@ -5,20 +5,12 @@
 //!   same directory for mounts and programs that use it, and the root can be restored too.
 
 use super::steps::{self, Steps};
-use super::upload::{ABOVE_QUOTA, Budget, Metadata, TOO_MANY_NAMES, Top};
-use crate::cli::error::{CliResult, ExitError};
-use crate::cli::output::warn;
-use crate::client::calls::{Tree, unexpected};
-use crate::client::path::TreePath;
-use crate::client::remove::remove_all;
-use crate::client::write::place;
+use super::upload::{ABOVE_QUOTA, Budget, Metadata, TOO_MANY_NAMES, Top, Upload};
+use crate::client::{Client, Error, TreePath, remove_entry};
 use crate::fs::*;
 use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
-use crate::volume::Failure;
+use crate::volume::{Failure, ask};
 use bytes::Bytes;
-use std::ffi::OsStr;
-use std::os::unix::ffi::OsStrExt;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Only root may read the tree before it is complete.
@@ -50,39 +42,42 @@ enum Way {
     },
 }
 
-pub struct Target {
+/// The hidden directory.
+pub struct Staging {
     plan: Plan,
     /// Delete the old entries.
     replace: bool,
     steps: Steps,
     hidden: DirectoryEntry,
     hidden_path: TreePath,
+    /// Tells the user what he should know, although the restore continues.
+    warn: fn(&str),
 }
 
 /// Why the tree has not become visible.
 pub struct Unpublished {
-    error: ExitError,
+    error: Error,
     /// It may have after all.
     is_unknown: bool,
 }
 
 impl Plan {
-    pub async fn new(tree: &Tree, path: &TreePath, is_backup: bool, is_limited: bool) -> CliResult<Plan> {
-        let failed = |failure: Failure| ExitError::call("restore", path, &failure);
-        let (parent, parent_path, old_names, way) = match tree.resolve(path.as_bytes()).await {
+    pub async fn new(client: &Client, path: &TreePath, is_backup: bool, is_limited: bool) -> Result<Plan, Error> {
+        let failed = |failure: Failure| Error::call("restore", path, &failure);
+        let (parent, parent_path, old_names, way) = match client.resolve(path).await {
             Ok(found) if found.kind != FileKind::Directory => {
-                return Err(ExitError::failed(format!("cannot restore {path}: it exists, and is not a directory")));
+                return Err(Error::other(format!("cannot restore {path}: it exists, and is not a directory")));
             }
             Ok(found) => {
                 let keeps_quota = !is_backup || (is_limited && found.ino == Ino::ROOT);
-                let way = Way::Exchange { old: metadata(tree, &found).await.map_err(failed)?, keeps_quota };
-                (found, path.clone(), names(tree, found.ino).await.map_err(failed)?, way)
+                let way = Way::Exchange { old: metadata(client, &found).await.map_err(failed)?, keeps_quota };
+                let entries = client.entries(found.ino, usize::MAX).await.map_err(failed)?;
+                (found, path.clone(), entries.into_iter().map(|entry| entry.name).collect(), way)
             }
             Err(Failure::Refused(Refusal::NoSuchName)) => {
-                let (parent, name) = place(path, "restore")?;
-                let parent_path = TreePath::new(OsStr::from_bytes(parent)).map_err(ExitError::usage)?;
-                let found = tree.resolve(parent).await;
-                let found = found.map_err(|failure| ExitError::call("restore into", &parent_path, &failure))?;
+                let (parent_path, name) = path.parent_and_name().map_err(|error| error.during("restore", path))?;
+                let found = client.resolve(&parent_path).await;
+                let found = found.map_err(|failure| Error::call("restore into", &parent_path, &failure))?;
                 (found, parent_path, Vec::new(), Way::Rename(name))
             }
             Err(failure) => return Err(failed(failure)),
@@ -90,31 +85,32 @@ impl Plan {
         let lowest = match (&way, path.split()) {
             (Way::Exchange { keeps_quota: false, .. }, None) => None,
             (Way::Exchange { keeps_quota: false, .. }, Some((above, _))) => {
-                Some(tree.resolve(above).await.map_err(failed)?.ino)
+                Some(client.resolve(&above).await.map_err(failed)?.ino)
             }
             _ => Some(parent.ino),
         };
+        // Only for an early error: the last step checks the quotas in any case.
         let space = match lowest {
-            Some(ino) => space(tree, ino).await,
+            Some(ino) => client.ask(ask::space(ino)).await.ok(),
             None => None,
         };
         Ok(Plan { path: path.clone(), old_names, way, parent, parent_path, space, is_backup })
     }
 }
 
-impl Target {
+impl Staging {
     /// Create the hidden directory.
-    pub async fn create(tree: &Arc<Tree>, plan: Plan, replace: bool) -> CliResult<Target> {
-        let failed = |failure: Failure| ExitError::call("restore", &plan.path, &failure);
+    pub async fn create(client: &Client, plan: Plan, replace: bool, warn: fn(&str)) -> Result<Staging, Error> {
+        let failed = |failure: Failure| Error::call("restore", &plan.path, &failure);
         let name = format!(".keelfs-restore-{}", uuid::Uuid::new_v4().simple());
-        let name = Name::new(name.as_bytes()).map_err(|why| ExitError::failed(why.to_string()))?;
+        let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
         let make = async |steps: &Steps| {
             let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };
             steps
                 .make(Place { parent: plan.parent.ino, name: name.clone() }, NewNode::Directory, changes, Bytes::new())
                 .await
         };
-        let mut steps = Steps { tree: tree.clone(), is_known: true };
+        let mut steps = Steps { client: client.as_root(), is_known: true };
         let mut made = make(&steps).await;
         if made == Err(Refusal::Unsupported.into()) {
             steps.is_known = false;
@@ -123,28 +119,29 @@ impl Target {
         }
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
         steps.disinherit(hidden.attributes.ino).await.map_err(failed)?;
-        let hidden_path = TreePath::of_entry(&plan.parent_path, hidden.name.as_bytes());
-        Ok(Target { plan, replace, steps, hidden, hidden_path })
+        let hidden_path = plan.parent_path.join(hidden.name.as_bytes());
+        Ok(Staging { plan, replace, steps, hidden, hidden_path, warn })
     }
 
-    pub fn steps(&self) -> Steps {
-        self.steps.clone()
+    /// `is_alone`: there is only one archive. An increment may delete what exceeds a limit.
+    pub fn upload(&self, is_alone: bool) -> Upload {
+        Upload::new(self.steps.clone(), self.ino(), self.top(), is_alone.then(|| self.budget()))
     }
 
     /// The hidden directory.
-    pub fn ino(&self) -> Ino {
+    fn ino(&self) -> Ino {
         self.hidden.attributes.ino
     }
 
     /// The attributes of the target, unless an archive has others.
-    pub fn top(&self) -> Metadata {
+    fn top(&self) -> Metadata {
         match &self.plan.way {
             Way::Rename(_) => Metadata::of_new_directory(),
             Way::Exchange { old, .. } => old.clone(),
         }
     }
 
-    pub fn budget(&self) -> Budget {
+    fn budget(&self) -> Budget {
         let Plan { old_names, way, space, .. } = &self.plan;
         let is_new = matches!(way, Way::Rename(_));
         // A replacement may be as large as the old content, which may exceed a full quota by any amount.
@@ -171,12 +168,12 @@ impl Target {
             Err(Failure::Refused(Refusal::QuotaExceeded)) => ABOVE_QUOTA,
             Err(failure) => {
                 return Err(Unpublished {
-                    error: ExitError::call("restore", path, &failure),
+                    error: Error::call("restore", path, &failure),
                     is_unknown: failure == Failure::Unknown,
                 });
             }
         };
-        Err(self.refused(ExitError::failed(format!("cannot restore {path}: {why}"))))
+        Err(self.refused(Error::other(format!("cannot restore {path}: {why}"))))
     }
 
     async fn try_publish(&self, quota: Quota) -> Result<(), Failure> {
@@ -201,7 +198,7 @@ impl Target {
             }),
             (Way::Exchange { .. }, false) => Command::ExchangeEntries { directory, name, inner },
         };
-        self.steps.submit(command).await.map(drop)
+        self.steps.submit(command).await
     }
 
     /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first.
@@ -216,13 +213,13 @@ impl Target {
             let set = Command::SetQuota { ino, quota: top.quota };
             let (old, new) = (text(old_quota), text(top.quota));
             match !keeps_quota && (self.steps.is_known || self.steps.submit(set).await.is_ok()) {
-                true => warn(&format!("the quota of {path} was {old}, and is now that of the backup: {new}")),
-                false => warn(&format!("the quota of {path} stays {old}; that in the archive is {new}")),
+                true => (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}")),
+                false => (self.warn)(&format!("the quota of {path} stays {old}; that in the archive is {new}")),
             }
         }
         tokio::select! {
             () = self.remove_old() => {}
-            () = interrupted => warn(&format!("interrupted; delete what was replaced with `keelfs rm --recursive {}`", self.hidden_path)),
+            () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with `keelfs rm --recursive {}`", self.hidden_path)),
         }
         self.set_time(top.mtime).await;
         if ino != Ino::ROOT {
@@ -233,27 +230,28 @@ impl Target {
     async fn set_expiry(&self, ino: Ino, expiry: Option<ExpiryChange>) {
         let Some(expiry) = expiry else { return };
         if let Err(failure) = self.steps.submit(Command::SetExpiry { ino, expiry }).await {
-            warn(&format!("cannot restore the expiry of {}: {failure}", self.plan.path));
+            (self.warn)(&format!("cannot restore the expiry of {}: {failure}", self.plan.path));
         }
     }
 
     /// After an exchange, the hidden directory has the old entries.
     async fn remove_old(&self) {
-        let (Target { hidden, hidden_path, steps, .. }, parent) = (self, self.plan.parent.ino);
+        let (Staging { hidden, hidden_path, steps, .. }, parent) = (self, self.plan.parent.ino);
         let removed = match self.replace {
-            true => remove_all(&steps.tree, parent, hidden).await,
-            false => steps
-                .submit(Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) })
-                .await
-                .map(drop),
+            true => remove_entry(&steps.client, parent, hidden).await,
+            false => {
+                steps
+                    .submit(Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) })
+                    .await
+            }
         };
         match removed {
             Ok(()) => {}
-            Err(Failure::Refused(Refusal::NotEmpty)) => warn(&format!(
+            Err(Failure::Refused(Refusal::NotEmpty)) => (self.warn)(&format!(
                 "{} was empty at the start: what others have created there since is now in {hidden_path}",
                 self.plan.path
             )),
-            Err(failure) => warn(&format!(
+            Err(failure) => (self.warn)(&format!(
                 "cannot delete what was replaced: {failure}; delete it with `keelfs rm --recursive {hidden_path}`"
             )),
         }
@@ -265,24 +263,23 @@ impl Target {
         let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
     }
 
-    pub fn refused(&self, error: ExitError) -> Unpublished {
+    pub fn refused(&self, error: Error) -> Unpublished {
         Unpublished { error, is_unknown: false }
     }
 
     /// Remove the hidden directory, unless `interrupted` comes first, and say what became of the path.
     pub async fn abandon(
         &self,
-        Unpublished { mut error, is_unknown }: Unpublished,
+        Unpublished { error, is_unknown }: Unpublished,
         interrupted: impl Future<Output = ()>,
-    ) -> ExitError {
+    ) -> Error {
         let (path, hidden_path) = (&self.plan.path, &self.hidden_path);
         if is_unknown {
-            error.message.push_str(&format!("; if {hidden_path} exists, it has the tree that is not in {path}"));
-            return error;
+            return error.and(&format!("if {hidden_path} exists, it has the tree that is not in {path}"));
         }
         let is_slow = async {
             tokio::time::sleep(SILENT_TIME).await;
-            warn("deleting the unfinished copy; Ctrl-C leaves it");
+            (self.warn)("deleting the unfinished copy; Ctrl-C leaves it");
             std::future::pending().await
         };
         let is_removed = tokio::select! {
@@ -290,17 +287,18 @@ impl Target {
             () = is_slow => false,
             () = interrupted => false,
         };
-        error.message.push_str(&format!("; {path} was not changed"));
-        if !is_removed {
-            error.message.push_str(&format!("; delete the unfinished copy with `keelfs rm --recursive {hidden_path}`"));
+        let error = error.and(&format!("{path} was not changed"));
+        if is_removed {
+            error
+        } else {
+            error.and(&format!("delete the unfinished copy with `keelfs rm --recursive {hidden_path}`"))
         }
-        error
     }
 
     async fn remove_hidden(&self) -> Result<(), Failure> {
-        let (tree, parent) = (&self.steps.tree, &self.plan.parent);
-        let now = tree.attributes(parent.ino).await?;
-        remove_all(tree, parent.ino, &self.hidden).await?;
+        let (client, parent) = (&self.steps.client, &self.plan.parent);
+        let now = client.ask(ask::attributes(parent.ino)).await?;
+        remove_entry(client, parent.ino, &self.hidden).await?;
         // Others may have changed the directory since the hidden one was created there.
         if now.version == self.hidden.attributes.version {
             self.set_time(Some(TimeChange::To(parent.mtime))).await;
@@ -309,20 +307,9 @@ impl Target {
     }
 }
 
-async fn names(tree: &Tree, directory: Ino) -> Result<Vec<Name>, Failure> {
-    let (mut names, mut after) = (Vec::new(), 0);
-    loop {
-        let page = tree.entries(directory, after).await?;
-        let Some(last) = page.last() else { return Ok(names) };
-        after = last.cookie;
-        names.extend(page.into_iter().map(|entry| entry.name));
-    }
-}
-
-async fn metadata(tree: &Tree, found: &Attributes) -> Result<Metadata, Failure> {
-    let xattrs = match tree.volume.query(Query::Details { ino: found.ino }, tree.deadline()).await {
-        Ok(Answer::Details(details)) => details.xattrs,
-        Ok(other) => return Err(unexpected(&other)),
+async fn metadata(client: &Client, found: &Attributes) -> Result<Metadata, Failure> {
+    let xattrs = match client.ask(ask::details(found.ino)).await {
+        Ok(details) => details.xattrs,
         // Such a node cannot exchange directories either.
         Err(Failure::Refused(Refusal::Unsupported)) => Vec::new(),
         Err(failure) => return Err(failure),
@@ -331,19 +318,11 @@ async fn metadata(tree: &Tree, found: &Attributes) -> Result<Metadata, Failure> 
     Ok(Metadata { changes: AttributeChanges { mode, uid, gid, ..AttributeChanges::default() }, xattrs })
 }
 
-/// Only for an early error: the last step checks the quotas in any case.
-async fn space(tree: &Tree, ino: Ino) -> Option<Space> {
-    match tree.volume.query(Query::Space { ino }, tree.deadline()).await {
-        Ok(Answer::Space(space)) => Some(space),
-        _ => None,
-    }
-}
-
 /// Check that all nodes know the exchange, before anything is uploaded.
-async fn check_exchange(steps: &Steps, Plan { path, way, parent, .. }: &Plan, free: &Name) -> CliResult {
+async fn check_exchange(steps: &Steps, Plan { path, way, parent, .. }: &Plan, free: &Name) -> Result<(), Error> {
     let command = Command::ExchangeEntries { directory: parent.ino, name: free.clone(), inner: parent.ino };
     match matches!(way, Way::Exchange { .. }) && steps.submit(command).await == Err(Refusal::Unsupported.into()) {
-        true => Err(ExitError::failed(format!(
+        true => Err(Error::other(format!(
             "cannot restore {path}: this directory exists, and some nodes run a release before 0.2.0 that cannot exchange \
              directories; upgrade all nodes, or name a new directory"
         ))),

@@ -1,0 +1,82 @@
+//! `keelfs read`, `keelfs write` and `keelfs cas`.
+
+use super::input::Input;
+use crate::cli::args::{CasArgs, ContentArgs, PathArgs, WriteArgs};
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::output::{self, Output, with_path};
+use crate::cli::remote::Remote;
+use crate::client::{Client, ErrorKind, TreePath, WriteOptions};
+use serde_json::json;
+use std::time::Duration;
+
+/// The largest file that can be printed as JSON, which is one value and held in memory as a whole.
+const JSON_BYTES_MAX: u64 = 64 << 20;
+
+/// `keelfs read`
+pub async fn read(args: PathArgs, output: Output) -> CliResult {
+    let print = async |client: &Client| {
+        if output.json { print_json(client, &args.path, output).await } else { print(client, &args.path).await }
+    };
+    Remote::new(&args.remote)?.with_tree(print).await
+}
+
+async fn print(client: &Client, path: &TreePath) -> CliResult {
+    let mut reader = client.open(path).await?;
+    while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))?
+        && output::raw(&chunk)?
+    {}
+    Ok(())
+}
+
+async fn print_json(client: &Client, path: &TreePath, output: Output) -> CliResult {
+    let (mut reader, mut content) = (client.open(path).await?, Vec::new());
+    if reader.size() > JSON_BYTES_MAX {
+        let what = format!("{path} has {} bytes, and JSON output is limited to {JSON_BYTES_MAX}", reader.size());
+        return Err(ExitError::failed(format!("{what}: read it without --json")));
+    }
+    let (size, version) = (reader.copy_to(&mut content).await?, reader.version());
+    let object = match String::from_utf8(content) {
+        Ok(text) => json!({ "version": version, "size": size, "text": text }),
+        Err(binary) => json!({ "version": version, "size": size, "hex": output::hex(binary.as_bytes()) }),
+    };
+    output.show(&with_path(path, object), String::new)
+}
+
+/// `keelfs write`
+pub async fn write(args: WriteArgs, output: Output) -> CliResult {
+    put(&args.path, &args.content, None, output).await
+}
+
+/// `keelfs cas`. If the version differs, the current one is printed.
+pub async fn cas(args: CasArgs, output: Output) -> CliResult {
+    put(&args.path, &args.content, Some(args.version), output).await
+}
+
+async fn put(path: &TreePath, args: &ContentArgs, version: Option<u64>, output: Output) -> CliResult {
+    let (remote, input) = (Remote::new(&args.remote)?, Input::open(&args.file)?);
+    let options = WriteOptions::new().ttl(Duration::from_nanos(args.ttl.map_or(0, |ttl| ttl.ns)));
+    let options = version.map_or(options, |version| options.if_version(version));
+    let write = async |client: &Client| match client.write_from(path, input, options).await {
+        Ok(file) => show_version(output, path, file.version()),
+        Err(error) => {
+            let (ErrorKind::VersionMismatch { current }, Some(wanted)) = (error.kind(), version) else {
+                return Err(error.into());
+            };
+            show_version(output, path, current)?;
+            Err(ExitError::new(Exit::VersionMismatch, format!("cannot cas {path}: {}", mismatch(wanted, current))))
+        }
+    };
+    remote.with_tree(write).await
+}
+
+fn mismatch(wanted: u64, current: u64) -> String {
+    match (wanted, current) {
+        (0, 0) => "it existed, and was removed since".into(),
+        (0, _) => format!("it exists with version {current}, and version 0 requires that it does not"),
+        _ => format!("its version is {current}, not {wanted}; it was changed in the meantime"),
+    }
+}
+
+pub fn show_version(output: Output, path: &TreePath, version: u64) -> CliResult {
+    output.show(&with_path(path, json!({ "version": version })), || version.to_string())
+}

@@ -1,0 +1,47 @@
+//! A file of this machine, or standard input, as the source of data.
+
+use crate::cli::error::{CliResult, Context};
+use crate::text::plain;
+use std::fs::File;
+use std::io::{self, Read, stdin};
+use std::path::Path;
+use std::pin::Pin;
+use std::task::Poll;
+use tokio::io::{AsyncRead, ReadBuf};
+
+/// The most bytes of one read.
+const READ_BYTES_MAX: usize = 256 << 10;
+
+pub struct Input {
+    pub source: Box<dyn Read + Send>,
+    /// For messages.
+    pub name: String,
+}
+
+impl Input {
+    /// `-` is standard input.
+    pub fn open(file: &Path) -> CliResult<Input> {
+        if file == Path::new("-") {
+            return Ok(Input { source: Box::new(stdin()), name: "standard input".into() });
+        }
+        let source = File::open(file).context(|| format!("cannot read {}", file.display()))?;
+        Ok(Input { source: Box::new(source), name: file.display().to_string() })
+    }
+}
+
+/// Blocks the thread of the subcommand. Connections and the session have other threads.
+impl AsyncRead for Input {
+    fn poll_read(mut self: Pin<&mut Self>, _: &mut std::task::Context, buffer: &mut ReadBuf) -> Poll<io::Result<()>> {
+        loop {
+            let length = buffer.remaining().min(READ_BYTES_MAX);
+            match self.source.read(buffer.initialize_unfilled_to(length)) {
+                Ok(length) => buffer.advance(length),
+                Err(why) if why.kind() == io::ErrorKind::Interrupted => continue,
+                Err(why) => {
+                    return Poll::Ready(Err(io::Error::other(format!("cannot read {}: {}", self.name, plain(&why)))));
+                }
+            }
+            return Poll::Ready(Ok(()));
+        }
+    }
+}

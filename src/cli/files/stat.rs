@@ -1,0 +1,103 @@
+//! `keelfs stat` and `keelfs ttl`.
+
+use super::contents::show_version;
+use crate::cli::args::{StatArgs, TtlArgs};
+use crate::cli::error::{CliResult, ExitError};
+use crate::cli::output::{self, Output, with_path};
+use crate::cli::remote::Remote;
+use crate::client::{Client, TreePath};
+use crate::fs::{Attributes, FileKind, Timestamp};
+use serde_json::json;
+use std::time::Duration;
+
+/// `keelfs stat`
+pub async fn stat(args: StatArgs, output: Output) -> CliResult {
+    let (client, path) = (&Remote::new(&args.at.remote)?.tree().await?, &args.at.path);
+    if args.version_only {
+        return show_version(output, path, client.metadata(path).await?.version());
+    }
+    let found = client.on_file(path, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
+    let (file, ttl) = found.map_err(|failure| ExitError::call("stat", path, &failure))?;
+    output.show(&stat_json(path, &file, ttl), || stat_text(path, &file, ttl))
+}
+
+fn stat_json(path: &TreePath, file: &Attributes, ttl: Option<u64>) -> serde_json::Value {
+    with_path(
+        path,
+        json!({
+            "kind": kind(file.kind), "ino": file.ino.0, "size": file.size,
+            "allocated": file.allocated, "mode": format!("{:04o}", file.mode), "nlink": file.nlink,
+            "uid": file.uid, "gid": file.gid, "version": file.version.0, "change": file.change.0,
+            "ttl_seconds": ttl,
+            "mtime": rfc3339(file.mtime), "ctime": rfc3339(file.ctime), "btime": rfc3339(file.btime),
+        }),
+    )
+}
+
+fn stat_text(path: &TreePath, file: &Attributes, ttl: Option<u64>) -> String {
+    let ttl = ttl.map_or("none".into(), |seconds| format!("{seconds} s left"));
+    let links = if file.nlink == 1 { "1 link".into() } else { format!("{} links", file.nlink) };
+    [
+        format!("path     {}", output::for_stdout(path.as_bytes())),
+        format!("kind     {}, {} bytes", kind(file.kind), file.size),
+        format!("version  {}", file.version.0),
+        format!("change   {}", file.change.0),
+        format!("expiry   {ttl}"),
+        format!("mode     {:04o}, uid {}, gid {}, {links}", file.mode, file.uid, file.gid),
+        format!("modified {}", rfc3339(file.mtime)),
+        format!("inode    {}", file.ino.0),
+    ]
+    .join("\n")
+}
+
+pub fn kind(kind: FileKind) -> &'static str {
+    match kind {
+        FileKind::File => "file",
+        FileKind::Directory => "directory",
+        FileKind::Symlink => "symbolic link",
+        FileKind::Fifo => "fifo",
+        FileKind::Socket => "socket",
+        FileKind::CharDevice => "character device",
+        FileKind::BlockDevice => "block device",
+    }
+}
+
+fn rfc3339(time: Timestamp) -> String {
+    let since = std::time::Duration::new(time.seconds.unsigned_abs(), if time.seconds < 0 { 0 } else { time.nanos });
+    let at = match time.seconds {
+        0.. => std::time::UNIX_EPOCH.checked_add(since),
+        _ => None,
+    };
+    match at {
+        // humantime prints the years 1970 to 9999.
+        Some(at) if time.seconds < 253_402_300_800 => humantime::format_rfc3339_millis(at).to_string(),
+        _ => format!("{} s since 1970", time.seconds),
+    }
+}
+
+/// `keelfs ttl`
+pub async fn ttl(args: TtlArgs, output: Output) -> CliResult {
+    let path = &args.at.path;
+    let set_and_read = async |client: &Client| {
+        if let Some(ttl) = args.duration {
+            client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
+        }
+        Ok(client.ttl(path).await?.map(|left| left.as_secs()))
+    };
+    let seconds = Remote::new(&args.at.remote)?.with_tree(set_and_read).await?;
+    let text = || seconds.map_or("none".into(), |seconds| seconds.to_string());
+    output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_outside_the_calendar_are_printed_as_seconds() {
+        assert_eq!(rfc3339(Timestamp { seconds: 0, nanos: 1_000_000 }), "1970-01-01T00:00:00.001Z");
+        for seconds in [i64::MIN, -1, i64::MAX, 253_402_300_800] {
+            assert_eq!(rfc3339(Timestamp { seconds, nanos: 999_999_999 }), format!("{seconds} s since 1970"));
+        }
+    }
+}

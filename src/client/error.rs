@@ -1,0 +1,182 @@
+//! The error of all operations.
+
+use crate::fs::Refusal;
+use crate::volume::{Failure, NoAddress};
+use std::{fmt, io};
+
+/// The result of an operation.
+pub type Result<T = ()> = std::result::Result<T, Error>;
+
+/// Why an operation has failed. Its text says what failed, on what, why, and what to do.
+///
+/// Unless the [kind](Error::kind) is [`ErrorKind::Unknown`], the change was not made and never will be.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Error {
+    kind: ErrorKind,
+    /// `write /a`; empty if `why` says it.
+    what: String,
+    why: String,
+    /// The cluster has refused or failed a call.
+    is_of_call: bool,
+}
+
+/// The kinds of errors that a program may want to tell apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The path, or a directory above it, does not exist.
+    NotFound,
+    /// The path exists.
+    AlreadyExists,
+    /// The file does not have the expected version.
+    VersionMismatch {
+        /// Its version; 0 if it does not exist.
+        current: u64,
+    },
+    /// The file changed while it was read. The bytes so far are the beginning of the older version.
+    Changed,
+    /// A directory was needed.
+    NotADirectory,
+    /// The operation is not for directories.
+    IsADirectory,
+    /// The operation does not fit this kind of file, for example a symbolic link.
+    WrongKind,
+    /// The directory has entries.
+    DirectoryNotEmpty,
+    /// The keys are missing or refused, or do not allow this.
+    PermissionDenied,
+    /// The disks of the cluster are full.
+    StorageFull,
+    /// The quota of a directory would be exceeded.
+    QuotaExceeded,
+    /// An argument is invalid.
+    InvalidInput,
+    /// The nodes run a release without this feature.
+    Unsupported,
+    /// No majority of the nodes answered in time. **Nothing was changed**, so it is safe to try again.
+    Unavailable,
+    /// The change was sent, and no answer came in time. **It may have been made, or may still be.**
+    Unknown,
+    /// No node can read the stored data intact.
+    Damaged,
+    /// The source or the destination of the data has failed.
+    Io(io::ErrorKind),
+    /// Any other reason.
+    Other,
+}
+
+impl Error {
+    /// What a program may want to react to.
+    pub fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    pub(crate) fn new(kind: ErrorKind, why: impl Into<String>) -> Error {
+        Error { kind, what: String::new(), why: why.into(), is_of_call: false }
+    }
+
+    pub(crate) fn other(why: impl Into<String>) -> Error {
+        Error::new(ErrorKind::Other, why)
+    }
+
+    /// The error of a call that the cluster refused or did not complete.
+    pub(crate) fn call(action: &str, on: &dyn fmt::Display, failure: &Failure) -> Error {
+        Error::from(failure.clone()).during(action, on)
+    }
+
+    /// Whether an argument is invalid whatever the tree contains.
+    pub(crate) fn is_usage(&self) -> bool {
+        self.kind == ErrorKind::InvalidInput && !self.is_of_call
+    }
+
+    /// Say what has failed: `cannot ACTION ON: …`.
+    pub(crate) fn during(self, action: &str, on: &dyn fmt::Display) -> Error {
+        Error { what: format!("{action} {on}"), ..self }
+    }
+
+    /// Add a remark to the text.
+    pub(crate) fn and(self, remark: &str) -> Error {
+        Error { why: format!("{}; {remark}", self.why), ..self }
+    }
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.what.is_empty() { f.write_str(&self.why) } else { write!(f, "cannot {}: {}", self.what, self.why) }
+    }
+}
+
+impl std::error::Error for Error {}
+
+#[doc(hidden)]
+impl From<Failure> for Error {
+    fn from(failure: Failure) -> Error {
+        let (kind, advice) = match &failure {
+            Failure::Refused(refusal) => (kind_of(refusal), ""),
+            Failure::NoMajority => (ErrorKind::Unavailable, "; not sent. See `keelfs status`, then try again"),
+            Failure::Unknown => {
+                (ErrorKind::Unknown, "; outcome unknown. Check with `keelfs stat` before you try again")
+            }
+            Failure::Damaged(_) => (ErrorKind::Damaged, ""),
+            Failure::Stopped(_) => (ErrorKind::Other, ""),
+        };
+        Error { is_of_call: true, ..Error::new(kind, format!("{failure}{advice}")) }
+    }
+}
+
+#[doc(hidden)]
+impl From<NoAddress> for Error {
+    fn from(why: NoAddress) -> Error {
+        Error::new(ErrorKind::InvalidInput, why.to_string())
+    }
+}
+
+fn kind_of(refusal: &Refusal) -> ErrorKind {
+    match refusal {
+        Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::NoSuchXattr => ErrorKind::NotFound,
+        Refusal::NameTaken => ErrorKind::AlreadyExists,
+        Refusal::VersionMismatch { current } => ErrorKind::VersionMismatch { current: current.0 },
+        Refusal::NotDirectory => ErrorKind::NotADirectory,
+        Refusal::IsDirectory => ErrorKind::IsADirectory,
+        Refusal::WrongKind => ErrorKind::WrongKind,
+        Refusal::NotEmpty => ErrorKind::DirectoryNotEmpty,
+        Refusal::NotPermitted | Refusal::ReadOnly => ErrorKind::PermissionDenied,
+        Refusal::NoSpace => ErrorKind::StorageFull,
+        Refusal::QuotaExceeded => ErrorKind::QuotaExceeded,
+        Refusal::Invalid | Refusal::IntoItself => ErrorKind::InvalidInput,
+        Refusal::Unsupported => ErrorKind::Unsupported,
+        _ => ErrorKind::Other,
+    }
+}
+
+/// The kinds are those of a mount where it has one, so [`ErrorKind::Unknown`] is `TimedOut` and [`ErrorKind::VersionMismatch`] is
+/// `ResourceBusy`. [`io::Error::downcast`] returns the original.
+impl From<Error> for io::Error {
+    fn from(error: Error) -> io::Error {
+        let kind = match error.kind {
+            ErrorKind::NotFound => io::ErrorKind::NotFound,
+            ErrorKind::AlreadyExists => io::ErrorKind::AlreadyExists,
+            ErrorKind::VersionMismatch { .. } | ErrorKind::Changed => io::ErrorKind::ResourceBusy,
+            ErrorKind::NotADirectory => io::ErrorKind::NotADirectory,
+            ErrorKind::IsADirectory => io::ErrorKind::IsADirectory,
+            ErrorKind::WrongKind | ErrorKind::InvalidInput => io::ErrorKind::InvalidInput,
+            ErrorKind::DirectoryNotEmpty => io::ErrorKind::DirectoryNotEmpty,
+            ErrorKind::PermissionDenied => io::ErrorKind::PermissionDenied,
+            ErrorKind::StorageFull => io::ErrorKind::StorageFull,
+            ErrorKind::QuotaExceeded => io::ErrorKind::QuotaExceeded,
+            ErrorKind::Unsupported => io::ErrorKind::Unsupported,
+            ErrorKind::Unavailable => io::ErrorKind::NotConnected,
+            ErrorKind::Unknown => io::ErrorKind::TimedOut,
+            ErrorKind::Damaged => io::ErrorKind::InvalidData,
+            ErrorKind::Io(kind) => kind,
+            ErrorKind::Other => io::ErrorKind::Other,
+        };
+        io::Error::new(kind, error)
+    }
+}
+
+impl From<io::Error> for Error {
+    fn from(error: io::Error) -> Error {
+        Error::new(ErrorKind::Io(error.kind()), crate::text::plain(&error))
+    }
+}

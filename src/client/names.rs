@@ -1,0 +1,114 @@
+//! Directories, names and symbolic links.
+
+use super::calls::Client;
+use super::error::{ErrorKind, Result};
+use super::metadata::{DirEntry, Metadata};
+use super::path::TreePath;
+use super::write::hidden_name;
+use crate::fs::{Command, FileKind, NewNode, Place, Refusal, RenameMode};
+use crate::volume::{Failure, ask};
+use bytes::Bytes;
+use std::ffi::OsString;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+const DIRECTORY_MODE: u32 = 0o755;
+
+impl Client {
+    /// The metadata of a file, a directory or a symbolic link.
+    pub async fn metadata(&self, path: impl AsRef<Path>) -> Result<Metadata> {
+        TreePath::with(path.as_ref(), "stat", |path| async move { Ok(Metadata(self.resolve(&path).await?)) }).await
+    }
+
+    /// The entries of a directory, sorted by name. If there are more than 1000, they are listed in several steps: then an entry that
+    /// is added or removed meanwhile may or may not be among them.
+    pub async fn read_dir(&self, path: impl AsRef<Path>) -> Result<Vec<DirEntry>> {
+        TreePath::with(path.as_ref(), "list", |path| async move { self.list(&path).await }).await
+    }
+
+    async fn list(&self, path: &TreePath) -> Result<Vec<DirEntry>> {
+        let entries = self.on_file(path, |directory| self.entries(directory.ino, usize::MAX)).await?;
+        // A name that is replaced during the listing comes again, and the later entry is the current one.
+        let by_name = entries.into_iter().map(|entry| (entry.name, Metadata(entry.attributes)));
+        let by_name: std::collections::BTreeMap<_, _> = by_name.collect();
+        Ok(by_name.into_iter().map(|(name, metadata)| DirEntry { name, metadata }).collect())
+    }
+
+    /// Create a directory, with mode 755.
+    pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result {
+        TreePath::with(path.as_ref(), "create", |path| async move { self.make_directory(&path, DIRECTORY_MODE).await })
+            .await
+    }
+
+    /// Create a directory and those above it, as far as they are missing. After an error, some of them may exist.
+    pub async fn create_dir_all(&self, path: impl AsRef<Path>) -> Result {
+        TreePath::with(path.as_ref(), "create", |path| async move { self.make_directories(&path).await }).await
+    }
+
+    async fn make_directories(&self, path: &TreePath) -> Result {
+        let mut at = TreePath::root();
+        for name in path.as_bytes().split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            at = at.join(name);
+            if self.find(&at).await?.is_none() {
+                match self.make_directory(&at, DIRECTORY_MODE).await {
+                    Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
+                    made => made?,
+                }
+            }
+        }
+        if self.resolve(path).await?.kind == FileKind::Directory {
+            Ok(())
+        } else {
+            Err(Failure::from(Refusal::NameTaken).into())
+        }
+    }
+
+    pub(crate) async fn make_directory(&self, path: &TreePath, mode: u32) -> Result {
+        let Place { parent, name } = self.locate(path).await?;
+        Ok(self.run(Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0 }).await?)
+    }
+
+    /// Rename a file or a directory in one step. As with `rename(2)`, it replaces a file or an empty directory at `to`.
+    pub async fn rename(&self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> Result {
+        self.rename_path(from.as_ref(), to.as_ref()).await
+    }
+
+    async fn rename_path(&self, path: &Path, to: &Path) -> Result {
+        let from = TreePath::with(path, "move", |from| async move { self.locate(&from).await }).await?;
+        let to = TreePath::with(to, "create", |to| async move { self.locate(&to).await }).await?;
+        let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
+        TreePath::with(path, "move", |_| async { Ok(self.run(rename).await?) }).await
+    }
+
+    /// The target of a symbolic link.
+    pub async fn read_link(&self, path: impl AsRef<Path>) -> Result<PathBuf> {
+        let target = |path| async move { Ok(self.on_file(&path, |link| self.ask(ask::read_link(link.ino))).await?) };
+        Ok(OsString::from_vec(TreePath::with(path.as_ref(), "read", target).await?.into()).into())
+    }
+
+    /// Create a symbolic link at `path`. Unlike `symlink(2)`, it replaces a file or a link that is there, in one step.
+    pub async fn symlink(&self, target: impl AsRef<Path>, path: impl AsRef<Path>) -> Result {
+        let target = Bytes::copy_from_slice(target.as_ref().as_os_str().as_bytes());
+        TreePath::with(path.as_ref(), "create", |path| async move { self.put_link(&path, target).await }).await
+    }
+
+    async fn put_link(&self, path: &TreePath, target: Bytes) -> Result {
+        let to = self.locate(path).await?;
+        let (parent, node) = (to.parent, NewNode::Symlink { target });
+        let make = |name| Command::Make { parent, name, node: node.clone(), mode: 0, umask: 0 };
+        match self.run(make(to.name.clone())).await {
+            Err(Failure::Refused(Refusal::NameTaken)) => {}
+            made => return Ok(made?),
+        }
+        let hidden = hidden_name()?;
+        self.run(make(hidden.clone())).await?;
+        let from = Place { parent, name: hidden.clone() };
+        let renamed =
+            self.run(Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None }).await;
+        if renamed.is_err() {
+            // Report the first failure.
+            let _ = self.run(Command::Unlink { parent, name: hidden, expected: None }).await;
+        }
+        Ok(renamed?)
+    }
+}

@@ -1,0 +1,176 @@
+//! Reading one version of a file.
+
+use super::calls::Client;
+use super::error::{Error, ErrorKind, Result};
+use super::path::TreePath;
+use crate::fs::{Attributes, FileKind, Ino, Refusal};
+use crate::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
+use crate::volume::{Failure, Freshness, Head, Volume};
+use bytes::Bytes;
+use std::fmt;
+use std::path::Path;
+use std::time::Instant;
+use tokio::io::{AsyncWrite, AsyncWriteExt};
+
+/// A file up to this size is read in one step, which is repeated until it gets a single version.
+const FIRST_BYTES: u32 = 4 << 20;
+/// How often a larger file that changes meanwhile is read again from its start.
+pub const ATTEMPTS: usize = 10;
+
+/// One version of a file, in memory.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Contents {
+    /// All of the file.
+    pub bytes: Vec<u8>,
+    /// For [`Client::compare_and_swap`].
+    pub version: u64,
+}
+
+/// Reads one version of a file in chunks, so its size does not matter.
+///
+/// As with an open file, it can continue after the file was removed, or replaced by a rename. If the file itself is changed, the next
+/// chunk is the error [`ErrorKind::Changed`]: bytes of two versions are never mixed.
+pub struct Reader {
+    client: Client,
+    path: TreePath,
+    ino: Ino,
+    head: Head,
+    /// Read, and not returned yet.
+    first: Bytes,
+    /// Of the next chunk.
+    offset: u64,
+    _in_use: Option<InUse>,
+}
+
+/// Keeps an inode that loses its names.
+struct InUse(Volume, Ino);
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        self.0.closed(self.1);
+    }
+}
+
+impl Client {
+    /// Read a whole file into memory. Files above 1 GiB are refused: [open](Client::open) them instead.
+    pub async fn read(&self, path: impl AsRef<Path>) -> Result<Contents> {
+        self.read_whole(path.as_ref()).await
+    }
+
+    async fn read_whole(&self, path: &Path) -> Result<Contents> {
+        let mut attempts = 1;
+        loop {
+            let (mut reader, mut bytes) = (self.open(path).await?, Vec::new());
+            if reader.size() > WHOLE_READ_BYTES_MAX {
+                let why =
+                    format!("it has {} bytes, and the limit is {WHOLE_READ_BYTES_MAX}; open it instead", reader.size());
+                return Err(Error::new(ErrorKind::InvalidInput, why).during("read", &reader.path));
+            }
+            match reader.copy_to(&mut bytes).await {
+                Err(error) if error.kind() == ErrorKind::Changed && attempts < ATTEMPTS => attempts += 1,
+                copied => return copied.map(|_| Contents { bytes, version: reader.version() }),
+            }
+        }
+    }
+
+    /// Begin to read a file of any size.
+    pub async fn open(&self, path: impl AsRef<Path>) -> Result<Reader> {
+        TreePath::with(path.as_ref(), "read", |path| async move { self.open_path(&path).await }).await
+    }
+
+    async fn open_path(&self, path: &TreePath) -> Result<Reader> {
+        let deadline = self.deadline();
+        loop {
+            let file = self.resolve(path).await?;
+            check_is_file(&file)?;
+            let mut in_use = None;
+            if file.size > FIRST_BYTES.into() {
+                // Only a session can have open files.
+                self.volume.session(self.deadline()).await?;
+                in_use = self.volume.opened(file.ino).then(|| InUse(self.volume.clone(), file.ino));
+            }
+            match self.open_inode(path, file.ino, FIRST_BYTES).await {
+                // It was replaced or removed since it was found.
+                Err(error) if error.kind() == ErrorKind::NotFound && Instant::now() < deadline => {}
+                opened => return opened.map(|reader| Reader { _in_use: in_use, ..reader }),
+            }
+        }
+    }
+
+    /// Begin to read a file that was found at this path, with a chunk of so many bytes. The file is not kept if it is removed.
+    pub(crate) async fn open_inode(&self, path: &TreePath, ino: Ino, first_bytes: u32) -> Result<Reader> {
+        let (head, first) = self.read_range(ino, 0, first_bytes).await?;
+        Ok(Reader { client: self.clone(), path: path.clone(), ino, head, first, offset: 0, _in_use: None })
+    }
+
+    async fn read_range(&self, ino: Ino, offset: u64, length: u32) -> Result<(Head, Bytes)> {
+        match Box::pin(self.volume.read_as(ino, offset, length, Freshness::Linearizable, self.deadline())).await {
+            Err(Failure::Refused(Refusal::VersionMismatch { .. })) => Err(changed()),
+            read => Ok(read?),
+        }
+    }
+}
+
+impl Reader {
+    /// The version that is read.
+    pub fn version(&self) -> u64 {
+        self.head.version.0
+    }
+
+    /// The size of that version, in bytes.
+    pub fn size(&self) -> u64 {
+        self.head.size
+    }
+
+    /// The next bytes, at most 4 MiB. `None`: the file has ended.
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>> {
+        if self.offset >= self.head.size {
+            return Ok(None);
+        }
+        let mut chunk = std::mem::take(&mut self.first);
+        if chunk.is_empty() {
+            chunk = self.read_next().await.map_err(|error| error.during("read", &self.path))?;
+        }
+        self.offset += chunk.len() as u64;
+        Ok(Some(chunk))
+    }
+
+    async fn read_next(&self) -> Result<Bytes> {
+        match self.client.read_range(self.ino, self.offset, BODY_BYTES_MAX as u32).await {
+            Ok((head, bytes)) if head == self.head && !bytes.is_empty() => Ok(bytes),
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            _ => Err(changed()),
+        }
+    }
+
+    /// Write the rest of the file to `destination`, and flush that. Returns the number of bytes.
+    pub async fn copy_to(&mut self, destination: &mut (impl AsyncWrite + Unpin + ?Sized)) -> Result<u64> {
+        let (begin, path) = (self.offset, self.path.clone());
+        let failed = |why| Error::from(why).during("copy", &path);
+        while let Some(chunk) = self.chunk().await? {
+            destination.write_all(&chunk).await.map_err(failed)?;
+        }
+        destination.flush().await.map_err(failed)?;
+        Ok(self.offset - begin)
+    }
+}
+
+impl fmt::Debug for Reader {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Reader").field("version", &self.version()).field("offset", &self.offset).finish_non_exhaustive()
+    }
+}
+
+pub fn changed() -> Error {
+    Error::new(ErrorKind::Changed, "it changed while it was read; read it again")
+}
+
+pub fn check_is_file(file: &Attributes) -> Result {
+    match file.kind {
+        FileKind::File => Ok(()),
+        FileKind::Directory => Err(Error::new(ErrorKind::IsADirectory, "is a directory")),
+        FileKind::Symlink => Err(Error::new(ErrorKind::WrongKind, "is a symbolic link, and links are not followed")),
+        _ => Err(Error::new(ErrorKind::WrongKind, "is not a regular file")),
+    }
+}

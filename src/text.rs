@@ -1,0 +1,69 @@
+//! Text for people: names that users chose, sizes, and errors of the system.
+
+use std::fmt;
+
+/// Control characters as `\n` or `\u{1b}`, because they could move a cursor or imitate other output, and bytes that are not UTF-8 as
+/// `\xff`. All other text stays unchanged.
+pub fn printable(text: &[u8]) -> String {
+    escaped(text, char::is_control)
+}
+
+/// Bytes that are not UTF-8 as `\xff`. All other text stays unchanged.
+pub fn unicode(text: &[u8]) -> String {
+    escaped(text, |_| false)
+}
+
+fn escaped(text: &[u8], is_special: fn(char) -> bool) -> String {
+    let mut escaped = String::new();
+    for chunk in text.utf8_chunks() {
+        for character in chunk.valid().chars() {
+            if is_special(character) {
+                escaped.extend(character.escape_default());
+            } else {
+                escaped.push(character);
+            }
+        }
+        escaped.push_str(&chunk.invalid().escape_ascii().to_string());
+    }
+    escaped
+}
+
+/// A number of bytes with the largest unit that fits, as `ls -h` prints it and as quotas are set: in powers of 1024, rounded up.
+pub fn size(bytes: u64) -> String {
+    let units = [(1_u64 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
+    match units.into_iter().find(|(unit, _)| bytes >= *unit) {
+        None => bytes.to_string(),
+        Some((unit, name)) if bytes.is_multiple_of(unit) || bytes / unit >= 10 => {
+            format!("{}{name}", bytes.div_ceil(unit))
+        }
+        Some((unit, name)) => {
+            let tenths = (u128::from(bytes) * 10).div_ceil(unit.into());
+            format!("{}.{}{name}", tenths / 10, tenths % 10)
+        }
+    }
+}
+
+/// An error in lower case, without the number that `std::io::Error` appends.
+pub fn plain(why: &dyn fmt::Display) -> String {
+    let text = why.to_string();
+    let text = text.split(" (os error").next().unwrap_or(&text);
+    text.chars().take(1).flat_map(char::to_lowercase).chain(text.chars().skip(1)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn control_characters_and_other_encodings_are_escaped() {
+        let name = b"a\n\x1b[31m \xc2\x9b\xc3\xa9\\ \xff";
+        assert_eq!(printable(name), "a\\n\\u{1b}[31m \\u{9b}é\\ \\xff");
+        assert_eq!(unicode(name), "a\n\x1b[31m \u{9b}é\\ \\xff");
+    }
+
+    #[test]
+    fn sizes_are_short_and_never_too_small() {
+        let sizes = [0, 1023, 1024, 1025, 10 << 10, (10 << 10) + 1, 3 << 29, 16 << 40, (2 << 30) - 1];
+        assert_eq!(sizes.map(size), ["0", "1023", "1K", "1.1K", "10K", "11K", "1.5G", "16T", "2.0G"]);
+    }
+}

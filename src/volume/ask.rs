@@ -1,0 +1,158 @@
+//! Queries and commands with typed results.
+//!
+//! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Each function here builds a query, and names the type
+//! of its answer. [`typed`] is the only place that handles a result of another kind.
+
+use super::results::Failure;
+use crate::fs::*;
+use bytes::Bytes;
+use std::marker::PhantomData;
+
+/// A query whose answer is a `T`.
+pub struct Ask<T> {
+    pub query: Query,
+    answer: PhantomData<fn() -> T>,
+}
+
+/// A type that one kind of `R`, an [`Answer`] or a [`Reply`], contains.
+pub trait Within<R>: Sized {
+    fn take(result: R) -> Option<Self>;
+}
+
+/// Some entries of a directory.
+pub struct Page {
+    pub entries: Vec<DirectoryEntry>,
+    /// All current entries of the directory have cookies below this one.
+    pub end: u64,
+}
+
+/// Some files with locks.
+pub struct LockedFiles {
+    pub files: Vec<LockedFile>,
+    /// The list may continue after this inode. `None`: it is complete.
+    pub next: Option<Ino>,
+}
+
+/// The number of bytes that [`Command::CopyRange`] has copied.
+pub struct Copied(pub u64);
+
+/// What a result contains. Fails only because of a defect of keelfs.
+pub fn typed<R, T: Within<R>>(result: R) -> Result<T, Failure> {
+    T::take(result).ok_or_else(|| unexpected(std::any::type_name::<T>()))
+}
+
+fn unexpected(wanted: &str) -> Failure {
+    let why = format!("the cluster's response is no {wanted}");
+    tracing::error!("{why}");
+    Failure::Stopped(why)
+}
+
+macro_rules! within {
+    ($result:ty: $($kind:pat => $value:expr, $contained:ty;)*) => {$(
+        impl Within<$result> for $contained {
+            fn take(result: $result) -> Option<Self> {
+                if let $kind = result { Some($value) } else { None }
+            }
+        }
+    )*};
+}
+
+within! { Answer:
+    Answer::Attributes(attributes) => attributes, Attributes;
+    Answer::Bytes(bytes) => bytes, Bytes;
+    Answer::Directory { entries, end } => Page { entries, end }, Page;
+    Answer::Content(content) => content, Content;
+    Answer::Offset(offset) => offset, Option<u64>;
+    Answer::Lock(holder) => holder, Option<LockHolder>;
+    Answer::LockStanding(status) => status, LockStanding;
+    Answer::Usage(usage) => usage, Usage;
+    Answer::Sessions(sessions) => sessions, Vec<SessionEntry>;
+    Answer::Locks { files, next } => LockedFiles { files, next }, LockedFiles;
+    Answer::Space(space) => space, Space;
+    Answer::Quotas(quotas) => quotas, Vec<QuotaUse>;
+    Answer::Details(details) => details, Details;
+}
+
+within! { Reply:
+    Reply::Attributes(attributes) => attributes, Attributes;
+    Reply::Copied(bytes) => Copied(bytes), Copied;
+    Reply::Session(id) => id, SessionId;
+}
+
+fn of<T>(query: Query) -> Ask<T> {
+    Ask { query, answer: PhantomData }
+}
+
+pub fn lookup(parent: Ino, name: Name) -> Ask<Attributes> {
+    of(Query::Lookup { parent, name })
+}
+
+pub fn resolve(path: &[u8]) -> Ask<Attributes> {
+    of(Query::Resolve { path: Bytes::copy_from_slice(path) })
+}
+
+pub fn attributes(ino: Ino) -> Ask<Attributes> {
+    of(Query::Attributes { ino })
+}
+
+pub fn parent(ino: Ino) -> Ask<Attributes> {
+    of(Query::Parent { ino })
+}
+
+pub fn read_link(ino: Ino) -> Ask<Bytes> {
+    of(Query::ReadLink { ino })
+}
+
+pub fn read_directory(ino: Ino, after: u64, limit: u32) -> Ask<Page> {
+    of(Query::ReadDirectory { ino, after, limit })
+}
+
+pub fn xattr(ino: Ino, name: Bytes) -> Ask<Bytes> {
+    of(Query::Xattr { ino, name })
+}
+
+pub fn list_xattrs(ino: Ino) -> Ask<Bytes> {
+    of(Query::ListXattrs { ino })
+}
+
+pub fn seek(ino: Ino, offset: u64, hole: bool) -> Ask<Option<u64>> {
+    of(Query::Seek { ino, offset, hole })
+}
+
+pub fn test_lock(
+    ino: Ino,
+    session: SessionId,
+    owner: LockOwner,
+    range: LockRange,
+    mode: LockMode,
+) -> Ask<Option<LockHolder>> {
+    of(Query::TestLock { ino, session, owner, range, mode })
+}
+
+pub fn lock_status(ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Ask<LockStanding> {
+    of(Query::LockStanding { ino, session, owner, range })
+}
+
+pub fn usage() -> Ask<Usage> {
+    of(Query::Usage)
+}
+
+pub fn sessions(after: SessionId, limit: u32) -> Ask<Vec<SessionEntry>> {
+    of(Query::Sessions { after, limit })
+}
+
+pub fn locks(under: Ino, after: Ino, limit: u32) -> Ask<LockedFiles> {
+    of(Query::Locks { under, after, limit })
+}
+
+pub fn space(ino: Ino) -> Ask<Space> {
+    of(Query::Space { ino })
+}
+
+pub fn quotas(below: Ino, after: Ino, limit: u32) -> Ask<Vec<QuotaUse>> {
+    of(Query::Quotas { below, after, limit })
+}
+
+pub fn details(ino: Ino) -> Ask<Details> {
+    of(Query::Details { ino })
+}
