@@ -1,8 +1,8 @@
 //! Deliberate bugs that verify the tests: each is an error that systems like this one have had, and some test must detect it.
 //!
-//! Release builds contain none of them: [`planted`] is always `false` there. In debug builds, the environment variable
-//! `KEELFS_BUG` selects one bug for the lifetime of the process, so even `fs` remains a function of its arguments. `scripts/sim
-//! --bugs` runs the simulation with each of them.
+//! Only the cargo feature `bugs` compiles them in, and only the tests of this package enable it. Without it, [`is_enabled`] is always
+//! `false`. With it, the environment variable `KEELFS_BUG` selects one bug for the lifetime of the process, so even `fs` remains a
+//! function of its arguments. `scripts/sim --bugs` runs the simulation with each of them.
 
 /// An error that can be enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,11 +84,22 @@ impl Bug {
 }
 
 /// Whether this process has the bug.
-pub fn planted(bug: Bug) -> bool {
+#[cfg(feature = "bugs")]
+pub fn is_enabled(bug: Bug) -> bool {
     static CHOSEN: std::sync::OnceLock<Option<Bug>> = std::sync::OnceLock::new();
     let choose = || {
         let name = std::env::var("KEELFS_BUG").ok()?;
         Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == name)
     };
-    cfg!(debug_assertions) && *CHOSEN.get_or_init(choose) == Some(bug)
+    *CHOSEN.get_or_init(choose) == Some(bug)
 }
+
+#[cfg(not(feature = "bugs"))]
+#[inline(always)]
+pub const fn is_enabled(_: Bug) -> bool {
+    false
+}
+
+/// The released name.
+#[doc(hidden)]
+pub use is_enabled as planted;

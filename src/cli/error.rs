@@ -7,7 +7,7 @@ use std::fmt;
 
 pub use crate::node::exit::{Exit, ExitError};
 
-/// The result of a verb.
+/// The result of a subcommand.
 pub type CliResult<T = ()> = Result<T, ExitError>;
 
 impl ExitError {

@@ -1,10 +1,17 @@
 //! The command line.
 //!
-//! Each verb is one function that takes its parsed arguments and the [`Output`]. It succeeds, or fails with an
-//! [`error::ExitError`], which carries the exit code. The verbs on files use a running cluster through a remote
-//! [`Volume`](crate::volume::Volume), as a mount does. The verbs of `cluster` manage processes on this machine.
+//! Each subcommand is one function that takes its parsed arguments and the [`Output`]. It succeeds, or fails with an
+//! [`error::ExitError`], which carries the exit code. Each layer uses only itself and the layers above it.
 //!
-//! Deliberately absent: any knowledge of Raft or of the log. The command line shows what the nodes report.
+//! | layer | modules | contents |
+//! |---|---|---|
+//! | 1 | `error` `output` `runtime` | exit codes, text and JSON, the tokio runtime |
+//! | 2 | `args` | the arguments and help texts of all subcommands |
+//! | 3 | `process` | children of this process, and its log |
+//! | 4 | `remote` | how a subcommand finds its cluster, or this machine's node |
+//! | 5 | `mount` | `mount`, `umount`, and mount points |
+//! | 6 | `files` `inspect` | subcommands on the tree; those that only report |
+//! | 7 | `node` `cluster` | subcommands that create, run and change nodes; a whole cluster on this machine |
 
 mod args;
 mod cluster;
@@ -20,7 +27,7 @@ mod runtime;
 
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;
-use args::{CommandLine, Verb};
+use args::{CommandLine, Subcommand};
 use clap::Parser;
 use error::CliResult;
 use files::{backup, contents, cp, names, quota, restore, stat};
@@ -30,18 +37,18 @@ use output::Output;
 use runtime::block_on;
 use std::process::ExitCode;
 
-/// Parse the command line, run the verb, report an error, and return the exit code.
+/// Parse the command line, run the subcommand, report an error, and return the exit code.
 pub fn main() -> ExitCode {
-    let words: Vec<_> = std::env::args_os().collect();
-    if let Some(args) = mount::helper::parse(&words) {
+    let argv: Vec<_> = std::env::args_os().collect();
+    if let Some(args) = mount::helper::parse(&argv) {
         process::trace::start("warn", None);
         return mount::helper::run(args);
     }
-    let line = CommandLine::parse_from(words);
+    let line = CommandLine::parse_from(argv);
     let output = Output { json: line.json };
-    process::trace::start(log_filter(&line.verb), log_writer(&line.verb));
-    let serves = matches!(line.verb, Verb::Serve(_));
-    match run(line.verb, output) {
+    process::trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand));
+    let serves = matches!(line.subcommand, Subcommand::Serve(_));
+    match run(line.subcommand, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(mut error) => {
             // Only a supervisor needs this code.
@@ -54,56 +61,56 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(verb: Verb, output: Output) -> CliResult {
-    match verb {
-        Verb::Cluster(verb) => cluster::run(verb, output),
-        Verb::Init(args) => serve::init(args, output),
-        Verb::Serve(args) => serve::serve(remote::settings::complete(args, std::env::args_os().collect())?),
-        Verb::Join(args) => block_on(member::join(args, output)),
-        Verb::Recover(args) => block_on(recover::recover(args, output)),
-        Verb::Leave(args) => block_on(member::leave(args, output)),
-        Verb::Member(verb) => member::run(verb, output),
-        Verb::Mount(args) => mount::mount(args, output),
-        Verb::Umount(args) => mount::umount(args, output),
-        Verb::Keys(verb) => keys::run(verb, output),
-        Verb::Status(args) => block_on(status::status(args, output)),
-        Verb::Sessions(args) => block_on(sessions::sessions(args, output)),
-        Verb::Locks(args) => block_on(locks::locks(args, output)),
-        Verb::Doctor(args) => block_on(doctor::doctor(args, output)),
-        Verb::Top(args) => block_on(top::top(args, output)),
-        Verb::Check(args) => block_on(check::check(args, output)),
-        Verb::Metrics(args) => block_on(metrics::metrics(args, output)),
-        Verb::Bench(args) => block_on(bench::bench(args, output)),
-        Verb::Log(args) => log::log(args, output),
-        Verb::Read(args) => block_on(contents::read(args, output)),
-        Verb::Write(args) => block_on(contents::write(args, output)),
-        Verb::Cas(args) => block_on(contents::cas(args, output)),
-        Verb::Rm(args) => block_on(names::rm(args, output)),
-        Verb::Ls(args) => block_on(names::ls(args, output)),
-        Verb::Mkdir(args) => block_on(names::mkdir(args, output)),
-        Verb::Mv(args) => block_on(names::mv(args, output)),
-        Verb::Cp(args) => block_on(cp::cp(args, output)),
-        Verb::Stat(args) => block_on(stat::stat(args, output)),
-        Verb::Backup(args) => block_on(backup::backup(args, output)),
-        Verb::Restore(args) => block_on(restore::restore(args, output)),
-        Verb::Ttl(args) => block_on(stat::ttl(args, output)),
-        Verb::Quota(args) => block_on(quota::quota(args, output)),
-        Verb::Reload(args) => remote::local::reload(args, output),
-        Verb::Generate { dir } => generate::generate(&dir),
+fn run(subcommand: Subcommand, output: Output) -> CliResult {
+    match subcommand {
+        Subcommand::Cluster(subcommand) => cluster::run(subcommand, output),
+        Subcommand::Init(args) => serve::init(args, output),
+        Subcommand::Serve(args) => serve::serve(remote::settings::complete(args, std::env::args_os().collect())?),
+        Subcommand::Join(args) => block_on(member::join(args, output)),
+        Subcommand::Recover(args) => block_on(recover::recover(args, output)),
+        Subcommand::Leave(args) => block_on(member::leave(args, output)),
+        Subcommand::Member(subcommand) => member::run(subcommand, output),
+        Subcommand::Mount(args) => mount::mount(args, output),
+        Subcommand::Umount(args) => mount::umount(args, output),
+        Subcommand::Keys(subcommand) => keys::run(subcommand, output),
+        Subcommand::Status(args) => block_on(status::status(args, output)),
+        Subcommand::Sessions(args) => block_on(sessions::sessions(args, output)),
+        Subcommand::Locks(args) => block_on(locks::locks(args, output)),
+        Subcommand::Doctor(args) => block_on(doctor::doctor(args, output)),
+        Subcommand::Top(args) => block_on(top::top(args, output)),
+        Subcommand::Check(args) => block_on(check::check(args, output)),
+        Subcommand::Metrics(args) => block_on(metrics::metrics(args, output)),
+        Subcommand::Bench(args) => block_on(bench::bench(args, output)),
+        Subcommand::Log(args) => log::log(args, output),
+        Subcommand::Read(args) => block_on(contents::read(args, output)),
+        Subcommand::Write(args) => block_on(contents::write(args, output)),
+        Subcommand::Cas(args) => block_on(contents::cas(args, output)),
+        Subcommand::Rm(args) => block_on(names::rm(args, output)),
+        Subcommand::Ls(args) => block_on(names::ls(args, output)),
+        Subcommand::Mkdir(args) => block_on(names::mkdir(args, output)),
+        Subcommand::Mv(args) => block_on(names::mv(args, output)),
+        Subcommand::Cp(args) => block_on(cp::cp(args, output)),
+        Subcommand::Stat(args) => block_on(stat::stat(args, output)),
+        Subcommand::Backup(args) => block_on(backup::backup(args, output)),
+        Subcommand::Restore(args) => block_on(restore::restore(args, output)),
+        Subcommand::Ttl(args) => block_on(stat::ttl(args, output)),
+        Subcommand::Quota(args) => block_on(quota::quota(args, output)),
+        Subcommand::Reload(args) => remote::local::reload(args, output),
+        Subcommand::Generate { dir } => generate::generate(&dir),
     }
 }
 
-/// Where this verb writes its log; `None`: to standard error.
-fn log_writer(verb: &Verb) -> Option<process::system_log::LogWriter> {
-    let Verb::Mount(args) = verb else { return None };
+/// Where this subcommand writes its log; `None`: to standard error.
+fn log_writer(subcommand: &Subcommand) -> Option<process::system_log::LogWriter> {
+    let Subcommand::Mount(args) = subcommand else { return None };
     let writer = process::system_log::LogWriter::to(args.log_to.as_deref()?);
     writer.inspect_err(|why| output::warn(&why.to_string())).ok()
 }
 
-/// A server logs `info`, all other verbs `warn`.
-fn log_filter(verb: &Verb) -> &'static str {
-    match verb {
-        Verb::Serve(_) => LOG_FILTER,
+/// A server logs `info`, all other subcommands `warn`.
+fn log_filter(subcommand: &Subcommand) -> &'static str {
+    match subcommand {
+        Subcommand::Serve(_) => LOG_FILTER,
         _ => "warn",
     }
 }

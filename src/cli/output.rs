@@ -1,6 +1,6 @@
 //! Standard output takes results, as text or as JSON. Standard error takes errors, warnings and, on a terminal, progress.
 //!
-//! If the reader of the output has ended (`keelfs … | head`), the verb ends without an error.
+//! If the reader of the output has ended (`keelfs … | head`), the subcommand ends without an error.
 
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::client::TreePath;
@@ -63,7 +63,7 @@ pub fn columns<const N: usize>(heads: [&str; N], cells: Vec<[String; N]>) -> Str
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Print a warning. The verb continues.
+/// Print a warning. The subcommand continues.
 pub fn warn(text: &str) {
     write_message(4, text);
 }

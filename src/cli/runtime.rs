@@ -1,4 +1,4 @@
-//! The tokio runtime in which a verb runs.
+//! The tokio runtime in which a subcommand runs.
 
 use crate::cli::error::{CliResult, Context};
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 /// How long an idle thread for blocking calls is kept.
 const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
-/// Run a verb's future to completion.
+/// Run a subcommand's future to completion.
 pub fn block_on<T>(future: impl Future<Output = CliResult<T>>) -> CliResult<T> {
     // A burst of reads starts many threads. With tokio's default of 10 s, a few calls a second would keep all of them alive.
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build();

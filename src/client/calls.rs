@@ -2,7 +2,7 @@
 
 use super::error::Result as ClientResult;
 use super::path::TreePath;
-use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Place, Query, Refusal, Reply};
+use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Location, Query, Refusal, Reply};
 use crate::volume::ask::{self, Ask, Within, typed};
 use crate::volume::{Failure, View, Volume};
 use bytes::Bytes;
@@ -133,10 +133,10 @@ impl Client {
     }
 
     /// The directory and the name of a path that is to be created or removed.
-    pub(crate) async fn locate(&self, path: &TreePath) -> ClientResult<Place> {
+    pub(crate) async fn locate(&self, path: &TreePath) -> ClientResult<Location> {
         let (parent, name) = path.parent_and_name()?;
         let parent = if parent.is_root() { Ino::ROOT } else { self.resolve(&parent).await?.ino };
-        Ok(Place { parent, name })
+        Ok(Location { parent, name })
     }
 
     /// An extended attribute, stored or virtual.

@@ -7,12 +7,12 @@
 //! for the machines that mount the tree. No permissions are checked: the client may do all that its keys allow. New files belong to
 //! the user who runs the program.
 
-// | file | contents |
-// |---|---|
-// | `error`, `path`, `metadata` | the types of arguments and results |
-// | `calls` | the client, and its calls by inode: the only way to the volume |
-// | `survey`, `connect` | which nodes, which keys, which cluster |
-// | `read`, `write`, `names`, `remove`, `expiry` | the operations by path |
+// | layer | modules | contents |
+// |---|---|---|
+// | 1 | `error` `path` `metadata` | the types of arguments and results |
+// | 2 | `calls` | the client, and its calls by inode |
+// | 3 | `survey` `connect` | which nodes, which keys, which cluster |
+// | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 //
 // The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the kernel
 // speaks of inodes.
@@ -29,6 +29,7 @@ mod remove;
 mod survey;
 mod write;
 
+#[doc(inline)]
 pub use crate::fs::FileKind;
 pub use calls::Client;
 pub use connect::ConnectOptions;

@@ -5,7 +5,7 @@ use super::error::{ErrorKind, Result};
 use super::metadata::{DirEntry, Metadata};
 use super::path::TreePath;
 use super::write::hidden_name;
-use crate::fs::{Command, FileKind, NewNode, Place, Refusal, RenameMode};
+use crate::fs::{Command, FileKind, Location, NewNode, Refusal, RenameMode};
 use crate::volume::{Failure, ask};
 use bytes::Bytes;
 use std::ffi::OsString;
@@ -64,7 +64,7 @@ impl Client {
     }
 
     pub(crate) async fn make_directory(&self, path: &TreePath, mode: u32) -> Result {
-        let Place { parent, name } = self.locate(path).await?;
+        let Location { parent, name } = self.locate(path).await?;
         Ok(self.run(Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0 }).await?)
     }
 
@@ -102,7 +102,7 @@ impl Client {
         }
         let hidden = hidden_name()?;
         self.run(make(hidden.clone())).await?;
-        let from = Place { parent, name: hidden.clone() };
+        let from = Location { parent, name: hidden.clone() };
         let renamed =
             self.run(Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None }).await;
         if renamed.is_err() {

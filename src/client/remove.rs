@@ -3,7 +3,7 @@
 use super::calls::{Client, Pages};
 use super::error::Result as ClientResult;
 use super::path::TreePath;
-use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Name, Place, Refusal};
+use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Location, Name, Refusal};
 use crate::volume::{Failure, ask};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -32,16 +32,17 @@ impl Task {
 impl Client {
     /// Remove a file, a symbolic link, or anything else that is not a directory.
     pub async fn remove_file(&self, path: impl AsRef<Path>) -> ClientResult {
-        self.remove_name(path.as_ref(), |Place { parent, name }| Command::Unlink { parent, name, expected: None }).await
+        self.remove_name(path.as_ref(), |Location { parent, name }| Command::Unlink { parent, name, expected: None })
+            .await
     }
 
     /// Remove an empty directory.
     pub async fn remove_dir(&self, path: impl AsRef<Path>) -> ClientResult {
-        let command = |Place { parent, name }| Command::RemoveDirectory { parent, name, expected: None };
+        let command = |Location { parent, name }| Command::RemoveDirectory { parent, name, expected: None };
         self.remove_name(path.as_ref(), command).await
     }
 
-    async fn remove_name(&self, path: &Path, command: fn(Place) -> Command) -> ClientResult {
+    async fn remove_name(&self, path: &Path, command: fn(Location) -> Command) -> ClientResult {
         TreePath::with(path, "remove", |path| async move { Ok(self.run(command(self.locate(&path).await?)).await?) })
             .await
     }
@@ -50,7 +51,7 @@ impl Client {
     /// directory, and after an error a part is left.
     pub async fn remove_all(&self, path: impl AsRef<Path>) -> ClientResult {
         let remove = |path| async move {
-            let Place { parent, name } = self.locate(&path).await?;
+            let Location { parent, name } = self.locate(&path).await?;
             let attributes = self.ask(ask::lookup(parent, name.clone())).await?;
             Ok(remove_entry(self, parent, &DirectoryEntry { name, cookie: 0, attributes }).await?)
         };

@@ -67,7 +67,7 @@ impl WriteOptions {
 /// The file to replace or create.
 struct Destination<'a> {
     path: &'a TreePath,
-    place: Place,
+    location: Location,
     expected: Expected,
     expiry: ExpiryChange,
     /// If it is created.
@@ -185,10 +185,10 @@ impl Client {
     async fn put(&self, path: &TreePath, source: Source<'_>, options: WriteOptions) -> ClientResult<Metadata> {
         let (expiry, mode) = (expiry(options.ttl)?, options.mode.unwrap_or(MODE));
         let expected = options.version.map_or(Expected::Anything, |version| Expected::Version(LogIndex(version)));
-        let to = Destination { path, place: self.locate(path).await?, expected, expiry, mode };
+        let to = Destination { path, location: self.locate(path).await?, expected, expiry, mode };
         let written = match source {
             Source::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
-                let Place { parent, name } = to.place;
+                let Location { parent, name } = to.location;
                 let put = Command::Put { parent, name, expected, expiry, mode, length: first.len() as u32 };
                 self.execute(put, first).await.map_err(Error::from)
             }
@@ -220,7 +220,7 @@ async fn next(stream: Stream<'_>, limit: usize) -> ClientResult<Bytes> {
 
 /// Write a hidden file, and put it in place of the destination.
 async fn replace_by(client: &Client, to: &Destination<'_>, source: Source<'_>) -> ClientResult<Attributes> {
-    let (parent, hidden) = (to.place.parent, hidden_name()?);
+    let (parent, hidden) = (to.location.parent, hidden_name()?);
     // Check before the upload whether the destination can be replaced.
     let replaced = replaced(client, to).await?;
     // Until the hidden file has the permissions of the replaced file, only its owner may read it.
@@ -233,7 +233,7 @@ async fn replace_by(client: &Client, to: &Destination<'_>, source: Source<'_>) -
             Source::Read { first, rest } => upload(client, ino, first, rest).await?,
             Source::Shared(from) => share(client, ino, from).await?,
         }
-        Ok(replace(client, to, replaced, (Place { parent, name: hidden.clone() }, ino)).await?)
+        Ok(replace(client, to, replaced, (Location { parent, name: hidden.clone() }, ino)).await?)
     };
     let result = result.await;
     if result.is_err() {
@@ -295,7 +295,7 @@ async fn replace(
     client: &Client,
     to: &Destination<'_>,
     before: Option<Attributes>,
-    (hidden, ino): (Place, Ino),
+    (hidden, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
     if let Expected::Version(version) = to.expected {
         client.run(Command::SetReplaceIf { ino, version: Some(version) }).await?;
@@ -320,10 +320,10 @@ async fn rename(
     client: &Client,
     to: &Destination<'_>,
     seen: Option<Attributes>,
-    (from, ino): (Place, Ino),
+    (from, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
     client.run(Command::SetExpiry { ino, expiry: to.expiry }).await?;
-    let (to, replaced) = (to.place.clone(), Some(seen.map(|file| file.ino)));
+    let (to, replaced) = (to.location.clone(), Some(seen.map(|file| file.ino)));
     let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: Some(ino), replaced };
     client.execute(rename, Bytes::new()).await
 }

@@ -1,24 +1,17 @@
-//! The tree as a directory of this machine, through FUSE. Only this room uses the crate fuser.
+//! The tree as a directory of this machine, through FUSE. Only this module uses the crate fuser.
 //!
 //! Each request of the kernel runs in its own task. The task sends commands and queries to the [`Volume`], then replies.
 //!
-//! | file | holds |
-//! |---|---|
-//! | [`requests`], [`adapter`], [`respond`] | one handler for each request; the tasks, and limits on them; the replies |
-//! | [`names`], [`contents`], [`attributes`], [`directory`], [`locks`] | what the requests do, as methods of [`call`] |
-//! | [`permissions`], [`caller`] | permission checks that the kernel does not make; the caller's groups and capabilities |
-//! | [`translate`], [`errno`], [`wire`] | conversion from and to the types of the kernel |
-//! | [`waiting`] | a caller can be killed while it waits |
-//! | [`handles`], [`forget`] | counts of the inodes that the kernel refers to; asking the kernel to forget inodes |
-//! | [`coherence`], [`kernel_inodes`] | how the kernel's copy of an inode stays current; what the mount knows of that copy |
-//! | [`cached_attributes`] | what the kernel may cache, and how it loses what has changed |
-//! | [`expiring`], [`notifier`] | the records and the notifications for that |
-//! | [`root`] | a mount of a subdirectory follows its path |
-//! | [`prefetch`] | when a listing is read ahead of lookups |
-//! | [`lock_table`], [`claims`] | the locks of this mount; files that only one mount at a time may lock |
-//! | [`activity`] | what the mount does, counted for monitoring |
-//! | [`overlay`] | write-back of mapped pages does not undo newer writes |
-//! | [`options`], [`mounts`], [`table`], [`namespace`], [`kernel`] | mounting, and warnings about the machine's kernel |
+//! Each layer uses only itself and the layers above it.
+//!
+//! | layer | modules | contents |
+//! |---|---|---|
+//! | 1 | `mount` | mounting and unmounting, options, the directory that is the root, and warnings about the machine's kernel |
+//! | 2 | `abi` | the kernel's types and numbers, and what `/proc` says about a caller |
+//! | 3 | `kernel_cache` | what the kernel may cache, and how it loses what has changed |
+//! | 4 | `state` | what the mount remembers between requests: open files, locks, mapped pages |
+//! | 5 | `operations` | what the requests do |
+//! | 6 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps answers in
 //! memory under a lease. The kernel caches no names, and only attributes that have stopped changing. Files are opened for direct
@@ -27,9 +20,9 @@
 //!
 //! Mappings, executed programs and `sendfile` always use the page cache. They show changes of other mounts as of the last open or
 //! attribute request. The mount does not drop these pages when another mount writes, because the write would then wait for the
-//! reads of all programs. [`overlay`] names further costs.
+//! reads of all programs. [`state::overlay`] names further costs.
 //!
-//! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`wire`] reads it from the kernel's bytes.
+//! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`abi::wire`] reads it from the kernel's bytes.
 //!
 //! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.19.
 
@@ -174,7 +167,7 @@ impl Unserved {
         let notifier = session.notifier();
         if self.options.freshness == Freshness::Linearizable {
             let _context = mounted.runtime.enter();
-            mounted.volume.keep_answers(self.options.memory_bytes, invalidate_kernel(&mounted));
+            mounted.volume.enable_cache(self.options.memory_bytes, invalidate_kernel(&mounted));
         }
         let mount = Mount::start(self.at.clone(), session, mounted.activity.clone()).map_err(session_error)?;
         self.requests = None;

@@ -7,7 +7,7 @@ use super::abi::translate::{self, CreateMode};
 use super::abi::wire::{self, ParsedLock};
 use super::adapter::Adapter;
 use super::operations::call::Call;
-use super::operations::contents::{Position, Target};
+use super::operations::contents::{Position, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::respond::{DirectoryReply, Reported, XattrReply};
@@ -114,8 +114,8 @@ impl Filesystem for Adapter {
     ) {
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
         self.run(request, 0, reply, move |call| async move {
-            let from = translate::place(call.ino(parent), &name)?;
-            let to = translate::place(call.ino(new_parent), &new_name)?;
+            let from = translate::location(call.ino(parent), &name)?;
+            let to = translate::location(call.ino(new_parent), &new_name)?;
             call.rename(from, to, translate::rename_options(flags)?).await
         });
     }
@@ -251,7 +251,7 @@ impl Filesystem for Adapter {
         reply: ReplyWrite,
     ) {
         let is_write_back = write_flags.contains(WriteFlags::FUSE_WRITE_CACHE);
-        let target = Target::of(offset, flags.0, is_write_back);
+        let target = WriteAt::of(offset, flags.0, is_write_back);
         let keeps_setuid = !write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let work = |call: Call| {
             let ino = call.ino(inode);
@@ -387,18 +387,18 @@ impl Filesystem for Adapter {
         });
     }
 
-    fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+    fn getxattr(&self, request: &Request, inode: INodeNo, name: &OsStr, size: u32, reply: ReplyXattr) {
         if !self.supports(name) {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let name = name.to_owned();
-        let reply = XattrReply { reply, room };
-        self.run(request, room as usize, reply, move |call| async move { call.xattr(call.ino(inode), &name).await });
+        let reply = XattrReply { reply, size };
+        self.run(request, size as usize, reply, move |call| async move { call.xattr(call.ino(inode), &name).await });
     }
 
-    fn listxattr(&self, request: &Request, inode: INodeNo, room: u32, reply: ReplyXattr) {
-        let reply = XattrReply { reply, room };
-        self.run(request, room as usize, reply, move |call| async move { call.xattr_names(call.ino(inode)).await });
+    fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
+        let reply = XattrReply { reply, size };
+        self.run(request, size as usize, reply, move |call| async move { call.xattr_names(call.ino(inode)).await });
     }
 
     fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {

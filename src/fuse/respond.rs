@@ -3,6 +3,7 @@
 use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use super::kernel_cache::inodes::Asker;
 use super::operations::call::Mounted;
+use super::operations::contents::READS_PAGES;
 use super::operations::names::{Created, Entry, Opened};
 use super::state::handles::OpenGuard;
 use crate::fs::{Attributes, Ino, LockHolder, Query, Space};
@@ -15,8 +16,6 @@ use fuser::{
 };
 use std::time::Duration;
 
-/// This bit of a handle means that the kernel reads through its page cache.
-pub const READS_PAGES: u64 = 1 << 63;
 /// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not atomic.
 /// Parallel writes: the cluster orders them, so the kernel need not.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
@@ -50,7 +49,7 @@ impl Mounted {
         // A handle that has lost its locks must not read cached pages.
         let may_cache = is_settled && !(self.reads_pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
         // Held until the reply is sent, so that no notification comes first.
-        let held = may_cache.then(|| self.volume.hold_answers()).flatten();
+        let held = may_cache.then(|| self.volume.hold_cache()).flatten();
         let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
         send(validity.map_or(Duration::ZERO, |validity| self.cached_attributes.grant(ino, &validity)));
     }
@@ -142,8 +141,8 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     let inodes = space.usage.inodes.saturating_add(on_disk);
     // Below a quota, the quota is the file system.
     let (total, free) =
-        space.bytes.map_or((total, total.saturating_sub(used)), |room| (blocks(room.limit), blocks(room.available)));
-    let (inodes, free_inodes) = space.files.map_or((inodes, on_disk), |room| (room.limit, room.available));
+        space.bytes.map_or((total, total.saturating_sub(used)), |quota| (blocks(quota.limit), blocks(quota.available)));
+    let (inodes, free_inodes) = space.files.map_or((inodes, on_disk), |quota| (quota.limit, quota.available));
     let (block, name) = (STATFS_BLOCK_BYTES, NAME_BYTES_MAX as u32);
     reply.statfs(total, free, free.min(on_disk), inodes, free_inodes, block, name, block)
 });
@@ -167,18 +166,18 @@ impl Respond for DirectoryReply {
     }
 }
 
-/// An attribute value for a buffer of `room` bytes. With 0 the caller asks for the length only.
+/// An attribute value for a buffer of `size` bytes. With 0 the caller asks for the length only.
 pub struct XattrReply {
     pub reply: ReplyXattr,
-    pub room: u32,
+    pub size: u32,
 }
 
 impl Respond for XattrReply {
     type With = Bytes;
     fn respond(self, outcome: Result<Bytes, Errno>, _: &Mounted) {
         match outcome {
-            Ok(bytes) if self.room == 0 => self.reply.size(bytes.len() as u32),
-            Ok(bytes) if bytes.len() > self.room as usize => self.reply.error(Errno::ERANGE),
+            Ok(bytes) if self.size == 0 => self.reply.size(bytes.len() as u32),
+            Ok(bytes) if bytes.len() > self.size as usize => self.reply.error(Errno::ERANGE),
             Ok(bytes) => self.reply.data(&bytes),
             Err(errno) => self.reply.error(errno),
         }

@@ -66,8 +66,8 @@ impl Clients {
         self.connected.insert(task.id(), client);
     }
 
-    /// Whether there is room for one more client. If necessary, the client that has been idle longest is disconnected.
-    pub async fn make_room(&mut self) -> bool {
+    /// Whether there is space for one more client. If necessary, the client that has been idle longest is disconnected.
+    pub async fn admit_one(&mut self) -> bool {
         while let Some(ended) = self.tasks.try_join_next_with_id() {
             self.remove(ended);
         }
@@ -111,7 +111,7 @@ mod tests {
         let (mut clients, stop) = (Clients::at_most(10), CancellationToken::new());
         let mut added = Vec::new();
         for _ in 0..10 {
-            assert!(clients.make_room().await);
+            assert!(clients.admit_one().await);
             clients.add(&stop, |idle, stop| {
                 added.push(Client { idle, stop: stop.clone() });
                 async move { stop.cancelled().await }
@@ -119,18 +119,18 @@ mod tests {
         }
         let disconnected =
             || added.iter().enumerate().filter(|(_, client)| client.stop.is_cancelled()).map(|(number, _)| number);
-        assert!(!clients.make_room().await, "all of them are being served");
+        assert!(!clients.admit_one().await, "all of them are being served");
         added[7].idle.start();
         tokio::time::advance(Duration::from_secs(1)).await;
         added[3].idle.start();
-        assert!(!clients.make_room().await, "none has been idle for long");
+        assert!(!clients.admit_one().await, "none has been idle for long");
         tokio::time::advance(IDLE_CROWDED).await;
-        assert!(clients.make_room().await);
+        assert!(clients.admit_one().await);
         assert_eq!(disconnected().collect::<Vec<_>>(), [7]);
         clients.add(&stop, |_, stop| async move { stop.cancelled().await });
         added[3].idle.stop();
         tokio::time::advance(IDLE_CROWDED).await;
-        assert!(!clients.make_room().await, "the other one is being served again");
+        assert!(!clients.admit_one().await, "the other one is being served again");
         stop.cancel();
         clients.end(IDLE_CROWDED).await;
     }

@@ -83,7 +83,7 @@ async fn serve_at_most(connections: usize, volume: Volume, listener: TcpListener
     let (mut clients, warnings) = (Clients::at_most(connections), Repeated::default());
     while let Some(accepted) = stop.run_until_cancelled(listener.accept()).await {
         match accepted {
-            Ok((socket, address)) if clients.make_room().await => {
+            Ok((socket, address)) if clients.admit_one().await => {
                 tracing::debug!(%address, "cs733 client connected");
                 let common = common.clone();
                 clients.add(&stop, |idle, stop| connection::serve(common, socket, idle, stop));

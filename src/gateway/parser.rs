@@ -18,7 +18,7 @@ use crate::limits::{CS733_LINE_BYTES_MAX, PUT_BYTES_MAX};
 use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-const VERBS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];
+const SUBCOMMANDS: [&[u8]; 4] = [b"read", b"write", b"cas", b"delete"];
 /// Bytes read at a time when the length of the request is not known yet.
 const PIECE_BYTES: usize = 4 << 10;
 
@@ -210,8 +210,8 @@ fn line_end(buffer: &[u8]) -> Option<Result<usize, NoEnd>> {
 /// once.
 fn may_begin_a_request(line: &[u8]) -> bool {
     match line.iter().position(|b| *b == b' ') {
-        Some(end) => VERBS.contains(&&line[..end]),
-        None => VERBS.iter().any(|verb| verb.starts_with(line) || line.strip_suffix(b"\r") == Some(verb)),
+        Some(end) => SUBCOMMANDS.contains(&&line[..end]),
+        None => SUBCOMMANDS.iter().any(|verb| verb.starts_with(line) || line.strip_suffix(b"\r") == Some(verb)),
     }
 }
 

@@ -1,22 +1,34 @@
 //! The log: a segmented file log, which is also the data store of a node.
 //!
-//! Entries, votes, bodies and snapshot items are opaque bytes here. This room knows neither commands nor openraft. Deliberately
+//! Entries, votes, bodies and snapshot items are opaque bytes here. This module knows neither commands nor openraft. Deliberately
 //! absent: replication, and clocks except the one that delays a mark.
+//!
+//! Each layer uses only itself and the layers above it.
+//!
+//! | layer | modules | contents |
+//! |---|---|---|
+//! | 1 | `entry` `error` `options` | what the log stores, what can go wrong, and its settings |
+//! | 2 | `disk` | one directory of files: real, read-only or simulated |
+//! | 3 | `segment` | the bytes of a segment file, and verified reads of its records |
+//! | 4 | `memory` `space` | the index, recent entries, the queue of the writer, and the reserve on the disk |
+//! | 5 | `snapshots` `note` | the other files of a log |
+//! | 6 | `writer` `read` | appending and reading |
+//! | 7 | `recovery` `maintenance` | opening after a crash; freeing space and repairing damage |
 //!
 //! # Decisions
 //!
-//! * One queue and one writer thread keep entries, votes, truncations, purges and imports in order: [`queue`], [`writer`].
+//! * One queue and one writer thread keep entries, votes, truncations, purges and imports in order: [`memory::queue`], [`writer`].
 //!   `append` only queues; entries are readable at once, from memory. Cost: everything that is queued stays in memory until it
 //!   is durable, so callers must limit what they have in flight.
-//! * A body is written once, in the log, and is found by the index of its entry: [`index`], [`read`]. Below the purge point it is
+//! * A body is written once, in the log, and is found by the index of its entry: [`memory::index`], [`read`]. Below the purge point it is
 //!   kept until [`Log::reclaim`] finds it dead.
 //! * After a failed write or sync, the log is closed for writing. Nothing of that batch is acknowledged, and nothing is written
 //!   or synced again. Reads continue. The process must end; the next start recovers the log: [`recovery`].
-//! * A reserve keeps a node usable when its disk is full: [`space`]. The space of dead bodies is released: [`reclaim`]. Segments
-//!   that are mostly dead are compacted: [`compact`].
-//! * [`mod@format`] documents the layout of segments, [`snapshot_file`] that of metadata snapshots.
+//! * A reserve keeps a node usable when its disk is full: [`space`]. The space of dead bodies is released: [`maintenance::reclaim`]. Segments
+//!   that are mostly dead are compacted: [`maintenance::compact`].
+//! * [`segment::format`] documents the layout of segments, [`snapshots::file`] that of metadata snapshots.
 //! * The disk is a trait with three implementations: [`disk::RealDisk`], [`simulated::SimulatedDisk`], and the read-only
-//!   [`untouched::ReadOnlyDisk`].
+//!   [`disk::read_only::ReadOnlyDisk`].
 //!
 //! Cost of one durable append: its bytes, 64 to 127 bytes of header and padding, and 4 bytes for each 16 KiB of body. All
 //! entries that are queued together share one `pwritev` and one `fdatasync`.
@@ -47,7 +59,6 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 
 pub use disk::lock::DirectoryLock;
-pub use disk::read_only as untouched;
 pub use disk::simulated;
 pub use entry::{Body, Entry, EntryId};
 pub use error::{StorageError, is_full};
@@ -56,7 +67,11 @@ pub use options::{Options, Threading};
 pub use recovery::FetchEntries;
 pub use segment::ReadAhead;
 pub use snapshots::file::{SnapshotId, SnapshotReader, StagedSnapshot};
-pub use space::Room;
+pub use space::FreeSpace;
+
+// Released names.
+#[doc(hidden)]
+pub use {FreeSpace as Room, disk::read_only as untouched};
 
 use crate::telemetry::timings::Timings;
 use disk::{Disk, RealDisk};
@@ -198,7 +213,7 @@ impl Log {
         self.shared.memory.lock().vote.clone()
     }
 
-    /// Record how far the log is known to be committed; `None` if nothing is. Becomes durable with a later sync.
+    /// Record how far the log is known to be committed; `None` if nothing is. TargetRole durable with a later sync.
     pub fn save_committed(&self, committed: Option<EntryId>) {
         let mut memory = self.shared.memory.lock();
         memory.set_committed(committed);
@@ -332,8 +347,14 @@ impl Log {
     }
 
     /// Disk space for entries.
-    pub fn room(&self) -> Room {
-        self.shared.room()
+    pub fn free_space(&self) -> FreeSpace {
+        self.shared.free_space()
+    }
+
+    /// The released name.
+    #[doc(hidden)]
+    pub fn room(&self) -> FreeSpace {
+        self.free_space()
     }
 
     /// Bytes that the next snapshot may use, and its expected size: one and a half times that of the last one.

@@ -7,21 +7,21 @@ use bytes::Bytes;
 
 use super::entry::{Body, Entry, EntryId};
 use super::error::StorageError;
-use super::memory::index::BodyPlace;
+use super::memory::index::BodyPosition;
 use super::memory::queue::{Memory, Shared};
-use super::segment::format::{Kind, LARGE_BODY_BYTES, Place, corrupt_block};
+use super::segment::format::{Kind, LARGE_BODY_BYTES, Position, corrupt_block};
 use super::segment::{Segment, segment_name};
 
 /// The source of an entry.
 enum Source {
     Memory(Bytes, Bytes),
-    Disk(Arc<Segment>, Place),
+    Disk(Arc<Segment>, Position),
 }
 
 /// The source of a body.
 enum BodySource {
     Memory(Bytes),
-    Disk(Arc<Segment>, BodyPlace),
+    Disk(Arc<Segment>, BodyPosition),
     None,
 }
 
@@ -45,23 +45,23 @@ impl Shared {
         let mut bytes = 0usize;
         for index in from.max(memory.index.first())..to.min(memory.index.next()) {
             let (Some(slot), Some(id)) = (memory.index.slot(index), memory.index.id(index)) else { break };
-            bytes += slot.place.command as usize + if bodies { slot.place.body as usize } else { 0 };
+            bytes += slot.position.command as usize + if bodies { slot.position.body as usize } else { 0 };
             if bytes > bytes_max && !plan.is_empty() {
                 break;
             }
             let source = match memory.cache.get(index) {
                 Some(cached) => Source::Memory(cached.command.clone(), cached.body.clone()),
-                None => Source::Disk(self.segment(&memory, &slot.place, index)?, slot.place),
+                None => Source::Disk(self.segment(&memory, &slot.position, index)?, slot.position),
             };
             plan.push((id, source));
         }
         Ok(plan)
     }
 
-    pub fn segment(&self, memory: &Memory, place: &Place, index: u64) -> Result<Arc<Segment>, StorageError> {
-        memory.segments.get(&place.segment).cloned().ok_or_else(|| StorageError::Damaged {
-            file: self.disk.path_of(&segment_name(place.segment)),
-            offset: place.offset as u64,
+    pub fn segment(&self, memory: &Memory, position: &Position, index: u64) -> Result<Arc<Segment>, StorageError> {
+        memory.segments.get(&position.segment).cloned().ok_or_else(|| StorageError::Damaged {
+            file: self.disk.path_of(&segment_name(position.segment)),
+            offset: position.offset as u64,
             index: Some(index),
             what: "the segment is missing".into(),
         })
@@ -73,12 +73,12 @@ impl Shared {
                 let body = if with_body { Body::Bytes(body) } else { Body::Absent(body.len() as u32) };
                 Ok(Entry { id, command, body })
             }
-            Source::Disk(segment, place) => {
-                let (command, body) = match segment.read_record(&place, Kind::Entry, id, with_body) {
-                    Err(damaged) if with_body => self.read_repaired(&segment, &place, id, damaged)?,
+            Source::Disk(segment, position) => {
+                let (command, body) = match segment.read_record(&position, Kind::Entry, id, with_body) {
+                    Err(damaged) if with_body => self.read_repaired(&segment, &position, id, damaged)?,
                     other => other?,
                 };
-                let body = if with_body { Body::Bytes(body) } else { Body::Absent(place.body) };
+                let body = if with_body { Body::Bytes(body) } else { Body::Absent(position.body) };
                 Ok(Entry { id, command, body })
             }
         }
@@ -88,14 +88,14 @@ impl Shared {
     pub fn read_repaired(
         &self,
         segment: &Segment,
-        place: &Place,
+        position: &Position,
         id: EntryId,
         damaged: StorageError,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let (command, _) = segment.read_record(place, Kind::Entry, id, false)?;
-        let head = segment.read_head(place, Kind::Entry, id.index)?;
+        let (command, _) = segment.read_record(position, Kind::Entry, id, false)?;
+        let head = segment.read_head(position, Kind::Entry, id.index)?;
         match self.imported(id.index)? {
-            Some(body) if body.len() == place.body as usize && corrupt_block(&head, 0, &body).is_none() => {
+            Some(body) if body.len() == position.body as usize && corrupt_block(&head, 0, &body).is_none() => {
                 Ok((command, body))
             }
             _ => Err(damaged),
@@ -112,7 +112,7 @@ impl Shared {
         match found {
             BodySource::Memory(bytes) => Ok(Some(bytes)),
             BodySource::Disk(segment, body) => {
-                segment.read_body(&body.place, body.kind, index, 0, body.place.body).map(Some)
+                segment.read_body(&body.position, body.kind, index, 0, body.position.body).map(Some)
             }
             BodySource::None => Ok(None),
         }
@@ -124,8 +124,8 @@ impl Shared {
 
     pub fn body_length(&self, index: u64) -> Option<u32> {
         let memory = self.memory.lock();
-        let in_log = memory.index.slot(index).map(|slot| slot.place.body).filter(|length| *length > 0);
-        in_log.or_else(|| memory.index.body(index).map(|body| body.place.body))
+        let in_log = memory.index.slot(index).map(|slot| slot.position.body).filter(|length| *length > 0);
+        in_log.or_else(|| memory.index.body(index).map(|body| body.position.body))
     }
 
     pub fn read_body(&self, index: u64, offset: u32, length: u32) -> Result<Bytes, StorageError> {
@@ -133,7 +133,7 @@ impl Shared {
         let to = offset.saturating_add(length);
         let stored = match &found {
             BodySource::Memory(bytes) => bytes.len() as u32,
-            BodySource::Disk(_, body) => body.place.body,
+            BodySource::Disk(_, body) => body.position.body,
             BodySource::None => return Err(StorageError::NoBody { index }),
         };
         if to > stored || to - offset != length {
@@ -142,7 +142,7 @@ impl Shared {
             );
         }
         match found {
-            BodySource::Disk(segment, body) => match segment.read_body(&body.place, body.kind, index, offset, to) {
+            BodySource::Disk(segment, body) => match segment.read_body(&body.position, body.kind, index, offset, to) {
                 Err(damaged @ StorageError::Damaged { .. }) => {
                     self.read_damaged_body(index, &segment, body, damaged, offset, to)
                 }
@@ -162,13 +162,13 @@ impl Shared {
     fn locate_body(&self, index: u64) -> Result<BodySource, StorageError> {
         let memory = self.memory.lock();
         let body = match memory.index.slot(index) {
-            Some(slot) if slot.place.body > 0 => Some(BodyPlace { kind: Kind::Entry, place: slot.place }),
+            Some(slot) if slot.position.body > 0 => Some(BodyPosition { kind: Kind::Entry, position: slot.position }),
             _ => memory.index.body(index),
         };
         body.map_or(Ok(BodySource::None), |body| self.find_body(&memory, index, body))
     }
 
-    fn find_body(&self, memory: &Memory, index: u64, body: BodyPlace) -> Result<BodySource, StorageError> {
+    fn find_body(&self, memory: &Memory, index: u64, body: BodyPosition) -> Result<BodySource, StorageError> {
         if body.kind == Kind::Entry
             && let Some(cached) = memory.cache.get(index)
         {
@@ -179,7 +179,7 @@ impl Shared {
         {
             return Ok(BodySource::Memory(bytes.clone()));
         }
-        Ok(BodySource::Disk(self.segment(memory, &body.place, index)?, body))
+        Ok(BodySource::Disk(self.segment(memory, &body.position, index)?, body))
     }
 
     /// The result for a body that does not verify: an imported copy, `NoBody` if it was reclaimed, or else the damage.
@@ -187,7 +187,7 @@ impl Shared {
         &self,
         index: u64,
         segment: &Segment,
-        body: BodyPlace,
+        body: BodyPosition,
         damaged: StorageError,
         from: u32,
         to: u32,
@@ -195,15 +195,15 @@ impl Shared {
         // If the head of the damaged record is damaged too, the checksums of the import have to suffice.
         if body.kind == Kind::Entry
             && let Some(bytes) = self.imported(index)?
-            && bytes.len() == body.place.body as usize
+            && bytes.len() == body.position.body as usize
             && segment
-                .read_head(&body.place, Kind::Entry, index)
+                .read_head(&body.position, Kind::Entry, index)
                 .map_or(true, |h| corrupt_block(&h, 0, &bytes).is_none())
         {
             return Ok(bytes.slice(from as usize..to as usize));
         }
         let is_reclaimed =
-            !self.has_body(index) || (body.place.body >= LARGE_BODY_BYTES && segment.is_hole(&body.place));
+            !self.has_body(index) || (body.position.body >= LARGE_BODY_BYTES && segment.is_hole(&body.position));
         Err(if is_reclaimed { StorageError::NoBody { index } } else { damaged })
     }
 }

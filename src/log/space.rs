@@ -9,7 +9,7 @@
 //! block. XFS also needs some blocks to punch a hole. For these cases there is the slack, a small file that is deleted when a
 //! rename or a hole finds the disk full.
 //!
-//! `raft` decides who may use how much of the reserve: see [`Room`].
+//! `raft` decides who may use how much of the reserve: see [`FreeSpace`].
 //!
 //! Cost: two segments per node (128 MiB), plus one and a half times the size of the metadata snapshot if that is large. On file
 //! systems that copy on write or cannot preallocate, the reserve may fail to hold its space.
@@ -35,7 +35,7 @@ const SPARE: &str = ".free";
 
 /// Disk space for entries, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Room {
+pub struct FreeSpace {
     /// Without the reserve. If this is 0, the disk counts as full.
     pub free: u64,
     /// With the reserve except for its last segment.
@@ -115,13 +115,13 @@ impl Shared {
         (RESERVE_SEGMENTS + (snapshot + snapshot / 2) / self.options.segment_bytes) as usize
     }
 
-    pub fn room(&self) -> Room {
+    pub fn free_space(&self) -> FreeSpace {
         let segment = self.options.segment_bytes;
         let unused = self.unused();
         // Only whole segments count, because smaller ones cannot be allocated.
         let segments = unused.disk_bytes.saturating_sub(segment / SLACK_PARTS) / segment + unused.segments;
         let active = unused.active_bytes;
-        Room {
+        FreeSpace {
             free: (segments * segment + active).saturating_sub(self.spares_wanted() as u64 * segment),
             // Without another segment, the rest of the active one is for votes.
             with_reserve: segments.checked_sub(1).map_or(0, |more| more * segment + active),

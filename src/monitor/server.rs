@@ -78,17 +78,17 @@ impl Server {
     /// response must end within [`CONNECTION_TIME`].
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
         let routes = routes.layer(from_fn_with_state(Arc::new(self.access), check));
-        let places = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, 16)));
+        let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, 16)));
         let tasks = TaskTracker::new();
         let accept = async {
             // The semaphore is never closed.
-            while let Ok(place) = places.clone().acquire_owned().await {
+            while let Ok(permit) = permits.clone().acquire_owned().await {
                 match self.listener.accept().await {
                     Ok((stream, _)) => {
                         let (routes, stop) = (routes.clone(), stop.clone());
                         tasks.spawn(async move {
                             connected(stream, routes, stop).await;
-                            drop(place);
+                            drop(permit);
                         });
                     }
                     // Usually there are no file descriptors left: wait for other connections to end.

@@ -207,7 +207,7 @@ async fn read_bytes(from: &mut (impl AsyncRead + Unpin), length: usize) -> Resul
 /// Whether the other end must read at the minimum rate.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum WriteDeadline {
-    /// For requests: a server reads them when it has room for them.
+    /// For requests: a server reads them when it has space for them.
     None,
     /// For responses: until the caller has read them, they use memory that all callers share.
     MinimumRate,

@@ -1,7 +1,7 @@
 //! The handshake: before the first message, both ends identify themselves and check each other.
 
 use super::frame::{self, Direction, Frame};
-use super::identity::{Expulsion, Identity, Judge, NodeId, Start};
+use super::identity::{AdmissionCheck, Identity, NodeId, Rejection, Start};
 use super::keys::Role;
 use super::lineage;
 use super::message::{KIND_HELLO, KIND_REFUSED, KIND_REJECTED, Message, Purpose};
@@ -40,29 +40,29 @@ enum Denial {
     /// The caller may try again.
     Refused(String),
     /// The caller may never take part.
-    Rejected(Expulsion),
+    Rejected(Rejection),
 }
 
 /// The caller's end. `admission` is given between nodes.
 pub(super) async fn connect(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     hello: &Hello,
-    admission: Option<&dyn Judge>,
+    admission: Option<&dyn AdmissionCheck>,
 ) -> Result<Welcome> {
     send(stream, Direction::Request, KIND_HELLO, &codec::encode("hello", hello).map_err(Error::other)?).await?;
     let response = frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await?.message;
     match response.kind {
         KIND_HELLO => {}
         KIND_REFUSED => return Err(refused(String::from_utf8_lossy(&response.header).into_owned())),
-        KIND_REJECTED => return Err(rejected(&response.header, |expulsion| notify(admission, expulsion))),
+        KIND_REJECTED => return Err(rejected(&response.header, |rejection| notify(admission, rejection))),
         other => return Err(refused(format!("unexpected response of kind {other}"))),
     }
     let welcome: Welcome = codec::decode("welcome", &response.header).map_err(|e| refused(e.to_string()))?;
     check_welcome(hello, &welcome)?;
-    if let Err(expulsion) = admit(&welcome, admission) {
+    if let Err(rejection) = admit(&welcome, admission) {
         // A rejected node that believes it leads calls nobody else, so it is notified here.
-        send(stream, Direction::Request, KIND_REJECTED, &expulsion.message().header).await?;
-        return Err(refused(expulsion.why));
+        send(stream, Direction::Request, KIND_REJECTED, &rejection.message().header).await?;
+        return Err(refused(rejection.why));
     }
     Ok(welcome)
 }
@@ -78,25 +78,25 @@ fn check_welcome(hello: &Hello, welcome: &Welcome) -> Result<()> {
 }
 
 /// The server must be admitted too: a candidate must not count the vote of a node that has forgotten its earlier votes.
-fn admit(welcome: &Welcome, admission: Option<&dyn Judge>) -> std::result::Result<(), Expulsion> {
+fn admit(welcome: &Welcome, admission: Option<&dyn AdmissionCheck>) -> std::result::Result<(), Rejection> {
     match (welcome.node, admission) {
         (Some(node), Some(admission)) => admission.admit(node, &welcome.start),
         _ => Ok(()),
     }
 }
 
-pub(super) fn notify(admission: Option<&dyn Judge>, expulsion: Expulsion) {
+pub(super) fn notify(admission: Option<&dyn AdmissionCheck>, rejection: Rejection) {
     if let Some(admission) = admission {
-        admission.expelled(expulsion);
+        admission.expelled(rejection);
     }
 }
 
-/// Decode an expulsion of this process and report it. Returns the error for the connection.
-pub(super) fn rejected(header: &[u8], report: impl FnOnce(Expulsion)) -> Error {
-    match codec::decode::<Expulsion>("expulsion", header) {
-        Ok(expulsion) => {
-            report(expulsion.clone());
-            refused(expulsion.why)
+/// Decode a rejection of this process and report it. Returns the error for the connection.
+pub(super) fn rejected(header: &[u8], report: impl FnOnce(Rejection)) -> Error {
+    match codec::decode::<Rejection>("rejection", header) {
+        Ok(rejection) => {
+            report(rejection.clone());
+            refused(rejection.why)
         }
         Err(e) => refused(e.to_string()),
     }
@@ -108,7 +108,7 @@ pub(super) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Identity,
     proven: Option<Role>,
-    admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Expulsion>,
+    admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> Result<Hello> {
     let first = match frame::read_first_frame(stream, HANDSHAKE_BYTES_MAX).await {
         Err(e) if e.kind() == ErrorKind::Unsupported => return Err(refuse_tls(stream, e).await),
@@ -130,9 +130,9 @@ pub(super) async fn accept(
             send(stream, Direction::Response, KIND_REFUSED, why.as_bytes()).await?;
             Err(refused(why))
         }
-        Err(Denial::Rejected(expulsion)) => {
-            send(stream, Direction::Response, KIND_REJECTED, &expulsion.message().header).await?;
-            Err(refused(expulsion.why))
+        Err(Denial::Rejected(rejection)) => {
+            send(stream, Direction::Response, KIND_REJECTED, &rejection.message().header).await?;
+            Err(refused(rejection.why))
         }
     }
 }
@@ -149,16 +149,16 @@ fn check_hello(
     own: &Identity,
     hello: &Hello,
     proven: Option<Role>,
-    admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Expulsion>,
+    admit: impl FnOnce(NodeId, &Start) -> std::result::Result<(), Rejection>,
 ) -> std::result::Result<(), Denial> {
     let refused = |why: String| Err(Denial::Refused(why));
     let is_client_of_any_cluster = hello.cluster.is_nil() && hello.node.is_none();
     if lineage::supersedes(own.cluster, hello.cluster) {
-        let expulsion = Expulsion::superseded(hello.cluster, own.cluster);
+        let rejection = Rejection::superseded(hello.cluster, own.cluster);
         return Err(if hello.node.is_some() && proven != Some(Role::Client) {
-            Denial::Rejected(expulsion)
+            Denial::Rejected(rejection)
         } else {
-            Denial::Refused(expulsion.why)
+            Denial::Refused(rejection.why)
         });
     }
     if hello.cluster != own.cluster && !is_client_of_any_cluster {

@@ -36,29 +36,29 @@ pub struct Start {
 }
 
 /// Decides which starts of nodes may take part. In a handshake between nodes, each end checks the other.
-pub trait Judge: Send + Sync + 'static {
+pub trait AdmissionCheck: Send + Sync + 'static {
     /// `Err`: this start of this node may never take part.
-    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Expulsion>;
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection>;
 
     /// A peer has rejected this process.
-    fn expelled(&self, expulsion: Expulsion);
+    fn expelled(&self, rejection: Rejection);
 }
 
 /// Why a start of a node may never take part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Expulsion {
+pub struct Rejection {
     /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or its cluster was replaced.
     pub removed: bool,
     pub why: String,
 }
 
-/// How the reason begins if the cluster was replaced. Nodes of all releases decode an expulsion, so it cannot have another field.
+/// How the reason begins if the cluster was replaced. Nodes of all releases decode a rejection, so it cannot have another field.
 const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
-impl Expulsion {
+impl Rejection {
     /// For a node whose cluster was [replaced](super::lineage).
-    pub(super) fn superseded(old: uuid::Uuid, new: uuid::Uuid) -> Expulsion {
-        Expulsion { removed: false, why: format!("{SUPERSEDED}{old} with cluster {new}") }
+    pub(super) fn superseded(old: uuid::Uuid, new: uuid::Uuid) -> Rejection {
+        Rejection { removed: false, why: format!("{SUPERSEDED}{old} with cluster {new}") }
     }
 
     pub fn is_superseded(&self) -> bool {
@@ -67,7 +67,7 @@ impl Expulsion {
 
     /// The message that notifies the rejected node.
     pub(super) fn message(&self) -> Message {
-        match codec::encode("expulsion", self) {
+        match codec::encode("rejection", self) {
             Ok(bytes) => Message { kind: KIND_REJECTED, header: bytes.into(), body: Bytes::new() },
             Err(e) => Message::refused(e.to_string()),
         }

@@ -5,7 +5,7 @@
 
 use super::frame::{self, Direction, Frame, Outgoing, WriteDeadline, write_frames};
 use super::handshake::{self, Hello};
-use super::identity::{Identity, Judge, NodeId};
+use super::identity::{AdmissionCheck, Identity, NodeId};
 use super::keys::Peer;
 use super::message::{KIND_REFUSED, KIND_REJECTED, Message, NOTHING_LISTENS, NetError, Purpose};
 use super::tls;
@@ -46,7 +46,7 @@ struct Inner {
     address: SocketAddr,
     expected: Option<NodeId>,
     purpose: Purpose,
-    admission: Option<Arc<dyn Judge>>,
+    admission: Option<Arc<dyn AdmissionCheck>>,
     /// The lock is fair, so requests are written in the order in which the calls were started.
     connection: Arc<tokio::sync::Mutex<Option<Connection>>>,
     failures: Mutex<Failures>,
@@ -91,7 +91,7 @@ impl Link {
         address: SocketAddr,
         node: NodeId,
         purpose: Purpose,
-        admission: Arc<dyn Judge>,
+        admission: Arc<dyn AdmissionCheck>,
     ) -> Link {
         Link::with_admission(own, address, Some(node), purpose, Some(admission))
     }
@@ -101,7 +101,7 @@ impl Link {
         address: SocketAddr,
         expected: Option<NodeId>,
         purpose: Purpose,
-        admission: Option<Arc<dyn Judge>>,
+        admission: Option<Arc<dyn AdmissionCheck>>,
     ) -> Link {
         let (connection, in_flight) = (Default::default(), Arc::new(Semaphore::new(IN_FLIGHT_BYTES_MAX)));
         let (failures, refused) = Default::default();
@@ -190,7 +190,7 @@ impl Inner {
         failures.retry_at = is_refusal.then(|| Instant::now() + pause);
         failures.refusals = if is_refusal { failures.refusals + 1 } else { 0 };
         // An operator has to fix this. Nodes have one control link to each peer, so only that one logs it.
-        if is_refusal && self.admission.is_some() && self.purpose == Purpose::Pulse {
+        if is_refusal && self.admission.is_some() && self.purpose == Purpose::Control {
             self.refused.warn("", why);
         }
     }
@@ -319,7 +319,7 @@ struct Call {
     number: u64,
     response: oneshot::Receiver<Message>,
     pending: Arc<PendingCalls>,
-    admission: Option<Arc<dyn Judge>>,
+    admission: Option<Arc<dyn AdmissionCheck>>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -333,7 +333,7 @@ impl Call {
         let why = match message.kind {
             KIND_REFUSED => String::from_utf8_lossy(&message.header).into_owned(),
             KIND_REJECTED => {
-                let report = |expulsion| handshake::notify(self.admission.as_deref(), expulsion);
+                let report = |rejection| handshake::notify(self.admission.as_deref(), rejection);
                 handshake::rejected(&message.header, report).to_string()
             }
             _ => return Ok(message),

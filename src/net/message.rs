@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 pub(super) const KIND_HELLO: u8 = 255;
 /// A response that gives the reason, as text, why a message was not handled.
 pub(super) const KIND_REFUSED: u8 = 254;
-/// An [`Expulsion`](super::Expulsion) of the node that gets this message: as the response to a hello or to a later request.
+/// An [`Rejection`](super::Rejection) of the node that gets this message: as the response to a hello or to a later request.
 pub(super) const KIND_REJECTED: u8 = 253;
 
 /// A message in either direction: a kind, a bounded header, and raw bytes.
@@ -30,13 +30,20 @@ impl Message {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum Purpose {
     /// Votes, heartbeats (which also confirm reads) and leadership transfers.
-    Pulse,
+    Control,
     /// Log entries and the commit index.
     Append,
     /// Snapshot items and bodies.
     Snapshot,
     /// Forwarded requests, and everything from clients.
     Client,
+}
+
+impl Purpose {
+    /// The released name.
+    #[doc(hidden)]
+    #[allow(non_upper_case_globals)]
+    pub const Pulse: Purpose = Purpose::Control;
 }
 
 /// Why a call returned no response.

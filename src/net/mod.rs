@@ -23,9 +23,9 @@
 //!
 //! * Lengths are checked against limits before memory is allocated, and a frame that has begun must end in time.
 //! * The bytes in flight are bounded for each link, and for all clients together. A response is not started until there is
-//!   room for it.
+//!   space for it.
 //! * Every call has a deadline.
-//! * A [`Judge`] decides which nodes may take part; this room does not know.
+//! * A [`AdmissionCheck`] decides which nodes may take part; this module does not know.
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.
 //! * With [`Keys`], links are encrypted (TLS 1.3), and both ends prove by certificates of the cluster's own authority
 //!   whether they are nodes or clients. A certificate names a role but no node id, because a node needs its keys before the
@@ -49,13 +49,17 @@ mod wire;
 
 pub use address::{LookupError, NodeAddress, NodeList, Resolver};
 pub use frame::PROTOCOL;
-pub use identity::{Caller, Expulsion, Identity, Judge, NodeId, Start};
+pub use identity::{AdmissionCheck, Caller, Identity, NodeId, Rejection, Start};
 pub use keys::{Keys, Limit, Role};
 pub use link::Link;
 pub use message::{Message, NetError, Purpose};
 pub use reach::{answer_at, is_hopeless, reaches};
 pub use server::{Handler, Server};
 pub use wire::{Dialer, Listener, Wire, dial_through};
+
+// Released names.
+#[doc(hidden)]
+pub use {AdmissionCheck as Judge, Rejection as Expulsion};
 
 /// For fuzzing: do these bytes begin with a complete frame?
 #[doc(hidden)]

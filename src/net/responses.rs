@@ -1,4 +1,4 @@
-//! The responses of a server: each waits until there is room for it, is made, and is queued for its connection.
+//! The responses of a server: each waits until there is space for it, is made, and is queued for its connection.
 
 use super::frame::{Direction, Frame, Outgoing};
 use super::message::Message;
@@ -34,7 +34,7 @@ impl Responses {
         Responses { queue, budgets: [own].into_iter().chain(shared).collect() }
     }
 
-    /// Wait until there is room for a response of the expected size, then make it and queue it.
+    /// Wait until there is space for a response of the expected size, then make it and queue it.
     pub(super) async fn send(
         self,
         call: Call,

@@ -3,7 +3,7 @@
 
 use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::handshake::{self, Hello};
-use super::identity::{Caller, Expulsion, Identity, NodeId, Start};
+use super::identity::{Caller, Identity, NodeId, Rejection, Start};
 use super::keys::Peer;
 use super::message::{KIND_REJECTED, Message};
 use super::responses::{Call, Responses, permits};
@@ -60,16 +60,16 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static;
 
     /// Estimated size of the response to this message, in bytes; 0 if it is small. The response is not started until there is
-    /// room for this many bytes.
+    /// space for this many bytes.
     fn answer_bytes(&self, _message: &Message) -> usize {
         0
     }
 
     /// A node that has connected here rejects this process.
-    fn expelled(&self, _rejection: Expulsion) {}
+    fn expelled(&self, _rejection: Rejection) {}
 
-    /// `Err`: this start of this node may never take part (see [`Judge`](super::Judge)).
-    fn admit(&self, _node: NodeId, _start: &Start) -> std::result::Result<(), Expulsion> {
+    /// `Err`: this start of this node may never take part (see [`AdmissionCheck`](super::AdmissionCheck)).
+    fn admit(&self, _node: NodeId, _start: &Start) -> std::result::Result<(), Rejection> {
         Ok(())
     }
 }
@@ -225,20 +225,20 @@ impl<H: Handler> Server<H> {
             let next = timeout(idle_max, frame::read_prelude(&mut read));
             let prelude = tokio::select! {
                 prelude = next => prelude,
-                () = self.place_is_needed(&calls), if caller.node.is_none() => return Ok(()),
+                () = self.slot_is_needed(&calls), if caller.node.is_none() => return Ok(()),
             };
             let Some(prelude) = prelude.unwrap_or(Ok(None))? else { return Ok(()) };
             let call_permit = permits(calls.clone(), 1).await?;
             let (frame, bytes_permit) = self.read_request(&mut read, prelude, caller, &request_bytes).await?;
             if frame.message.kind == KIND_REJECTED && caller.node.is_some() {
-                return Err(handshake::rejected(&frame.message.header, |expulsion| self.handler.expelled(expulsion)));
+                return Err(handshake::rejected(&frame.message.header, |rejection| self.handler.expelled(rejection)));
             }
             let call = Call { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
             let expected_bytes = self.handler.answer_bytes(&frame.message);
             // A node may have been rejected since its handshake.
             let response = match caller.node.map_or(Ok(()), |node| self.handler.admit(node, &caller.start)) {
                 Ok(()) => Either::Left(self.handler.handle(caller, frame.message)),
-                Err(expulsion) => Either::Right(ready(expulsion.message())),
+                Err(rejection) => Either::Right(ready(rejection.message())),
             };
             let respond = responses.clone().send(call, expected_bytes, response).map(drop);
             match caller.node {
@@ -274,7 +274,7 @@ impl<H: Handler> Server<H> {
     }
 
     /// Returns when another client needs the place of this one, which has been idle for [`CLIENT_IDLE_CROWDED`].
-    async fn place_is_needed(&self, calls: &Semaphore) {
+    async fn slot_is_needed(&self, calls: &Semaphore) {
         tokio::time::sleep(CLIENT_IDLE_CROWDED).await;
         loop {
             self.crowded.notified().await;

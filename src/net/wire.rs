@@ -50,7 +50,7 @@ pub fn dial_through(dialer: Rc<dyn Dialer>) {
 }
 
 pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, Result<Wire>> {
-    let unacknowledged_max = if purpose == Purpose::Pulse { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
+    let unacknowledged_max = if purpose == Purpose::Control { CONTROL_UNACKNOWLEDGED_MAX } else { UNACKNOWLEDGED_MAX };
     match DIALER.with_borrow(Clone::clone) {
         Some(dialer) => dialer.dial(address),
         None => async move { wire(TcpStream::connect(address).await?, unacknowledged_max) }.boxed(),

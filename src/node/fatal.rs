@@ -134,15 +134,15 @@ mod tests {
     async fn the_node_ends_if_a_task_ends_before_it_is_stopped() {
         let run = async |stop: CancellationToken, task: futures_util::future::BoxFuture<'static, ()>| {
             let fatal = Fatal::new();
-            tokio::spawn(fatal.clone().run_until_stopped("upkeep", stop, task)).await.ok();
+            tokio::spawn(fatal.clone().run_until_stopped("expiry", stop, task)).await.ok();
             fatal.reason.borrow().clone().map(|error| error.message)
         };
         let stopped = CancellationToken::new();
         stopped.cancel();
         let panics = || async { panic!("as planned") }.boxed();
-        assert_eq!(run(CancellationToken::new(), panics()).await.as_deref(), Some("upkeep has panicked"));
+        assert_eq!(run(CancellationToken::new(), panics()).await.as_deref(), Some("expiry has panicked"));
         let ends = run(CancellationToken::new(), async {}.boxed()).await;
-        assert_eq!(ends.as_deref(), Some("upkeep has ended by itself"));
+        assert_eq!(ends.as_deref(), Some("expiry has ended by itself"));
         assert_eq!(run(stopped, async {}.boxed()).await, None);
     }
 }

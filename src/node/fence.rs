@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_full_disk_the_reserve_makes_room_for_the_mark() {
+    fn on_a_full_disk_the_reserve_makes_space_for_the_mark() {
         let data = tempfile::tempdir().unwrap();
         let reserve = data.path().join("reserve");
         let full = || io::Error::from_raw_os_error(libc::ENOSPC);

@@ -245,7 +245,7 @@ impl DataDirectory {
             file.sync_all()
         });
         match filled {
-            Err(e) if is_full(&e) => tracing::debug!("no room for {} yet", reserve.display()),
+            Err(e) if is_full(&e) => tracing::debug!("no space for {} yet", reserve.display()),
             Err(e) => tracing::warn!("cannot create {}: {e}", reserve.display()),
             Ok(()) => {}
         }
@@ -283,16 +283,16 @@ impl DataDirectory {
     }
 
     /// The directory of this node at another address. Call [`DataDirectory::record_move`] to keep it.
-    pub fn moved_to(&self, place: NodeAddress) -> DataDirectory {
+    pub fn moved_to(&self, node_address: NodeAddress) -> DataDirectory {
         let mut members = self.members.clone();
         // A node that had this address before has another one now.
-        members.retain(|_, other| *other != place);
-        members.insert(self.node, place);
+        members.retain(|_, other| *other != node_address);
+        members.insert(self.node, node_address);
         DataDirectory { members, ..self.clone() }
     }
 
-    pub fn record_move(&mut self, place: NodeAddress) -> Result<(), ExitError> {
-        let moved = self.moved_to(place);
+    pub fn record_move(&mut self, node_address: NodeAddress) -> Result<(), ExitError> {
+        let moved = self.moved_to(node_address);
         moved.write_identity()?;
         *self = moved;
         Ok(())

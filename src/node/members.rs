@@ -6,7 +6,7 @@ use super::fatal::Fatal;
 use super::identity::DataDirectory;
 use super::superseded;
 use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
-use crate::net::{Expulsion, Identity, NodeAddress, NodeId};
+use crate::net::{Identity, NodeAddress, NodeId, Rejection};
 use crate::raft::pauses::until_next;
 use crate::raft::{MemberError, Replica, TryError};
 use crate::volume::{Client, NodeStatus, Server};
@@ -57,7 +57,7 @@ pub(super) async fn keep_identity(
 ) {
     tokio::select! {
         never = maintain_directory(&replica, &mut directory) => match never {},
-        expulsion = replica.admission().rejected() => handle_rejection(expulsion, directory, &fatal),
+        rejection = replica.admission().rejected() => handle_rejection(rejection, directory, &fatal),
         () = stop.cancelled() => {}
     }
 }
@@ -70,7 +70,7 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
             let own = |members: &BTreeMap<NodeId, NodeAddress>| members.get(&directory.node).cloned();
             let moved = own(&members).filter(|now| own(&seen).is_some_and(|before| before != *now));
             seen.clone_from(&members);
-            let recorded = moved.map_or(Ok(()), |place| directory.record_move(place));
+            let recorded = moved.map_or(Ok(()), |node_address| directory.record_move(node_address));
             if let Err(e) = recorded.and_then(|()| directory.record_members(members)) {
                 tracing::warn!("cannot record the membership, which is needed only if the log is damaged: {e}");
             }
@@ -80,12 +80,12 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
     }
 }
 
-fn handle_rejection(expulsion: Expulsion, mut directory: DataDirectory, fatal: &Fatal) {
-    if expulsion.is_superseded() {
-        return fatal.report(superseded::mark(&directory.path, &expulsion.why));
+fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &Fatal) {
+    if rejection.is_superseded() {
+        return fatal.report(superseded::mark(&directory.path, &rejection.why));
     }
-    if !expulsion.removed {
-        return fatal.report(ExitError::new(Exit::Damaged, expulsion.why));
+    if !rejection.removed {
+        return fatal.report(ExitError::new(Exit::Damaged, rejection.why));
     }
     if let Err(e) = directory.mark_removed() {
         tracing::error!("{e}");

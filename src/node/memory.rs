@@ -5,6 +5,7 @@
 
 use crate::fs::{Answer, Query, State};
 use crate::raft::Replica;
+use crate::text::size;
 use rustix::process::{Resource, getrlimit};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::fmt;
@@ -111,12 +112,12 @@ pub async fn watch(replica: Replica, stop: CancellationToken) {
         is_close = tightest.as_ref().is_some_and(|limit| limit.is_close(was_close));
         if let (false, true, Some(limit)) = (was_close, is_close, tightest) {
             tracing::warn!(
-                "memory is running short: {} of {} MiB are in use ({}). This node needs about {} MiB, and 1 KiB more for each \
+                "memory is running short: {} of {} are in use ({}). This node needs about {}, and 1 KiB more for each \
                  new file: raise the limit before the node fails",
-                limit.used / MIB,
-                limit.bytes / MIB,
+                size(limit.used),
+                size(limit.bytes),
                 limit.what,
-                needed / MIB
+                size(needed)
             );
         }
     }

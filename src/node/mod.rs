@@ -31,7 +31,9 @@ pub use identity::{DataDirectory, InitOptions};
 use crate::gateway;
 use crate::log::{DirectoryLock, Log};
 use crate::monitor::{self, metrics::NodeMetrics};
-use crate::net::{self, Caller, Expulsion, Handler, Identity, Judge, Keys, Message, NodeAddress, NodeId, Role, Start};
+use crate::net::{
+    self, AdmissionCheck, Caller, Handler, Identity, Keys, Message, NodeAddress, NodeId, Rejection, Role, Start,
+};
 use crate::raft::{self, Replica, Timing, Tuning};
 use crate::volume::{Client, KIND_FIRST, Limited, NodeStatus, Server, Volume};
 use fatal::Fatal;
@@ -109,7 +111,7 @@ pub struct Node {
     replica: Replica,
     volumes: Vec<Volume>,
     fatal: Fatal,
-    /// Stops the front ends and upkeep.
+    /// Stops the front ends and expiry.
     front: CancellationToken,
     /// Stops the listener.
     back: CancellationToken,
@@ -221,7 +223,7 @@ impl Node {
         Claim::new(options).await?.start().await
     }
 
-    /// Start what needs the listener: the first membership, upkeep, the front ends.
+    /// Start what needs the listener: the first membership, expiry, the front ends.
     async fn bring_up(
         &mut self,
         directory: &mut DataDirectory,
@@ -235,7 +237,7 @@ impl Node {
         let identity = members::keep_identity(self.replica.clone(), directory.clone(), fatal, stop.clone());
         self.spawn_essential("the data directory task", stop, identity);
         let (replica, front) = (&self.replica, &self.front);
-        self.spawn_essential("upkeep", front.clone(), expiry::run(replica.clone(), front.clone()));
+        self.spawn_essential("expiry", front.clone(), expiry::run(replica.clone(), front.clone()));
         self.spawn_essential("the memory watch", front.clone(), memory::watch(replica.clone(), front.clone()));
         let registration = members::register_start(self.server.clone(), replica.clone(), front.clone());
         self.spawn_essential("the registration task", front.clone(), registration);
@@ -360,7 +362,7 @@ impl Handler for Dispatch {
             (true, _, None) => self.server.handle(from.node, message).boxed(),
             (true, _, Some(limit)) => self.limited.handle(from.key, limit.clone(), message).boxed(),
             (false, Some(_), _) => self.replica.handle(from, message).boxed(),
-            (false, None, _) => ready(Message::refused("clients have no part in raft")).boxed(),
+            (false, None, _) => ready(Message::refused("only nodes may send Raft messages")).boxed(),
         }
     }
 
@@ -368,12 +370,12 @@ impl Handler for Dispatch {
         if message.kind >= KIND_FIRST { self.server.answer_bytes(message) } else { 0 }
     }
 
-    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Expulsion> {
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         self.replica.admission().admit(node, start)
     }
 
-    fn expelled(&self, expulsion: Expulsion) {
-        self.replica.admission().expelled(expulsion);
+    fn expelled(&self, rejection: Rejection) {
+        self.replica.admission().expelled(rejection);
     }
 }
 
@@ -430,11 +432,11 @@ async fn listen(directory: &mut DataDirectory, options: &NodeOptions) -> Result<
         Err(error) if options.listen.is_some() => return Err(error),
         Err(error) => error,
     };
-    let Some(place) = moved::new_address(directory, options.keys.as_ref()).await else { return Err(failed) };
-    let moved = directory.moved_to(place.clone());
+    let Some(node_address) = moved::new_address(directory, options.keys.as_ref()).await else { return Err(failed) };
+    let moved = directory.moved_to(node_address.clone());
     let address = listen_address(&moved, options)?;
     let listener = bind(address, "peers and clients", &moved).await?;
-    directory.record_move(place)?;
+    directory.record_move(node_address)?;
     Ok((address, listener))
 }
 
@@ -496,7 +498,8 @@ async fn bootstrap(
 /// Fails if a peer has log entries: then the cluster exists, and this node has lost its log.
 async fn check_not_founded(directory: &DataDirectory, own: &Identity) -> Result<(), ExitError> {
     let DataDirectory { cluster, node, members, .. } = directory;
-    let looked_up = members.iter().map(async |(node, place)| Some((*node, place.looked_up().await.ok()?)));
+    let looked_up =
+        members.iter().map(async |(node, node_address)| Some((*node, node_address.looked_up().await.ok()?)));
     let addresses = join_all(looked_up).await.into_iter().flatten().collect();
     match ask_peers(own, &addresses).await.into_iter().find(|peer| peer.replica.last_log > 0) {
         None => Ok(()),

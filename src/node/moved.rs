@@ -27,14 +27,14 @@ const ASK_TIME: Duration = Duration::from_secs(2);
 pub async fn new_address(directory: &DataDirectory, keys: Option<&Keys>) -> Option<NodeAddress> {
     let (own, deadline) = (directory.address(), Instant::now() + ASK_TIME);
     let others = directory.members.iter().filter(|(node, _)| **node != directory.node);
-    let asked = others.map(async |(_, place)| {
-        let address = tokio::time::timeout(ASK_TIME, place.looked_up()).await.ok()?.ok()?;
+    let asked = others.map(async |(_, node_address)| {
+        let address = tokio::time::timeout(ASK_TIME, node_address.looked_up()).await.ok()?.ok()?;
         let client = Client::with_keys(vec![address], directory.cluster, keys.cloned()).ok()?;
         let roster = client.roster(deadline).await.ok()?;
         roster.nodes.get(&directory.node)?.member.address.parse().ok()
     });
     // A member that has not heard of the change still has the old address.
-    join_all(asked).await.into_iter().flatten().find(|place| Some(place) != own)
+    join_all(asked).await.into_iter().flatten().find(|node_address| Some(node_address) != own)
 }
 
 /// Listens at the addresses that a node gets while it runs.
@@ -52,18 +52,20 @@ impl<H: Handler> Follower<H> {
     pub async fn run(mut self, stop: CancellationToken) {
         let (mut servers, mut reported) = (JoinSet::new(), None);
         while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
-            let Some(place) = self.replica.own_place().filter(|place| !covers(&self.listening, place)) else {
+            let Some(node_address) =
+                self.replica.own_place().filter(|node_address| !covers(&self.listening, node_address))
+            else {
                 continue;
             };
-            match self.listen(&place).await {
+            match self.listen(&node_address).await {
                 Ok(listener) => {
-                    tracing::info!("the address of this node is {place} now: listening there too");
+                    tracing::info!("the address of this node is {node_address} now: listening there too");
                     servers.spawn(Server::run(listener, self.own.clone(), self.handler.clone(), stop.clone()));
                 }
                 // It may be the address of a router that forwards to this machine.
-                Err(why) if reported.as_ref() != Some(&place) => {
-                    tracing::info!("the others know this node as {place}, and it cannot listen there: {why}");
-                    reported = Some(place);
+                Err(why) if reported.as_ref() != Some(&node_address) => {
+                    tracing::info!("the others know this node as {node_address}, and it cannot listen there: {why}");
+                    reported = Some(node_address);
                 }
                 Err(_) => {}
             }
@@ -71,8 +73,8 @@ impl<H: Handler> Follower<H> {
         while servers.join_next().await.is_some() {}
     }
 
-    async fn listen(&mut self, place: &NodeAddress) -> Result<TcpListener, String> {
-        let address = place.to_listen();
+    async fn listen(&mut self, node_address: &NodeAddress) -> Result<TcpListener, String> {
+        let address = node_address.to_listen();
         if !address.ip().is_loopback() && !self.may_be_open {
             return Err("nothing would be encrypted or authenticated; start the node with --tls".into());
         }
@@ -84,12 +86,12 @@ impl<H: Handler> Follower<H> {
 
 /// Whether a node that listens at these addresses can be reached at its place. For a name, the port decides: the machine may look
 /// up its own name differently than others do.
-fn covers(listening: &[SocketAddr], place: &NodeAddress) -> bool {
-    let is_same_ip = |at: &SocketAddr| match place {
+fn covers(listening: &[SocketAddr], node_address: &NodeAddress) -> bool {
+    let is_same_ip = |at: &SocketAddr| match node_address {
         NodeAddress::At(address) => at.ip().is_unspecified() || at.ip() == address.ip(),
         NodeAddress::Named { .. } => true,
     };
-    listening.iter().any(|at| at.port() == place.port() && is_same_ip(at))
+    listening.iter().any(|at| at.port() == node_address.port() && is_same_ip(at))
 }
 
 #[cfg(test)]
@@ -98,7 +100,8 @@ mod tests {
 
     #[test]
     fn a_node_that_listens_on_all_addresses_needs_no_other_for_the_same_port() {
-        let covered = |listening: &str, place: &str| covers(&[listening.parse().unwrap()], &place.parse().unwrap());
+        let covered =
+            |listening: &str, node_address: &str| covers(&[listening.parse().unwrap()], &node_address.parse().unwrap());
         assert!(covered("0.0.0.0:7700", "10.0.0.4") && covered("10.0.0.4:7700", "keel4"));
         assert!(covered("10.0.0.4:7700", "10.0.0.4") && !covered("10.0.0.4:7700", "10.0.0.5"));
         assert!(!covered("0.0.0.0:7700", "keel4:7701"));

@@ -1,18 +1,18 @@
 //! One node's replica of the file system. This is the only user of openraft.
 //!
-//! Each layer uses only itself and the layers above it. `tests/rooms.rs` checks this.
+//! Each layer uses only itself and the layers above it.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `types` `payload` `settings` `clock` `errors` `blocking` `published` `views` | openraft's type parameters, formats, times, errors, the newest state, and those that backups read |
+//! | 1 | `base` | openraft's type parameters, formats, times, errors, the newest state, and those that backups read |
 //! | 2 | `peers` | connections to the other nodes, and the messages |
-//! | 3 | `members` | majorities, admission, the rules for changes of the membership, room on the members' disks |
+//! | 3 | `members` | majorities, admission, the rules for changes of the membership, space on the members' disks |
 //! | 4 | `leases` | nodes and mounts answer reads by themselves |
 //! | 5 | `parts` | what all later layers share |
 //! | 6 | `storage` | openraft's log storage and state machine, snapshots, housekeeping |
 //! | 7 | `repair` | damaged data is replaced with copies of peers; replicas are compared |
-//! | 8 | `lane` `network` | the requests of Raft that a node sends, and the entries that it receives |
-//! | 9 | `replica` `server` `term` `membership` `formats` `gauges` | the interface for other rooms: propose, read, respond to peers, change the membership |
+//! | 8 | `transport` | the requests of Raft that a node sends, and the entries that it receives |
+//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership |
 //! | 10 | `start` `recover` | the start of a replica; a new cluster from the log of a lost one |
 //!
 //! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request (`volume::client`).
@@ -43,18 +43,22 @@ pub use base::errors::{Ending, TryError};
 pub use base::pauses;
 pub use base::payload::{Recorded, StoredVote, decode_vote, recorded};
 pub use base::settings::{Timing, Tuning};
-pub use base::types::{Becomes, Member};
+pub use base::types::{Member, TargetRole};
 pub use leases::{Awake, Invalidation, LeaseHolders, Local};
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{
     FailureTolerance, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, member_name,
 };
-pub use recover::{Remains, lead_alone, remains};
+pub use recover::{LogEnd, lead_alone, log_end};
 pub use repair::compare::Comparison;
 pub use repair::scrub::{Finding, ScrubStatus};
 pub use replica::gauges::Gauges;
 pub use replica::{Replica, ReplicaStatus};
 pub use storage::entries::supply;
+
+// Released names.
+#[doc(hidden)]
+pub use {LogEnd as Remains, TargetRole as Becomes, log_end as remains};
 
 /// The default log filter of a node. openraft's messages are for its developers: it warns several times a second about an
 /// unreachable peer, and reports calls that fail during a stop as errors.

@@ -18,7 +18,7 @@ const LOOK_BACK: u64 = 1000;
 
 /// How recent the data of a stopped node is.
 #[derive(Clone, Copy, Debug)]
-pub struct Remains {
+pub struct LogEnd {
     /// The node whose last entry has the highest term, and then the highest index, has all changes that any of them has.
     pub last: EntryId,
     /// The time of the last change, by the clock of its leader. `None`: it is not in the log any more.
@@ -26,7 +26,7 @@ pub struct Remains {
 }
 
 /// `None`: the log is empty.
-pub fn remains(log: &Log) -> io::Result<Option<Remains>> {
+pub fn log_end(log: &Log) -> io::Result<Option<LogEnd>> {
     let state = log.state();
     let Some(last) = state.last.or(state.last_purged) else { return Ok(None) };
     let first = state.last_purged.map_or(0, |purged| purged.index + 1).max(last.index.saturating_sub(LOOK_BACK));
@@ -35,7 +35,7 @@ pub fn remains(log: &Log) -> io::Result<Option<Remains>> {
         Ok(Recorded::Command(stamped)) => Some(stamped.wall),
         _ => None,
     });
-    Ok(Some(Remains { last, changed }))
+    Ok(Some(LogEnd { last, changed }))
 }
 
 /// From its next start on, this node is the only member. It must have a new cluster id already.

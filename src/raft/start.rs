@@ -17,7 +17,7 @@ use super::repair::install::Installer;
 use super::repair::state::{self, Exports};
 use super::repair::{compare, scrub};
 use super::replica::{Inner, PROPOSED_BYTES_MAX, Replica, leader_of};
-use super::storage::housekeeping::Keeper;
+use super::storage::housekeeping::Housekeeping;
 use super::storage::machine::{Machine, Raft};
 use super::storage::store::Store;
 use super::storage::{entries, snapshot};
@@ -88,7 +88,7 @@ impl Replica {
         let (report_leader, leader) = watch::channel(None);
         let compared = Arc::default();
         let last = Arc::clone(&compared);
-        spawn(&raft, &parts, move |raft, parts| Keeper { raft, parts, tuning }.run());
+        spawn(&raft, &parts, move |raft, parts| Housekeeping { raft, parts, tuning }.run());
         spawn(&raft, &parts, move |raft, parts| compare::run(raft, parts, last));
         spawn(&raft, &parts, |raft, parts| async move {
             let Parts { own, peers, admission, .. } = &*parts;

@@ -64,7 +64,7 @@ within! { Answer:
     Answer::Content(content) => content, Content;
     Answer::Offset(offset) => offset, Option<u64>;
     Answer::Lock(holder) => holder, Option<LockHolder>;
-    Answer::LockStanding(status) => status, LockStanding;
+    Answer::LockStanding(status) => status, LockStatus;
     Answer::Usage(usage) => usage, Usage;
     Answer::Sessions(sessions) => sessions, Vec<SessionEntry>;
     Answer::Locks { files, next } => LockedFiles { files, next }, LockedFiles;
@@ -129,7 +129,7 @@ pub fn test_lock(
     of(Query::TestLock { ino, session, owner, range, mode })
 }
 
-pub fn lock_status(ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Ask<LockStanding> {
+pub fn lock_status(ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Ask<LockStatus> {
     of(Query::LockStanding { ino, session, owner, range })
 }
 

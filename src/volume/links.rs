@@ -65,7 +65,7 @@ impl Links {
                 // The members have changed many times. Calls in flight keep their connections.
                 open.clear();
             }
-            let purpose = if to.lane == Lane::Confirm { Purpose::Pulse } else { Purpose::Client };
+            let purpose = if to.lane == Lane::Confirm { Purpose::Control } else { Purpose::Client };
             let new = || Link::new(self.own.clone(), to.address, to.node, purpose);
             open.entry(to).or_insert_with(new).clone()
         };

@@ -6,13 +6,15 @@
 //! * A query and a read reflect every command that completed before they began.
 //! * No call takes longer than its deadline, and [`Failure`] says exactly what is known then.
 //!
-//! | part | contents |
-//! |---|---|
-//! | `results`, `status`, `protocol`, `links` | requests and responses on the wire, and connections to nodes |
-//! | `ask` | queries and commands with typed results |
-//! | `server` | how a node answers: it tries each request once |
-//! | `client` | how a client sends a request: the only place that retries. Also the answers that a mount keeps, and views for backups |
-//! | `session` | sequence numbers, files in use, and how a session is used and kept alive |
+//! Each layer uses only itself and the layers above it.
+//!
+//! | layer | modules | contents |
+//! |---|---|---|
+//! | 1 | `results` `status` `protocol` `links` | requests and responses on the wire, and connections to nodes |
+//! | 2 | `ask` | queries and commands with typed results |
+//! | 3 | `server` | how a node answers: it tries each request once |
+//! | 4 | `client` | how a client sends a request: the only place that retries. Also the cache of a mount, and views for backups |
+//! | 5 | `session` | sequence numbers, files in use, and how a session is used and kept alive |
 //!
 //! Deliberately absent: errno, and everything else that only some front ends need.
 //!
@@ -97,7 +99,7 @@ impl Volume {
     /// Keep answers in memory, at most about so many bytes, and give them again without asking a node, as long as nobody has
     /// changed anything in them. `on_drop` is called with what was changed, before the change completes: whoever has got answers from
     /// here must not use them any more when it returns.
-    pub fn keep_answers(&self, bytes_max: u64, on_drop: OnDrop) {
+    pub fn enable_cache(&self, bytes_max: u64, on_drop: OnDrop) {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
         tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
@@ -114,10 +116,10 @@ impl Volume {
             if let Some(answer) = cache.answer(&query) {
                 return Ok(answer?);
             }
-            if let Some(question) = cache.ask() {
+            if let Some(fill) = cache.ask() {
                 let ask = |wait_ms| LeasedQuery { query: query.clone(), wait_ms };
-                if let Some((leased, _)) = self.shared.client.ask_at(question.node, ask, deadline).await {
-                    cache.keep(question, &query, &leased);
+                if let Some((leased, _)) = self.shared.client.ask_at(fill.node, ask, deadline).await {
+                    cache.keep(fill, &query, &leased);
                     return Ok(leased.answer?);
                 }
             }
@@ -130,8 +132,8 @@ impl Volume {
         self.shared.client.query(&query, Freshness::Confirmed, deadline).await
     }
 
-    /// Hold off `on_drop` of [`Volume::keep_answers`], to pass on answers that it will take back. `None`: no answers are kept.
-    pub fn hold_answers(&self) -> Option<Held<'_>> {
+    /// Hold off `on_drop` of [`Volume::enable_cache`], to pass on answers that it will take back. `None`: no answers are kept.
+    pub fn hold_cache(&self) -> Option<Held<'_>> {
         Some(self.shared.cache.get()?.hold())
     }
 
@@ -198,16 +200,16 @@ impl Volume {
         if let Some(kept) = cache.read(range) {
             return Some(Ok(kept));
         }
-        let (question, whole) = (cache.ask()?, Cache::whole_pieces(range));
+        let (fill, whole) = (cache.ask()?, Cache::whole_pieces(range));
         let ask = |wait_ms| LeasedRead { range: whole, wait_ms };
-        let (leased, bytes) = self.shared.client.ask_at(question.node, ask, deadline).await?;
+        let (leased, bytes) = self.shared.client.ask_at(fill.node, ask, deadline).await?;
         let LeasedHead { head, dependencies } = match leased {
             Ok(leased) => leased,
             Err(Refusal::VersionMismatch { .. }) => return None,
             Err(refusal) => return Some(Err(refusal)),
         };
         if let Some(dependencies) = dependencies {
-            cache.keep_bytes(question, whole, head, &bytes, &dependencies);
+            cache.keep_bytes(fill, whole, head, &bytes, &dependencies);
         }
         let start = ((range.offset - whole.offset) as usize).min(bytes.len());
         let end = (start + range.bytes_in(head)).min(bytes.len());
@@ -281,7 +283,19 @@ impl Volume {
     }
 }
 
-/// For fuzz tests: whether this is a request or a response of this room.
+/// Released names.
+#[doc(hidden)]
+impl Volume {
+    pub fn keep_answers(&self, bytes_max: u64, on_drop: OnDrop) {
+        self.enable_cache(bytes_max, on_drop);
+    }
+
+    pub fn hold_answers(&self) -> Option<Held<'_>> {
+        self.hold_cache()
+    }
+}
+
+/// For fuzz tests: whether this is a request or a response of this module.
 #[doc(hidden)]
 pub fn fuzz_message(message: &crate::net::Message) -> bool {
     protocol::Request::from_message(message).is_ok() || protocol::Response::from_message(message).is_ok()

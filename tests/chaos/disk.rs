@@ -155,7 +155,7 @@ pub fn segments(log: &Path) -> Result<Vec<PathBuf>, String> {
     if segments.is_empty() { Err(format!("no segment in {}", log.display())) } else { Ok(segments) }
 }
 
-/// The records of a segment, in order. They are found by their magic and the segment's number (see `src/log/format.rs`), without
+/// The records of a segment, in order. They are found by their magic and the segment's number (see `src/log/segment/format.rs`), without
 /// checking checksums.
 pub fn records_of(path: &Path) -> Result<Vec<Record>, String> {
     let bytes = fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;

@@ -227,9 +227,9 @@ impl Replay {
     }
 
     fn execute(&mut self, index: u64, command: &Value, bytes: &[u8]) {
-        let Some((verb, fields)) = command.as_object().and_then(|object| object.iter().next()) else { return };
+        let Some((subcommand, fields)) = command.as_object().and_then(|object| object.iter().next()) else { return };
         let Some(ino) = fields["ino"].as_u64() else { return };
-        match verb.as_str() {
+        match subcommand.as_str() {
             "Replace" if self.begins_at.is_some() && !self.versions.contains_key(&ino) => {
                 self.uncertain.extend(register_value(bytes));
             }

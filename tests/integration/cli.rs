@@ -39,16 +39,19 @@ fn refused(output: &Output, code: i32, parts: &[&str]) {
 }
 
 #[test]
-fn every_verb_shows_an_example() {
+fn every_subcommand_shows_an_example() {
     let here = std::env::temp_dir();
-    let verbs = [
+    let subcommands = [
         "init", "serve", "mount", "umount", "status", "check", "bench", "read", "write", "cas", "rm", "ls", "mkdir",
         "mv", "stat", "ttl", "metrics",
     ];
     let of_cluster = ["start", "status", "kill", "restart", "stop", "destroy"];
-    let of_keys = ["create", "node", "client"].map(|verb| vec!["keys", verb]);
-    let all =
-        verbs.map(|verb| vec![verb]).into_iter().chain(of_cluster.map(|verb| vec!["cluster", verb])).chain(of_keys);
+    let of_keys = ["create", "node", "client"].map(|subcommand| vec!["keys", subcommand]);
+    let all = subcommands
+        .map(|subcommand| vec![subcommand])
+        .into_iter()
+        .chain(of_cluster.map(|subcommand| vec!["cluster", subcommand]))
+        .chain(of_keys);
     for mut words in all {
         words.push("--help");
         let help = keelfs(&here, &words);
@@ -60,7 +63,7 @@ fn every_verb_shows_an_example() {
 }
 
 #[test]
-fn help_is_a_verb_too() {
+fn help_is_a_subcommand_too() {
     let here = std::env::temp_dir();
     for (words, flag) in [
         (&["help"][..], &["--help"][..]),
@@ -97,8 +100,8 @@ fn invalid_arguments_are_usage_errors() {
 fn without_a_response_the_exit_code_is_5_and_the_addresses_are_shown() {
     let dir = tempfile::tempdir().unwrap();
     let (_bound, address) = unused_address();
-    for verb in [&["status"][..], &["check"], &["read", "/x"]] {
-        let words = [verb, &["--node", &address, "--timeout", "300ms"]].concat();
+    for subcommand in [&["status"][..], &["check"], &["read", "/x"]] {
+        let words = [subcommand, &["--node", &address, "--timeout", "300ms"]].concat();
         refused(&keelfs(dir.path(), &words), 5, &["no node responds at", &address]);
     }
 }
@@ -142,8 +145,8 @@ fn lines_for_the_journal_have_a_priority_and_no_time() {
 #[test]
 fn without_a_cluster_the_error_explains_how_to_start_one() {
     let dir = tempfile::tempdir().unwrap();
-    for verb in [&["status"][..], &["stop"], &["kill", "1"], &["restart", "all"], &["destroy", "--yes"]] {
-        let words = [&["cluster"], verb].concat();
+    for subcommand in [&["status"][..], &["stop"], &["kill", "1"], &["restart", "all"], &["destroy", "--yes"]] {
+        let words = [&["cluster"], subcommand].concat();
         refused(&keelfs(dir.path(), &words), 1, &["no cluster in ./cluster", "keelfs cluster start"]);
     }
 }
@@ -260,14 +263,15 @@ fn any_directory_can_be_measured_and_is_empty_afterwards() {
 #[test]
 fn no_option_takes_a_secret() {
     let here = std::env::temp_dir();
-    let of =
-        |group: &'static str, verbs: &[&'static str]| verbs.iter().map(|verb| vec![group, verb]).collect::<Vec<_>>();
+    let of = |group: &'static str, subcommands: &[&'static str]| {
+        subcommands.iter().map(|subcommand| vec![group, subcommand]).collect::<Vec<_>>()
+    };
     let alone = [
         "init", "serve", "join", "leave", "mount", "umount", "status", "check", "bench", "log", "read", "write", "cas",
         "rm", "ls", "mkdir", "mv", "stat", "ttl", "recover", "sessions", "locks", "doctor", "top", "metrics", "cp",
         "backup", "restore", "quota",
     ];
-    let mut all: Vec<Vec<&str>> = alone.iter().map(|verb| vec![*verb]).collect();
+    let mut all: Vec<Vec<&str>> = alone.iter().map(|subcommand| vec![*subcommand]).collect();
     all.extend(of("cluster", &["start", "status", "kill", "restart", "stop", "destroy"]));
     all.extend(of("member", &["list", "add", "remove", "promote", "replace", "move"]));
     all.extend(of("keys", &["create", "node", "client", "revoke"]));

@@ -1,5 +1,4 @@
-//! Programs that use the library keep compiling: these names of `keelfs::{fs,net,volume}` have been released. Never remove one
-//! from here.
+//! Programs that use the library keep compiling: these names have been released. Never remove one from here.
 
 #![allow(unused_imports)]
 
@@ -14,9 +13,12 @@ use keelfs::net::{
     Caller, Dialer, Expulsion, Handler, Identity, Judge, Link, Listener, Message, NetError, NodeId, PROTOCOL, Purpose,
     Start, Wire, dial_through, keys,
 };
+use keelfs::raft::{Becomes, CHANGE_IN_PROGRESS, Remains, remains};
 use keelfs::volume::{
     Capacity, Client, Failure, Freshness, Head, KIND_FIRST, NoAddress, NodeStatus, Server, Volume, sessionless,
 };
+use keelfs::{fs::Room, log::Room as FreeSpace, log::simulated::SimulatedDisk, log::untouched::ReadOnlyDisk};
+use keelfs::{fuse::kernel, fuse::table, node::upkeep, pauses, repeated, seeded::Bug, seeded::planted, timings};
 use std::future::{Future, ready};
 
 /// Whoever implements a trait depends on the names of its methods.
@@ -52,5 +54,6 @@ fn a_node_is_judged_and_a_request_is_made_without_a_session() {
     assert_eq!(State::default().fit(0, &start), Err(Unfit::Removed { node: 0 }));
     assert_eq!(sessionless(Command::Tick).session, SessionId(0));
     assert_eq!(Judge::admit(&Doorkeeper, 1, &Start::default()), Ok(()));
+    let _ = (Volume::keep_answers, Volume::hold_answers, keelfs::log::Log::room, keelfs::monitor::health::Watch::look);
     assert!(Purpose::Pulse < Purpose::Append);
 }

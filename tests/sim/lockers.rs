@@ -10,7 +10,7 @@ use crate::network::TICK_MS;
 use crate::os::{self, Rng};
 use bytes::Bytes;
 use keelfs::fs::{
-    Answer, Command, Credentials, Expected, ExpiryChange, Ino, LockMode, LockOwner, LockRange, LockStanding, LogIndex,
+    Answer, Command, Credentials, Expected, ExpiryChange, Ino, LockMode, LockOwner, LockRange, LockStatus, LogIndex,
     Query, Refusal, Reply, SessionId,
 };
 use keelfs::limits::SESSION_TTL_NS;
@@ -216,14 +216,14 @@ impl Locker {
         while os::now_ms() < until_ms {
             self.pause(150).await;
             match self.standing(request, session).await {
-                Some(LockStanding::Held { generation }) => return Some(generation),
-                Some(LockStanding::Gone) => {
+                Some(LockStatus::Held { generation }) => return Some(generation),
+                Some(LockStatus::Gone) => {
                     if self.is_alive(session).await == Some(true) {
                         self.violation("a waiting lock request was lost");
                     }
                     return None;
                 }
-                Some(LockStanding::Waiting) | None => {}
+                Some(LockStatus::Waiting) | None => {}
             }
         }
         let LockRequest { ino, owner, range, .. } = request;
@@ -237,7 +237,7 @@ impl Locker {
         }
     }
 
-    async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStanding> {
+    async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
         let LockRequest { ino, owner, range, .. } = request;
         let query = Query::LockStanding { ino, session, owner, range };
         match self.volume.query(query, Instant::now() + WITHIN).await {
@@ -273,7 +273,7 @@ impl Locker {
         match self.is_alive(holding.session).await {
             Some(true) => {
                 // The session was open the whole time, so the lock must be held.
-                let is_held = Some(LockStanding::Held { generation: holding.generation });
+                let is_held = Some(LockStatus::Held { generation: holding.generation });
                 if seen.is_some() && seen != is_held {
                     self.violation(&format!("a lock of generation {} was lost: {seen:?}", holding.generation));
                 }

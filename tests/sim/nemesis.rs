@@ -741,7 +741,7 @@ fn give(orders: &Orders, order: Order) -> Attempt {
     }
 }
 
-/// The offset up to which the segment was durable when this record was written (see src/log/format.rs).
+/// The offset up to which the segment was durable when this record was written (see src/log/segment/format.rs).
 fn durable_mark(record: &[u8]) -> Option<usize> {
     let mark = record.get(DURABLE_MARK)?.try_into().ok()?;
     Some(u32::from_le_bytes(mark) as usize)

@@ -1,6 +1,6 @@
 //! One simulated node: a machine with a disk and a clock, and the process that runs on it.
 //!
-//! The process consists of the same parts as a real node, connected in the same way: log, replica, volume server and upkeep.
+//! The process consists of the same parts as a real node, connected in the same way: log, replica, volume server and expiry.
 //! Client programs run beside them. Each process has its own runtime with one thread and a paused clock. A crash drops the
 //! runtime, and with it the memory of the process.
 
@@ -10,8 +10,8 @@ use crate::os::{self, Rng};
 use bytes::Bytes;
 use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
 use keelfs::log::{Log, Options, StorageError, Threading};
-use keelfs::net::{self, Expulsion, Identity, NodeId, Server};
-use keelfs::node::{Dispatch, members, upkeep};
+use keelfs::net::{self, Identity, NodeId, Rejection, Server};
+use keelfs::node::{Dispatch, expiry, members};
 use keelfs::raft::{Ending, Replica, Timing, Tuning};
 use keelfs::volume::{self, Client, NodeStatus};
 use parking_lot::Mutex;
@@ -200,7 +200,7 @@ pub struct ProcessStatus {
     pub replica: Option<Replica>,
     pub failed: Option<String>,
     /// Set if the other members rejected it; it may never take part again.
-    pub rejected: Option<Expulsion>,
+    pub rejected: Option<Rejection>,
 }
 
 pub struct Process {
@@ -459,7 +459,7 @@ impl Start {
         if self.campaigns {
             tokio::spawn(campaign(replica.clone()));
         }
-        tokio::spawn(upkeep::run(replica.clone(), stop.clone()));
+        tokio::spawn(expiry::run(replica.clone(), stop.clone()));
         tokio::spawn(members::register_start(server.clone(), replica.clone(), stop.clone()));
         tokio::spawn(members::maintain_membership(replica.clone(), self.own, stop));
         self.status.lock().replica = Some(replica.clone());
@@ -472,15 +472,15 @@ impl Start {
                 let addresses = [network::address(self.host)].into_iter().chain(others).collect();
                 let client = Client::new(addresses, cluster_id()).unwrap_or_else(|e| panic!("{e}"));
                 let volume = client.volume(&format!("mount on node {node}"));
-                volume.keep_answers(MEMORY_BYTES, Box::new(|_| ()));
+                volume.enable_cache(MEMORY_BYTES, Box::new(|_| ()));
                 volume
             }
         };
         clients::start(&volume, self.host * 10, self.programs, &self.history, &self.rng);
         let why = tokio::select! {
             why = replica.failed() => why,
-            expulsion = replica.admission().rejected() => {
-                self.status.lock().rejected.get_or_insert(expulsion);
+            rejection = replica.admission().rejected() => {
+                self.status.lock().rejected.get_or_insert(rejection);
                 return;
             }
         };

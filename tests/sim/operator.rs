@@ -7,7 +7,7 @@
 use crate::network;
 use crate::node::{FIRST_NEWCOMER, NEWCOMERS_MAX};
 use keelfs::net::NodeId;
-use keelfs::raft::{Becomes, MemberChange, MemberChanged, Roster};
+use keelfs::raft::{MemberChange, MemberChanged, Roster, TargetRole};
 use keelfs::volume::Client;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -125,10 +125,10 @@ struct Operator {
 impl Operator {
     async fn carry_out(&self, order: Order) {
         match order {
-            Order::Add => self.add(Becomes::Voter).await,
+            Order::Add => self.add(TargetRole::Voter).await,
             Order::Replace(old) => {
                 self.orders.mark_leaving(old);
-                self.add(Becomes::Instead(old)).await;
+                self.add(TargetRole::Instead(old)).await;
             }
             Order::Remove(node) => {
                 self.orders.mark_leaving(node);
@@ -137,19 +137,19 @@ impl Operator {
         }
     }
 
-    /// Repeat until the leader confirms that the node is no member.
+    /// Repeat until the leader confirms that the node is not a member.
     async fn remove(&self, node: NodeId) {
         loop {
             match self.ask(MemberChange::Remove { node }).await {
                 Some(Ok(_)) => return,
-                Some(Err(why)) if why.contains("is no member") => return,
+                Some(Err(why)) if why.contains("is not a member") => return,
                 _ => sleep(LOOK_EVERY).await,
             }
         }
     }
 
     /// Add nodes until one has become a voter; each gets a machine of its own.
-    async fn add(&self, becomes: Becomes) {
+    async fn add(&self, becomes: TargetRole) {
         while let Some(host) = self.orders.next_host() {
             let id = self.add_member(host, becomes).await;
             if self.is_made_voter(id).await {
@@ -162,7 +162,7 @@ impl Operator {
     }
 
     /// Repeat until there is a member with this machine's address, then have the machine set up.
-    async fn add_member(&self, host: network::Host, becomes: Becomes) -> NodeId {
+    async fn add_member(&self, host: network::Host, becomes: TargetRole) -> NodeId {
         let address = network::address(host);
         let change = MemberChange::Add { address, name: String::new(), becomes };
         let (id, roster) = loop {

@@ -81,7 +81,7 @@ pub unsafe extern "C" fn clock_gettime(clock: libc::clockid_t, time: *mut libc::
     0
 }
 
-/// SAFETY: as in the C library, `buffer` has room for `length` bytes.
+/// SAFETY: as in the C library, `buffer` has space for `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::c_uint) -> isize {
     if !SIMULATING.load(Relaxed) {

@@ -2,7 +2,7 @@
 
 use crate::report::{self, Sum};
 use crate::world::Outcome;
-use keelfs::seeded::Bug;
+use keelfs::bugs::Bug;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::process::{Command, ExitCode, Stdio};
@@ -123,10 +123,6 @@ fn violations(bug: Bug) -> &'static [&'static str] {
 
 /// Check that the deliberate bugs of these names are found, by default all, and print after how many seeds.
 pub fn bugs(names: &[&str]) -> ExitCode {
-    if !cfg!(debug_assertions) {
-        println!("a build without debug assertions has no deliberate bugs; use scripts/sim --bugs");
-        return ExitCode::FAILURE;
-    }
     let named = |name: &&str| {
         Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == *name).unwrap_or_else(|| panic!("there is no bug {name}"))
     };

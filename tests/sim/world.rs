@@ -15,7 +15,7 @@ use crate::os::{self, Rng};
 use crate::trace::Trace;
 use keelfs::log::StorageError;
 use keelfs::log::simulated::Survival;
-use keelfs::net::{Expulsion, NodeId};
+use keelfs::net::{NodeId, Rejection};
 use keelfs::raft::{Replica, Timing};
 use keelfs::volume::{Client, Volume};
 use std::collections::BTreeMap;
@@ -155,7 +155,7 @@ impl World {
         let (history, rng) = (self.environment.history.clone(), Rng::new(self.environment.seed, 500 + host));
         let volume = machine.within(&self.environment.network, 0, || {
             let volume = client.volume(&format!("client machine {host}"));
-            volume.keep_answers(node::MEMORY_BYTES, Box::new(|_| ()));
+            volume.enable_cache(node::MEMORY_BYTES, Box::new(|_| ()));
             clients::start(&volume, host * 10, PROGRAMS, &history, &rng);
             volume
         });
@@ -440,11 +440,11 @@ impl World {
     }
 
     /// The node was rejected, or the operator gave it up. Only a removed node may be rejected.
-    fn rejected(&mut self, number: usize, rejected: Option<Expulsion>) -> Check {
+    fn rejected(&mut self, number: usize, rejected: Option<Rejection>) -> Check {
         let node = &mut self.nodes[number];
         match rejected {
-            Some(Expulsion { removed: true, .. }) if self.orders.is_leaving(node.id) => {}
-            Some(expulsion) => return Err(format!("identity: node {} was rejected: {}", node.id, expulsion.why)),
+            Some(Rejection { removed: true, .. }) if self.orders.is_leaving(node.id) => {}
+            Some(rejection) => return Err(format!("identity: node {} was rejected: {}", node.id, rejection.why)),
             None => {}
         }
         node.crash(&self.environment.network, None, u64::MAX);

@@ -14,10 +14,10 @@ pub fn text(list: &[u8]) -> Option<Vec<u8>> {
     let mut text = String::new();
     for entry in list.get(VERSION.len()..)?.chunks_exact(8) {
         let [tag, _, bits, _, id @ ..] = entry else { return None };
-        let (word, plain, _) = TAGS.iter().find(|(_, plain, named)| plain == tag || named == tag)?;
+        let (field, plain, _) = TAGS.iter().find(|(_, plain, named)| plain == tag || named == tag)?;
         let id = if plain == tag { String::new() } else { u32::from_le_bytes(id.try_into().ok()?).to_string() };
         let letters: String = BITS.iter().map(|(bit, letter)| if bits & bit != 0 { *letter } else { '-' }).collect();
-        text.push_str(&format!("{word}:{id}:{letters}\n"));
+        text.push_str(&format!("{field}:{id}:{letters}\n"));
     }
     Some(text.into_bytes())
 }
@@ -40,17 +40,18 @@ impl Ids {
     fn entry(&mut self, line: &str) -> Result<[u8; 8]> {
         let invalid = || format!("its access list has the invalid entry {line:?}");
         let parts: Vec<&str> = line.split(':').collect();
-        let (word, who, letters) = match parts[..] {
-            [word, letters] => (word, "", letters),
-            [word, who, letters] | [word, _, letters, who] => (word, who, letters),
+        let (field, who, letters) = match parts[..] {
+            [field, letters] => (field, "", letters),
+            [field, who, letters] | [field, _, letters, who] => (field, who, letters),
             _ => return Err(invalid()),
         };
-        let (word, plain, named) = *TAGS.iter().find(|tag| tag.0 == word || tag.0[..1] == *word).ok_or_else(invalid)?;
+        let (field, plain, named) =
+            *TAGS.iter().find(|tag| tag.0 == field || tag.0[..1] == *field).ok_or_else(invalid)?;
         let (tag, id) = match number(who.as_bytes()) {
             _ if who.is_empty() => (plain, u32::MAX),
             _ if named == 0 => return Err(invalid()),
             Some(id) => (named, u32::try_from(id).map_err(|_| invalid())?),
-            None => (named, self.look_up(word, who)?),
+            None => (named, self.look_up(field, who)?),
         };
         let bits = BITS.iter().filter(|(_, letter)| letters.contains(*letter)).map(|(bit, _)| bit).sum();
         let [a, b, c, d] = id.to_le_bytes();
@@ -58,16 +59,17 @@ impl Ids {
     }
 
     /// With getent(1), which also knows the users of a directory service if this program is linked statically.
-    fn look_up(&mut self, word: &'static str, name: &str) -> Result<u32> {
-        if let Some(id) = self.0.get(&(word, name.to_owned())) {
+    fn look_up(&mut self, field: &'static str, name: &str) -> Result<u32> {
+        if let Some(id) = self.0.get(&(field, name.to_owned())) {
             return Ok(*id);
         }
-        let found = Command::new("getent").args(["--", if word == "user" { "passwd" } else { "group" }, name]).output();
+        let found =
+            Command::new("getent").args(["--", if field == "user" { "passwd" } else { "group" }, name]).output();
         let id = found.ok().and_then(|found| number(found.stdout.split(|byte| *byte == b':').nth(2)?)?.try_into().ok());
         let id = id.ok_or_else(|| {
-            format!("its access list names the {word} {name:?}, which this machine does not know; restore it on a machine that does")
+            format!("its access list names the {field} {name:?}, which this machine does not know; restore it on a machine that does")
         })?;
-        self.0.insert((word, name.to_owned()), id);
+        self.0.insert((field, name.to_owned()), id);
         Ok(id)
     }
 }

@@ -107,7 +107,12 @@ impl Staging {
         let make = async |steps: &Steps| {
             let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };
             steps
-                .make(Place { parent: plan.parent.ino, name: name.clone() }, NewNode::Directory, changes, Bytes::new())
+                .make(
+                    Location { parent: plan.parent.ino, name: name.clone() },
+                    NewNode::Directory,
+                    changes,
+                    Bytes::new(),
+                )
                 .await
         };
         let mut steps = Steps { client: client.as_root(), is_known: true };
@@ -145,9 +150,9 @@ impl Staging {
         let Plan { old_names, way, space, .. } = &self.plan;
         let is_new = matches!(way, Way::Rename(_));
         // A replacement may be as large as the old content, which may exceed a full quota by any amount.
-        let left = |room: Option<Room>| match room {
-            Some(Room { available, .. }) if old_names.is_empty() => available,
-            Some(Room { limit, available: 1.. }) => limit,
+        let left = |allowance: Option<Allowance>| match allowance {
+            Some(Allowance { available, .. }) if old_names.is_empty() => available,
+            Some(Allowance { limit, available: 1.. }) => limit,
             _ => u64::MAX,
         };
         let limit = if self.steps.is_known { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
@@ -184,8 +189,8 @@ impl Staging {
         let command = match (&self.plan.way, self.steps.is_known) {
             (Way::Rename(to), true) => Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() }),
             (Way::Rename(to), false) => Command::Rename {
-                from: Place { parent: directory, name },
-                to: Place { parent: directory, name: to.clone() },
+                from: Location { parent: directory, name },
+                to: Location { parent: directory, name: to.clone() },
                 mode: RenameMode::NoReplace,
                 moved: Some(inner),
                 replaced: None,

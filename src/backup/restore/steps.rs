@@ -21,12 +21,12 @@ impl Steps {
 
     pub async fn make(
         &self,
-        at: Place,
+        at: Location,
         node: NewNode,
         changes: AttributeChanges,
         data: Bytes,
     ) -> Result<Attributes, Failure> {
-        let (Place { parent, name }, length) = (at, data.len() as u32);
+        let (Location { parent, name }, length) = (at, data.len() as u32);
         let (expected, expiry) = (Expected::Version(LogIndex(0)), ExpiryChange::Keep);
         let command = match node {
             _ if self.is_known => Command::Restore(RestoreStep::Make { parent, name, node, changes, length }),
@@ -49,7 +49,7 @@ impl Steps {
         self.client.submit(command, data).await.map(drop)
     }
 
-    pub async fn link(&self, ino: Ino, Place { parent, name }: Place) -> Result<(), Failure> {
+    pub async fn link(&self, ino: Ino, Location { parent, name }: Location) -> Result<(), Failure> {
         let command = match self.is_known {
             true => Command::Restore(RestoreStep::Link { ino, parent, name }),
             false => Command::Link { ino, parent, name },
@@ -57,7 +57,7 @@ impl Steps {
         self.submit(command).await
     }
 
-    pub async fn unlink(&self, Place { parent, name }: Place) -> Result<(), Failure> {
+    pub async fn unlink(&self, Location { parent, name }: Location) -> Result<(), Failure> {
         self.submit(Command::Unlink { parent, name, expected: None }).await
     }
 

@@ -126,12 +126,12 @@ impl Metadata {
 }
 
 impl Vacancy {
-    async fn cleared(self, steps: &Steps) -> Result<Place, Failure> {
-        let place = Place { parent: *self.parent.wait().await, name: self.name };
+    async fn cleared(self, steps: &Steps) -> Result<Location, Failure> {
+        let location = Location { parent: *self.parent.wait().await, name: self.name };
         if self.is_taken {
-            steps.unlink(place.clone()).await?;
+            steps.unlink(location.clone()).await?;
         }
-        Ok(place)
+        Ok(location)
     }
 }
 

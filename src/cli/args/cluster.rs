@@ -1,12 +1,12 @@
 //! The arguments of `cluster`.
 
 use crate::cli::args::values::{MountAt, SignalName, Which};
-use clap::{Args, Subcommand};
+use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
-#[derive(Debug, Subcommand)]
-pub enum ClusterVerb {
+#[derive(Debug, clap::Subcommand)]
+pub enum ClusterCommand {
     /// Start a cluster, or those of its nodes and mounts that are not running
     #[command(after_help = "Examples:\n  keelfs cluster start\n  \
         keelfs cluster start --nodes 3 --mount 1=./a --mount 2=./b")]

@@ -1,7 +1,7 @@
 //! The arguments of `cp`: a path in the tree begins with a colon, as in `:/projects`, and all others are on this machine.
 //!
 //! The colon is that of `scp HOST:PATH` and `keelfs mount NODES:/PATH`, without the host: which cluster it is depends on `--node`,
-//! as for all verbs. An argument that looks like `HOST:PATH` is refused instead of taken for a local name.
+//! as for all subcommands. An argument that looks like `HOST:PATH` is refused instead of taken for a local name.
 
 use crate::cli::output;
 use crate::client::TreePath;
@@ -13,29 +13,29 @@ use std::path::PathBuf;
 
 /// A place that can be copied from or to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Endpoint {
     /// On this machine.
     Local(PathBuf),
     /// In the cluster.
     Tree(TreePath),
 }
 
-impl Place {
+impl Endpoint {
     /// The entry of this directory with this name.
-    pub fn entry(&self, name: &[u8]) -> Place {
+    pub fn entry(&self, name: &[u8]) -> Endpoint {
         match self {
-            Place::Local(path) => Place::Local(path.join(OsStr::from_bytes(name))),
-            Place::Tree(path) => Place::Tree(path.join(name)),
+            Endpoint::Local(path) => Endpoint::Local(path.join(OsStr::from_bytes(name))),
+            Endpoint::Tree(path) => Endpoint::Tree(path.join(name)),
         }
     }
 }
 
 /// For messages on standard error, as it would be given as an argument.
-impl fmt::Display for Place {
+impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Local(path) => f.write_str(&output::for_stderr(path.as_os_str().as_bytes())),
-            Place::Tree(path) => write!(f, ":{path}"),
+            Endpoint::Local(path) => f.write_str(&output::for_stderr(path.as_os_str().as_bytes())),
+            Endpoint::Tree(path) => write!(f, ":{path}"),
         }
     }
 }
@@ -43,7 +43,7 @@ impl fmt::Display for Place {
 /// An argument.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyPath {
-    pub place: Place,
+    pub endpoint: Endpoint,
     /// It ends with a slash or a dot, so it can only be a directory.
     pub is_directory: bool,
     /// The name that a copy gets in another directory. `None` for `.`, `DIR/.` and the root: only the contents are copied.
@@ -53,22 +53,22 @@ pub struct CopyPath {
 impl CopyPath {
     pub fn new(argument: &OsStr) -> Result<CopyPath, String> {
         let bytes = argument.as_bytes();
-        let place = match bytes.strip_prefix(b":") {
-            Some(path) => Place::Tree(TreePath::new(path).map_err(|_| {
+        let endpoint = match bytes.strip_prefix(b":") {
+            Some(path) => Endpoint::Tree(TreePath::new(path).map_err(|_| {
                 format!(
                     "a path in the tree begins with ':/' and contains no '..', as in :/dir/name; a local file is ./{}",
                     shown(bytes)
                 )
             })?),
-            None => Place::Local(local(bytes)?),
+            None => Endpoint::Local(local(bytes)?),
         };
         let last = bytes.rsplit(|byte| matches!(byte, b'/' | b':')).next().unwrap_or_default();
-        let name = match &place {
+        let name = match &endpoint {
             _ if last == b"." => None,
-            Place::Local(path) => path.file_name().map(|name| name.as_bytes().to_vec()),
-            Place::Tree(path) => path.split().map(|(_, name)| name.to_vec()),
+            Endpoint::Local(path) => path.file_name().map(|name| name.as_bytes().to_vec()),
+            Endpoint::Tree(path) => path.split().map(|(_, name)| name.to_vec()),
         };
-        Ok(CopyPath { place, is_directory: matches!(last, b"" | b"." | b".."), name })
+        Ok(CopyPath { endpoint, is_directory: matches!(last, b"" | b"." | b".."), name })
     }
 }
 
@@ -104,7 +104,7 @@ mod tests {
     #[test]
     fn only_a_colon_in_front_means_the_cluster() {
         let parsed =
-            |text: &str| CopyPath::new(OsStr::new(text)).map(|path| (path.place.to_string(), path.is_directory));
+            |text: &str| CopyPath::new(OsStr::new(text)).map(|path| (path.endpoint.to_string(), path.is_directory));
         let name =
             |text: &str| CopyPath::new(OsStr::new(text)).unwrap().name.map(|name| String::from_utf8(name).unwrap());
         assert_eq!(parsed(":/a//b"), Ok((":/a/b".into(), false)));

@@ -1,4 +1,4 @@
-//! The arguments of the verbs on files.
+//! The arguments of the subcommands on files.
 
 use super::remote::RemoteArgs;
 use crate::cli::args::values::Ttl;

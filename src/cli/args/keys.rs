@@ -1,11 +1,11 @@
 //! The arguments of `keys`.
 
 use crate::client::TreePath;
-use clap::{Args, Subcommand};
+use clap::Args;
 use std::path::PathBuf;
 
-#[derive(Debug, Subcommand)]
-pub enum KeysVerb {
+#[derive(Debug, clap::Subcommand)]
+pub enum KeysCommand {
     /// Create the authority of a cluster, which signs the keys of its nodes and clients
     #[command(
         after_help = "Needed once per cluster. Keep DIR/ca-key.pem secret and away from the nodes: with it anybody can create \

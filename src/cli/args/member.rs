@@ -3,12 +3,12 @@
 use super::remote::RemoteArgs;
 use super::serve::LocalArgs;
 use crate::net::NodeAddress;
-use clap::{Args, Subcommand};
+use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
-#[derive(Debug, Subcommand)]
-pub enum MemberVerb {
+#[derive(Debug, clap::Subcommand)]
+pub enum MemberCommand {
     /// List the nodes: their roles, how far each lags behind, how often each has started
     #[command(after_help = "Example:\n  keelfs member list --node 10.0.0.1")]
     List(RemoteArgs),

@@ -1,6 +1,6 @@
 //! The command line as `clap` parses it, and its help texts.
 //!
-//! The help of every verb shows an example, because users look for one first.
+//! The help of every subcommand shows an example, because users look for one first.
 
 mod backup;
 mod bench;
@@ -31,7 +31,7 @@ pub use serve::*;
 pub use top::*;
 
 use crate::client::TreePath;
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, Parser};
 use std::path::PathBuf;
 
 #[derive(Debug, Parser)]
@@ -48,17 +48,17 @@ use std::path::PathBuf;
 )]
 pub struct CommandLine {
     #[command(subcommand)]
-    pub verb: Verb,
+    pub subcommand: Subcommand,
     /// Print JSON instead of text, also for errors
     #[arg(long, global = true)]
     pub json: bool,
 }
 
-#[derive(Debug, Subcommand)]
-pub enum Verb {
+#[derive(Debug, clap::Subcommand)]
+pub enum Subcommand {
     /// Run a whole cluster on this machine: start, watch, break, repair, stop
     #[command(subcommand)]
-    Cluster(ClusterVerb),
+    Cluster(ClusterCommand),
     /// Create a cluster with this machine as its first node
     #[command(
         after_help = "The other machines join it with `keelfs join`.\n\nExample:\n  keelfs init --address 10.0.0.1\n\n\
@@ -91,7 +91,7 @@ pub enum Verb {
     Recover(RecoverArgs),
     /// Manage the nodes of a cluster: list, add, remove, promote, replace
     #[command(subcommand)]
-    Member(MemberVerb),
+    Member(MemberCommand),
     /// Mount the tree of a running cluster
     #[command(after_help = "Example:\n  keelfs mount 10.0.0.1:7700,10.0.0.2:7700 /srv/shared --background")]
     Mount(MountArgs),
@@ -100,7 +100,7 @@ pub enum Verb {
     Umount(UmountArgs),
     /// Create keys, which authenticate nodes and clients and encrypt their connections
     #[command(subcommand)]
-    Keys(KeysVerb),
+    Keys(KeysCommand),
     /// Show the state of each node; the exit code reports whether the cluster works (health probe)
     #[command(
         after_help = "This is the health probe. The exit code is 0 if a majority of the nodes responds, so that files can be \

@@ -70,7 +70,7 @@ impl MountArgs {
 
     /// The directory of the keys: from `--tls`, or else from `-o`, because fstab has only options.
     pub fn keys_directory(&self) -> Option<&Path> {
-        let option = self.options.iter().rev().find_map(|word| word.strip_prefix(TLS_OPTION)).map(Path::new);
+        let option = self.options.iter().rev().find_map(|arg| arg.strip_prefix(TLS_OPTION)).map(Path::new);
         self.tls.as_deref().or(option)
     }
 }

@@ -5,7 +5,7 @@ use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Which cluster a verb uses, and the time limit.
+/// Which cluster a subcommand uses, and the time limit.
 #[derive(Clone, Debug, Args)]
 pub struct RemoteArgs {
     /// Addresses of nodes, comma-separated [env: KEELFS_NODES]

@@ -37,14 +37,14 @@ impl FromStr for MountAt {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAt {
     pub node: NodeId,
-    pub place: NodeAddress,
+    pub node_address: NodeAddress,
 }
 
 impl FromStr for MemberAt {
     type Err = String;
     fn from_str(text: &str) -> Result<MemberAt, String> {
         let (node, address) = node_and(text, "ADDRESS", "1=10.0.0.1:7700")?;
-        Ok(MemberAt { node, place: address.parse()? })
+        Ok(MemberAt { node, node_address: address.parse()? })
     }
 }
 
@@ -57,8 +57,8 @@ fn node_and<'t>(text: &'t str, what: &str, example: &str) -> Result<(NodeId, &'t
 
 /// The address, `HOST[:PORT]`, at which a node listens.
 pub fn address(text: &str) -> Result<SocketAddr, String> {
-    let place: NodeAddress = text.parse()?;
-    place.resolve_blocking().map_err(|why| why.to_string())
+    let node_address: NodeAddress = text.parse()?;
+    node_address.resolve_blocking().map_err(|why| why.to_string())
 }
 
 /// The same for a service without a usual port: `HOST:PORT`.
@@ -162,7 +162,7 @@ mod tests {
     fn node_and_value_are_separated_by_an_equals_sign() {
         assert_eq!("3=./m".parse(), Ok(MountAt { node: 3, path: "./m".into() }));
         let member: MemberAt = "1=keel1".parse().unwrap();
-        assert_eq!((member.node, member.place), (1, "keel1:7700".parse().unwrap()));
+        assert_eq!((member.node, member.node_address), (1, "keel1:7700".parse().unwrap()));
         for bad in ["", "1", "1=", "0=./m", "x=./m", "=./m"] {
             assert!(bad.parse::<MountAt>().unwrap_err().contains("NODE=PATH"), "{bad}");
         }

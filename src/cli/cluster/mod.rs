@@ -1,7 +1,7 @@
 //! `keelfs cluster`: a whole cluster on this machine, for first steps, for tests, and to try out failures.
 //!
 //! Each node is an ordinary `keelfs serve` process in a session of its own. Each mount is an ordinary `keelfs mount` process
-//! beside its node. The verbs start, watch and end these processes. They keep no state in memory: the cluster's directory is
+//! beside its node. The subcommands start, watch and end these processes. They keep no state in memory: the cluster's directory is
 //! enough to find everything again.
 //!
 //! Decision: a mount does not run in its node's process, so it outlives the node. It uses that node first, and the others while
@@ -15,7 +15,7 @@ mod status;
 mod stop;
 
 use crate::cli::args::values::{SignalName, Which};
-use crate::cli::args::{ClusterVerb, KillArgs, RestartArgs};
+use crate::cli::args::{ClusterCommand, KillArgs, RestartArgs};
 use crate::cli::error::CliResult;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
@@ -29,14 +29,14 @@ use std::time::{Duration, Instant};
 /// How long a killed process may take to end.
 const KILL_TIME: Duration = Duration::from_secs(5);
 
-pub fn run(verb: ClusterVerb, output: Output) -> CliResult {
-    match verb {
-        ClusterVerb::Start(args) => start::start(args, output),
-        ClusterVerb::Status(args) => status::status(args, output),
-        ClusterVerb::Kill(args) => kill(args, output),
-        ClusterVerb::Restart(args) => restart(args, output),
-        ClusterVerb::Stop(args) => stop::stop(args, output),
-        ClusterVerb::Destroy(args) => stop::destroy(args, output),
+pub fn run(subcommand: ClusterCommand, output: Output) -> CliResult {
+    match subcommand {
+        ClusterCommand::Start(args) => start::start(args, output),
+        ClusterCommand::Status(args) => status::status(args, output),
+        ClusterCommand::Kill(args) => kill(args, output),
+        ClusterCommand::Restart(args) => restart(args, output),
+        ClusterCommand::Stop(args) => stop::stop(args, output),
+        ClusterCommand::Destroy(args) => stop::destroy(args, output),
     }
 }
 

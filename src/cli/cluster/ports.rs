@@ -48,9 +48,9 @@ fn holds(pid: u32, socket: &str) -> bool {
 /// The inode of the socket that listens on `port` (state 0A), from a table in the format of proc_pid_net(5).
 fn listening_inode(table: &str, port: u16) -> Option<u64> {
     table.lines().skip(1).find_map(|line| {
-        let words: Vec<_> = line.split_whitespace().collect();
-        let local = u16::from_str_radix(words.get(1)?.rsplit(':').next()?, 16).ok()?;
-        (local == port && *words.get(3)? == "0A").then(|| words.get(9)?.parse().ok()).flatten()
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let local = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
+        (local == port && *fields.get(3)? == "0A").then(|| fields.get(9)?.parse().ok()).flatten()
     })
 }
 

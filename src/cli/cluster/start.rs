@@ -235,21 +235,21 @@ fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
 
 fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> CliResult<Starting> {
     let (data, log) = (cluster.data(node.id), cluster.log(node.id));
-    let mut words: Vec<&OsStr> = ["serve", "--own-session", "--data"].map(OsStr::new).into();
-    words.push(data.as_os_str());
+    let mut argv: Vec<&OsStr> = ["serve", "--own-session", "--data"].map(OsStr::new).into();
+    argv.push(data.as_os_str());
     let cs733 = node.cs733.map(|address| address.to_string());
     if let Some(address) = &cs733 {
-        words.extend([OsStr::new("--cs733-listen"), OsStr::new(address)]);
+        argv.extend([OsStr::new("--cs733-listen"), OsStr::new(address)]);
     }
     let metrics = node.metrics.map(|address| address.to_string());
     if let Some(address) = &metrics {
-        words.extend([OsStr::new("--metrics"), OsStr::new(address)]);
+        argv.extend([OsStr::new("--metrics"), OsStr::new(address)]);
     }
     let keys = cluster.node_keys(node.id);
     if let Some(keys) = &keys {
-        words.extend([OsStr::new("--tls"), keys.as_os_str()]);
+        argv.extend([OsStr::new("--tls"), keys.as_os_str()]);
     }
-    let started = spawn(format!("node {}", node.id), words, log)?;
+    let started = spawn(format!("node {}", node.id), argv, log)?;
     let pid_file = cluster.pid_file(node.id);
     fs::write(&pid_file, format!("{}\n", started.child.id()))
         .context(|| format!("cannot write {}", pid_file.display()))?;
@@ -274,9 +274,9 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> CliResul
     Ok(Starting { name: format!("the mount at {}", path.display()), child: mount.start()?, log, log_from })
 }
 
-fn spawn(name: String, words: Vec<&OsStr>, log: PathBuf) -> CliResult<Starting> {
+fn spawn(name: String, argv: Vec<&OsStr>, log: PathBuf) -> CliResult<Starting> {
     let log_from = length(&log);
-    let child = children::Detached { words, log: Some(&log) }.start()?;
+    let child = children::Detached { argv, log: Some(&log) }.start()?;
     Ok(Starting { name, child, log, log_from })
 }
 

@@ -5,7 +5,7 @@ use crate::cli::error::CliResult;
 use crate::cli::inspect::status::table;
 use crate::cli::mount::points::{self, Found, Health};
 use crate::cli::output::{Output, warn};
-use crate::cli::process::children::{Server, Service};
+use crate::cli::process::children::{Daemon, Service};
 use crate::cli::remote::Remote;
 use crate::cli::remote::cluster_file::{ClusterDir, NodeConfig};
 use crate::cli::runtime::block_on;
@@ -38,13 +38,13 @@ async fn joined(remote: &Remote, reports: &[NodeReport]) -> Vec<NodeReport> {
     gather(remote.client(), others).await
 }
 
-pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Server> {
-    Server::find(&Service::Node(cluster.data(node.id)))
+pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
+    Daemon::find(&Service::Node(cluster.data(node.id)))
 }
 
 /// The process of this cluster's mount at this path, if it runs.
-pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Server> {
-    Server::find(&Service::Mount { path: path.to_owned(), cluster: cluster.config.cluster })
+pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
+    Daemon::find(&Service::Mount { path: path.to_owned(), cluster: cluster.config.cluster })
 }
 
 /// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount counts as this cluster's own.

@@ -16,6 +16,7 @@ use crate::fs::LogIndex;
 use crate::monitor::health::{NodeReport, gather};
 use crate::net::NodeId;
 use crate::raft::{Finding, ScrubStatus};
+use crate::text::size;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -123,7 +124,7 @@ async fn scrub_all(remote: &Remote, nodes: &mut [NodeResult], repair: bool) {
             }
         }
         passes = waiting;
-        progress.show(&format!("{} nodes are reading, {} MB so far …", passes.len(), bytes / 1_000_000));
+        progress.show(&format!("{} nodes are reading, {} so far …", passes.len(), size(bytes)));
         if !passes.is_empty() {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -198,9 +199,8 @@ fn summary(comparison: &Comparison) -> String {
 fn lines_of(node: &NodeResult) -> Vec<String> {
     let mut lines = vec![line(node)];
     if let Some(scrub) = &node.scrub {
-        let (records, megabytes, damaged, repaired) =
-            (scrub.records, scrub.bytes / 1_000_000, scrub.damaged, scrub.mended);
-        lines.push(format!("  read {records} records, {megabytes} MB: {damaged} damaged, {repaired} of them repaired"));
+        let (records, bytes, damaged, repaired) = (scrub.records, size(scrub.bytes), scrub.damaged, scrub.mended);
+        lines.push(format!("  read {records} records, {bytes}: {damaged} damaged, {repaired} of them repaired"));
         lines.extend(scrub.findings.iter().map(finding));
         let more = damaged.saturating_sub(scrub.findings.len() as u64);
         lines.extend((more > 0).then(|| format!("  … and {more} more, in the log of the node")));

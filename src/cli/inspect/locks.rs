@@ -6,7 +6,7 @@ use crate::cli::inspect::sessions::{self, cannot_list};
 use crate::cli::output::{Output, columns, for_stdout, hex};
 use crate::cli::remote::Remote;
 use crate::client::Client;
-use crate::fs::{Ino, LockEntry, LockMode, LockOwner, LockRange, LockStanding, LockedFile, SessionId};
+use crate::fs::{Ino, LockEntry, LockMode, LockOwner, LockRange, LockStatus, LockedFile, SessionId};
 use crate::volume::ask::LockedFiles;
 use crate::volume::{Failure, ask};
 use bytes::Bytes;
@@ -56,7 +56,7 @@ fn object(file: &LockedFile, clients: &Clients) -> Value {
         json!({
             "state": state(*standing), "mode": mode(lock.mode), "kind": kind(lock.owner),
             "start": lock.range.start, "end": Some(lock.range.end).filter(|end| *end != u64::MAX),
-            "generation": if let LockStanding::Held { generation } = standing { Some(generation) } else { None },
+            "generation": if let LockStatus::Held { generation } = standing { Some(generation) } else { None },
             "process": lock.pid, "session": lock.session.0, "client": clients.get(&lock.session),
         })
     });
@@ -105,10 +105,10 @@ fn range(LockRange { start, end }: LockRange) -> String {
     }
 }
 
-fn state(standing: LockStanding) -> &'static str {
+fn state(standing: LockStatus) -> &'static str {
     match standing {
-        LockStanding::Held { .. } => "held",
-        LockStanding::Waiting | LockStanding::Gone => "waiting",
+        LockStatus::Held { .. } => "held",
+        LockStatus::Waiting | LockStatus::Gone => "waiting",
     }
 }
 

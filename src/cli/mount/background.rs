@@ -87,7 +87,7 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Cli
     let log = Log::choose(args.log.as_deref(), dir)?;
     let what = || "cannot start a keelfs process".to_string();
     let mut command = Command::new(std::env::current_exe().context(what)?);
-    command.args(words(args, dir, &log)?).current_dir("/");
+    command.args(argv(args, dir, &log)?).current_dir("/");
     // The child's arguments name its keys.
     command.env_remove(KEYS_VARIABLE).stdin(Stdio::null()).stdout(Stdio::piped());
     let mut child = log.attach(&mut command)?.spawn().context(what)?;
@@ -107,18 +107,18 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Cli
 }
 
 /// The arguments of the serving process. `keelfs cluster` recognises its mounts by the first four and `--cluster`.
-fn words(args: &MountArgs, dir: &Path, log: &Log) -> CliResult<Vec<OsString>> {
-    let mut words: Vec<OsString> = vec!["mount".into(), "--own-session".into(), args.export.to_string().into()];
-    words.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
-    let mut add = |name: &str, value: Option<OsString>| words.extend(value.into_iter().flat_map(|v| [name.into(), v]));
+fn argv(args: &MountArgs, dir: &Path, log: &Log) -> CliResult<Vec<OsString>> {
+    let mut argv: Vec<OsString> = vec!["mount".into(), "--own-session".into(), args.export.to_string().into()];
+    argv.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
+    let mut add = |name: &str, value: Option<OsString>| argv.extend(value.into_iter().flat_map(|v| [name.into(), v]));
     add("--cluster", args.cluster.map(|cluster| cluster.to_string().into()));
     add("--tls", client::keys_directory(args.keys_directory())?.map(Into::into));
     add("--log-to", log.argument());
     add("--namespace", args.namespace.clone().map(Into::into));
     add("-o", (!args.options.is_empty()).then(|| args.options.join(",").into()));
-    words.extend(args.at_once.then(|| "--at-once".into()));
-    words.extend(args.sloppy.then(|| "--sloppy".into()));
-    Ok(words)
+    argv.extend(args.at_once.then(|| "--at-once".into()));
+    argv.extend(args.sloppy.then(|| "--sloppy".into()));
+    Ok(argv)
 }
 
 fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) -> CliResult {

@@ -8,7 +8,7 @@
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::mount::guard::hidden_by_mount;
 use crate::cli::mount::points::{self, Found};
-use crate::cli::process::children::{Detached, Server, Service, last_lines};
+use crate::cli::process::children::{Daemon, Detached, Service, last_lines};
 use crate::fuse::table::is_automounted;
 use rustix::process::Signal;
 use std::ffi::OsStr;
@@ -31,7 +31,7 @@ const LOG_LINES: usize = 3;
 
 /// The mount's process.
 enum Served {
-    Found(Server),
+    Found(Daemon),
     /// `log_from`: where the output of this start begins in the log.
     Started {
         child: Child,
@@ -64,16 +64,16 @@ impl NodeMount {
             self.close_directory()?;
         }
         let (nodes, cluster, options) = (self.nodes.join(","), self.cluster.to_string(), self.options.join(","));
-        let mut words: Vec<&OsStr> = ["mount", "--own-session", &nodes].map(OsStr::new).into();
-        words.push(self.path.as_os_str());
-        words.extend(["--cluster", &cluster, "--at-once", "--source", "keelfs"].map(OsStr::new));
+        let mut argv: Vec<&OsStr> = ["mount", "--own-session", &nodes].map(OsStr::new).into();
+        argv.push(self.path.as_os_str());
+        argv.extend(["--cluster", &cluster, "--at-once", "--source", "keelfs"].map(OsStr::new));
         if let Some(keys) = &self.keys {
-            words.extend([OsStr::new("--tls"), keys.as_os_str()]);
+            argv.extend([OsStr::new("--tls"), keys.as_os_str()]);
         }
         if !options.is_empty() {
-            words.extend(["-o", &options].map(OsStr::new));
+            argv.extend(["-o", &options].map(OsStr::new));
         }
-        Detached { words, log: self.log.as_deref() }.start()
+        Detached { argv, log: self.log.as_deref() }.start()
     }
 
     fn close_directory(&self) -> CliResult {
@@ -91,9 +91,9 @@ impl NodeMount {
     }
 
     /// The process that serves the mount. `None` also if the mount was unmounted, even if programs still use it.
-    pub fn server(&self) -> Option<Server> {
+    pub fn server(&self) -> Option<Daemon> {
         let path = points::absolute(&self.path).ok().filter(|path| points::found(path) == Found::Ours)?;
-        Server::find(&Service::Mount { path, cluster: self.cluster })
+        Daemon::find(&Service::Mount { path, cluster: self.cluster })
     }
 
     /// Keep the directory mounted until `stop`, or until a user unmounts it. `started` is notified once the mount's process runs
@@ -190,7 +190,7 @@ impl NodeMount {
     }
 
     /// An existing mount keeps its options. Log a warning if other ones are wanted now.
-    fn warn_of_other_options(&self, server: &Server) {
+    fn warn_of_other_options(&self, server: &Daemon) {
         let (has, wanted) = (server.option("-o").unwrap_or_default(), self.options.join(","));
         if has.as_os_str() != OsStr::new(&wanted) {
             let path = self.path.display();

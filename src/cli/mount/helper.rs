@@ -20,10 +20,10 @@ const WRONG_CALL: u8 = 1;
 const FAILED: u8 = 32;
 
 /// Parse a command line of mount(8) or mount.fuse. `None`: it is an ordinary `keelfs` command line.
-pub fn parse(words: &[OsString]) -> Option<CliResult<MountArgs>> {
-    let (name, rest) = words.split_first()?;
+pub fn parse(argv: &[OsString]) -> Option<CliResult<MountArgs>> {
+    let (name, rest) = argv.split_first()?;
     let name = Path::new(name).file_name()?;
-    let is_source = |word: &OsString| word.to_str().is_some_and(|word| !word.starts_with('-') && word.contains(":/"));
+    let is_source = |arg: &OsString| arg.to_str().is_some_and(|arg| !arg.starts_with('-') && arg.contains(":/"));
     let is_helper = NAMES.iter().any(|helper| name == *helper) || rest.first().is_some_and(is_source);
     is_helper.then(|| arguments(rest))
 }
@@ -42,14 +42,14 @@ pub fn run(args: CliResult<MountArgs>) -> ExitCode {
     }
 }
 
-fn arguments(words: &[OsString]) -> CliResult<MountArgs> {
-    let (mut places, mut options, mut flags) = (Vec::new(), Vec::new(), String::new());
+fn arguments(argv: &[OsString]) -> CliResult<MountArgs> {
+    let (mut operands, mut options, mut flags) = (Vec::new(), Vec::new(), String::new());
     let mut namespace = None;
-    let mut words = words.iter();
-    while let Some(word) = words.next() {
-        let text = word.to_string_lossy();
+    let mut argv = argv.iter();
+    while let Some(arg) = argv.next() {
+        let text = arg.to_string_lossy();
         let Some(letters) = text.strip_prefix('-').filter(|letters| !letters.is_empty()) else {
-            places.push(word);
+            operands.push(arg);
             continue;
         };
         // Letters can be combined, and the value of the last one can be attached: `-no ro`, `-oro`.
@@ -58,7 +58,7 @@ fn arguments(words: &[OsString]) -> CliResult<MountArgs> {
         flags.push_str(plain);
         let Some(letter) = valued.chars().next() else { continue };
         let value = match &valued[1..] {
-            "" => words.next().map(|value| value.to_string_lossy().into_owned()),
+            "" => argv.next().map(|value| value.to_string_lossy().into_owned()),
             value => Some(value.to_owned()),
         };
         let value = value.ok_or_else(|| ExitError::usage(format!("-{letter} needs a value; {USAGE}")))?;
@@ -74,7 +74,7 @@ fn arguments(words: &[OsString]) -> CliResult<MountArgs> {
     if flags.contains('r') {
         options.push("ro".into());
     }
-    let [source, dir] = places[..] else { return Err(ExitError::usage(USAGE)) };
+    let [source, dir] = operands[..] else { return Err(ExitError::usage(USAGE)) };
     let source =
         source.to_str().ok_or_else(|| ExitError::usage(format!("{} is not UTF-8; {USAGE}", source.display())))?;
     let has = |flag| flags.contains(flag);
@@ -106,8 +106,8 @@ mod tests {
     use super::*;
 
     fn parsed(line: &str) -> Option<MountArgs> {
-        let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        parse(&words).map(|args| args.unwrap())
+        let argv: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        parse(&argv).map(|args| args.unwrap())
     }
 
     #[test]
@@ -139,8 +139,8 @@ mod tests {
             "mount.keelfs a:/ /srv -o",
             "mount.keelfs a:/ /srv -q",
         ] {
-            let words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            let refused = parse(&words).unwrap().map(drop);
+            let argv: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+            let refused = parse(&argv).unwrap().map(drop);
             assert_eq!(refused.as_ref().unwrap_err().exit, Exit::Usage, "{line}");
         }
     }

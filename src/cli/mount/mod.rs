@@ -41,7 +41,7 @@ fn try_mount(args: &MountArgs, output: Output) -> CliResult {
     let what = || "cannot mount in another namespace".to_string();
     let namespace = Namespace::named(args.namespace.as_deref()).context(what)?;
     let dir = namespace.run(|| points::absolute(&args.dir)).context(what)??;
-    if args.options.iter().any(|word| word == REMOUNT) {
+    if args.options.iter().any(|arg| arg == REMOUNT) {
         return namespace.run(|| remount(args, &dir)).context(what)?;
     }
     let mut options = MountOptions { source: args.mount_source(), ..defaults() };
@@ -80,9 +80,9 @@ pub fn umount(args: UmountArgs, output: Output) -> CliResult {
 }
 
 /// The mount options of a mount beside a node.
-pub fn mount_options(words: &[String]) -> CliResult<MountOptions> {
+pub fn mount_options(argv: &[String]) -> CliResult<MountOptions> {
     let mut options = defaults();
-    options.take(&fuse::split(&words.join(","))).map_err(bad)?;
+    options.take(&fuse::split(&argv.join(","))).map_err(bad)?;
     Ok(options)
 }
 
@@ -94,9 +94,9 @@ fn defaults() -> MountOptions {
 /// Apply the arguments of `-o`, except the directory of the keys, which does not concern the kernel.
 fn take(options: &mut MountOptions, args: &MountArgs) -> CliResult {
     // Values that contain a comma are quoted.
-    let mut words = fuse::split(&args.options.join(","));
-    words.retain(|word| !word.starts_with(TLS_OPTION));
-    if args.sloppy { options.take_known(&words) } else { options.take(&words) }.map_err(bad)
+    let mut argv = fuse::split(&args.options.join(","));
+    argv.retain(|arg| !arg.starts_with(TLS_OPTION));
+    if args.sloppy { options.take_known(&argv) } else { options.take(&argv) }.map_err(bad)
 }
 
 fn bad(option: BadOption) -> ExitError {

@@ -205,9 +205,9 @@ mod tests {
     #[test]
     fn the_time_limits_are_those_of_nfs_and_a_boot_is_not_held_up() {
         let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
-        let of = |words: &[&str]| {
+        let of = |argv: &[&str]| {
             let mut options = MountOptions::default();
-            options.take(words).unwrap();
+            options.take(argv).unwrap();
             let limits = Limits::of(&options.retry);
             (limits.foreground, limits.total.unwrap())
         };

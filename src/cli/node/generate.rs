@@ -30,10 +30,10 @@ pub fn generate(dir: &Path) -> CliResult {
     write_pages(&command, dir).context(what)
 }
 
-/// The man page of a command, and of each of its verbs.
+/// The man page of a command, and of each of its subcommands.
 fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
-    for verb in command.get_subcommands().filter(|verb| !verb.is_hide_set()) {
-        write_pages(verb, dir)?;
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        write_pages(subcommand, dir)?;
     }
     let man = Man::new(command.clone()).manual("keelfs manual").source(NAME);
     let mut page = Vec::new();
@@ -42,7 +42,7 @@ fn write_pages(command: &Command, dir: &Path) -> std::io::Result<()> {
     man.render_synopsis_section(&mut page)?;
     man.render_description_section(&mut page)?;
     man.render_options_section(&mut page)?;
-    if command.get_subcommands().any(|verb| !verb.is_hide_set()) {
+    if command.get_subcommands().any(|subcommand| !subcommand.is_hide_set()) {
         man.render_subcommands_section(&mut page)?;
     }
     if let Some(notes) = command.get_after_help() {

@@ -2,7 +2,7 @@
 //!
 //! Arguments name only directories, never a secret, because other users of the machine can read the arguments of a process.
 
-use crate::cli::args::{ClientArgs, IssueArgs, KeysVerb};
+use crate::cli::args::{ClientArgs, IssueArgs, KeysCommand};
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::Output;
 use crate::client::TreePath;
@@ -12,12 +12,12 @@ use crate::net::{Limit, Role};
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
-pub fn run(verb: KeysVerb, output: Output) -> CliResult {
-    match verb {
-        KeysVerb::Create { dir } => create(&dir, output),
-        KeysVerb::Node(args) => issue_keys(&args, Role::Node, None, output),
-        KeysVerb::Client(args) => issue_keys(&args.issue, Role::Client, limit(&args)?, output),
-        KeysVerb::Revoke { authority, keys } => revoke_keys(&authority, &keys, output),
+pub fn run(subcommand: KeysCommand, output: Output) -> CliResult {
+    match subcommand {
+        KeysCommand::Create { dir } => create(&dir, output),
+        KeysCommand::Node(args) => issue_keys(&args, Role::Node, None, output),
+        KeysCommand::Client(args) => issue_keys(&args.issue, Role::Client, limit(&args)?, output),
+        KeysCommand::Revoke { authority, keys } => revoke_keys(&authority, &keys, output),
     }
 }
 

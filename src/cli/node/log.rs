@@ -130,11 +130,11 @@ fn readable(value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{Command, Ino, Name, Place, RenameMode};
+    use crate::fs::{Command, Ino, Location, Name, RenameMode};
 
     #[test]
     fn names_are_printed_as_text_at_any_depth() {
-        let place = |name: &[u8]| Place { parent: Ino(1), name: Name::new(name).unwrap() };
+        let place = |name: &[u8]| Location { parent: Ino(1), name: Name::new(name).unwrap() };
         let (from, to) = (place(b"a b"), place(b"\xff\n"));
         let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: None, replaced: None };
         let mut value = serde_json::to_value(rename).unwrap();

@@ -3,7 +3,7 @@
 //! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns the id of
 //! a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the new one.
 
-use crate::cli::args::{AddArgs, JoinArgs, LeaveArgs, MemberVerb, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
+use crate::cli::args::{AddArgs, JoinArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
 use crate::cli::remote::Remote;
@@ -14,7 +14,7 @@ use crate::fs::Refusal;
 use crate::net::NodeList;
 use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
 use crate::node::{DataDirectory, InitOptions};
-use crate::raft::{Becomes, FailureTolerance, MemberChange, MemberChanged, Roster, RosterEntry};
+use crate::raft::{FailureTolerance, MemberChange, MemberChanged, Roster, RosterEntry, TargetRole};
 use crate::text::plain;
 use crate::volume::Failure;
 use futures_util::future::join_all;
@@ -33,14 +33,14 @@ const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to show that it runs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub fn run(verb: MemberVerb, output: Output) -> CliResult {
-    match verb {
-        MemberVerb::List(args) => block_on(list(args, output)),
-        MemberVerb::Add(args) => block_on(add(args, output)),
-        MemberVerb::Remove(args) => block_on(remove(args, output)),
-        MemberVerb::Promote(args) => block_on(promote(args, output)),
-        MemberVerb::Replace(args) => block_on(replace(args, output)),
-        MemberVerb::Move(args) => block_on(move_member(args, output)),
+pub fn run(subcommand: MemberCommand, output: Output) -> CliResult {
+    match subcommand {
+        MemberCommand::List(args) => block_on(list(args, output)),
+        MemberCommand::Add(args) => block_on(add(args, output)),
+        MemberCommand::Remove(args) => block_on(remove(args, output)),
+        MemberCommand::Promote(args) => block_on(promote(args, output)),
+        MemberCommand::Replace(args) => block_on(replace(args, output)),
+        MemberCommand::Move(args) => block_on(move_member(args, output)),
     }
 }
 
@@ -82,9 +82,9 @@ fn row(roster: &Roster, id: NodeId, entry: &RosterEntry) -> Row {
     };
     let becomes = match entry.member.becomes {
         _ if entry.voter => None,
-        Becomes::Learner => None,
-        Becomes::Voter => Some("voter".to_string()),
-        Becomes::Instead(old) => Some(format!("voter instead of {old}")),
+        TargetRole::Learner => None,
+        TargetRole::Voter => Some("voter".to_string()),
+        TargetRole::Instead(old) => Some(format!("voter instead of {old}")),
     };
     Row {
         id,
@@ -118,7 +118,7 @@ fn table(rows: &[Row]) -> String {
 /// `keelfs member add`
 async fn add(args: AddArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
-    let becomes = if args.learner { Becomes::Learner } else { Becomes::Voter };
+    let becomes = if args.learner { TargetRole::Learner } else { TargetRole::Voter };
     let what = format!("add {}", args.address);
     let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), becomes, &what).await?;
     let nodes = addresses(&remote.roster().await?, Some(node));
@@ -200,10 +200,10 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
             None => warn(&format!("node {old} is running and responds; it is replaced anyway")),
         }
     }
-    let place = match args.address {
-        Some(place) => {
-            check_new_address(&remote, &place, Some(old)).await?;
-            place
+    let node_address = match args.address {
+        Some(node_address) => {
+            check_new_address(&remote, &node_address, Some(old)).await?;
+            node_address
         }
         // The members have already used this address.
         None => entry.member.address.parse().map_err(|_| {
@@ -211,7 +211,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
         })?,
     };
     let what = format!("replace node {old}");
-    let id = new_node(&remote, (&local.data, args.name), &place, Becomes::Instead(old), &what).await?;
+    let id = new_node(&remote, (&local.data, args.name), &node_address, TargetRole::Instead(old), &what).await?;
     show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
 }
 
@@ -243,8 +243,8 @@ async fn move_member(MoveArgs { member: node, address, unchecked, remote }: Move
 
 /// A node of an earlier release would not listen at its new address. It does not tell its clock either.
 async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> CliResult {
-    let Ok(place) = entry.member.address.parse() else { return Ok(()) };
-    let Some(address) = responds_at(remote, node, &place).await else { return Ok(()) };
+    let Ok(node_address) = entry.member.address.parse() else { return Ok(()) };
+    let Some(address) = responds_at(remote, node, &node_address).await else { return Ok(()) };
     match remote.clock_of(address, Instant::now() + RESPONSE_TIMEOUT).await {
         Some(_) => Ok(()),
         None => Err(ExitError::failed(format!(
@@ -254,8 +254,8 @@ async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> Cl
 }
 
 /// The address, if this node runs and responds there.
-async fn responds_at(remote: &Remote, node: NodeId, place: &NodeAddress) -> Option<SocketAddr> {
-    let address = place.looked_up().await.ok()?;
+async fn responds_at(remote: &Remote, node: NodeId, node_address: &NodeAddress) -> Option<SocketAddr> {
+    let address = node_address.looked_up().await.ok()?;
     let status = remote.status_of(address, Instant::now() + RESPONSE_TIMEOUT).await.ok()?;
     (status.node == node).then_some(address)
 }
@@ -266,8 +266,8 @@ pub async fn join(args: JoinArgs, output: Output) -> CliResult {
     let remote = Remote::with_own_keys(&args.remote, &local)?;
     let JoinArgs { new, address, as_node, learner, .. } = args;
     let (becomes, then) = match learner {
-        true => (Becomes::Learner, "it stays a learner until `keelfs member promote`"),
-        false => (Becomes::Voter, "it becomes a voter when it has caught up"),
+        true => (TargetRole::Learner, "it stays a learner until `keelfs member promote`"),
+        false => (TargetRole::Voter, "it becomes a voter when it has caught up"),
     };
     let id = match (as_node, address) {
         (Some(node), _) => {
@@ -275,9 +275,10 @@ pub async fn join(args: JoinArgs, output: Output) -> CliResult {
             node
         }
         (None, address) => {
-            let place = address.map_or_else(|| local.address(), Ok)?;
-            check_new_address(&remote, &place, None).await?;
-            new_node(&remote, (&local.data, new.name), &place, becomes, &format!("join as {place}")).await?
+            let node_address = address.map_or_else(|| local.address(), Ok)?;
+            check_new_address(&remote, &node_address, None).await?;
+            new_node(&remote, (&local.data, new.name), &node_address, becomes, &format!("join as {node_address}"))
+                .await?
         }
     };
     show_new_node(&remote, &local, id, output, then).await
@@ -287,13 +288,13 @@ pub async fn join(args: JoinArgs, output: Output) -> CliResult {
 async fn new_node(
     remote: &Remote,
     (data, name): (&Path, Option<String>),
-    place: &NodeAddress,
-    becomes: Becomes,
+    node_address: &NodeAddress,
+    becomes: TargetRole,
     what: &str,
 ) -> CliResult<NodeId> {
     // Check first: otherwise the new member might have to be removed again.
     DataDirectory::check_unused(data)?;
-    let node = add_member(remote, place, name.unwrap_or_default(), becomes, what).await?;
+    let node = add_member(remote, node_address, name.unwrap_or_default(), becomes, what).await?;
     init_new(remote, data, node).await.map_err(|error| {
         let next = format!(
             "node {node} is a member now: solve this and continue with `keelfs join --as {node}`, or remove the node with \
@@ -307,13 +308,13 @@ async fn new_node(
 /// Add a member with this address, and return its node id.
 async fn add_member(
     remote: &Remote,
-    place: &NodeAddress,
+    node_address: &NodeAddress,
     name: String,
-    becomes: Becomes,
+    becomes: TargetRole,
     what: &str,
 ) -> CliResult<NodeId> {
     let add = |address| MemberChange::Add { address, name: name.clone(), becomes };
-    let named = match place {
+    let named = match node_address {
         NodeAddress::At(address) => return change_members(remote, add(*address), what).await,
         named => MemberChange::AddNamed { place: named.clone(), name: name.clone(), becomes },
     };
@@ -321,7 +322,8 @@ async fn add_member(
     match remote.change_members(named).await {
         // Nodes of an earlier release do not accept host names.
         Err(Failure::Refused(Refusal::Unsupported)) => {
-            let address = place.looked_up().await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
+            let address =
+                node_address.looked_up().await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
             change_members(remote, add(address), what).await
         }
         changed => outcome(changed, what),
@@ -329,29 +331,29 @@ async fn add_member(
 }
 
 /// Check the address of a new node. Its data directory may be prepared here for another machine, where nothing listens yet.
-async fn check_new_address(remote: &Remote, place: &NodeAddress, replaced: Option<NodeId>) -> CliResult {
-    let address = place.looked_up().await.ok();
-    if place.port() == 0
+async fn check_new_address(remote: &Remote, node_address: &NodeAddress, replaced: Option<NodeId>) -> CliResult {
+    let address = node_address.looked_up().await.ok();
+    if node_address.port() == 0
         || address.is_some_and(|address| address.ip().is_multicast() || address.ip() == Ipv4Addr::BROADCAST)
     {
         return Err(ExitError::usage(format!(
-            "no node can listen at {place}: give the address of its machine, and a port"
+            "no node can listen at {node_address}: give the address of its machine, and a port"
         )));
     }
     if address.is_some_and(|address| UdpSocket::bind((address.ip(), 0)).is_ok()) {
         return check_address(
             remote,
-            place,
+            node_address,
             replaced,
-            &format!("`keelfs member add {place}`, then `keelfs join --as`"),
+            &format!("`keelfs member add {node_address}`, then `keelfs join --as`"),
         )
         .await;
     }
     let token = Uuid::new_v4();
     // With network address translation, the members reach this machine there.
-    let _listening = answer_at(place, token).await;
-    let (failed, asked) = unreached(remote, place, replaced, token).await?;
-    let why = format!("members cannot reach a new node at {place} ({})", failed.join("; "));
+    let _listening = answer_at(node_address, token).await;
+    let (failed, asked) = unreached(remote, node_address, replaced, token).await?;
+    let why = format!("members cannot reach a new node at {node_address} ({})", failed.join("; "));
     if !failed.is_empty() && failed.iter().filter(|why| is_hopeless(why)).count() * 2 >= asked {
         return Err(ExitError::failed(format!("{why}. Give the address that other machines use for the new one")));
     }
@@ -367,12 +369,13 @@ async fn check_new_address(remote: &Remote, place: &NodeAddress, replaced: Optio
 /// Have each member connect to this address. Returns why some could not, and how many have tried.
 async fn unreached(
     remote: &Remote,
-    place: &NodeAddress,
+    node_address: &NodeAddress,
     replaced: Option<NodeId>,
     token: Uuid,
 ) -> CliResult<(Vec<String>, usize)> {
     let members = remote.members().await?.into_iter().filter(|(node, _)| Some(*node) != replaced);
-    let attempts = members.map(async |(node, address)| Some((node, remote.reaches(address, place, token).await?)));
+    let attempts =
+        members.map(async |(node, address)| Some((node, remote.reaches(address, node_address, token).await?)));
     let results: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
     let failed = results.iter().filter_map(|(node, result)| Some(format!("node {node}: {}", result.as_ref().err()?)));
     Ok((failed.collect(), results.len()))
@@ -380,19 +383,24 @@ async fn unreached(
 
 /// Check that the members can connect to the new node: this process listens at its address, and each member tries to connect.
 /// `otherwise`: what to do if they can connect only while the node runs.
-async fn check_address(remote: &Remote, place: &NodeAddress, replaced: Option<NodeId>, otherwise: &str) -> CliResult {
+async fn check_address(
+    remote: &Remote,
+    node_address: &NodeAddress,
+    replaced: Option<NodeId>,
+    otherwise: &str,
+) -> CliResult {
     let token = Uuid::new_v4();
-    let _listening = answer_at(place, token).await.map_err(|why| {
+    let _listening = answer_at(node_address, token).await.map_err(|why| {
         ExitError::failed(format!(
-            "cannot listen at {place}: {}; give an address and port that the node can use",
+            "cannot listen at {node_address}: {}; give an address and port that the node can use",
             plain(&why)
         ))
     })?;
-    let (failed, asked) = unreached(remote, place, replaced, token).await?;
+    let (failed, asked) = unreached(remote, node_address, replaced, token).await?;
     if failed.is_empty() {
         return Ok(());
     }
-    let why = format!("members cannot reach this machine at {place} ({})", failed.join("; "));
+    let why = format!("members cannot reach this machine at {node_address} ({})", failed.join("; "));
     if failed.len() * 2 < asked {
         warn(&why);
         return Ok(());
@@ -422,7 +430,7 @@ async fn init_new(remote: &Remote, data: &Path, node: NodeId) -> CliResult {
     let mut members: BTreeMap<NodeId, NodeAddress> = roster.nodes.iter().filter_map(at).collect();
     // The replaced node may have the same address.
     let own = members.get(&node).cloned();
-    members.retain(|member, place| *member == node || Some(&*place) != own.as_ref());
+    members.retain(|member, node_address| *member == node || Some(&*node_address) != own.as_ref());
     let options = InitOptions { data: data.into(), cluster, node, members, joins: true };
     DataDirectory::init(options).map(drop)
 }
@@ -446,7 +454,7 @@ pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
     if directory.removed {
         return show_removal(output, json, &text, None);
     }
-    let others = directory.members.iter().filter(|(member, _)| **member != node).map(|(_, place)| place);
+    let others = directory.members.iter().filter(|(member, _)| **member != node).map(|(_, node_address)| node_address);
     let nodes = NodeList(directory.address().into_iter().chain(others).cloned().collect());
     let remote = Remote::to(
         client::look_up(&nodes)?,
@@ -527,10 +535,10 @@ mod tests {
             answers: Some(answers),
         };
         let nodes = [
-            (1, entry(true, Becomes::Voter, Some(0), true)),
-            (2, entry(true, Becomes::Voter, Some(40), false)),
-            (6, entry(false, Becomes::Instead(2), None, false)),
-            (7, entry(false, Becomes::Learner, Some(1), true)),
+            (1, entry(true, TargetRole::Voter, Some(0), true)),
+            (2, entry(true, TargetRole::Voter, Some(40), false)),
+            (6, entry(false, TargetRole::Instead(2), None, false)),
+            (7, entry(false, TargetRole::Learner, Some(1), true)),
         ];
         let roster = Roster { leader: Some(1), changing: false, nodes: nodes.into() };
         let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, *node, entry)).collect();

@@ -11,7 +11,7 @@ use crate::log::{DirectoryLock, Log};
 use crate::net::NodeList;
 use crate::net::{Keys, lineage};
 use crate::node::DataDirectory;
-use crate::raft::{Remains, lead_alone, remains};
+use crate::raft::{LogEnd, lead_alone, log_end};
 use crate::volume::NodeStatus;
 use futures_util::future::join_all;
 use serde_json::json;
@@ -29,16 +29,16 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     directory.check_member()?;
     let _locked = DirectoryLock::acquire(&directory.path)?;
     let data = local.data.display();
-    let remains = remains(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
-    let Some(remains) = remains else {
+    let log_end = log_end(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
+    let Some(log_end) = log_end else {
         return Err(ExitError::failed(format!("cannot recover from {data}: it contains no data")));
     };
     if args.dry_run {
-        return report(&directory, &remains, output);
+        return report(&directory, &log_end, output);
     }
-    check_others(&directory, &remains, client::load_keys(local.keys(args.tls.as_deref()).as_deref())?).await?;
+    check_others(&directory, &log_end, client::load_keys(local.keys(args.tls.as_deref()).as_deref())?).await?;
     if !args.yes {
-        output.print_text(&text(&directory, &remains))?;
+        output.print_text(&text(&directory, &log_end))?;
         let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \
                         cluster stop when they reach this one";
         match confirm(question)? {
@@ -52,8 +52,8 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     let address = directory.address().cloned().ok_or_else(|| ExitError::failed("the node has no address"))?;
     let log = Log::open(&directory.log())?;
     // The id comes first: under the old one, this node could contradict a majority that comes back.
-    directory.begin_successor(remains.last.index)?;
-    lead_alone(&log, directory.node, &address, remains.last)
+    directory.begin_successor(log_end.last.index)?;
+    lead_alone(&log, directory.node, &address, log_end.last)
         .await
         .context(|| format!("cannot write to {data}; try again with the same command"))?;
     let DataDirectory { cluster, node, .. } = &directory;
@@ -66,9 +66,9 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
 }
 
 /// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
-async fn check_others(directory: &DataDirectory, remains: &Remains, keys: Option<Keys>) -> CliResult {
+async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> CliResult {
     let others = directory.members.iter().filter(|(node, _)| **node != directory.node);
-    let others = NodeList(others.map(|(_, place)| place.clone()).collect());
+    let others = NodeList(others.map(|(_, node_address)| node_address.clone()).collect());
     // The names of lost machines may no longer exist.
     let Ok(addresses) = others.resolve_blocking() else { return Ok(()) };
     if addresses.is_empty() {
@@ -87,7 +87,7 @@ async fn check_others(directory: &DataDirectory, remains: &Remains, keys: Option
     running
         .iter()
         .filter(|other| other.cluster == directory.cluster)
-        .try_for_each(|other| check_survivor(other, remains))
+        .try_for_each(|other| check_survivor(other, log_end))
 }
 
 /// Fails if a majority of the old cluster still responds.
@@ -107,8 +107,8 @@ async fn check_lost(directory: &DataDirectory, remote: Remote) -> CliResult {
 }
 
 /// A running node does not tell the term of its last entry, so only its dry run can decide.
-fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, remains: &Remains) -> CliResult {
-    let (own, other) = (remains.last.index, replica.last_log.max(replica.applied));
+fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> CliResult {
+    let (own, other) = (log_end.last.index, replica.last_log.max(replica.applied));
     let advice = "stop it, compare both with `keelfs recover --dry-run`, and recover from the one with the newer data";
     if other > own {
         return Err(ExitError::failed(format!(
@@ -121,22 +121,22 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, remain
     Ok(())
 }
 
-fn report(directory: &DataDirectory, remains: &Remains, output: Output) -> CliResult {
+fn report(directory: &DataDirectory, log_end: &LogEnd, output: Output) -> CliResult {
     let value = json!({
         "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
-        "term": remains.last.term, "index": remains.last.index, "changed": changed(remains),
+        "term": log_end.last.term, "index": log_end.last.index, "changed": changed(log_end),
     });
-    output.show(&value, || text(directory, remains))
+    output.show(&value, || text(directory, log_end))
 }
 
-fn text(directory: &DataDirectory, remains: &Remains) -> String {
-    let changed = changed(remains).map(|time| format!(", last change {time}")).unwrap_or_default();
+fn text(directory: &DataDirectory, log_end: &LogEnd) -> String {
+    let changed = changed(log_end).map(|time| format!(", last change {time}")).unwrap_or_default();
     let (node, members) = (directory.node, directory.members.len());
-    format!("node {node} of {members}: term {}, entry {}{changed}", remains.last.term, remains.last.index)
+    format!("node {node} of {members}: term {}, entry {}{changed}", log_end.last.term, log_end.last.index)
 }
 
-fn changed(remains: &Remains) -> Option<String> {
-    let seconds = u64::try_from(remains.changed?.seconds).ok()?;
+fn changed(log_end: &LogEnd) -> Option<String> {
+    let seconds = u64::try_from(log_end.changed?.seconds).ok()?;
     let time = UNIX_EPOCH.checked_add(Duration::from_secs(seconds))?;
     // The format has no years after 9999, and its writer fails for them.
     (seconds < 253_402_300_800).then(|| humantime::format_rfc3339_seconds(time).to_string())

@@ -45,7 +45,7 @@ const USABLE_INTERVAL: Duration = Duration::from_millis(100);
 pub fn init(args: InitArgs, output: Output) -> CliResult {
     let mut members = BTreeMap::new();
     for member in &args.members {
-        if members.insert(member.node, member.place.clone()).is_some() {
+        if members.insert(member.node, member.node_address.clone()).is_some() {
             return Err(ExitError::usage(format!("--member names node {} twice", member.node)));
         }
     }
@@ -162,12 +162,13 @@ fn is_usable(mount: &Path) -> bool {
 /// The mount for `--mount`. It uses this node first, and has the node's keys.
 fn node_mount(args: &ServeArgs, path: &Path) -> CliResult<NodeMount> {
     let directory = DataDirectory::open(&args.data)?;
-    let others = directory.members.iter().filter(|(node, _)| **node != directory.node).map(|(_, place)| place);
+    let others =
+        directory.members.iter().filter(|(node, _)| **node != directory.node).map(|(_, node_address)| node_address);
     let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));
     Ok(NodeMount {
         path: absolute(path)?,
         cluster: directory.cluster,
-        nodes: directory.address().into_iter().chain(others).map(|place| place.to_string()).collect(),
+        nodes: directory.address().into_iter().chain(others).map(|node_address| node_address.to_string()).collect(),
         keys: args.tls.as_deref().map(absolute).transpose()?,
         options: args.options.clone(),
         log: if is_journal() { None } else { Some(absolute(&args.data)?.join(MOUNT_LOG)) },

@@ -37,26 +37,26 @@ pub enum Service {
 
 /// A running `keelfs` process, identified by a pidfd.
 #[derive(Debug)]
-pub struct Server {
+pub struct Daemon {
     pub pid: u32,
     handle: OwnedFd,
     service: Service,
 }
 
-impl Server {
+impl Daemon {
     /// The process that provides this service, if there is one.
-    pub fn find(service: &Service) -> Option<Server> {
+    pub fn find(service: &Service) -> Option<Daemon> {
         let pids =
             fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-        pids.into_iter().find_map(|pid| Server::open(pid, service))
+        pids.into_iter().find_map(|pid| Daemon::open(pid, service))
     }
 
-    fn open(pid: u32, service: &Service) -> Option<Server> {
+    fn open(pid: u32, service: &Service) -> Option<Daemon> {
         if !serves(pid, service) {
             return None;
         }
         let handle = pidfd_open(Pid::from_raw(pid as i32)?, PidfdFlags::empty()).ok()?;
-        serves(pid, service).then(|| Server { pid, handle, service: service.clone() })
+        serves(pid, service).then(|| Daemon { pid, handle, service: service.clone() })
     }
 
     pub fn signal(&self, signal: Signal) -> CliResult {
@@ -89,9 +89,9 @@ impl Server {
     /// The argument that follows this one on the command line of the process.
     pub fn option(&self, name: &str) -> Option<OsString> {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
-        let mut words = line.split(|byte| *byte == 0);
-        words.find(|word| *word == name.as_bytes())?;
-        words.next().map(|word| OsStr::from_bytes(word).to_owned())
+        let mut argv = line.split(|byte| *byte == 0);
+        argv.find(|arg| *arg == name.as_bytes())?;
+        argv.next().map(|arg| OsStr::from_bytes(arg).to_owned())
     }
 
     /// A zombie counts as ended: it no longer has a command line.
@@ -108,8 +108,8 @@ fn serves(pid: u32, service: &Service) -> bool {
         return false;
     }
     let Ok(line) = fs::read(format!("/proc/{pid}/cmdline")) else { return false };
-    let words: Vec<&[u8]> = line.split(|b| *b == 0).collect();
-    match (service_of(&words), service) {
+    let argv: Vec<&[u8]> = line.split(|b| *b == 0).collect();
+    match (service_of(&argv), service) {
         (Some(Service::Node(named)), Service::Node(data)) => is_same_directory(pid, &named, data),
         // Compare only the paths: a dead mount cannot be accessed. `keelfs cluster` passes absolute paths.
         (Some(named @ Service::Mount { .. }), wanted @ Service::Mount { .. }) => {
@@ -174,18 +174,18 @@ fn runs_program(pid: u32, file: &Path) -> bool {
 
 /// The service that a command line provides: `keelfs serve --data DIR`, or `keelfs mount --own-session NODES DIR --cluster UUID`.
 /// A mount without `--cluster` was not started by `keelfs cluster` or `keelfs serve`.
-fn service_of(words: &[&[u8]]) -> Option<Service> {
-    let path = |word: &[u8]| PathBuf::from(OsStr::from_bytes(word));
-    match (*words.get(1)?, *words.get(2)?) {
+fn service_of(argv: &[&[u8]]) -> Option<Service> {
+    let path = |arg: &[u8]| PathBuf::from(OsStr::from_bytes(arg));
+    match (*argv.get(1)?, *argv.get(2)?) {
         (b"serve", _) => {
-            let at = words.iter().position(|w| *w == b"--data" || w.starts_with(b"--data="))?;
-            let data = words.get(at)?.strip_prefix(b"--data=").or_else(|| words.get(at + 1).copied())?;
+            let at = argv.iter().position(|w| *w == b"--data" || w.starts_with(b"--data="))?;
+            let data = argv.get(at)?.strip_prefix(b"--data=").or_else(|| argv.get(at + 1).copied())?;
             Some(Service::Node(path(data)))
         }
         (b"mount", b"--own-session") => {
-            let at = words.iter().position(|w| *w == b"--cluster")?;
-            let cluster = std::str::from_utf8(words.get(at + 1)?).ok()?.parse().ok()?;
-            Some(Service::Mount { path: path(words.get(4)?), cluster })
+            let at = argv.iter().position(|w| *w == b"--cluster")?;
+            let cluster = std::str::from_utf8(argv.get(at + 1)?).ok()?.parse().ok()?;
+            Some(Service::Mount { path: path(argv.get(4)?), cluster })
         }
         _ => None,
     }
@@ -193,7 +193,7 @@ fn service_of(words: &[&[u8]]) -> Option<Service> {
 
 /// A `keelfs` process to start: its arguments, and where its output goes.
 pub struct Detached<'a> {
-    pub words: Vec<&'a OsStr>,
+    pub argv: Vec<&'a OsStr>,
     /// `None`: the same output as this process.
     pub log: Option<&'a Path>,
 }
@@ -208,7 +208,7 @@ impl Detached<'_> {
             command.stdout(file.try_clone().context(what)?).stderr(file);
         }
         command
-            .args(&self.words)
+            .args(&self.argv)
             // The child's arguments name its keys.
             .env_remove(KEYS_VARIABLE)
             .current_dir("/")
@@ -250,7 +250,7 @@ pub fn last_lines(log: &Path, from: u64, lines: usize) -> String {
 }
 
 /// Ask these processes to end, wait, and kill those that do not end in time. Returns the pids of the killed ones.
-pub fn end(servers: &[Server], limit: Duration) -> CliResult<Vec<u32>> {
+pub fn end(servers: &[Daemon], limit: Duration) -> CliResult<Vec<u32>> {
     for server in servers {
         server.signal(Signal::TERM)?;
         // A paused process handles SIGTERM only after it continues.
@@ -314,8 +314,8 @@ mod tests {
         let tmp = tempfile::tempdir().unwrap();
         let mount = Service::Mount { path: tmp.path().into(), cluster: Uuid::nil() };
         for service in [Service::Node(tmp.path().into()), mount] {
-            assert!(Server::open(std::process::id(), &service).is_none());
-            assert!(Server::find(&service).is_none());
+            assert!(Daemon::open(std::process::id(), &service).is_none());
+            assert!(Daemon::find(&service).is_none());
         }
     }
 

@@ -4,9 +4,9 @@
 //! DIR/cluster.toml   this file; a damaged one is kept as cluster.toml.damaged
 //! DIR/node-N/        data directory of node N
 //! DIR/node-N.log     log of node N
-//! DIR/node-N.pid     process of node N, only for users: the verbs look in /proc
+//! DIR/node-N.pid     process of node N, only for users: the subcommands look in /proc
 //! DIR/mount-N.log    log of the mount beside node N
-//! DIR/keys/          with --tls: the authority, the keys of each node, and those of the mounts and verbs
+//! DIR/keys/          with --tls: the authority, the keys of each node, and those of the mounts and subcommands
 //! ```
 
 use crate::cli::args::values::Which;
@@ -171,7 +171,7 @@ impl ClusterDir {
         self.config.tls.then(|| self.all_keys().join(format!("node-{node}")))
     }
 
-    /// The directory of the keys for mounts and verbs; `None` without --tls.
+    /// The directory of the keys for mounts and subcommands; `None` without --tls.
     pub fn client_directory(&self) -> Option<PathBuf> {
         self.config.tls.then(|| self.all_keys().join("client"))
     }
@@ -193,8 +193,8 @@ impl ClusterDir {
     /// The selected nodes, in order and each once. `leader` stands for [`Which::Leader`].
     pub fn chosen(&self, which: &[Which], leader: Option<NodeId>) -> CliResult<Vec<&NodeConfig>> {
         let mut ids = Vec::new();
-        for word in which {
-            match word {
+        for arg in which {
+            match arg {
                 Which::All => ids.extend(self.nodes().map(|n| n.id)),
                 Which::Leader => ids.push(leader.ok_or_else(no_leader)?),
                 Which::Node(id) if self.config.nodes.iter().any(|n| n.id == *id) => ids.push(*id),

@@ -1,4 +1,4 @@
-//! The node of this machine, as the verbs find it that work on its data: by their flags, or else by its settings.
+//! The node of this machine, as the subcommands find it that work on its data: by their flags, or else by its settings.
 
 use crate::cli::args::{DATA_DIRECTORY, LocalArgs, ReloadArgs, SETTINGS, ServeArgs};
 use crate::cli::error::{CliResult, Context, ExitError};
@@ -82,10 +82,10 @@ fn own_name(listen: Option<SocketAddr>) -> CliResult<NodeAddress> {
         ExitError::failed(format!("{why}. Give an address at which other machines reach this one: --address"))
     };
     let port = listen.map(|listen| format!(":{}", listen.port())).unwrap_or_default();
-    let place: NodeAddress = format!("{}{port}", name.trim()).parse().map_err(unusable)?;
-    match place.resolve_blocking() {
+    let node_address: NodeAddress = format!("{}{port}", name.trim()).parse().map_err(unusable)?;
+    match node_address.resolve_blocking() {
         Ok(_) if name.trim() == "localhost" => Err(unusable("this machine has no name but localhost".into())),
-        Ok(_) => Ok(place),
+        Ok(_) => Ok(node_address),
         Err(why) => Err(unusable(why.to_string())),
     }
 }

@@ -1,4 +1,4 @@
-//! How a verb reaches a running cluster: which nodes it contacts, with which keys, and for how long.
+//! How a subcommand reaches a running cluster: which nodes it contacts, with which keys, and for how long.
 
 pub mod cluster_file;
 pub mod local;
@@ -15,7 +15,7 @@ use crate::client::{Chosen, NODES_VARIABLE, choose_cluster, look_up, no_response
 use crate::fs::{LogIndex, Query, Refusal};
 use crate::net::NodeList;
 use crate::net::{Keys, NodeAddress, NodeId};
-use crate::raft::{CHANGE_IN_PROGRESS, MemberChange, MemberChanged, Roster};
+use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
 use crate::text::plain;
 use crate::volume::{Client, Failure, NodeStatus, Volume};
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a node may take to test whether it can reach an address.
 const REACH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A running cluster: the nodes to contact, the keys, and the time limit of the verb.
+/// A running cluster: the nodes to contact, the keys, and the time limit of the subcommand.
 pub struct Remote {
     client: Client,
     keys: Option<Keys>,
@@ -76,7 +76,7 @@ impl Remote {
         }
     }
 
-    /// The same for a verb of this machine's node. Named nodes are reached with its keys, unless there are others.
+    /// The same for a subcommand of this machine's node. Named nodes are reached with its keys, unless there are others.
     pub fn with_own_keys(args: &RemoteArgs, local: &Local) -> CliResult<Remote> {
         let are_named = args.node.is_some() || (args.dir.is_none() && nodes_of_environment()?.is_some());
         let tls = if are_named { local.keys(args.tls.as_deref()) } else { args.tls.clone() };
@@ -116,7 +116,7 @@ impl Remote {
         [&above.unwrap_or_default()[..], below].concat().escape_ascii().to_string()
     }
 
-    /// The time limit of the verb.
+    /// The time limit of the subcommand.
     pub fn deadline(&self) -> Instant {
         self.started + self.timeout
     }
@@ -203,7 +203,8 @@ impl Remote {
     pub async fn change_members(&self, change: MemberChange) -> Result<Result<MemberChanged, String>, Failure> {
         loop {
             let changed = self.client().change_members(change.clone(), self.deadline()).await;
-            let must_wait = matches!(&changed, Ok(Err(why)) if why == CHANGE_IN_PROGRESS);
+            let must_wait =
+                matches!(&changed, Ok(Err(why)) if MemberError::from(why.clone()) == MemberError::InProgress);
             if !must_wait || Instant::now() + RETRY_INTERVAL >= self.deadline() {
                 return changed;
             }
@@ -267,11 +268,16 @@ impl Remote {
         self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
     }
 
-    /// Whether the node at `address` can reach `place`, where this process responds with `token`. `None`: the node cannot test
+    /// Whether the node at `address` can reach `node_address`, where this process responds with `token`. `None`: the node cannot test
     /// this.
-    pub async fn reaches(&self, address: SocketAddr, place: &NodeAddress, token: Uuid) -> Option<Result<(), String>> {
+    pub async fn reaches(
+        &self,
+        address: SocketAddr,
+        node_address: &NodeAddress,
+        token: Uuid,
+    ) -> Option<Result<(), String>> {
         let deadline = self.deadline().min(Instant::now() + REACH_TIMEOUT);
-        self.only(address).ok()?.reaches(place, token, deadline).await
+        self.only(address).ok()?.reaches(node_address, token, deadline).await
     }
 
     /// Start a scrub of the node, and return its number.

@@ -5,7 +5,7 @@
 //!
 //! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 
-use crate::cli::args::{CommandLine, ServeArgs, Verb};
+use crate::cli::args::{CommandLine, ServeArgs, Subcommand};
 use crate::cli::error::{CliResult, ExitError};
 use crate::text::plain;
 use clap::error::ErrorKind;
@@ -35,13 +35,13 @@ const OF_PACKAGE: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", "/
 /// A key of the file with its value, as flags of `serve`.
 struct Setting {
     id: String,
-    words: Vec<OsString>,
+    argv: Vec<OsString>,
 }
 
-/// The arguments of `serve` with those of its file, if it has one. `words` is the whole command line.
-pub fn complete(args: ServeArgs, words: Vec<OsString>) -> CliResult<ServeArgs> {
+/// The arguments of `serve` with those of its file, if it has one. `argv` is the whole command line.
+pub fn complete(args: ServeArgs, argv: Vec<OsString>) -> CliResult<ServeArgs> {
     match &args.config {
-        Some(file) => with_file(file, words),
+        Some(file) => with_file(file, argv),
         None => Ok(args),
     }
 }
@@ -51,14 +51,14 @@ pub fn load(file: &Path) -> CliResult<ServeArgs> {
     with_file(file, vec!["keelfs".into(), SERVE.into()])
 }
 
-fn with_file(file: &Path, words: Vec<OsString>) -> CliResult<ServeArgs> {
+fn with_file(file: &Path, argv: Vec<OsString>) -> CliResult<ServeArgs> {
     let text =
         read(file).map_err(|why| ExitError::setup(format!("cannot read {}: {}", file.display(), plain(&why))))?;
     let settings = settings(&text).map_err(|Wrong { at, why }| {
         let line = text[..at.min(text.len())].matches('\n').count() + 1;
         ExitError::setup(format!("cannot use {}: line {line}: {why}", file.display()))
     })?;
-    with_settings(words, settings).map_err(|why| {
+    with_settings(argv, settings).map_err(|why| {
         let why = why.to_string();
         let first_paragraph: Vec<&str> = why.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
         let why = first_paragraph
@@ -76,18 +76,18 @@ fn read(file: &Path) -> std::io::Result<String> {
     Ok(text)
 }
 
-fn with_settings(mut words: Vec<OsString>, settings: Vec<Setting>) -> Result<ServeArgs, clap::Error> {
-    let given = CommandLine::command().try_get_matches_from(&words)?;
+fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<ServeArgs, clap::Error> {
+    let given = CommandLine::command().try_get_matches_from(&argv)?;
     let is_given = |id: &str| {
         given.subcommand().is_some_and(|(_, of_serve)| of_serve.value_source(id) == Some(ValueSource::CommandLine))
     };
-    let of_file = settings.into_iter().filter(|setting| !is_given(&setting.id)).flat_map(|setting| setting.words);
-    let verb = words.iter().position(|word| word == SERVE).map_or(words.len(), |at| at + 1);
+    let of_file = settings.into_iter().filter(|setting| !is_given(&setting.id)).flat_map(|setting| setting.argv);
+    let subcommand = argv.iter().position(|arg| arg == SERVE).map_or(argv.len(), |at| at + 1);
     let of_file: Vec<OsString> = of_file.collect();
-    words.splice(verb..verb, of_file);
-    let matches = CommandLine::command().try_get_matches_from(&words)?;
-    match CommandLine::from_arg_matches(&matches)?.verb {
-        Verb::Serve(args) => Ok(args),
+    argv.splice(subcommand..subcommand, of_file);
+    let matches = CommandLine::command().try_get_matches_from(&argv)?;
+    match CommandLine::from_arg_matches(&matches)?.subcommand {
+        Subcommand::Serve(args) => Ok(args),
         _ => Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
     }
 }
@@ -109,9 +109,9 @@ fn settings(text: &str) -> Result<Vec<Setting>, Wrong> {
             let known: Vec<_> = keys(&serve).map(key).collect();
             wrong(format!("there is no setting {name:?}; the settings are {}", known.join(", ")))
         })?;
-        let words = words(arg, value.get_ref()).ok_or_else(|| wrong(format!("{name} must be {}", expected(arg))))?;
-        check(&serve, &words).map_err(|why| wrong(format!("{name}: {why}")))?;
-        Ok(Setting { id: arg.get_id().to_string(), words })
+        let argv = argv(arg, value.get_ref()).ok_or_else(|| wrong(format!("{name} must be {}", expected(arg))))?;
+        check(&serve, &argv).map_err(|why| wrong(format!("{name}: {why}")))?;
+        Ok(Setting { id: arg.get_id().to_string(), argv })
     };
     table.get_ref().iter().map(setting).collect()
 }
@@ -153,7 +153,7 @@ fn expected(arg: &Arg) -> &'static str {
 }
 
 /// The words that give this flag this value. `None`: the value has the wrong type.
-fn words(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
+fn argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
     let flag =
         arg.get_long().map_or_else(|| format!("-{}", arg.get_short().unwrap_or_default()), |long| format!("--{long}"));
     match value {
@@ -170,9 +170,9 @@ fn words(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
 }
 
 /// Check the value of a single flag, to report the line. What several flags require of each other is checked later.
-fn check(serve: &Command, words: &[OsString]) -> Result<(), String> {
-    let words = std::iter::once(SERVE.into()).chain(words.iter().cloned());
-    match serve.clone().try_get_matches_from(words) {
+fn check(serve: &Command, argv: &[OsString]) -> Result<(), String> {
+    let argv = std::iter::once(SERVE.into()).chain(argv.iter().cloned());
+    match serve.clone().try_get_matches_from(argv) {
         Err(why) if matches!(why.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue) => {
             let line = || why.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned();
             Err(why.source().map_or_else(line, |source| source.to_string()))
@@ -230,10 +230,12 @@ mod tests {
     fn parse(text: &str, line: &str) -> CliResult<ServeArgs> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), text).unwrap();
-        let mut words: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-        words.extend(["--config".into(), file.path().into()]);
-        let CommandLine { verb: Verb::Serve(args), .. } = clap::Parser::parse_from(&words) else { panic!("{line}") };
-        complete(args, words)
+        let mut argv: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        argv.extend(["--config".into(), file.path().into()]);
+        let CommandLine { subcommand: Subcommand::Serve(args), .. } = clap::Parser::parse_from(&argv) else {
+            panic!("{line}")
+        };
+        complete(args, argv)
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! kept result. A request that was abandoned, or whose session has ended, is refused and not executed. A request beyond the limit
 //! of outstanding requests is refused as well, but this refusal is not kept: it may be executed when it arrives again.
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::fs::state::locks::TOKENS_FORMAT;
 use crate::fs::state::{Entry, State};
 use crate::fs::{Command, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
@@ -68,7 +68,9 @@ impl State {
         if request.sequence < session.first_outstanding {
             return Err(Refusal::GivenUp);
         }
-        if let Some(kept) = self.replies.get(&(request.session, request.sequence)).filter(|_| !planted(Bug::NoDedup)) {
+        if let Some(kept) =
+            self.replies.get(&(request.session, request.sequence)).filter(|_| !bugs::is_enabled(Bug::NoDedup))
+        {
             return kept.clone();
         }
         if session.kept as usize >= SESSION_OUTSTANDING_MAX {

@@ -142,15 +142,15 @@ impl State {
         }
     }
 
-    /// Move all extents from an offset on. `place` maps old to new starts.
-    pub(super) fn shift(&mut self, ino: Ino, from: u64, place: impl Fn(u64) -> u64) {
+    /// Move all extents from an offset on. `location` maps old to new starts.
+    pub(super) fn shift(&mut self, ino: Ino, from: u64, location: impl Fn(u64) -> u64) {
         let moved: Vec<_> = self
             .extents_within(ino, from, u64::MAX)
             .filter_map(|(start, extent)| extent.clip(start, from, u64::MAX))
             .collect();
         self.punch_hole(ino, from, u64::MAX);
         for (start, extent) in moved {
-            self.put_extent(ino, place(start), extent);
+            self.put_extent(ino, location(start), extent);
         }
     }
 }

@@ -12,7 +12,7 @@
 //! back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it stays ahead, even under
 //! leaders with correct clocks, so a file that should live ten minutes could expire at once.
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::state::{Entry, State};
 use crate::fs::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
@@ -74,7 +74,7 @@ impl State {
     pub(in crate::fs) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
         let due = |inode: &Inode| {
             (inode.effective_deadline() == Some(deadline) && deadline <= entry.now)
-                || planted(Bug::ExpiryWithoutRecheck)
+                || bugs::is_enabled(Bug::ExpiryWithoutRecheck)
         };
         if self.inodes.get(&ino).is_some_and(|inode| due(inode)) {
             self.remove_all_names(entry, ino);

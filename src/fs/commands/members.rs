@@ -26,7 +26,7 @@ use crate::fs::{Ino, LogIndex, NodeCommand, NodeHolds, NodeStart, Outcome, Refus
 
 /// Why a start of a node may never take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum RejectionReason {
     #[error("node {node} was removed from the cluster, and node ids are never reused")]
     Removed { node: u64 },
     #[error("node {node} has another data directory than the one that the cluster knows: its disk was lost or emptied")]
@@ -62,20 +62,20 @@ impl State {
     }
 
     /// Check whether this start of a node may take part, according to this state. An unknown node may.
-    pub fn fit(&self, node: u64, start: &NodeStart) -> Result<(), Unfit> {
+    pub fn fit(&self, node: u64, start: &NodeStart) -> Result<(), RejectionReason> {
         let Some(record) = self.nodes.get(&node) else {
-            return if node < self.next_node { Err(Unfit::Removed { node }) } else { Ok(()) };
+            return if node < self.next_node { Err(RejectionReason::Removed { node }) } else { Ok(()) };
         };
         let Some(known) = &record.start else { return Ok(()) };
         if start.instance != known.instance {
-            return Err(Unfit::Wiped { node });
+            return Err(RejectionReason::Wiped { node });
         }
         if start.incarnation < known.incarnation || (start.incarnation == known.incarnation && start.run != known.run) {
-            return Err(Unfit::OldStart { node, found: start.incarnation, known: known.incarnation });
+            return Err(RejectionReason::OldStart { node, found: start.incarnation, known: known.incarnation });
         }
         // If this is the known run itself, its log has grown since `log_end`.
         if start.run != known.run && start.log_end < record.holds {
-            return Err(Unfit::OldLog { node, found: start.log_end.0, known: record.holds.0 });
+            return Err(RejectionReason::OldLog { node, found: start.log_end.0, known: record.holds.0 });
         }
         Ok(())
     }

@@ -6,7 +6,7 @@
 //!
 //! Decision: a name that is replaced keeps its cookie, so that a concurrent listing shows it exactly once.
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, SETGID};
 use crate::fs::state::records::Dentry;
 use crate::fs::state::totals::Total;
@@ -151,7 +151,7 @@ impl State {
         self.directory(parent)?;
         let ino = self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino;
         match expected {
-            Some(seen) if seen != ino && !planted(Bug::UnlinkWithoutCheck) => Err(Refusal::Raced),
+            Some(seen) if seen != ino && !bugs::is_enabled(Bug::UnlinkWithoutCheck) => Err(Refusal::Raced),
             _ => Ok((ino, self.inode(ino)?)),
         }
     }

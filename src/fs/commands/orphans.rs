@@ -27,7 +27,7 @@ impl State {
         if self.inodes.get(&ino).is_none_or(|inode| inode.is_linked()) {
             return;
         }
-        self.last_places.insert(ino, parent);
+        self.last_parents.insert(ino, parent);
         let holders: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
         if holders.is_empty() {
             return self.delete_inode(ino);
@@ -49,7 +49,7 @@ impl State {
         if self.orphans.remove(&ino).is_none() {
             return;
         }
-        self.last_places.remove(ino, |directory| self.inodes.contains(&directory));
+        self.last_parents.remove(ino, |directory| self.inodes.contains(&directory));
         let sessions: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
         for session in sessions {
             self.holds.remove(&(session, ino));
@@ -83,6 +83,6 @@ impl State {
         self.locks.forget(ino);
         self.put_quota(ino, None);
         self.remove_inode(ino);
-        self.last_places.remove(ino, |directory| self.inodes.contains(&directory));
+        self.last_parents.remove(ino, |directory| self.inodes.contains(&directory));
     }
 }

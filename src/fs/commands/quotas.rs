@@ -49,12 +49,12 @@ impl State {
                 (*added, *removed) = (added.plus(change.added), removed.plus(change.removed));
             }
         }
-        let holds = limited.into_iter().all(|(directory, (added, removed))| self.has_room(directory, added, removed));
+        let holds = limited.into_iter().all(|(directory, (added, removed))| self.allows(directory, added, removed));
         if holds { Ok(()) } else { Err(Refusal::QuotaExceeded) }
     }
 
     /// Whether this change below a directory keeps the directory's own quota.
-    fn has_room(&self, directory: Ino, added: Total, removed: Total) -> bool {
+    fn allows(&self, directory: Ino, added: Total, removed: Total) -> bool {
         self.keeps_quota(directory, self.derived.total(directory), added, removed)
     }
 
@@ -78,7 +78,7 @@ impl State {
         }
         let holds = |(directory, names)| {
             let total = |bytes| Total { files: 0, bytes }.times(names);
-            self.has_room(directory, total(added), total(removed))
+            self.allows(directory, total(added), total(removed))
         };
         if self.derived.names_below(ino).into_iter().all(holds) { Ok(()) } else { Err(Refusal::QuotaExceeded) }
     }

@@ -1,7 +1,7 @@
 //! `fallocate(2)` and `copy_file_range(2)`: operations on ranges of files that move no data.
 //!
 //! Space is not reserved. Holes need none, and every later write needs new space in the log anyway. The modes that only reserve
-//! space therefore change at most the size, and `allocated` shows this. They fail if a quota has no room for the range.
+//! space therefore change at most the size, and `allocated` shows this. They fail if a quota has no space for the range.
 //!
 //! Difference from ext4: collapsing and inserting ranges needs no alignment, because there are no blocks.
 

@@ -7,7 +7,7 @@
 
 use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::state::{Entry, State};
-use crate::fs::{Ino, LogIndex, Outcome, Place, Refusal, RenameMode, Reply};
+use crate::fs::{Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
 use std::sync::Arc;
 
 /// The format since which a directory knows when it was moved ([`Inode::moved`]).
@@ -20,8 +20,8 @@ impl State {
     pub(in crate::fs) fn rename(
         &mut self,
         entry: &Entry,
-        from: &Place,
-        to: &Place,
+        from: &Location,
+        to: &Location,
         mode: RenameMode,
         seen: (Option<Ino>, Option<Option<Ino>>),
     ) -> Outcome {
@@ -59,8 +59,8 @@ impl State {
     fn check_no_loop(
         &self,
         mode: RenameMode,
-        (from, moved): (&Place, Ino),
-        (to, replaced): (&Place, Option<Ino>),
+        (from, moved): (&Location, Ino),
+        (to, replaced): (&Location, Option<Ino>),
     ) -> Result<(), Refusal> {
         if from.parent == to.parent {
             return Ok(());
@@ -84,8 +84,8 @@ impl State {
     fn relink(
         &mut self,
         entry: &Entry,
-        (from, moved): (&Place, Ino),
-        (to, replaced): (&Place, Option<Ino>),
+        (from, moved): (&Location, Ino),
+        (to, replaced): (&Location, Option<Ino>),
         whiteout_in: Option<Arc<Inode>>,
     ) {
         match whiteout_in {
@@ -106,7 +106,7 @@ impl State {
         self.update_metadata(entry, moved, |inode| finish_move(inode, entry, replaced.is_some(), moves));
     }
 
-    fn exchange(&mut self, entry: &Entry, (from, moved): (&Place, Ino), (to, other): (&Place, Ino)) {
+    fn exchange(&mut self, entry: &Entry, (from, moved): (&Location, Ino), (to, other): (&Location, Ino)) {
         self.replace_dentry(entry, to.parent, &to.name, moved);
         self.replace_dentry(entry, from.parent, &from.name, other);
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();

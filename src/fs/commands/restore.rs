@@ -8,7 +8,9 @@ use super::contents::checked_end;
 use super::names::inode_kind;
 use crate::fs::state::totals::Total;
 use crate::fs::state::{Entry, State};
-use crate::fs::{AttributeChanges, Ino, Name, NewNode, Outcome, Place, Quota, Refusal, RenameMode, Reply, RestoreStep};
+use crate::fs::{
+    AttributeChanges, Ino, Location, Name, NewNode, Outcome, Quota, Refusal, RenameMode, Reply, RestoreStep,
+};
 use crate::limits::{LINKS_MAX, RESTORED_BYTES_MAX};
 
 impl State {
@@ -33,8 +35,8 @@ impl State {
             RestoreStep::Rename { directory, name, inner, to } => {
                 self.lookup_expected(*directory, name, Some(*inner))?;
                 self.check_result(Some(*directory), self.weight(*inner), Total::ZERO, Total::ZERO)?;
-                let place = |name: &Name| Place { parent: *directory, name: name.clone() };
-                self.rename(entry, &place(name), &place(to), RenameMode::NoReplace, (None, None))
+                let location = |name: &Name| Location { parent: *directory, name: name.clone() };
+                self.rename(entry, &location(name), &location(to), RenameMode::NoReplace, (None, None))
             }
             RestoreStep::Exchange { directory, name, inner, quota } => {
                 self.restore_entries(entry, (*directory, name), *inner, *quota)

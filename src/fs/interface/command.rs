@@ -88,8 +88,8 @@ pub enum Command {
         expected: Option<Ino>,
     },
     Rename {
-        from: Place,
-        to: Place,
+        from: Location,
+        to: Location,
         mode: RenameMode,
         moved: Option<Ino>,
         replaced: Option<Option<Ino>>,
@@ -407,7 +407,7 @@ impl Command {
 
 /// A directory and a name in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct Location {
     pub parent: Ino,
     pub name: Name,
 }

@@ -104,7 +104,7 @@ pub enum Answer {
     /// `None`: there is none (ENXIO).
     Offset(Option<u64>),
     Lock(Option<LockHolder>),
-    LockStanding(LockStanding),
+    LockStanding(LockStatus),
     Usage(Usage),
     /// Empty: there are no more.
     Sessions(Vec<SessionEntry>),
@@ -165,7 +165,7 @@ pub struct LockHolder {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum LockStanding {
+pub enum LockStatus {
     Held {
         generation: u64,
     },
@@ -213,19 +213,19 @@ pub struct LockedFile {
 pub struct LockEntry {
     pub lock: LockHolder,
     /// `Held` or `Waiting`.
-    pub standing: LockStanding,
+    pub standing: LockStatus,
 }
 
-/// The usage of the whole tree, and the room that quotas leave at one inode. `None`: no quota limits it.
+/// The usage of the whole tree, and the space that quotas leave at one inode. `None`: no quota limits it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Space {
     pub usage: Usage,
-    pub bytes: Option<Room>,
-    pub files: Option<Room>,
+    pub bytes: Option<Allowance>,
+    pub files: Option<Allowance>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Room {
+pub struct Allowance {
     pub limit: u64,
     pub available: u64,
 }

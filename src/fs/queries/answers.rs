@@ -1,6 +1,6 @@
 //! Execution of queries.
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::fs::state::State;
 use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::{Answer, Attributes, Content, DirectoryEntry, Ino, LockHolder, Name, Piece, Query, Refusal, syntax};
@@ -83,7 +83,7 @@ impl State {
             Ok(DirectoryEntry { name: name.clone(), cookie: *cookie, attributes })
         });
         let mut entries = entries.collect::<Result<Vec<_>, Refusal>>()?;
-        if planted(Bug::UnorderedReaddir) {
+        if bugs::is_enabled(Bug::UnorderedReaddir) {
             entries.sort_by_key(|entry| entry.attributes.btime.nanos);
         }
         Ok(Answer::Directory { entries, end })

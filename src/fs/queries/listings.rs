@@ -6,7 +6,7 @@
 use crate::fs::state::State;
 use crate::fs::state::locks::InodeLocks;
 use crate::fs::state::records::Session;
-use crate::fs::{Answer, Ino, LockEntry, LockStanding, LockedFile, Refusal, SessionEntry, SessionId};
+use crate::fs::{Answer, Ino, LockEntry, LockStatus, LockedFile, Refusal, SessionEntry, SessionId};
 use crate::limits::{
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCK_ANSWER_STEPS_MAX, SESSION_ANSWER_ENTRIES_MAX,
     SESSION_FILES_COUNTED_MAX, SYMLINK_BYTES_MAX,
@@ -87,9 +87,9 @@ impl State {
             return None;
         }
         let held = locks.held().iter();
-        let held = held
-            .map(|held| LockEntry { lock: held.lock, standing: LockStanding::Held { generation: held.generation } });
-        let waiting = locks.waiting().iter().map(|lock| LockEntry { lock: *lock, standing: LockStanding::Waiting });
+        let held =
+            held.map(|held| LockEntry { lock: held.lock, standing: LockStatus::Held { generation: held.generation } });
+        let waiting = locks.waiting().iter().map(|lock| LockEntry { lock: *lock, standing: LockStatus::Waiting });
         let locks: Vec<LockEntry> = held.chain(waiting).collect();
         extent.locks = extent.locks.saturating_add(locks.len());
         extent.path_bytes = paths.iter().fold(extent.path_bytes, |sum, path| sum.saturating_add(path.len()));

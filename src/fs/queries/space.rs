@@ -3,7 +3,7 @@
 use crate::fs::state::State;
 use crate::fs::state::derived::Branch;
 use crate::fs::state::totals::Total;
-use crate::fs::{Ino, Quota, QuotaUse, Refusal, Room, Space, Usage};
+use crate::fs::{Allowance, Ino, Quota, QuotaUse, Refusal, Space, Usage};
 use crate::limits::QUOTAS_ANSWER_MAX;
 
 impl State {
@@ -11,14 +11,14 @@ impl State {
         Usage { inodes: self.inodes.len() as u64, bytes: self.derived.allocated }
     }
 
-    /// Of all quotas that apply to an inode, those count that leave the least room.
+    /// Of all quotas that apply to an inode, those count that leave the least space.
     pub(in crate::fs) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
         self.inode(ino)?;
         let quota = |at: Ino| Some((*self.quotas.get(&at)?, self.derived.total(at)));
         let quotas: Vec<(Quota, Total)> = self.derived.upwards(ino).filter_map(quota).collect();
-        let bytes = quotas.iter().filter_map(|(quota, used)| Some(room(quota.bytes?, used.bytes)));
-        let files = quotas.iter().filter_map(|(quota, used)| Some(room(quota.files?, used.files)));
-        let least = |room: &Room| room.available;
+        let bytes = quotas.iter().filter_map(|(quota, used)| Some(allowance(quota.bytes?, used.bytes)));
+        let files = quotas.iter().filter_map(|(quota, used)| Some(allowance(quota.files?, used.files)));
+        let least = |allowance: &Allowance| allowance.available;
         Ok(Space { usage: self.usage(), bytes: bytes.min_by_key(least), files: files.min_by_key(least) })
     }
 
@@ -48,6 +48,6 @@ impl State {
     }
 }
 
-fn room(limit: u64, used: u64) -> Room {
-    Room { limit, available: limit.saturating_sub(used) }
+fn allowance(limit: u64, used: u64) -> Allowance {
+    Allowance { limit, available: limit.saturating_sub(used) }
 }

@@ -135,7 +135,7 @@ impl Subtree<'_> {
     }
 
     fn shows_orphan(&self, ino: Ino, version: LogIndex) -> bool {
-        let was_within = self.state.last_places.above(ino).any(|directory| self.branch.contains(directory));
+        let was_within = self.state.last_parents.above(ino).any(|directory| self.branch.contains(directory));
         (self.orphans)(ino, if was_within { LogIndex(0) } else { version })
     }
 

@@ -1,7 +1,7 @@
 //! Virtual attributes: `user.keelfs.*` and the alias `keelfs.*`, computed when they are read.
 //!
 //! They are not listed, so that programs that copy attributes neither copy a version nor execute a `cas`. Remaining times are
-//! measured from the last applied entry, because this room has no clock.
+//! measured from the last applied entry, because this module has no clock.
 
 use crate::fs::commands::rename::MOVES_FORMAT;
 use crate::fs::state::State;
@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 
 const SECOND_NS: i128 = 1_000_000_000;
 const HALF_SECOND_NS: i128 = SECOND_NS / 2;
-/// Leaves room for the other fields of `info`.
+/// Leaves space for the other fields of `info`.
 const LOCK_LINES_BYTES_MAX: usize = XATTR_VALUE_BYTES_MAX - 4096;
 
 impl State {

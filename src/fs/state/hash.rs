@@ -11,15 +11,15 @@ use serde::ser::{self, Serialize};
 
 /// XXH3-128 hash of the canonical bytes of a value. Detects accidental divergence, not manipulation.
 pub(super) fn hash_of<T: Serialize + ?Sized>(value: &T) -> u128 {
-    let mut out = Canon(Vec::with_capacity(256));
+    let mut out = Canonical(Vec::with_capacity(256));
     // Neither a derived `Serialize` nor writing to memory can fail.
     let _ = value.serialize(&mut out);
     xxhash_rust::xxh3::xxh3_128(&out.0)
 }
 
-struct Canon(Vec<u8>);
+struct Canonical(Vec<u8>);
 
-impl Canon {
+impl Canonical {
     fn put(&mut self, bytes: &[u8]) -> Result<(), Never> {
         self.0.extend_from_slice(bytes);
         Ok(())
@@ -37,7 +37,7 @@ impl Canon {
 /// serde requires an error type. No code here creates one.
 type Never = serde::de::value::Error;
 
-impl ser::Serializer for &mut Canon {
+impl ser::Serializer for &mut Canonical {
     type Ok = ();
     type Error = Never;
     type SerializeSeq = Self;
@@ -155,7 +155,7 @@ impl ser::Serializer for &mut Canon {
     }
 }
 
-impl ser::SerializeSeq for &mut Canon {
+impl ser::SerializeSeq for &mut Canonical {
     type Ok = ();
     type Error = Never;
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Never> {
@@ -166,7 +166,7 @@ impl ser::SerializeSeq for &mut Canon {
     }
 }
 
-impl ser::SerializeTuple for &mut Canon {
+impl ser::SerializeTuple for &mut Canonical {
     type Ok = ();
     type Error = Never;
     fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Never> {
@@ -177,7 +177,7 @@ impl ser::SerializeTuple for &mut Canon {
     }
 }
 
-impl ser::SerializeTupleStruct for &mut Canon {
+impl ser::SerializeTupleStruct for &mut Canonical {
     type Ok = ();
     type Error = Never;
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Never> {
@@ -188,7 +188,7 @@ impl ser::SerializeTupleStruct for &mut Canon {
     }
 }
 
-impl ser::SerializeTupleVariant for &mut Canon {
+impl ser::SerializeTupleVariant for &mut Canonical {
     type Ok = ();
     type Error = Never;
     fn serialize_field<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Never> {
@@ -199,7 +199,7 @@ impl ser::SerializeTupleVariant for &mut Canon {
     }
 }
 
-impl ser::SerializeMap for &mut Canon {
+impl ser::SerializeMap for &mut Canonical {
     type Ok = ();
     type Error = Never;
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Never> {
@@ -213,7 +213,7 @@ impl ser::SerializeMap for &mut Canon {
     }
 }
 
-impl ser::SerializeStruct for &mut Canon {
+impl ser::SerializeStruct for &mut Canonical {
     type Ok = ();
     type Error = Never;
     fn serialize_field<T: Serialize + ?Sized>(&mut self, _: &'static str, value: &T) -> Result<(), Never> {
@@ -224,7 +224,7 @@ impl ser::SerializeStruct for &mut Canon {
     }
 }
 
-impl ser::SerializeStructVariant for &mut Canon {
+impl ser::SerializeStructVariant for &mut Canonical {
     type Ok = ();
     type Error = Never;
     fn serialize_field<T: Serialize + ?Sized>(&mut self, _: &'static str, value: &T) -> Result<(), Never> {

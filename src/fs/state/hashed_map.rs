@@ -15,18 +15,18 @@ use std::ops::RangeBounds;
 
 /// I11 `sum` is the wrapping sum of the hashes of all items.
 #[derive(Clone)]
-pub(in crate::fs) struct Summed<K, V> {
+pub(in crate::fs) struct HashedMap<K, V> {
     map: OrdMap<K, V>,
     sum: u128,
 }
 
-impl<K, V> Default for Summed<K, V> {
+impl<K, V> Default for HashedMap<K, V> {
     fn default() -> Self {
-        Summed { map: OrdMap::new(), sum: 0 }
+        HashedMap { map: OrdMap::new(), sum: 0 }
     }
 }
 
-impl<K: Ord + Clone + Serialize, V: Clone + Serialize> Summed<K, V> {
+impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
     pub(in crate::fs) fn get(&self, key: &K) -> Option<&V> {
         self.map.get(key)
     }

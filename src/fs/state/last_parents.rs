@@ -7,13 +7,13 @@ use crate::fs::Ino;
 use imbl::OrdMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::fs) struct LastPlaces {
+pub(in crate::fs) struct LastParents {
     directories: OrdMap<Ino, Ino>,
     /// How many orphans name each directory. The place of a deleted directory is kept as long as there are any.
     named: OrdMap<Ino, u64>,
 }
 
-impl LastPlaces {
+impl LastParents {
     pub(in crate::fs) fn insert(&mut self, orphan: Ino, directory: Ino) {
         self.directories.insert(orphan, directory);
         let count = self.named.entry(directory).or_default();

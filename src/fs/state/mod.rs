@@ -1,7 +1,7 @@
 //! The whole file system at one log index: the data, its invariants, and the functions that change a single item.
 //!
 //! All maps are persistent, so a clone of the state is a snapshot: it copies a few references, and later changes do not affect
-//! it. The other files of this room change inodes, dentries, extents and sessions only through `put_*`, `remove_*` and
+//! it. The other files of this module change inodes, dentries, extents and sessions only through `put_*`, `remove_*` and
 //! `update_*` below, which also update the derived indexes. Each map maintains its own hash.
 //!
 //! Decision: maps over the whole tree (dentries by directory and name, extents by file and offset) instead of maps in each
@@ -26,9 +26,9 @@ use crate::fs::{
 use bytes::Bytes;
 use derived::Derived;
 use hash::hash_of;
-use hashed_map::Summed;
+use hashed_map::HashedMap;
 use inode::{Inode, InodeKind};
-use last_parents::LastPlaces;
+use last_parents::LastParents;
 use locks::Locks;
 use records::{Dentry, Extent, NodeRecord, Session};
 use std::sync::Arc;
@@ -70,22 +70,22 @@ pub struct State {
     pub(super) clock: Timestamp,
     pub(super) next_ino: u64,
     pub(super) next_node: u64,
-    pub(super) inodes: Summed<Ino, Arc<Inode>>,
-    pub(super) dentries: Summed<(Ino, Name), Dentry>,
-    pub(super) extents: Summed<(Ino, u64), Extent>,
-    pub(super) xattrs: Summed<(Ino, Bytes), Bytes>,
-    pub(super) sessions: Summed<SessionId, Session>,
-    pub(super) replies: Summed<(SessionId, Sequence), Outcome>,
+    pub(super) inodes: HashedMap<Ino, Arc<Inode>>,
+    pub(super) dentries: HashedMap<(Ino, Name), Dentry>,
+    pub(super) extents: HashedMap<(Ino, u64), Extent>,
+    pub(super) xattrs: HashedMap<(Ino, Bytes), Bytes>,
+    pub(super) sessions: HashedMap<SessionId, Session>,
+    pub(super) replies: HashedMap<(SessionId, Sequence), Outcome>,
     /// Number of sessions that may have each orphan open.
-    pub(super) orphans: Summed<Ino, u32>,
+    pub(super) orphans: HashedMap<Ino, u32>,
     /// Which session may have which orphan open.
-    pub(super) holds: Summed<(SessionId, Ino), ()>,
-    pub(super) nodes: Summed<u64, NodeRecord>,
+    pub(super) holds: HashedMap<(SessionId, Ino), ()>,
+    pub(super) nodes: HashedMap<u64, NodeRecord>,
     pub(super) locks: Locks,
     /// Since format 5.
-    pub(super) quotas: Summed<Ino, Quota>,
+    pub(super) quotas: HashedMap<Ino, Quota>,
     pub(super) derived: Derived,
-    pub(super) last_places: LastPlaces,
+    pub(super) last_parents: LastParents,
 }
 
 /// The log entry that is being applied: its position, its times, and who sent the request.
@@ -142,19 +142,19 @@ impl State {
             clock: Timestamp::default(),
             next_ino: 0,
             next_node: 0,
-            inodes: Summed::default(),
-            dentries: Summed::default(),
-            extents: Summed::default(),
-            xattrs: Summed::default(),
-            sessions: Summed::default(),
-            replies: Summed::default(),
-            orphans: Summed::default(),
-            holds: Summed::default(),
-            nodes: Summed::default(),
+            inodes: HashedMap::default(),
+            dentries: HashedMap::default(),
+            extents: HashedMap::default(),
+            xattrs: HashedMap::default(),
+            sessions: HashedMap::default(),
+            replies: HashedMap::default(),
+            orphans: HashedMap::default(),
+            holds: HashedMap::default(),
+            nodes: HashedMap::default(),
             locks: Locks::default(),
-            quotas: Summed::default(),
+            quotas: HashedMap::default(),
             derived: Derived::default(),
-            last_places: LastPlaces::default(),
+            last_parents: LastParents::default(),
         }
     }
 

@@ -205,6 +205,6 @@ fn a_list_that_exceeds_the_limit_is_refused_and_the_mode_unchanged() {
     let long = format!("u::7 {}g::7 m::7 o::7", (0..80).map(|id| format!("u:{id}:7 ")).collect::<String>());
     assert_eq!(fs.set_acl(file, Access, &long), Err(Refusal::XattrsFull));
     assert_eq!((fs.stat(file).mode, fs.acl(file, Access)), (0o755, None));
-    assert_eq!(fs.set_acl(file, Access, "u::1 g::2 o::4"), Ok(Reply::Done), "a mode needs no room");
+    assert_eq!(fs.set_acl(file, Access, "u::1 g::2 o::4"), Ok(Reply::Done), "a mode needs no space");
     assert_eq!(fs.stat(file).mode, 0o124);
 }

@@ -85,7 +85,7 @@ fn owner() -> impl Strategy<Value = LockOwner> {
 
 fn names() -> Vec<BoxedStrategy<Command>> {
     let seen = || proptest::option::weighted(0.2, ino());
-    let place = || (ino(), at()).prop_map(|(parent, name)| Place { parent, name });
+    let location = || (ino(), at()).prop_map(|(parent, name)| Location { parent, name });
     let mode = prop::sample::select(vec![
         RenameMode::Replace,
         RenameMode::NoReplace,
@@ -98,7 +98,7 @@ fn names() -> Vec<BoxedStrategy<Command>> {
             .boxed()
     };
     let rename = || {
-        (place(), place(), mode.clone(), seen(), proptest::option::weighted(0.2, seen()))
+        (location(), location(), mode.clone(), seen(), proptest::option::weighted(0.2, seen()))
             .prop_map(|(from, to, mode, moved, replaced)| Command::Rename { from, to, mode, moved, replaced })
             .boxed()
     };

@@ -81,6 +81,6 @@ fn a_session_keeps_a_bounded_number_of_replies() {
     }
     assert_eq!(tick(&mut fs, 9999, 1), Err(Refusal::TooManyOutstanding));
     assert!(tick(&mut fs, 1, 1).is_ok(), "a kept reply is still returned");
-    assert!(tick(&mut fs, 9999, 2).is_ok(), "an acknowledged reply makes room");
+    assert!(tick(&mut fs, 9999, 2).is_ok(), "an acknowledged reply frees a slot");
     fs.state.check().unwrap();
 }

@@ -48,8 +48,8 @@ fn about_names() -> Vec<Command> {
     let (parent, name) = (Ino::ROOT, name("a"));
     let make = |node| Command::Make { parent, name: name.clone(), node, mode: 0o644, umask: 0o22 };
     let rename = |mode, replaced| Command::Rename {
-        from: place((Ino(2), "x")),
-        to: place((Ino(3), "y")),
+        from: location((Ino(2), "x")),
+        to: location((Ino(3), "y")),
         mode,
         moved: Some(Ino(4)),
         replaced,

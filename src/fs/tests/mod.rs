@@ -134,7 +134,7 @@ impl TestFs {
 
     /// Checks that the reply contains the current attributes of the moved inode.
     fn rename(&mut self, from: (Ino, &str), to: (Ino, &str), mode: RenameMode) -> Result<(), Refusal> {
-        match self.run(Command::Rename { from: place(from), to: place(to), mode, moved: None, replaced: None })? {
+        match self.run(Command::Rename { from: location(from), to: location(to), mode, moved: None, replaced: None })? {
             Reply::Attributes(moved) => assert_eq!(moved, self.stat(moved.ino)),
             other => panic!("a rename was answered with {other:?}"),
         }
@@ -194,8 +194,8 @@ fn name(text: &str) -> Name {
     Name::new(text.as_bytes()).unwrap()
 }
 
-fn place((parent, at): (Ino, &str)) -> Place {
-    Place { parent, name: name(at) }
+fn location((parent, at): (Ino, &str)) -> Location {
+    Location { parent, name: name(at) }
 }
 
 fn attributes(outcome: Outcome) -> Attributes {

@@ -71,7 +71,7 @@ fn queries(ino: Ino) -> Vec<Query> {
 fn commands(ino: Ino, other: Ino) -> Vec<Command> {
     let (at, owner, range) = (|| name("x"), LockOwner::Posix(1), LockRange { start: 0, end: 9 });
     let rename = |from, to| {
-        let (from, to) = (Place { parent: from, name: at() }, Place { parent: to, name: at() });
+        let (from, to) = (Location { parent: from, name: at() }, Location { parent: to, name: at() });
         Command::Rename { from, to, mode: RenameMode::Exchange, moved: None, replaced: None }
     };
     let copy = |from, to| Command::CopyRange { from, from_offset: 0, to, to_offset: 0, length: 9 };
@@ -197,7 +197,7 @@ fn a_deleted_file_can_be_used_if_its_last_name_was_inside_or_its_content_was_see
     teams.fs.run(Command::KeepAlive { closed: vec![teams.sub] }).unwrap();
     assert!(ask(&teams.fs, deep, Some(seen)) && !ask(&teams.fs, deep, None));
     teams.fs.run(Command::KeepAlive { closed: vec![deep, own] }).unwrap();
-    assert_eq!(teams.fs.state.last_places, Default::default());
+    assert_eq!(teams.fs.state.last_parents, Default::default());
 }
 
 #[test]

@@ -69,7 +69,7 @@ fn the_number_of_names_of_a_file_is_limited() {
 fn a_name_that_now_refers_to_another_inode_is_not_changed() {
     let mut fs = TestFs::new();
     let (old, new) = (fs.file("old"), fs.file("new"));
-    let (of_new, of_old) = (place((Ino::ROOT, "new")), place((Ino::ROOT, "old")));
+    let (of_new, of_old) = (location((Ino::ROOT, "new")), location((Ino::ROOT, "old")));
     let unlink = |at: &str, seen| Command::Unlink { parent: Ino::ROOT, name: name(at), expected: Some(seen) };
     assert_eq!(fs.run(unlink("new", old)), Err(Refusal::Raced));
     assert_eq!(fs.run(unlink("gone", old)), Err(Refusal::NoSuchName));

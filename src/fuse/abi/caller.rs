@@ -191,8 +191,8 @@ impl IdMap {
     /// The id inside of the user or group that has this id outside.
     fn inside(&self, id: u32) -> Option<u32> {
         self.0.iter().find_map(|[inside, outside, count]| {
-            let place = id.checked_sub(*outside).filter(|place| place < count)?;
-            inside.checked_add(place)
+            let location = id.checked_sub(*outside).filter(|location| location < count)?;
+            inside.checked_add(location)
         })
     }
 }

@@ -1,7 +1,7 @@
 //! Conversion between the types of the kernel and those of keelfs: names, attributes, times, modes, flags, ranges.
 
 use crate::fs::{
-    AllocateMode, Attributes, FileKind, Ino, LockMode, LockRange, Name, NewNode, Place, RenameMode, TimeChange,
+    AllocateMode, Attributes, FileKind, Ino, Location, LockMode, LockRange, Name, NewNode, RenameMode, TimeChange,
     Timestamp, XattrMode,
 };
 use fuser::{Errno, FileAttr, FileType, Generation, INodeNo, RenameFlags, StatxAttr, TimeOrNow};
@@ -44,8 +44,8 @@ pub fn name(name: &OsStr) -> Result<Name, Errno> {
     Name::new(name.as_bytes()).map_err(super::errno::of_bad_name)
 }
 
-pub fn place(parent: Ino, name: &OsStr) -> Result<Place, Errno> {
-    Ok(Place { parent, name: self::name(name)? })
+pub fn location(parent: Ino, name: &OsStr) -> Result<Location, Errno> {
+    Ok(Location { parent, name: self::name(name)? })
 }
 
 /// The permission bits, with setuid, setgid and sticky.

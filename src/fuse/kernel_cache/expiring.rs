@@ -28,11 +28,11 @@ impl<K: Hash + Eq, V> Expiring<K, V> {
             self.entries.retain(|_, (_, until)| *until > now);
             self.swept = now;
         }
-        let has_room = self.entries.len() < ENTRIES_MAX;
-        if has_room {
+        let fits = self.entries.len() < ENTRIES_MAX;
+        if fits {
             self.entries.insert(key, (value, until));
         }
-        has_room
+        fits
     }
 
     pub fn remove(&mut self, key: &K) -> Option<V> {

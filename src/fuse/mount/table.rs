@@ -36,21 +36,21 @@ impl MountEntry {
 
     /// `36 35 98:0 /root /mount/point rw,noatime master:1 - ext3 /dev/root rw`
     fn parse(line: &[u8]) -> Option<MountEntry> {
-        let mut words = line.split(|byte| *byte == b' ');
-        let device = words.nth(2)?;
-        let path = unescape(words.nth(1)?);
-        let options = words.next()?;
-        words.find(|word| *word == b"-")?;
-        let fs_type = words.next()?;
+        let mut fields = line.split(|byte| *byte == b' ');
+        let device = fields.nth(2)?;
+        let path = unescape(fields.nth(1)?);
+        let options = fields.next()?;
+        fields.find(|field| *field == b"-")?;
+        let fs_type = fields.next()?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         Some(MountEntry { device: text(device), path, fs_type: text(fs_type), options: text(options) })
     }
 }
 
 /// Spaces, tabs, newlines and backslashes are escaped in octal: `\040`.
-fn unescape(word: &[u8]) -> PathBuf {
-    let mut bytes = Vec::with_capacity(word.len());
-    let mut rest = word;
+fn unescape(field: &[u8]) -> PathBuf {
+    let mut bytes = Vec::with_capacity(field.len());
+    let mut rest = field;
     while let Some((&first, tail)) = rest.split_first() {
         let octal = tail.get(..3).and_then(|digits| std::str::from_utf8(digits).ok());
         match octal.and_then(|digits| u8::from_str_radix(digits, 8).ok()) {

@@ -20,6 +20,8 @@ use fuser::Errno;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+/// This bit of a handle means that the kernel reads through its page cache.
+pub const READS_PAGES: u64 = 1 << 63;
 /// The most bytes that one copy reply can report, in whole pages.
 const COPY_BYTES_MAX: u64 = !4095u32 as u64;
 /// Allocations of at least this size are checked against the free space.
@@ -40,19 +42,19 @@ const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
 
 /// Where a write goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum WriteAt {
     At(u64),
     End,
     /// Pages of a mapping that the kernel writes back.
     Pages(u64),
 }
 
-impl Target {
-    pub fn of(offset: u64, open_flags: i32, is_write_back: bool) -> Target {
+impl WriteAt {
+    pub fn of(offset: u64, open_flags: i32, is_write_back: bool) -> WriteAt {
         match open_flags & libc::O_APPEND {
-            _ if is_write_back => Target::Pages(offset),
-            0 => Target::At(offset),
-            _ => Target::End,
+            _ if is_write_back => WriteAt::Pages(offset),
+            0 => WriteAt::At(offset),
+            _ => WriteAt::End,
         }
     }
 
@@ -60,9 +62,9 @@ impl Target {
     pub fn register(self, overlay: &Arc<Overlay>, ino: Ino, length: usize) -> Ticket {
         let range = |offset: u64| offset..offset.saturating_add(length as u64);
         match self {
-            Target::At(offset) => overlay.write_arrived(ino, Some(range(offset))),
-            Target::End => overlay.write_arrived(ino, None),
-            Target::Pages(offset) => overlay.write_back_arrived(ino, range(offset)),
+            WriteAt::At(offset) => overlay.write_arrived(ino, Some(range(offset))),
+            WriteAt::End => overlay.write_arrived(ino, None),
+            WriteAt::Pages(offset) => overlay.write_back_arrived(ino, range(offset)),
         }
     }
 }
@@ -114,12 +116,12 @@ impl Call {
         Ok(Reported { attributes, asker: self.asker() })
     }
 
-    /// `at`: where the kernel takes the data to go. `ticket`: the result of [`Target::register`].
+    /// `at`: where the kernel takes the data to go. `ticket`: the result of [`WriteAt::register`].
     pub async fn write(
         &self,
         at: Position,
         handle: u64,
-        target: Target,
+        target: WriteAt,
         data: Bytes,
         ticket: Ticket,
     ) -> Result<u32, Errno> {
@@ -127,16 +129,16 @@ impl Call {
         let turn = tokio::time::timeout_at(self.deadline.into(), ticket.wait_turn()).await;
         turn.map_err(|_| of_failure(&Failure::NoMajority, Kind::Change))?;
         let command = match target {
-            Target::At(offset) => Command::Write { ino, offset, length },
-            Target::End => Command::Append { ino, length },
-            Target::Pages(offset) => {
+            WriteAt::At(offset) => Command::Write { ino, offset, length },
+            WriteAt::End => Command::Append { ino, length },
+            WriteAt::Pages(offset) => {
                 let pages = ticket.with_newer_writes(offset, data);
                 let written = self.write_back(Position { ino, offset }, pages).await;
                 return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
             }
         };
         let written: Attributes = typed(self.change(ino, Some(handle), command, data.clone()).await?)?;
-        let offset = if target == Target::End { written.size.saturating_sub(length.into()) } else { at.offset };
+        let offset = if target == WriteAt::End { written.size.saturating_sub(length.into()) } else { at.offset };
         ticket.completed(offset, written.version, written.size, data);
         self.after_change(ino, Some(&written), at.offset.saturating_add(length.into())).await;
         Ok(length)
@@ -302,8 +304,8 @@ mod tests {
 
     #[test]
     fn mapped_pages_are_never_appended() {
-        assert_eq!(Target::of(9, libc::O_APPEND | libc::O_WRONLY, false), Target::End);
-        assert_eq!(Target::of(9, libc::O_APPEND | libc::O_WRONLY, true), Target::Pages(9));
-        assert_eq!(Target::of(9, libc::O_WRONLY, false), Target::At(9));
+        assert_eq!(WriteAt::of(9, libc::O_APPEND | libc::O_WRONLY, false), WriteAt::End);
+        assert_eq!(WriteAt::of(9, libc::O_APPEND | libc::O_WRONLY, true), WriteAt::Pages(9));
+        assert_eq!(WriteAt::of(9, libc::O_WRONLY, false), WriteAt::At(9));
     }
 }

@@ -135,8 +135,8 @@ fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
 /// complete.
 fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
     let mut entries = page.iter().filter(|entry| entry.cookie > listed);
-    let has_room = entries.all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
-    next_page(page).filter(|_| has_room)
+    let fits = entries.all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
+    next_page(page).filter(|_| fits)
 }
 
 fn offset(cookie: u64) -> u64 {

@@ -20,7 +20,7 @@
 
 use super::call::{Call, Mounted};
 use crate::fs::{
-    Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStanding, LogIndex, Refusal, Reply,
+    Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Refusal, Reply,
     SessionId,
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
@@ -187,12 +187,12 @@ impl Call {
                 return self.cancel(request, session, cancels).await;
             }
             match self.standing(request, session).await {
-                Some(LockStanding::Held { .. }) if self.mounted.locks.cancels() == cancels => {
+                Some(LockStatus::Held { .. }) if self.mounted.locks.cancels() == cancels => {
                     return Ok(Outcome::Held);
                 }
-                Some(LockStanding::Held { .. }) => return self.confirm(request, session, Outcome::Retry).await,
-                Some(LockStanding::Gone) => return Ok(Outcome::Retry),
-                Some(LockStanding::Waiting) | None => {}
+                Some(LockStatus::Held { .. }) => return self.confirm(request, session, Outcome::Retry).await,
+                Some(LockStatus::Gone) => return Ok(Outcome::Retry),
+                Some(LockStatus::Waiting) | None => {}
             }
             tokio::time::sleep(QUERY_INTERVAL).await;
             seen = self.volume().changed_since(seen, Instant::now() + SIGNAL_INTERVAL).await;
@@ -201,17 +201,17 @@ impl Call {
 
     /// The state of a waiting request; `None`: no answer in time. If the nearest state still shows it as waiting, no linearizable
     /// query is needed. But only a linearizable query can confirm the grant, because a stale state may show an older lock.
-    async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStanding> {
+    async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
         let LockRequest { ino, owner, range, .. } = request;
         let query = ask::lock_status(ino, session, owner, range).query;
         let deadline = Instant::now() + SIGNAL_INTERVAL;
-        if let Ok(LockStanding::Waiting) = self.volume().peek(query.clone(), deadline).await.and_then(ask::typed) {
-            return Some(LockStanding::Waiting);
+        if let Ok(LockStatus::Waiting) = self.volume().peek(query.clone(), deadline).await.and_then(ask::typed) {
+            return Some(LockStatus::Waiting);
         }
         match self.volume().query(query, deadline).await.and_then(ask::typed) {
             Ok(standing) => Some(standing),
             // The inode was deleted, and its locks with it.
-            Err(Failure::Refused(_)) => Some(LockStanding::Gone),
+            Err(Failure::Refused(_)) => Some(LockStatus::Gone),
             Err(_) => None,
         }
     }

@@ -8,7 +8,7 @@
 use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
 use crate::fs::{
-    Answer, AttributeChanges, Attributes, Command, FileKind, Ino, NewNode, Place, Query, Refusal, RenameMode,
+    Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Location, NewNode, Query, Refusal, RenameMode,
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::translate::{self, CreateMode, RenameOptions};
@@ -131,12 +131,12 @@ impl Call {
     }
 
     pub async fn remove(&self, parent: Ino, name: &OsStr, removal: Removal) -> Result<(), Errno> {
-        let place = translate::place(parent, name)?;
+        let location = translate::location(parent, name)?;
         let mut freshness = Freshness::Nearest;
         loop {
-            let seen = self.find(&place, freshness).await?;
+            let seen = self.find(&location, freshness).await?;
             self.check_remove(parent, &seen).await?;
-            match self.unlinking(&seen, self.try_submit(remove_command(&place, seen.ino, removal))).await {
+            match self.unlinking(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
@@ -146,7 +146,7 @@ impl Call {
         }
     }
 
-    pub async fn rename(&self, from: Place, to: Place, options: RenameOptions) -> Result<(), Errno> {
+    pub async fn rename(&self, from: Location, to: Location, options: RenameOptions) -> Result<(), Errno> {
         let mut freshness = Freshness::Nearest;
         loop {
             let moved = self.find(&from, freshness).await?;
@@ -178,16 +178,16 @@ impl Call {
 
     /// Create a file and open it. Without `O_EXCL`, an existing file is opened.
     pub async fn create(&self, parent: Ino, name: &OsStr, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
-        let (place, CreateMode { mode, umask }) = (translate::place(parent, name)?, mode);
-        let make = Command::Make { parent, name: place.name.clone(), node: NewNode::File, mode, umask };
+        let (location, CreateMode { mode, umask }) = (translate::location(parent, name)?, mode);
+        let make = Command::Make { parent, name: location.name.clone(), node: NewNode::File, mode, umask };
         match self.try_submit(make).await {
             Err(Failure::Refused(Refusal::NameTaken)) if flags & libc::O_EXCL == 0 => {
-                self.open_existing(&place, flags).await
+                self.open_existing(&location, flags).await
             }
             outcome => {
                 let reply = outcome.map_err(|failure| of_failure(&failure, Kind::Change))?;
                 let made: Attributes = typed(reply)?;
-                self.mounted.locks.indexes.record(made.ino, place.name.as_bytes());
+                self.mounted.locks.indexes.record(made.ino, location.name.as_bytes());
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
                 Ok(Created { entry: self.entry(made).await?, open })
@@ -198,15 +198,15 @@ impl Call {
     /// The name did not exist when the kernel looked it up, but exists now. The kernel does not check permissions on the file
     /// that `create` returns. So the file is opened only if the caller owns it and its mode permits the open. Otherwise `ESTALE`
     /// makes the kernel look up the name again and check the permissions itself.
-    async fn open_existing(&self, place: &Place, flags: i32) -> Result<Created, Errno> {
-        let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
+    async fn open_existing(&self, location: &Location, flags: i32) -> Result<Created, Errno> {
+        let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
         let found: Attributes = self.query(query).await.and_then(typed).map_err(|_| Errno::ESTALE)?;
         // Files of other owners may have an access list, and the sysctl fs.protected_regular may apply to them.
         let is_own = found.kind == FileKind::File && found.uid == self.credentials.uid;
         if !is_own || !mode_permits_open(&found, self.credentials, flags) {
             return Err(Errno::ESTALE);
         }
-        self.mounted.locks.indexes.record(found.ino, place.name.as_bytes());
+        self.mounted.locks.indexes.record(found.ino, location.name.as_bytes());
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
         Ok(Created { entry: self.entry(attributes).await?, open })
     }
@@ -246,17 +246,17 @@ impl Call {
 
     /// The inode at a name that a change is about to use. If the nearest state does not have the name, it is looked up
     /// linearizably.
-    async fn find(&self, place: &Place, freshness: Freshness) -> Result<Attributes, Errno> {
+    async fn find(&self, location: &Location, freshness: Freshness) -> Result<Attributes, Errno> {
         if freshness == Freshness::Nearest
-            && let Some(found) = self.find_nearest(place).await
+            && let Some(found) = self.find_nearest(location).await
         {
             return Ok(found);
         }
-        self.ask_for_change(ask::lookup(place.parent, place.name.clone())).await
+        self.ask_for_change(ask::lookup(location.parent, location.name.clone())).await
     }
 
-    async fn find_nearest(&self, place: &Place) -> Option<Attributes> {
-        let query = Query::Lookup { parent: place.parent, name: place.name.clone() };
+    async fn find_nearest(&self, location: &Location) -> Option<Attributes> {
+        let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
         let answer = self.volume().peek(query, self.deadline).await.ok()?;
         typed(answer).ok()
     }
@@ -265,7 +265,7 @@ impl Call {
     /// itself. `Some(None)`: the name must not exist.
     async fn find_replaced(
         &self,
-        to: &Place,
+        to: &Location,
         options: RenameOptions,
         freshness: Freshness,
     ) -> Result<Option<Option<Attributes>>, Errno> {
@@ -286,8 +286,8 @@ impl Call {
     }
 }
 
-fn remove_command(place: &Place, seen: Ino, removal: Removal) -> Command {
-    let (Place { parent, name }, expected) = (place.clone(), Some(seen));
+fn remove_command(location: &Location, seen: Ino, removal: Removal) -> Command {
+    let (Location { parent, name }, expected) = (location.clone(), Some(seen));
     match removal {
         Removal::File => Command::Unlink { parent, name, expected },
         Removal::Directory => Command::RemoveDirectory { parent, name, expected },

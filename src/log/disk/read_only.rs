@@ -16,7 +16,7 @@ use std::sync::Arc;
 /// A directory, with all changes to it in memory.
 pub struct ReadOnlyDisk {
     directory: PathBuf,
-    names: Mutex<BTreeMap<String, Arc<UntouchedFile>>>,
+    names: Mutex<BTreeMap<String, Arc<ReadOnlyFile>>>,
 }
 
 impl ReadOnlyDisk {
@@ -27,7 +27,7 @@ impl ReadOnlyDisk {
             let entry = entry?;
             // The log uses only names that are valid UTF-8.
             if let Ok(name) = entry.file_name().into_string() {
-                names.insert(name, Arc::new(UntouchedFile(Mutex::new(Content::Untouched(entry.path())))));
+                names.insert(name, Arc::new(ReadOnlyFile(Mutex::new(Content::Overlaid(entry.path())))));
             }
         }
         Ok(ReadOnlyDisk { directory: directory.into(), names: Mutex::new(names) })
@@ -45,7 +45,7 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        let file = Arc::new(UntouchedFile(Mutex::new(Content::Changed(Vec::new()))));
+        let file = Arc::new(ReadOnlyFile(Mutex::new(Content::Changed(Vec::new()))));
         self.names.lock().insert(name.into(), file.clone());
         Ok(file)
     }
@@ -79,23 +79,23 @@ impl Disk for ReadOnlyDisk {
     }
 }
 
-struct UntouchedFile(Mutex<Content>);
+struct ReadOnlyFile(Mutex<Content>);
 
 enum Content {
     /// Unchanged, at this path on the disk.
-    Untouched(PathBuf),
+    Overlaid(PathBuf),
     Opened(File),
     Changed(Vec<u8>),
 }
 
 impl Content {
     fn file(&mut self) -> io::Result<Option<&File>> {
-        if let Content::Untouched(path) = self {
+        if let Content::Overlaid(path) = self {
             *self = Content::Opened(File::open(path)?);
         }
         Ok(match self {
             Content::Opened(file) => Some(file),
-            Content::Untouched(_) | Content::Changed(_) => None,
+            Content::Overlaid(_) | Content::Changed(_) => None,
         })
     }
 
@@ -111,12 +111,12 @@ impl Content {
                 bytes.resize(bytes.len().max(length), 0);
                 Ok(bytes)
             }
-            Content::Untouched(_) | Content::Opened(_) => Err(io::Error::other("the file was not read")),
+            Content::Overlaid(_) | Content::Opened(_) => Err(io::Error::other("the file was not read")),
         }
     }
 }
 
-impl DiskFile for UntouchedFile {
+impl DiskFile for ReadOnlyFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         self.0.lock().bytes(bytes as usize).map(drop)
     }

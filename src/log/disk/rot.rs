@@ -7,12 +7,14 @@ use std::path::Path;
 
 /// Flip a bit of these bytes wherever they occur in the segments of a log.
 pub fn rot(log: &Path, bytes: &[u8]) {
-    flip_at(log, bytes, |_, place| place + 3);
+    flip_at(log, bytes, |_, position| position + 3);
 }
 
 /// Flip a bit in the header of each record that contains these bytes.
 pub fn damage_header(log: &Path, bytes: &[u8]) {
-    flip_at(log, bytes, |content, place| content[..place].windows(4).rposition(|word| word == b"kREC").unwrap() + 20);
+    flip_at(log, bytes, |content, position| {
+        content[..position].windows(4).rposition(|word| word == b"kREC").unwrap() + 20
+    });
 }
 
 /// Flip a bit in the middle of the newest snapshot.
@@ -32,15 +34,15 @@ fn flip_at(log: &Path, bytes: &[u8], at: impl Fn(&[u8], usize) -> usize) {
             continue;
         }
         let content = fs::read(&path).unwrap();
-        for (place, _) in content.windows(bytes.len()).enumerate().filter(|(_, window)| *window == bytes) {
-            flip(&path, &content, at(&content, place));
+        for (position, _) in content.windows(bytes.len()).enumerate().filter(|(_, window)| *window == bytes) {
+            flip(&path, &content, at(&content, position));
             found += 1;
         }
     }
     assert!(found > 0, "{} does not contain these bytes", log.display());
 }
 
-fn flip(file: &Path, content: &[u8], place: usize) {
+fn flip(file: &Path, content: &[u8], position: usize) {
     let open = File::options().write(true).open(file).unwrap();
-    open.write_all_at(&[content[place] ^ 4], place as u64).unwrap();
+    open.write_all_at(&[content[position] ^ 4], position as u64).unwrap();
 }

@@ -2,7 +2,7 @@
 //!
 //! The space of a large dead body is released in place, by a hole. Small dead bodies keep their blocks as long as anything in
 //! their segment is live. Compaction reads and verifies the live bodies of such a segment and queues them as imports, like
-//! bodies from a peer. From then on the index has their new place. The segment is removed when they are durable there.
+//! bodies from a peer. From then on the index has their new position. The segment is removed when they are durable there.
 //!
 //! One call writes a bounded number of bytes, and queues only some of them at a time, so that appends are not delayed much. It
 //! starts with the segments that have the fewest live bytes, because they free the most space per written byte (Rosenblum and
@@ -20,7 +20,7 @@ use bytes::Bytes;
 use crate::limits::BODY_BYTES_MAX;
 use crate::log::Log;
 use crate::log::error::StorageError;
-use crate::log::memory::index::BodyPlace;
+use crate::log::memory::index::BodyPosition;
 use crate::log::memory::queue::{Memory, Shared};
 use crate::log::segment::Segment;
 use crate::log::segment::format::{Kind, ROW_BYTES};
@@ -42,7 +42,7 @@ const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 /// A live body that is to be rewritten.
 struct Moving {
     index: u64,
-    from: BodyPlace,
+    from: BodyPosition,
     content: Bytes,
 }
 
@@ -60,7 +60,7 @@ impl Log {
             if written > 0 && written + live_bytes > ROUND_BYTES_MAX {
                 return Ok(true);
             }
-            if !self.shared.has_room_for(live_bytes) {
+            if !self.shared.has_space_for(live_bytes) {
                 return Ok(false);
             }
             match self.move_live_bodies(&segment, &mut written) {
@@ -70,7 +70,7 @@ impl Log {
                 other => other?,
             }
             drop(segment);
-            if self.shared.room().free == 0 {
+            if self.shared.free_space().free == 0 {
                 self.shared.remove_segments(below)?;
             }
         }
@@ -87,9 +87,9 @@ impl Log {
             {
                 // The index lists repaired entries like others.
                 let kind = if row.kind == Kind::Repair { Kind::Entry } else { row.kind };
-                let (index, from) = (row.id.index, BodyPlace { kind, place: row.place });
+                let (index, from) = (row.id.index, BodyPosition { kind, position: row.position });
                 if self.shared.is_live_at(index, from) {
-                    let content = segment.read_body(&from.place, from.kind, index, 0, from.place.body)?;
+                    let content = segment.read_body(&from.position, from.kind, index, 0, from.position.body)?;
                     bytes += content.len();
                     piece.push(Moving { index, from, content });
                 }
@@ -114,14 +114,14 @@ fn queue_moved(memory: &mut Memory, body: Moving) {
 impl Shared {
     /// Whether so many bytes can be written without using up the last segment. The compacted segment is removed afterwards, but
     /// because of its holes that may free less than a whole one. So the last segment is begun only if most of it stays free.
-    fn has_room_for(&self, bytes: u64) -> bool {
-        let (room, bytes) = (self.room(), bytes + bytes / 4);
+    fn has_space_for(&self, bytes: u64) -> bool {
+        let (space, bytes) = (self.free_space(), bytes + bytes / 4);
         let segment = self.options.segment_bytes;
         let active = self.memory.lock().active_free_bytes;
-        bytes <= room.with_reserve || bytes + segment / 4 <= active || (bytes <= segment / 4 && room.all >= segment)
+        bytes <= space.with_reserve || bytes + segment / 4 <= active || (bytes <= segment / 4 && space.all >= segment)
     }
 
-    fn is_live_at(&self, index: u64, body: BodyPlace) -> bool {
+    fn is_live_at(&self, index: u64, body: BodyPosition) -> bool {
         matches!(body.kind, Kind::Entry | Kind::Import) && self.memory.lock().index.body(index) == Some(body)
     }
 
@@ -139,7 +139,7 @@ impl Shared {
             });
             segments.collect()
         };
-        let is_nearly_full = self.room().free < NEARLY_FULL_SEGMENTS * self.options.segment_bytes;
+        let is_nearly_full = self.free_space().free < NEARLY_FULL_SEGMENTS * self.options.segment_bytes;
         let mut worth: Vec<_> =
             candidates.into_iter().filter(|candidate| candidate.is_worth_compacting(is_nearly_full)).collect();
         worth.sort_by_key(|candidate| (candidate.live_bytes, candidate.segment.header.sequence));

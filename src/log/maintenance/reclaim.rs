@@ -9,7 +9,7 @@
 use crate::log::Log;
 use crate::log::error::StorageError;
 use crate::log::memory::queue::{Memory, Shared};
-use crate::log::segment::format::{LARGE_BODY_BYTES, Place};
+use crate::log::segment::format::{LARGE_BODY_BYTES, Position};
 use crate::log::space::with_slack;
 
 /// Number of bodies that are checked while the lock is held.
@@ -23,7 +23,7 @@ struct Cutoff {
     unused_below: u32,
     /// The active segment. Holes are punched only in older ones.
     active: u32,
-    dead: Vec<Place>,
+    dead: Vec<Position>,
 }
 
 impl Log {
@@ -72,9 +72,9 @@ impl Shared {
         removed.and(punched)
     }
 
-    /// Remove dead bodies from the index and return their places. Bodies that other threads add to `index.dead` in the meantime
+    /// Remove dead bodies from the index and return their positions. Bodies that other threads add to `index.dead` in the meantime
     /// are not included, because the truncation or import that replaced them may not be durable yet.
-    fn drop_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Place> {
+    fn drop_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
         let (mut from, mut dropped) = (0, Vec::new());
         loop {
             let bodies = self.memory.lock().index.bodies(from, cutoff.purged_next, STEP_BODIES);
@@ -84,7 +84,7 @@ impl Shared {
             let dead: Vec<_> = bodies.into_iter().filter(|(index, _)| !is_live(*index)).collect();
             let mut memory = self.memory.lock();
             for (index, body) in dead {
-                if body.place.is_written() && memory.index.body(index) == Some(body) {
+                if body.position.is_written() && memory.index.body(index) == Some(body) {
                     dropped.extend(memory.index.take_body(index));
                 }
             }
@@ -92,18 +92,18 @@ impl Shared {
     }
 
     /// Punch a hole for each large dead body. Bodies that fail, or that lie in the active segment, are kept for the next call.
-    fn punch_holes(&self, dead: Vec<Place>, active: u32) -> Result<(), StorageError> {
+    fn punch_holes(&self, dead: Vec<Position>, active: u32) -> Result<(), StorageError> {
         let (mut later, mut result) = (Vec::new(), Ok(()));
-        for place in dead {
-            if place.segment >= active || result.is_err() {
-                later.push(place);
+        for position in dead {
+            if position.segment >= active || result.is_err() {
+                later.push(position);
                 continue;
             }
-            let segment = self.memory.lock().segments.get(&place.segment).cloned();
-            if let Some(segment) = segment.filter(|_| place.body >= LARGE_BODY_BYTES) {
-                let punch = || segment.file.punch_hole(place.body_at(), place.body as u64);
+            let segment = self.memory.lock().segments.get(&position.segment).cloned();
+            if let Some(segment) = segment.filter(|_| position.body >= LARGE_BODY_BYTES) {
+                let punch = || segment.file.punch_hole(position.body_at(), position.body as u64);
                 if let Err(error) = with_slack(&*self.disk, punch) {
-                    later.push(place);
+                    later.push(position);
                     result = Err(segment.io("punch a hole into", error));
                 }
             }

@@ -38,7 +38,7 @@ impl Shared {
     fn detach_segments(&self, below: u32) -> Vec<Arc<Segment>> {
         let mut memory = self.memory.lock();
         if !memory.imports.is_empty() {
-            // The index already has the new place of a body that is being moved, but the body is not durable there yet.
+            // The index already has the new position of a body that is being moved, but the body is not durable there yet.
             return Vec::new();
         }
         let candidates: Vec<Arc<Segment>> =

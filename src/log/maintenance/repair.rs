@@ -11,15 +11,15 @@ use bytes::Bytes;
 use crate::log::Log;
 use crate::log::entry::{Body, Entry, EntryId};
 use crate::log::error::StorageError;
-use crate::log::memory::index::BodyPlace;
+use crate::log::memory::index::BodyPosition;
 use crate::log::memory::queue::{Done, Shared};
-use crate::log::segment::format::{Kind, LARGE_BODY_BYTES, Place, corrupt_block};
+use crate::log::segment::format::{Kind, LARGE_BODY_BYTES, Position, corrupt_block};
 use crate::log::segment::{ReadAhead, Segment};
 
 /// A written record as the index describes it.
 struct Stored {
     segment: Arc<Segment>,
-    place: Place,
+    position: Position,
     kind: Kind,
     /// Only for an entry of the Raft log.
     id: Option<EntryId>,
@@ -55,7 +55,7 @@ impl Log {
         let stored = self.shared.stored(id.index)?;
         let slot = stored.first().filter(|stored| stored.id == Some(entry.id));
         Ok(slot.is_some_and(|slot| {
-            slot.place.command as usize == entry.command.len() && slot.accepts(id.index, Some(&entry.command), body)
+            slot.position.command as usize == entry.command.len() && slot.accepts(id.index, Some(&entry.command), body)
         }))
     }
 
@@ -64,7 +64,7 @@ impl Log {
     pub fn repair_entry(&self, entry: Entry, done: Done) {
         self.shared.submit(done, |memory| {
             let index = entry.id.index;
-            let is_written = memory.index.slot(index).is_some_and(|slot| slot.place.is_written());
+            let is_written = memory.index.slot(index).is_some_and(|slot| slot.position.is_written());
             if is_written && memory.index.id(index) == Some(entry.id) {
                 memory.repair(entry);
             }
@@ -75,12 +75,12 @@ impl Log {
 
 impl Stored {
     fn accepts(&self, index: u64, command: Option<&Bytes>, body: &Bytes) -> bool {
-        if self.place.body as usize != body.len() {
+        if self.position.body as usize != body.len() {
             return false;
         }
         // If the head is damaged too, there are no checksums to compare.
-        let Ok(head) = self.segment.read_head(&self.place, self.kind, index) else { return true };
-        let command_crc = self.segment.command_crc(&self.place, &head);
+        let Ok(head) = self.segment.read_head(&self.position, self.kind, index) else { return true };
+        let command_crc = self.segment.command_crc(&self.position, &head);
         let is_command_equal = command.is_none_or(|command| command_crc == Some(crc32c::crc32c(command)));
         is_command_equal && corrupt_block(&head, 0, body).is_none()
     }
@@ -90,48 +90,50 @@ impl Shared {
     /// The written records of this index: first the entry in the Raft log, then an imported or purged body.
     fn stored(&self, index: u64) -> Result<Vec<Stored>, StorageError> {
         let memory = self.memory.lock();
-        let record = |place: Place, kind, id| {
-            let segment = self.segment(&memory, &place, index)?;
-            Ok::<_, StorageError>(Stored { segment, place, kind, id })
+        let record = |position: Position, kind, id| {
+            let segment = self.segment(&memory, &position, index)?;
+            Ok::<_, StorageError>(Stored { segment, position, kind, id })
         };
         let mut stored = Vec::new();
-        if let Some(slot) = memory.index.slot(index).filter(|slot| slot.place.is_written()) {
-            stored.push(record(slot.place, Kind::Entry, memory.index.id(index))?);
+        if let Some(slot) = memory.index.slot(index).filter(|slot| slot.position.is_written()) {
+            stored.push(record(slot.position, Kind::Entry, memory.index.id(index))?);
         }
-        if let Some(body) = memory.index.body(index).filter(|body| body.place.is_written()) {
-            stored.push(record(body.place, body.kind, None)?);
+        if let Some(body) = memory.index.body(index).filter(|body| body.position.is_written()) {
+            stored.push(record(body.position, body.kind, None)?);
         }
         Ok(stored)
     }
 
     fn verify(&self, index: u64, ahead: &mut ReadAhead) -> Result<u64, StorageError> {
         let mut bytes = 0;
-        for Stored { segment, place, kind, id } in self.stored(index)? {
-            let verified = match (segment.verify(&place, kind, index, ahead), id) {
-                (Err(damaged), Some(id)) => self.read_repaired(&segment, &place, id, damaged).map(drop),
-                (Err(damaged), None) => Err(damage_or_no_body(damaged, &segment, BodyPlace { kind, place }, index)),
+        for Stored { segment, position, kind, id } in self.stored(index)? {
+            let verified = match (segment.verify(&position, kind, index, ahead), id) {
+                (Err(damaged), Some(id)) => self.read_repaired(&segment, &position, id, damaged).map(drop),
+                (Err(damaged), None) => {
+                    Err(damage_or_no_body(damaged, &segment, BodyPosition { kind, position }, index))
+                }
                 (Ok(()), _) => Ok(()),
             };
             match verified {
                 // It was repaired, purged or reclaimed during the read.
-                Err(_) if !self.is_stored_at(index, &place) => {}
+                Err(_) if !self.is_stored_at(index, &position) => {}
                 verified => verified?,
             }
-            bytes += place.end() - place.offset as u64;
+            bytes += position.end() - position.offset as u64;
         }
         Ok(bytes)
     }
 
-    fn is_stored_at(&self, index: u64, place: &Place) -> bool {
+    fn is_stored_at(&self, index: u64, position: &Position) -> bool {
         let memory = self.memory.lock();
-        let in_log = memory.index.slot(index).is_some_and(|slot| slot.place == *place);
-        in_log || memory.index.body(index).is_some_and(|body| body.place == *place)
+        let in_log = memory.index.slot(index).is_some_and(|slot| slot.position == *position);
+        in_log || memory.index.body(index).is_some_and(|body| body.position == *position)
     }
 }
 
 /// `NoBody` if the body was reclaimed, or else the damage.
-fn damage_or_no_body(damaged: StorageError, segment: &Segment, body: BodyPlace, index: u64) -> StorageError {
-    match body.place.body >= LARGE_BODY_BYTES && segment.is_hole(&body.place) {
+fn damage_or_no_body(damaged: StorageError, segment: &Segment, body: BodyPosition, index: u64) -> StorageError {
+    match body.position.body >= LARGE_BODY_BYTES && segment.is_hole(&body.position) {
         true => StorageError::NoBody { index },
         false => damaged,
     }

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::log::entry::EntryId;
-use crate::log::segment::format::{Kind, Place};
+use crate::log::segment::format::{Kind, Position};
 
 /// One entry of the Raft log.
 #[derive(Clone, Copy, Debug)]
@@ -15,14 +15,14 @@ pub struct Slot {
     pub node: u64,
     /// Total bytes of the entries up to and including this one, counted since the log was opened.
     sum: u64,
-    pub place: Place,
+    pub position: Position,
 }
 
 /// A body that is imported, or below the purge point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BodyPlace {
+pub struct BodyPosition {
     pub kind: Kind,
-    pub place: Place,
+    pub position: Position,
 }
 
 /// Live bodies of a segment, below the purge point or imported.
@@ -34,17 +34,17 @@ pub struct Live {
 
 /// I1  `slots[i]` is entry `first + i`; the log has no holes.
 /// I2  `first` is greater than the index of `purged`.
-/// I3  An unwritten place belongs to a queued record, whose bytes are in the cache or among the queued imports.
+/// I3  An unwritten position belongs to a queued record, whose bytes are in the cache or among the queued imports.
 /// I4  `bodies_in[s]` counts the written bodies of segment `s` in `bodies`, and the bytes of their records.
 #[derive(Default)]
 pub struct Index {
     pub purged: Option<EntryId>,
     first: u64,
     slots: VecDeque<Slot>,
-    bodies: BTreeMap<u64, BodyPlace>,
+    bodies: BTreeMap<u64, BodyPosition>,
     bodies_in: BTreeMap<u32, Live>,
     /// Written bodies that are dead, and whose space is not released yet.
-    pub dead: Vec<Place>,
+    pub dead: Vec<Position>,
     sum: u64,
 }
 
@@ -81,17 +81,17 @@ impl Index {
         self.next().checked_sub(1).and_then(|index| self.id(index))
     }
 
-    pub fn push(&mut self, id: EntryId, place: Place) {
-        self.sum += place.command as u64 + place.body as u64 + place.head_bytes() as u64;
-        self.slots.push_back(Slot { term: id.term, node: id.node, sum: self.sum, place });
+    pub fn push(&mut self, id: EntryId, position: Position) {
+        self.sum += position.command as u64 + position.body as u64 + position.head_bytes() as u64;
+        self.slots.push_back(Slot { term: id.term, node: id.node, sum: self.sum, position });
     }
 
     /// Remove the entries from `next` on.
     pub fn truncate(&mut self, next: u64) {
         let keep = next.saturating_sub(self.first) as usize;
         for slot in self.slots.drain(keep.min(self.slots.len())..) {
-            if slot.place.is_written() && slot.place.body > 0 {
-                self.dead.push(slot.place);
+            if slot.position.is_written() && slot.position.body > 0 {
+                self.dead.push(slot.position);
             }
         }
     }
@@ -101,7 +101,7 @@ impl Index {
         while self.first <= upto.index
             && let Some(slot) = self.slots.pop_front()
         {
-            self.keep_body(self.first, slot.place);
+            self.keep_body(self.first, slot.position);
             self.first += 1;
         }
         self.first = self.first.max(upto.index + 1);
@@ -109,35 +109,35 @@ impl Index {
     }
 
     /// An imported body takes precedence: it is the committed one, and may replace a damaged one.
-    fn keep_body(&mut self, index: u64, place: Place) {
-        match place.body {
+    fn keep_body(&mut self, index: u64, position: Position) {
+        match position.body {
             0 => {}
-            _ if self.bodies.contains_key(&index) => self.add_dead(place),
-            _ => self.set_body(index, BodyPlace { kind: Kind::Entry, place }),
+            _ if self.bodies.contains_key(&index) => self.add_dead(position),
+            _ => self.set_body(index, BodyPosition { kind: Kind::Entry, position }),
         }
     }
 
-    fn add_dead(&mut self, place: Place) {
-        if place.is_written() {
-            self.dead.push(place);
+    fn add_dead(&mut self, position: Position) {
+        if position.is_written() {
+            self.dead.push(position);
         }
     }
 
-    pub fn body(&self, index: u64) -> Option<BodyPlace> {
+    pub fn body(&self, index: u64) -> Option<BodyPosition> {
         self.bodies.get(&index).copied()
     }
 
     /// At most `count` bodies with indexes in `from..to`, in order.
-    pub fn bodies(&self, from: u64, to: u64, count: usize) -> Vec<(u64, BodyPlace)> {
+    pub fn bodies(&self, from: u64, to: u64, count: usize) -> Vec<(u64, BodyPosition)> {
         match from < to {
             true => self.bodies.range(from..to).take(count).map(|(index, body)| (*index, *body)).collect(),
             false => Vec::new(),
         }
     }
 
-    pub fn set_body(&mut self, index: u64, body: BodyPlace) {
+    pub fn set_body(&mut self, index: u64, body: BodyPosition) {
         self.drop_body(index);
-        self.count(body.place, 1);
+        self.count(body.position, 1);
         self.bodies.insert(index, body);
     }
 
@@ -148,20 +148,20 @@ impl Index {
         }
     }
 
-    /// Remove a body. The caller releases the space at the returned place.
-    pub fn take_body(&mut self, index: u64) -> Option<Place> {
+    /// Remove a body. The caller releases the space at the returned position.
+    pub fn take_body(&mut self, index: u64) -> Option<Position> {
         let old = self.bodies.remove(&index)?;
-        self.count(old.place, -1);
-        Some(old.place)
+        self.count(old.position, -1);
+        Some(old.position)
     }
 
-    fn count(&mut self, place: Place, change: i64) {
-        if place.is_written() {
-            let live = self.bodies_in.entry(place.segment).or_default();
+    fn count(&mut self, position: Position, change: i64) {
+        if position.is_written() {
+            let live = self.bodies_in.entry(position.segment).or_default();
             live.bodies = live.bodies.saturating_add_signed(change);
-            live.bytes = live.bytes.saturating_add_signed(change * (place.end() - place.offset as u64) as i64);
+            live.bytes = live.bytes.saturating_add_signed(change * (position.end() - position.offset as u64) as i64);
             if live.bodies == 0 {
-                self.bodies_in.remove(&place.segment);
+                self.bodies_in.remove(&position.segment);
             }
         }
     }
@@ -171,21 +171,23 @@ impl Index {
         self.bodies_in.get(&segment).copied()
     }
 
-    /// The entry with this index was written at `place`. It may have been purged in the meantime.
-    pub fn entry_written(&mut self, index: u64, place: Place) {
+    /// The entry with this index was written at `position`. It may have been purged in the meantime.
+    pub fn entry_written(&mut self, index: u64, position: Position) {
         let first = self.first;
         if index >= first {
-            // An earlier place holds a damaged copy.
+            // An earlier position holds a damaged copy.
             if let Some(slot) = self.slots.get_mut((index - first) as usize) {
-                let before = std::mem::replace(&mut slot.place, place);
+                let before = std::mem::replace(&mut slot.position, position);
                 if before.body > 0 {
                     self.add_dead(before);
                 }
             }
-        } else if place.body > 0 {
+        } else if position.body > 0 {
             match self.body(index) {
-                Some(body) if body.kind == Kind::Entry => self.set_body(index, BodyPlace { kind: Kind::Entry, place }),
-                _ => self.add_dead(place),
+                Some(body) if body.kind == Kind::Entry => {
+                    self.set_body(index, BodyPosition { kind: Kind::Entry, position })
+                }
+                _ => self.add_dead(position),
             }
         }
     }
@@ -193,7 +195,7 @@ impl Index {
     /// The first segment that holds an entry of the log; `None` if no entry is written yet. O(n), because the repaired copy of
     /// an entry is stored behind the entries that follow it.
     pub fn first_segment(&self) -> Option<u32> {
-        self.slots.iter().map(|slot| slot.place.segment).filter(|segment| *segment != 0).min()
+        self.slots.iter().map(|slot| slot.position.segment).filter(|segment| *segment != 0).min()
     }
 
     /// The smallest index, from `from` on, for which an entry or a body is stored.
@@ -208,7 +210,10 @@ impl Index {
         let before = match (self.slot(index), self.slots.front()) {
             (Some(slot), _) => slot.sum,
             (None, Some(front)) if index < self.first => {
-                front.sum - front.place.command as u64 - front.place.body as u64 - front.place.head_bytes() as u64
+                front.sum
+                    - front.position.command as u64
+                    - front.position.body as u64
+                    - front.position.head_bytes() as u64
             }
             _ => return 0,
         };

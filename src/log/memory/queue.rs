@@ -11,13 +11,13 @@ use parking_lot::{Condvar, Mutex};
 use crate::telemetry::timings::Timings;
 
 use super::cache::{Cache, Cached};
-use super::index::{BodyPlace, Index};
+use super::index::{BodyPosition, Index};
 use crate::log::disk::Disk;
 use crate::log::entry::{Body, Entry, EntryId};
 use crate::log::error::StorageError;
 use crate::log::options::Options;
 use crate::log::segment::Segment;
-use crate::log::segment::format::{HEADER_BYTES, Kind, Place, ROW_BYTES};
+use crate::log::segment::format::{HEADER_BYTES, Kind, Position, ROW_BYTES};
 
 /// Delay before an idle writer records how far the last sync went.
 const MARK_DELAY: Duration = Duration::from_millis(50);
@@ -100,7 +100,7 @@ pub struct Memory {
     pub segments: BTreeMap<u32, Arc<Segment>>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
-    /// The segment in which the current batch began. The index learns the places of its records when all of them are durable.
+    /// The segment in which the current batch began. The index learns the positions of its records when all of them are durable.
     pub batch_segment: u32,
     /// Free bytes of the active segment.
     pub active_free_bytes: u64,
@@ -154,13 +154,13 @@ impl Memory {
 
     /// Queue the next entry of the log. It is readable at once.
     pub fn append(&mut self, entry: Entry) {
-        let place = Place::unwritten(&entry);
+        let position = Position::unwritten(&entry);
         let Entry { id, command, body } = entry;
         let body = match body {
             Body::Bytes(body) => body,
             Body::Absent(_) => Bytes::new(),
         };
-        self.index.push(id, place);
+        self.index.push(id, position);
         let serial = self.cache_entry(id, &command, &body);
         self.push(Job::Entry { id, serial, command, body });
     }
@@ -183,8 +183,8 @@ impl Memory {
     /// Queue the body of an entry that is not in the Raft log, or no longer. It is readable at once.
     pub fn import(&mut self, index: u64, body: Bytes) {
         let serial = self.serial();
-        let place = Place { body: body.len() as u32, ..Place::default() };
-        self.index.set_body(index, BodyPlace { kind: Kind::Import, place });
+        let position = Position { body: body.len() as u32, ..Position::default() };
+        self.index.set_body(index, BodyPosition { kind: Kind::Import, position });
         self.imports.insert(index, (serial, body.clone()));
         self.push(Job::Import { index, serial, body });
     }
@@ -327,8 +327,8 @@ impl Shared {
     pub fn check_size(&self, what: &str, command: usize, body: usize) -> Result<(), StorageError> {
         let parts = u32::try_from(command).ok().zip(u32::try_from(body).ok());
         let fits = parts.is_some_and(|(command, body)| {
-            let place = Place { segment: 1, offset: STATE_BYTES_MAX, command, body };
-            place.end() + 4 * (HEADER_BYTES + ROW_BYTES) as u64 <= self.options.segment_bytes
+            let position = Position { segment: 1, offset: STATE_BYTES_MAX, command, body };
+            position.end() + 4 * (HEADER_BYTES + ROW_BYTES) as u64 <= self.options.segment_bytes
         });
         match fits {
             true => Ok(()),

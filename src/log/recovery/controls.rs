@@ -27,7 +27,7 @@ pub fn recorded_state(segment: &Segment, records: &[Record]) -> Result<RecordedS
         };
         // Without a damaged mark, the previous one is still valid.
         if applied.is_none() && record.header.kind != Kind::Mark {
-            return Err(segment.damaged(record.place.command_at(), None, "checksum mismatch in a control record"));
+            return Err(segment.damaged(record.position.command_at(), None, "checksum mismatch in a control record"));
         }
     }
     Ok(recorded)

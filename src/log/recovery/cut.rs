@@ -23,14 +23,14 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
     let bytes = segment.read_around(at, end, &mut BTreeSet::new())?;
     keep_copy(disk, &name, &bytes)?;
     write_zeros(segment, at, end)?;
-    scan.records.retain(|record| record.place.end() <= at);
+    scan.records.retain(|record| record.position.end() <= at);
     scan.end = at;
     scan.sealed = false;
     tracing::warn!(file = segment.path, offset = at, bytes = end - at, copy = name, "cut a torn write off the log");
     Ok(())
 }
 
-/// Overwrite the Seal record of the last segment with zeros, because the log continues in its place. Otherwise, if a crash lost
+/// Overwrite the Seal record of the last segment with zeros, because the log continues in its position. Otherwise, if a crash lost
 /// only the first sector of the next write, the Seal would be valid again and hide the rest of that write from recovery.
 pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageError> {
     write_zeros(segment, scan.end, scan.used_end)?;
@@ -92,7 +92,7 @@ fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageErr
         other => other.map_err(|e| disk.io_error("write", name, e))?,
     }
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
-    let mut copies: Vec<_> = names.iter().filter_map(|name| Some((torn_place(name)?, name))).collect();
+    let mut copies: Vec<_> = names.iter().filter_map(|name| Some((torn_position(name)?, name))).collect();
     copies.sort_unstable();
     for (_, older) in &copies[..copies.len().saturating_sub(TORN_COPIES_MAX)] {
         disk.remove(older).map_err(|e| disk.io_error("remove", older, e))?;
@@ -101,7 +101,7 @@ fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageErr
 }
 
 /// Segment and offset in the name of a copy; `None` for other files.
-fn torn_place(name: &str) -> Option<(u32, u64)> {
+fn torn_position(name: &str) -> Option<(u32, u64)> {
     let (segment, offset) = name.strip_prefix("torn-")?.split_once('-')?;
     Some((segment.parse().ok()?, offset.parse().ok()?))
 }

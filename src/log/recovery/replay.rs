@@ -8,8 +8,8 @@ use super::super::entry::{Body, Entry, EntryId};
 use super::super::error::StorageError;
 use super::super::segment::Segment;
 use super::controls::later;
-use crate::log::memory::index::{BodyPlace, Index};
-use crate::log::segment::format::{Kind, Place, RecordedState, Row};
+use crate::log::memory::index::{BodyPosition, Index};
+use crate::log::segment::format::{Kind, Position, RecordedState, Row};
 use crate::log::segment::scan::{Scan, gap_damage};
 use crate::log::snapshots::file::newest_snapshot;
 
@@ -19,15 +19,15 @@ pub type FetchEntries<'a> = dyn Fn(Range<u64>) -> Vec<Entry> + 'a;
 /// An entry and the position of its record.
 struct Located {
     id: EntryId,
-    place: Place,
+    position: Position,
 }
 
 /// What the records say so far.
 #[derive(Default)]
 pub struct Replay {
     entries: BTreeMap<u64, Located>,
-    imports: BTreeMap<u64, Place>,
-    dead: Vec<Place>,
+    imports: BTreeMap<u64, Position>,
+    dead: Vec<Position>,
     /// The first damage, which is reported if no snapshot covers it.
     damage: Option<StorageError>,
 }
@@ -52,10 +52,10 @@ impl Replay {
             match row.kind {
                 Kind::Entry => {
                     self.truncate(row.id.index);
-                    self.entries.insert(row.id.index, Located { id: row.id, place: row.place });
+                    self.entries.insert(row.id.index, Located { id: row.id, position: row.position });
                 }
                 Kind::Repair => self.repair(row),
-                Kind::Import => self.dead.extend(self.imports.insert(row.id.index, row.place)),
+                Kind::Import => self.dead.extend(self.imports.insert(row.id.index, row.position)),
                 Kind::Truncate => self.truncate(row.id.index.wrapping_add(1)),
                 _ => {}
             }
@@ -64,17 +64,17 @@ impl Replay {
 
     /// The copy replaces the damaged record of the entry, which the scan may not have found.
     fn repair(&mut self, row: &Row) {
-        let entry = self.entries.entry(row.id.index).or_insert(Located { id: row.id, place: row.place });
+        let entry = self.entries.entry(row.id.index).or_insert(Located { id: row.id, position: row.position });
         match entry.id == row.id {
-            true if entry.place == row.place => {}
-            true => self.dead.push(std::mem::replace(&mut entry.place, row.place)),
-            false => self.dead.push(row.place),
+            true if entry.position == row.position => {}
+            true => self.dead.push(std::mem::replace(&mut entry.position, row.position)),
+            false => self.dead.push(row.position),
         }
     }
 
     fn truncate(&mut self, index: u64) {
         if self.entries.last_key_value().is_some_and(|(last, _)| *last >= index) {
-            self.dead.extend(self.entries.split_off(&index).into_values().map(|entry| entry.place));
+            self.dead.extend(self.entries.split_off(&index).into_values().map(|entry| entry.position));
         }
     }
 
@@ -104,7 +104,7 @@ impl Replay {
     /// Add an entry that is not written here yet.
     pub fn add_fetched(&mut self, entry: &Entry) {
         tracing::warn!(index = entry.id.index, "the record of an entry is damaged; fetched a copy from another node");
-        self.entries.insert(entry.id.index, Located { id: entry.id, place: Place::unwritten(entry) });
+        self.entries.insert(entry.id.index, Located { id: entry.id, position: Position::unwritten(entry) });
     }
 
     /// The fetched entries in this range. None if an entry beside the range differs from the one here, because then the two logs
@@ -179,16 +179,18 @@ impl Replay {
         if let Some(purged) = recorded.purged {
             index.purge(purged);
         }
-        for (at, Located { id, place }) in self.entries {
+        for (at, Located { id, position }) in self.entries {
             match at {
-                _ if at < first && place.body > 0 => index.set_body(at, BodyPlace { kind: Kind::Entry, place }),
-                _ if at >= first && at < next => index.push(id, place),
+                _ if at < first && position.body > 0 => {
+                    index.set_body(at, BodyPosition { kind: Kind::Entry, position })
+                }
+                _ if at >= first && at < next => index.push(id, position),
                 _ => {}
             }
         }
         index.dead = self.dead;
-        for (at, place) in self.imports {
-            index.set_body(at, BodyPlace { kind: Kind::Import, place });
+        for (at, position) in self.imports {
+            index.set_body(at, BodyPosition { kind: Kind::Import, position });
         }
         index
     }

@@ -15,8 +15,8 @@ use super::super::writer::Tail;
 use super::controls::{later, recorded_state};
 use super::cut::{cut, remove_seal, rewrite, zero_unreadable};
 use super::replay::{FetchEntries, Replay};
-use crate::bugs::{Bug, planted};
-use crate::log::segment::format::{HEADER_BYTES, Kind, Place, get_u32, get_u64};
+use crate::bugs::{self, Bug};
+use crate::log::segment::format::{HEADER_BYTES, Kind, Position, get_u32, get_u64};
 use crate::log::segment::scan::{Gap, Record, Scan, gap_damage, is_intact, scan};
 use crate::log::segment::seal::rows_of;
 
@@ -31,8 +31,8 @@ pub fn open_tail(
     let Some(state) = scan.records.first().filter(|record| record.header.kind == Kind::State).copied() else {
         return Err(segment.damaged(HEADER_BYTES as u64, None, "the State record of the last segment is not readable"));
     };
-    let proven = scan.durable.max(state.place.end());
-    let corrupt_gaps = match planted(Bug::TruncatedDamage) {
+    let proven = scan.durable.max(state.position.end());
+    let corrupt_gaps = match bugs::is_enabled(Bug::TruncatedDamage) {
         true => 0,
         false => scan.gaps.iter().take_while(|gap| gap.at < proven).count(),
     };
@@ -60,7 +60,7 @@ pub fn open_tail(
     }
     let controls = scan.records.last().map_or(1, |record| record.header.controls);
     let marked = scan.records.iter().map(|record| record.header.durable as u64).max().unwrap_or(0);
-    Ok((Tail { segment, end: scan.end, marked: marked.max(state.place.end()), controls, rows, recorded }, fetched))
+    Ok((Tail { segment, end: scan.end, marked: marked.max(state.position.end()), controls, rows, recorded }, fetched))
 }
 
 /// Fetch the entries of corrupt gaps that no entry follows. A later entry would show how many are missing. Without one, this
@@ -99,7 +99,7 @@ fn fetch_gap(
 ) -> Result<Option<Vec<Entry>>, StorageError> {
     let (before, after) = scan.records.split_at(gap.records_before);
     let moves_end = |record: &Record| matches!(record.header.kind, Kind::Truncate | Kind::Purge);
-    let Some(end) = after.first().filter(|_| !after.iter().any(moves_end)).map(|record| record.place.offset) else {
+    let Some(end) = after.first().filter(|_| !after.iter().any(moves_end)).map(|record| record.position.offset) else {
         return Ok(None);
     };
     let recorded = recorded_state(segment, before)?;
@@ -115,8 +115,8 @@ fn fetch_gap(
         });
         let is_next = |entry: &Entry| entry.id.index == next && matches!(entry.body, Body::Bytes(_));
         let Some(entry) = fetched.into_iter().find(is_next).filter(|_| is_same_log) else { return Ok(None) };
-        let place = Place { segment: segment.header.sequence, offset: at, ..Place::unwritten(&entry) };
-        (last, at) = (Some(entry.id), place.end() as u32);
+        let position = Position { segment: segment.header.sequence, offset: at, ..Position::unwritten(&entry) };
+        (last, at) = (Some(entry.id), position.end() as u32);
         entries.push(entry);
     }
     Ok((at == end).then_some(entries))
@@ -126,7 +126,7 @@ fn fetch_gap(
 /// kind, the index, and the two lengths, which must fill the gap exactly.
 fn was_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
     let head = segment.read_around(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
-    let place = Place {
+    let position = Position {
         segment: segment.header.sequence,
         offset: gap.at as u32,
         command: get_u32(&head, 44),
@@ -135,17 +135,17 @@ fn was_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageEr
     let is_copy = [Kind::Import, Kind::Repair].iter().any(|kind| head[8] == *kind as u8);
     let last = scan.records[..gap.records_before].iter().rev().find(|record| record.header.kind == Kind::Entry);
     let is_earlier_entry = last.is_some_and(|last| get_u64(&head, 32) <= last.header.id.index);
-    let next = scan.records.get(gap.records_before).map(|record| record.place.offset as u64);
-    Ok(is_copy && is_earlier_entry && next == Some(place.end()))
+    let next = scan.records.get(gap.records_before).map(|record| record.position.offset as u64);
+    Ok(is_copy && is_earlier_entry && next == Some(position.end()))
 }
 
 /// The start of the first torn write, if there is one.
 fn first_torn(segment: &Segment, scan: &Scan, proven: u64, corrupt_gaps: usize) -> Result<Option<u64>, StorageError> {
     let gap = scan.gaps.get(corrupt_gaps).map(|gap| gap.at).or(scan.torn.then_some(scan.end));
-    let unproven = scan.records.iter().filter(|record| record.place.offset as u64 >= proven);
-    for record in unproven.take_while(|record| gap.is_none_or(|gap| (record.place.offset as u64) < gap)) {
+    let unproven = scan.records.iter().filter(|record| record.position.offset as u64 >= proven);
+    for record in unproven.take_while(|record| gap.is_none_or(|gap| (record.position.offset as u64) < gap)) {
         if !is_intact(segment, record)? {
-            return Ok(Some(record.place.offset as u64));
+            return Ok(Some(record.position.offset as u64));
         }
     }
     Ok(gap)

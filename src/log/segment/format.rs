@@ -21,7 +21,7 @@
 //! ```
 //!
 //! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of 4 KiB,
-//! so that a hole can be punched in its place. As in SQLite's WAL, a random salt makes old records invalid: each new segment
+//! so that a hole can be punched in its position. As in SQLite's WAL, a random salt makes old records invalid: each new segment
 //! has another one, so neither the previous content of a recycled file nor record bytes that a user stored in a file ever
 //! have a valid checksum.
 //!
@@ -176,21 +176,21 @@ impl SegmentHeader {
 
 /// Position of a record and the lengths of its parts. `segment` is 0 until the record is written.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Place {
+pub struct Position {
     pub segment: u32,
     pub offset: u32,
     pub command: u32,
     pub body: u32,
 }
 
-impl Place {
-    /// The place of an entry that is not written yet.
-    pub fn unwritten(entry: &Entry) -> Place {
+impl Position {
+    /// The position of an entry that is not written yet.
+    pub fn unwritten(entry: &Entry) -> Position {
         let body = match &entry.body {
             Body::Bytes(body) => body.len() as u32,
             Body::Absent(length) => *length,
         };
-        Place { command: entry.command.len() as u32, body, ..Place::default() }
+        Position { command: entry.command.len() as u32, body, ..Position::default() }
     }
 
     pub fn is_written(&self) -> bool {
@@ -278,18 +278,18 @@ pub fn has_record_magic(segment: &SegmentHeader, head: &[u8]) -> bool {
 }
 
 /// The position of the record with this header of 64 bytes, if it fits in the segment. Verifies no checksum.
-pub fn record_extent(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<Place> {
+pub fn record_extent(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<Position> {
     if !has_record_magic(segment, head) {
         return None;
     }
-    let place = Place { segment: segment.sequence, offset, command: get_u32(head, 44), body: get_u32(head, 48) };
-    (place.end() <= segment.bytes).then_some(place)
+    let position = Position { segment: segment.sequence, offset, command: get_u32(head, 44), body: get_u32(head, 48) };
+    (position.end() <= segment.bytes).then_some(position)
 }
 
 /// Verify and decode a record header with its checksum table; `head` holds exactly these two.
 pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Option<RecordHeader> {
-    let place = record_extent(segment, offset, head)?;
-    if head.len() != place.head_bytes() || get_u32(head, 60) != record_crc(segment, offset, head) {
+    let position = record_extent(segment, offset, head)?;
+    if head.len() != position.head_bytes() || get_u32(head, 60) != record_crc(segment, offset, head) {
         return None;
     }
     let kind = Kind::from_byte(head[8])?;
@@ -298,8 +298,8 @@ pub fn decode_record(segment: &SegmentHeader, offset: u32, head: &[u8]) -> Optio
         id: checked_id(kind, EntryId { term: get_u64(head, 16), node: get_u64(head, 24), index: get_u64(head, 32) })?,
         durable: get_u32(head, 40),
         controls: get_u32(head, 56),
-        command: place.command,
-        body: place.body,
+        command: position.command,
+        body: position.body,
         command_crc: get_u32(head, 52),
     })
 }
@@ -325,7 +325,7 @@ pub fn corrupt_block(head: &[u8], first: usize, blocks: &[u8]) -> Option<usize> 
 pub struct Row {
     pub kind: Kind,
     pub id: EntryId,
-    pub place: Place,
+    pub position: Position,
 }
 
 impl Row {
@@ -334,9 +334,9 @@ impl Row {
         put_u64(&mut bytes, 0, self.id.index);
         put_u64(&mut bytes, 8, self.id.term);
         put_u64(&mut bytes, 16, self.id.node);
-        put_u32(&mut bytes, 24, self.place.offset);
-        put_u32(&mut bytes, 28, self.place.command);
-        put_u32(&mut bytes, 32, self.place.body);
+        put_u32(&mut bytes, 24, self.position.offset);
+        put_u32(&mut bytes, 28, self.position.command);
+        put_u32(&mut bytes, 32, self.position.body);
         bytes[36] = self.kind as u8;
         out.extend_from_slice(&bytes);
     }
@@ -345,16 +345,16 @@ impl Row {
         if bytes.len() != ROW_BYTES {
             return None;
         }
-        let place = Place {
+        let position = Position {
             segment: segment.sequence,
             offset: get_u32(bytes, 24),
             command: get_u32(bytes, 28),
             body: get_u32(bytes, 32),
         };
         let id = EntryId { index: get_u64(bytes, 0), term: get_u64(bytes, 8), node: get_u64(bytes, 16) };
-        (place.end() <= segment.bytes).then_some(())?;
+        (position.end() <= segment.bytes).then_some(())?;
         let kind = Kind::from_byte(bytes[36])?;
-        Some(Row { kind, id: checked_id(kind, id)?, place })
+        Some(Row { kind, id: checked_id(kind, id)?, position })
     }
 }
 

@@ -16,7 +16,7 @@ use super::entry::EntryId;
 use super::error::StorageError;
 use crate::limits::BODY_CHECKSUM_BYTES;
 use format::{
-    HEADER_BYTES, Kind, LARGE_BODY_BYTES, Place, ROW_BYTES, RecordHeader, Row, SegmentHeader, corrupt_block,
+    HEADER_BYTES, Kind, LARGE_BODY_BYTES, Position, ROW_BYTES, RecordHeader, Row, SegmentHeader, corrupt_block,
     decode_record,
 };
 
@@ -173,96 +173,115 @@ impl Segment {
         Ok(buffer)
     }
 
-    /// The command of the record at `place`, and its body if `with_body` is set (else empty). Verifies both, and that the record
+    /// The command of the record at `position`, and its body if `with_body` is set (else empty). Verifies both, and that the record
     /// has this kind and id.
     pub fn read_record(
         &self,
-        place: &Place,
+        position: &Position,
         kind: Kind,
         id: EntryId,
         with_body: bool,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let to =
-            if with_body { place.body_at() + place.body as u64 } else { place.command_at() + place.command as u64 };
-        let buffer = Bytes::from(self.read_record_bytes(id.index, place.offset as u64, to)?);
-        let head = &buffer[..place.head_bytes()];
-        let header = self.check_head(place, head, kind, id.index)?;
+        let to = if with_body {
+            position.body_at() + position.body as u64
+        } else {
+            position.command_at() + position.command as u64
+        };
+        let buffer = Bytes::from(self.read_record_bytes(id.index, position.offset as u64, to)?);
+        let head = &buffer[..position.head_bytes()];
+        let header = self.check_head(position, head, kind, id.index)?;
         if kind == Kind::Entry && header.id != id {
-            return Err(self.damaged(place.offset as u64, Some(id.index), "record of another entry"));
+            return Err(self.damaged(position.offset as u64, Some(id.index), "record of another entry"));
         }
-        let command = buffer.slice(place.head_bytes()..place.head_bytes() + place.command as usize);
+        let command = buffer.slice(position.head_bytes()..position.head_bytes() + position.command as usize);
         if crc32c::crc32c(&command) != header.command_crc {
-            return Err(self.damaged(place.command_at(), Some(id.index), "checksum mismatch in the command"));
+            return Err(self.damaged(position.command_at(), Some(id.index), "checksum mismatch in the command"));
         }
         if !with_body {
             return Ok((command, Bytes::new()));
         }
-        let body = buffer.slice((place.body_at() - place.offset as u64) as usize..);
-        self.check_blocks(place, head, 0, &body, id.index)?;
+        let body = buffer.slice((position.body_at() - position.offset as u64) as usize..);
+        self.check_blocks(position, head, 0, &body, id.index)?;
         Ok((command, body))
     }
 
-    /// Bytes `from..to` of the body of the record at `place`, verified.
-    pub fn read_body(&self, place: &Place, kind: Kind, index: u64, from: u32, to: u32) -> Result<Bytes, StorageError> {
+    /// Bytes `from..to` of the body of the record at `position`, verified.
+    pub fn read_body(
+        &self,
+        position: &Position,
+        kind: Kind,
+        index: u64,
+        from: u32,
+        to: u32,
+    ) -> Result<Bytes, StorageError> {
         let (first, last) = (from as usize / BODY_CHECKSUM_BYTES, (to as usize).div_ceil(BODY_CHECKSUM_BYTES));
         let start = first * BODY_CHECKSUM_BYTES;
-        let stop = (last * BODY_CHECKSUM_BYTES).min(place.body as usize);
-        let (head, blocks) = match place.body < LARGE_BODY_BYTES {
-            true => self.read_small_body(place, index, start, stop)?,
-            false => self.read_large_body(place, index, start, stop)?,
+        let stop = (last * BODY_CHECKSUM_BYTES).min(position.body as usize);
+        let (head, blocks) = match position.body < LARGE_BODY_BYTES {
+            true => self.read_small_body(position, index, start, stop)?,
+            false => self.read_large_body(position, index, start, stop)?,
         };
-        self.check_head(place, &head, kind, index)?;
-        self.check_blocks(place, &head, first, &blocks, index)?;
+        self.check_head(position, &head, kind, index)?;
+        self.check_blocks(position, &head, first, &blocks, index)?;
         Ok(blocks.slice(from as usize - start..to as usize - start))
     }
 
     /// The head and a part of a small body, with one read.
     fn read_small_body(
         &self,
-        place: &Place,
+        position: &Position,
         index: u64,
         start: usize,
         stop: usize,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let body = (place.body_at() - place.offset as u64) as usize;
-        let buffer = Bytes::from(self.read_record_bytes(index, place.offset as u64, place.body_at() + stop as u64)?);
-        Ok((buffer.slice(..place.head_bytes()), buffer.slice(body + start..body + stop)))
+        let body = (position.body_at() - position.offset as u64) as usize;
+        let buffer =
+            Bytes::from(self.read_record_bytes(index, position.offset as u64, position.body_at() + stop as u64)?);
+        Ok((buffer.slice(..position.head_bytes()), buffer.slice(body + start..body + stop)))
     }
 
     fn read_large_body(
         &self,
-        place: &Place,
+        position: &Position,
         index: u64,
         start: usize,
         stop: usize,
     ) -> Result<(Bytes, Bytes), StorageError> {
-        let head = self.read_record_bytes(index, place.offset as u64, place.command_at())?;
-        let blocks = self.read_record_bytes(index, place.body_at() + start as u64, place.body_at() + stop as u64)?;
+        let head = self.read_record_bytes(index, position.offset as u64, position.command_at())?;
+        let blocks =
+            self.read_record_bytes(index, position.body_at() + start as u64, position.body_at() + stop as u64)?;
         Ok((head.into(), blocks.into()))
     }
 
-    /// Header and checksum table of the record at `place`, verified.
-    pub fn read_head(&self, place: &Place, kind: Kind, index: u64) -> Result<Vec<u8>, StorageError> {
-        let head = self.read_record_bytes(index, place.offset as u64, place.command_at())?;
-        self.check_head(place, &head, kind, index)?;
+    /// Header and checksum table of the record at `position`, verified.
+    pub fn read_head(&self, position: &Position, kind: Kind, index: u64) -> Result<Vec<u8>, StorageError> {
+        let head = self.read_record_bytes(index, position.offset as u64, position.command_at())?;
+        self.check_head(position, &head, kind, index)?;
         Ok(head)
     }
 
-    fn check_head(&self, place: &Place, head: &[u8], kind: Kind, index: u64) -> Result<RecordHeader, StorageError> {
-        let header = decode_record(&self.header, place.offset, head)
-            .ok_or_else(|| self.damaged(place.offset as u64, Some(index), "checksum mismatch in the record header"))?;
+    fn check_head(
+        &self,
+        position: &Position,
+        head: &[u8],
+        kind: Kind,
+        index: u64,
+    ) -> Result<RecordHeader, StorageError> {
+        let header = decode_record(&self.header, position.offset, head).ok_or_else(|| {
+            self.damaged(position.offset as u64, Some(index), "checksum mismatch in the record header")
+        })?;
         let kind_fits = header.kind == kind || (header.kind == Kind::Repair && kind == Kind::Entry);
         let matches =
-            kind_fits && header.id.index == index && (header.command, header.body) == (place.command, place.body);
+            kind_fits && header.id.index == index && (header.command, header.body) == (position.command, position.body);
         match matches {
             true => Ok(header),
-            false => Err(self.damaged(place.offset as u64, Some(index), "record of another entry")),
+            false => Err(self.damaged(position.offset as u64, Some(index), "record of another entry")),
         }
     }
 
     fn check_blocks(
         &self,
-        place: &Place,
+        position: &Position,
         head: &[u8],
         first: usize,
         blocks: &[u8],
@@ -271,7 +290,7 @@ impl Segment {
         match corrupt_block(head, first, blocks) {
             None => Ok(()),
             Some(block) => {
-                let offset = place.body_at() + (block * BODY_CHECKSUM_BYTES) as u64;
+                let offset = position.body_at() + (block * BODY_CHECKSUM_BYTES) as u64;
                 Err(self.damaged(offset, Some(index), "checksum mismatch in the body"))
             }
         }
@@ -279,38 +298,44 @@ impl Segment {
 
     /// Read the whole record from the disk, bypassing the page cache, and verify all its checksums. The read-ahead buffer may be
     /// older than the record, so damage is reported only if a second read finds it too.
-    pub fn verify(&self, place: &Place, kind: Kind, index: u64, ahead: &mut ReadAhead) -> Result<(), StorageError> {
-        let (from, to) = (place.offset as u64, place.body_at() + place.body as u64);
+    pub fn verify(
+        &self,
+        position: &Position,
+        kind: Kind,
+        index: u64,
+        ahead: &mut ReadAhead,
+    ) -> Result<(), StorageError> {
+        let (from, to) = (position.offset as u64, position.body_at() + position.body as u64);
         if let Some(record) = ahead.get(self, from, to)
-            && self.check_record(place, kind, index, record).is_ok()
+            && self.check_record(position, kind, index, record).is_ok()
         {
             return Ok(());
         }
         let mut record = vec![0; (to - from) as usize];
         let read = self.file.read_past_cache(from, &mut record).map_err(|e| self.io("read", e));
         read.map_err(|error| self.or_damaged(index, from, error))?;
-        self.check_record(place, kind, index, &record)
+        self.check_record(position, kind, index, &record)
     }
 
-    fn check_record(&self, place: &Place, kind: Kind, index: u64, buffer: &[u8]) -> Result<(), StorageError> {
-        let head = &buffer[..place.head_bytes()];
-        let header = self.check_head(place, head, kind, index)?;
-        let command = &buffer[place.head_bytes()..place.head_bytes() + place.command as usize];
+    fn check_record(&self, position: &Position, kind: Kind, index: u64, buffer: &[u8]) -> Result<(), StorageError> {
+        let head = &buffer[..position.head_bytes()];
+        let header = self.check_head(position, head, kind, index)?;
+        let command = &buffer[position.head_bytes()..position.head_bytes() + position.command as usize];
         if crc32c::crc32c(command) != header.command_crc {
-            return Err(self.damaged(place.command_at(), Some(index), "checksum mismatch in the command"));
+            return Err(self.damaged(position.command_at(), Some(index), "checksum mismatch in the command"));
         }
-        self.check_blocks(place, head, 0, &buffer[(place.body_at() - place.offset as u64) as usize..], index)
+        self.check_blocks(position, head, 0, &buffer[(position.body_at() - position.offset as u64) as usize..], index)
     }
 
-    /// The checksum of the command according to the head of the record at `place`.
-    pub fn command_crc(&self, place: &Place, head: &[u8]) -> Option<u32> {
-        decode_record(&self.header, place.offset, head).map(|header| header.command_crc)
+    /// The checksum of the command according to the head of the record at `position`.
+    pub fn command_crc(&self, position: &Position, head: &[u8]) -> Option<u32> {
+        decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
     }
 
-    /// Whether the whole body reads as zeros, because a hole was punched in its place.
-    pub fn is_hole(&self, place: &Place) -> bool {
-        let mut at = place.body_at();
-        let end = at + place.body as u64;
+    /// Whether the whole body reads as zeros, because a hole was punched in its position.
+    pub fn is_hole(&self, position: &Position) -> bool {
+        let mut at = position.body_at();
+        let end = at + position.body as u64;
         while at < end {
             let next = (at + (256 << 10)).min(end);
             match self.read(at, next) {

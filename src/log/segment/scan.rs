@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::format::{
-    HEADER_BYTES, Kind, Place, RECORD_ALIGN, RecordHeader, corrupt_block, decode_record, has_record_magic,
+    HEADER_BYTES, Kind, Position, RECORD_ALIGN, RecordHeader, corrupt_block, decode_record, has_record_magic,
     record_extent,
 };
 use super::{PIECE_BYTES, Segment};
@@ -16,7 +16,7 @@ const WINDOW_BYTES: u64 = 128 << 10;
 #[derive(Clone, Copy, Debug)]
 pub struct Record {
     pub header: RecordHeader,
-    pub place: Place,
+    pub position: Position,
 }
 
 /// A damaged range that a valid record follows.
@@ -61,21 +61,21 @@ pub fn scan(segment: &Segment) -> Result<Scan, StorageError> {
     let start = HEADER_BYTES as u64;
     let mut scan = Scan { end: start, used_end: start, ..Scan::default() };
     while let Some(record) = next_record(&mut window, &mut scan)? {
-        scan.used_end = record.place.end();
+        scan.used_end = record.position.end();
         scan.durable = scan.durable.max(record.header.durable as u64);
         if record.header.kind == Kind::Seal {
-            scan.end = record.place.offset as u64;
+            scan.end = record.position.offset as u64;
             scan.sealed = true;
             break;
         }
-        scan.end = record.place.end();
+        scan.end = record.position.end();
         scan.records.push(record);
     }
     if !scan.sealed
         && let Some(head) = window.get(scan.end, HEADER_BYTES as u64)?
     {
         scan.torn = has_record_magic(&segment.header, head);
-        let torn_end = record_extent(&segment.header, scan.end as u32, head).map_or(0, |place| place.end());
+        let torn_end = record_extent(&segment.header, scan.end as u32, head).map_or(0, |position| position.end());
         scan.used_end = scan.used_end.max(torn_end);
     }
     scan.unreadable = window.unreadable;
@@ -128,9 +128,9 @@ impl<'a> Window<'a> {
     fn record(&mut self, offset: u64) -> Result<Option<Record>, StorageError> {
         let segment = &self.segment.header;
         let Some(head) = self.get(offset, HEADER_BYTES as u64)? else { return Ok(None) };
-        let Some(place) = record_extent(segment, offset as u32, head) else { return Ok(None) };
-        let Some(head) = self.get(offset, place.head_bytes() as u64)? else { return Ok(None) };
-        Ok(decode_record(segment, offset as u32, head).map(|header| Record { header, place }))
+        let Some(position) = record_extent(segment, offset as u32, head) else { return Ok(None) };
+        let Some(head) = self.get(offset, position.head_bytes() as u64)? else { return Ok(None) };
+        Ok(decode_record(segment, offset as u32, head).map(|header| Record { header, position }))
     }
 
     fn search(&mut self, from: u64) -> Result<Option<Record>, StorageError> {
@@ -153,17 +153,17 @@ pub fn gap_damage(segment: &Segment, scan: &Scan, gap: &Gap) -> StorageError {
 
 /// Whether the command and the body of a record are intact.
 pub fn is_intact(segment: &Segment, record: &Record) -> Result<bool, StorageError> {
-    let (place, mut unreadable) = (&record.place, BTreeSet::new());
-    let head = segment.read_around(place.offset as u64, place.command_at(), &mut unreadable)?;
-    let body = segment.read_around(place.body_at(), place.body_at() + place.body as u64, &mut unreadable)?;
+    let (position, mut unreadable) = (&record.position, BTreeSet::new());
+    let head = segment.read_around(position.offset as u64, position.command_at(), &mut unreadable)?;
+    let body = segment.read_around(position.body_at(), position.body_at() + position.body as u64, &mut unreadable)?;
     let is_body_intact = unreadable.is_empty() && corrupt_block(&head, 0, &body).is_none();
     Ok(is_body_intact && command(segment, record)?.is_some())
 }
 
 /// The command of a record; `None` if it is damaged.
 pub fn command(segment: &Segment, record: &Record) -> Result<Option<Vec<u8>>, StorageError> {
-    let (from, mut unreadable) = (record.place.command_at(), BTreeSet::new());
-    let command = segment.read_around(from, from + record.place.command as u64, &mut unreadable)?;
+    let (from, mut unreadable) = (record.position.command_at(), BTreeSet::new());
+    let command = segment.read_around(from, from + record.position.command as u64, &mut unreadable)?;
     let is_intact = unreadable.is_empty() && crc32c::crc32c(&command) == record.header.command_crc;
     Ok(is_intact.then_some(command))
 }

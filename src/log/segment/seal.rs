@@ -21,11 +21,11 @@ pub fn rows_of(scan: &Scan) -> Vec<Row> {
 }
 
 fn row_of(record: &Record) -> Option<Row> {
-    let Record { header, place } = *record;
+    let Record { header, position } = *record;
     matches!(header.kind, Kind::Entry | Kind::Import | Kind::Truncate | Kind::Repair).then_some(Row {
         kind: header.kind,
         id: header.id,
-        place,
+        position,
     })
 }
 

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 
 use bytes::Bytes;
 
-use super::format::{LARGE_BODY_BYTES, Place, RecordHeader, SegmentHeader, encode_record};
+use super::format::{LARGE_BODY_BYTES, Position, RecordHeader, SegmentHeader, encode_record};
 
 /// Capacity that the arena keeps between batches, in bytes.
 const ARENA_BYTES_KEPT: usize = 1 << 20;
@@ -39,19 +39,19 @@ impl Staged {
     pub fn push(
         &mut self,
         segment: &SegmentHeader,
-        place: &Place,
+        position: &Position,
         record: &RecordHeader,
         command: &[u8],
         body: &Bytes,
     ) {
-        encode_record(segment, place.offset, record, body, &mut self.arena);
+        encode_record(segment, position.offset, record, body, &mut self.arena);
         self.arena.extend_from_slice(command);
-        self.pad(place.body_at() - place.command_at() - command.len() as u64);
-        match place.body >= LARGE_BODY_BYTES {
+        self.pad(position.body_at() - position.command_at() - command.len() as u64);
+        match position.body >= LARGE_BODY_BYTES {
             true => self.bodies.push((self.arena.len(), body.clone())),
             false => self.arena.extend_from_slice(body),
         }
-        self.pad(place.end() - place.body_at() - place.body as u64);
+        self.pad(position.end() - position.body_at() - position.body as u64);
     }
 
     fn pad(&mut self, bytes: u64) {

@@ -131,7 +131,7 @@ impl StagedSnapshot {
     }
 
     /// Make it the newest snapshot and remove older ones. Returns its size in bytes.
-    pub fn place(mut self) -> Result<u64, StorageError> {
+    pub fn publish(mut self) -> Result<u64, StorageError> {
         let disk = self.disk.clone();
         let index = self.what.last.index;
         rename(&*disk, &self.temporary, &snapshot_name(index))

@@ -25,7 +25,7 @@ impl Log {
         items: &mut dyn Iterator<Item = Result<Bytes, StorageError>>,
     ) -> Result<(), StorageError> {
         let _one_at_a_time = self.runner.snapshots.lock();
-        self.place(self.stage(file::own_name(last), last, &meta, items)?)
+        self.publish(self.stage(file::own_name(last), last, &meta, items)?)
     }
 
     /// Like [`write_snapshot`](Self::write_snapshot), but without the rename: for a snapshot from another node, so that a full
@@ -42,7 +42,7 @@ impl Log {
     /// Make a staged snapshot the newest one.
     pub fn place_snapshot(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
         let _one_at_a_time = self.runner.snapshots.lock();
-        self.place(staged)
+        self.publish(staged)
     }
 
     fn stage(
@@ -55,9 +55,9 @@ impl Log {
         file::stage(&self.shared.disk, temporary, last, meta, items, &|| self.shared.delete_spare())
     }
 
-    fn place(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
+    fn publish(&self, staged: StagedSnapshot) -> Result<(), StorageError> {
         let what = staged.what().clone();
-        let placed = staged.place();
+        let placed = staged.publish();
         let mut newest = self.runner.newest.lock();
         // One that was staged long ago may be older than the newest.
         let newer = newest.take().filter(|known| known.last.index > what.last.index);

@@ -81,7 +81,7 @@ fn a_failed_write_closes_the_log_and_the_next_start_recovers() {
 }
 
 #[test]
-fn a_full_disk_fails_cleanly_and_recovers_when_there_is_room() {
+fn a_full_disk_fails_cleanly_and_recovers_when_there_is_space() {
     let (disk, entries) = written();
     let log = open(&disk, 2).unwrap();
     disk.set_capacity(Some(4 * SEGMENT_BYTES));
@@ -218,7 +218,7 @@ fn a_damaged_mark_loses_nothing() {
     let records = scan(&segment).unwrap().records;
     let mut pairs = records.iter().zip(&records[1..]);
     let (mark, _) = pairs.find(|(a, b)| (a.header.kind, b.header.kind) == (Kind::Mark, Kind::Entry)).unwrap();
-    assert!(disk.flip_bit(&name, mark.place.command_at(), 1));
+    assert!(disk.flip_bit(&name, mark.position.command_at(), 1));
     let log = open(&disk, 2).unwrap();
     assert_eq!(log.entries(0, 99, usize::MAX, true).unwrap(), entries);
     assert_eq!((log.vote().unwrap(), log.committed()), ("vote".into(), Some(entries[11].id)));

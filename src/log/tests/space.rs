@@ -309,11 +309,15 @@ fn the_reserve_survives_a_full_disk_and_a_restart() {
     let log = open(&disk, 2).unwrap();
     log.replenish().unwrap();
     assert_eq!(spares(&disk), 2);
-    assert!(log.room().free > SEGMENT_BYTES);
+    assert!(log.free_space().free > SEGMENT_BYTES);
 
     // Another program fills the disk.
     disk.set_capacity(Some(disk_bytes(&disk)));
-    assert!(log.room().free < SEGMENT_BYTES && log.room().with_reserve >= SEGMENT_BYTES, "{:?}", log.room());
+    assert!(
+        log.free_space().free < SEGMENT_BYTES && log.free_space().with_reserve >= SEGMENT_BYTES,
+        "{:?}",
+        log.free_space()
+    );
     drop(log);
     let disk = disk.kill();
     let log = open(&disk, 3).unwrap();
@@ -321,11 +325,11 @@ fn the_reserve_survives_a_full_disk_and_a_restart() {
 
     // Write as many entries as the space with the reserve allows, then a vote.
     let mut next = 600;
-    while log.room().with_reserve > 8000 {
+    while log.free_space().with_reserve > 8000 {
         append(&log, &[entry(2, next, 100, 2000)]).unwrap();
         next += 1;
     }
-    assert_eq!((log.room().free, spares(&disk)), (0, 1));
+    assert_eq!((log.free_space().free, spares(&disk)), (0, 1));
     let (done, voted) = callback();
     log.save_vote(Bytes::from_static(b"vote"), done);
     while log.pump() {}
@@ -336,7 +340,7 @@ fn the_reserve_survives_a_full_disk_and_a_restart() {
     log.replenish().unwrap();
     expect_live_bodies(&log, &entries);
     assert_eq!(spares(&disk), 2);
-    assert!(log.room().free >= SEGMENT_BYTES, "{:?}", log.room());
+    assert!(log.free_space().free >= SEGMENT_BYTES, "{:?}", log.free_space());
     drop(log);
     let log = open(&disk.crash(Survival::Nothing), 4).unwrap();
     assert_eq!(log.state().last.unwrap().index, next - 1);
@@ -546,7 +550,7 @@ fn a_new_segment_waits_for_a_spare_in_progress() {
 }
 
 /// The log is empty, as after the install of a snapshot, and the next batch crosses the end of a segment. Its first half is
-/// durable before the index has its places.
+/// durable before the index has its positions.
 #[test]
 fn a_reclaim_keeps_a_segment_with_half_of_a_batch() {
     let disk = SimulatedDisk::new();

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::log::disk::Disk;
 use crate::log::error::StorageError;
 use crate::log::options::Options;
-use crate::log::segment::format::{HEADER_BYTES, Kind, NO_ID, Place, RecordHeader, RecordedState, SegmentHeader};
+use crate::log::segment::format::{HEADER_BYTES, Kind, NO_ID, Position, RecordHeader, RecordedState, SegmentHeader};
 use crate::log::segment::staged::Staged;
 use crate::log::segment::{IndexBounds, Segment, segment_name};
 use crate::log::space::{allocate, rename};
@@ -40,23 +40,23 @@ pub fn create_segment(
     };
     allocate(&*file, header.bytes).map_err(io("allocate"))?;
     let command = recorded.encode();
-    let place = Place { segment: sequence, offset: HEADER_BYTES as u32, command: command.len() as u32, body: 0 };
+    let position = Position { segment: sequence, offset: HEADER_BYTES as u32, command: command.len() as u32, body: 0 };
     let record = RecordHeader {
         kind: Kind::State,
         id: NO_ID,
         durable: 0,
         controls: 1,
-        command: place.command,
+        command: position.command,
         body: 0,
         command_crc: crc32c::crc32c(&command),
     };
     let mut staged = Staged::with_header(&header);
-    staged.push(&header, &place, &record, &command, &Bytes::new());
+    staged.push(&header, &position, &record, &command, &Bytes::new());
     file.write_at(0, &mut staged.slices()).map_err(io("write"))?;
     file.sync_data().map_err(io("sync"))?;
     rename(disk, spare.as_ref().unwrap_or(&temporary), &name).map_err(io("rename"))?;
     disk.sync_dir().map_err(io("sync the directory of"))?;
-    Ok((Arc::new(Segment { header, file, path, bounds: IndexBounds::default() }), place.end()))
+    Ok((Arc::new(Segment { header, file, path, bounds: IndexBounds::default() }), position.end()))
 }
 
 /// The salt of a segment, derived from the seed of this opening with the finalizer of splitmix64.

@@ -10,15 +10,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 
 use super::entry::EntryId;
 use super::error::StorageError;
-use super::memory::index::BodyPlace;
+use super::memory::index::BodyPosition;
 use super::memory::queue::{Batch, Done, Job, Memory, Shared, Work};
 use super::segment::Segment;
 use super::segment::format::{
-    HEADER_BYTES, Kind, NO_ID, Place, ROW_BYTES, RecordHeader, RecordedState, Row, encode_id,
+    HEADER_BYTES, Kind, NO_ID, Position, ROW_BYTES, RecordHeader, RecordedState, Row, encode_id,
 };
 use super::segment::staged::Staged;
 use create::create_segment;
@@ -49,10 +49,10 @@ pub struct Tail {
     pub recorded: RecordedState,
 }
 
-/// What a batch contains. The index learns the places when the batch is durable.
+/// What a batch contains. The index learns the positions when the batch is durable.
 enum Written {
-    Entry { index: u64, serial: u64, place: Place },
-    Import { index: u64, serial: u64, place: Place },
+    Entry { index: u64, serial: u64, position: Position },
+    Import { index: u64, serial: u64, position: Position },
     Done(Done),
 }
 
@@ -112,7 +112,7 @@ impl Writer {
 
     fn write_batch(&mut self, batch: Batch) -> bool {
         let mut written = Vec::with_capacity(batch.jobs.len());
-        let unsynced = planted(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
+        let unsynced = bugs::is_enabled(Bug::VoteNotSynced) && batch.jobs.iter().all(Job::is_vote_or_callback);
         let mut jobs = batch.jobs.into_iter();
         while let Some(job) = jobs.next() {
             match self.write_job(job) {
@@ -138,17 +138,17 @@ impl Writer {
     fn write_job(&mut self, job: Job) -> Result<Option<Written>, StorageError> {
         match job {
             Job::Entry { id, serial, command, body } => {
-                let place = self.put(Kind::Entry, id, &command, &body)?;
+                let position = self.put(Kind::Entry, id, &command, &body)?;
                 self.recorded.last = Some(id);
-                Ok(Some(Written::Entry { index: id.index, serial, place }))
+                Ok(Some(Written::Entry { index: id.index, serial, position }))
             }
             Job::Import { index, serial, body } => {
-                let place = self.put(Kind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
-                Ok(Some(Written::Import { index, serial, place }))
+                let position = self.put(Kind::Import, EntryId { index, ..NO_ID }, &[], &body)?;
+                Ok(Some(Written::Import { index, serial, position }))
             }
             Job::Repair { id, serial, command, body } => {
-                let place = self.put(Kind::Repair, id, &command, &body)?;
-                Ok(Some(Written::Entry { index: id.index, serial, place }))
+                let position = self.put(Kind::Repair, id, &command, &body)?;
+                Ok(Some(Written::Entry { index: id.index, serial, position }))
             }
             Job::Vote(vote) => {
                 self.put(Kind::Vote, NO_ID, &vote, &Bytes::new())?;
@@ -172,25 +172,25 @@ impl Writer {
     }
 
     /// Stage one record. If the segment is full, continue in the next one.
-    fn put(&mut self, kind: Kind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Place, StorageError> {
-        if !self.fits(&self.place(command, body)) {
+    fn put(&mut self, kind: Kind, id: EntryId, command: &[u8], body: &Bytes) -> Result<Position, StorageError> {
+        if !self.fits(&self.position(command, body)) {
             self.roll()?;
         }
-        let place = self.place(command, body);
-        if !self.fits(&place) {
+        let position = self.position(command, body);
+        if !self.fits(&position) {
             return Err(self.segment.io("write", std::io::Error::other("the record is larger than a segment")));
         }
-        self.stage(kind, id, place, command, body);
+        self.stage(kind, id, position, command, body);
         if matches!(kind, Kind::Entry | Kind::Import | Kind::Truncate | Kind::Repair) {
-            let row = Row { kind, id, place };
+            let row = Row { kind, id, position };
             self.segment.bounds.add(&row);
             self.rows.push(row);
         }
-        Ok(place)
+        Ok(position)
     }
 
-    fn place(&self, command: &[u8], body: &Bytes) -> Place {
-        Place {
+    fn position(&self, command: &[u8], body: &Bytes) -> Position {
+        Position {
             segment: self.segment.header.sequence,
             offset: self.end as u32,
             command: command.len() as u32,
@@ -199,25 +199,25 @@ impl Writer {
     }
 
     /// Whether there is space for this record and for the Seal record after it.
-    fn fits(&self, place: &Place) -> bool {
+    fn fits(&self, position: &Position) -> bool {
         let rows = (self.rows.len() + 1) * ROW_BYTES;
-        let seal = (place.end() + (HEADER_BYTES + rows) as u64).next_multiple_of(HEADER_BYTES as u64);
+        let seal = (position.end() + (HEADER_BYTES + rows) as u64).next_multiple_of(HEADER_BYTES as u64);
         seal + HEADER_BYTES as u64 <= self.segment.header.bytes
     }
 
-    fn stage(&mut self, kind: Kind, id: EntryId, place: Place, command: &[u8], body: &Bytes) {
+    fn stage(&mut self, kind: Kind, id: EntryId, position: Position, command: &[u8], body: &Bytes) {
         self.controls += kind.is_control() as u32;
         let record = RecordHeader {
             kind,
             id,
             durable: self.synced as u32,
             controls: self.controls,
-            command: place.command,
-            body: place.body,
+            command: position.command,
+            body: position.body,
             command_crc: crc32c::crc32c(command),
         };
-        self.staged.push(&self.segment.header, &place, &record, command, body);
-        self.end = place.end();
+        self.staged.push(&self.segment.header, &position, &record, command, body);
+        self.end = position.end();
     }
 
     /// Write the staged records, which end at `end`.
@@ -236,7 +236,7 @@ impl Writer {
 
     fn sync(&mut self) -> Result<(), StorageError> {
         if self.synced < self.end {
-            if planted(Bug::AcknowledgeBeforeSync) {
+            if bugs::is_enabled(Bug::AcknowledgeBeforeSync) {
                 self.synced = self.end;
                 return Ok(());
             }
@@ -270,8 +270,8 @@ impl Writer {
         let seal = self.end as u32;
         let mut rows = Vec::with_capacity(self.rows.len() * ROW_BYTES);
         self.rows.drain(..).for_each(|row| row.encode(&mut rows));
-        let place = self.place(&rows, &Bytes::new());
-        self.stage(Kind::Seal, NO_ID, place, &rows, &Bytes::new());
+        let position = self.position(&rows, &Bytes::new());
+        self.stage(Kind::Seal, NO_ID, position, &rows, &Bytes::new());
         self.flush()?;
         let trailer = self.segment.header.trailer(seal);
         let at = self.segment.header.bytes - HEADER_BYTES as u64;
@@ -292,14 +292,14 @@ impl Writer {
         Ok(())
     }
 
-    /// After the sync: publish the places of the records, then call the callbacks.
+    /// After the sync: publish the positions of the records, then call the callbacks.
     fn complete(&mut self, written: Vec<Written>) -> bool {
         let mut memory = self.shared.memory.lock();
         let mut calls = Vec::new();
         for one in written {
             match one {
-                Written::Entry { index, serial, place } => entry_durable(&mut memory, index, serial, place),
-                Written::Import { index, serial, place } => import_durable(&mut memory, index, serial, place),
+                Written::Entry { index, serial, position } => entry_durable(&mut memory, index, serial, position),
+                Written::Import { index, serial, position } => import_durable(&mut memory, index, serial, position),
                 Written::Done(done) => calls.push(done),
             }
         }
@@ -330,20 +330,20 @@ impl Writer {
     }
 }
 
-fn entry_durable(memory: &mut Memory, index: u64, serial: u64, place: Place) {
+fn entry_durable(memory: &mut Memory, index: u64, serial: u64, position: Position) {
     if memory.cache.set_durable(index, serial) {
-        memory.index.entry_written(index, place);
+        memory.index.entry_written(index, position);
         memory.durable_next = memory.durable_next.max(index + 1);
-    } else if place.body > 0 {
-        memory.index.dead.push(place);
+    } else if position.body > 0 {
+        memory.index.dead.push(position);
     }
 }
 
-fn import_durable(memory: &mut Memory, index: u64, serial: u64, place: Place) {
+fn import_durable(memory: &mut Memory, index: u64, serial: u64, position: Position) {
     if memory.imports.get(&index).is_some_and(|(newest, _)| *newest == serial) {
         memory.imports.remove(&index);
-        memory.index.set_body(index, BodyPlace { kind: Kind::Import, place });
+        memory.index.set_body(index, BodyPosition { kind: Kind::Import, position });
     } else {
-        memory.index.dead.push(place);
+        memory.index.dead.push(position);
     }
 }

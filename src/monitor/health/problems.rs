@@ -6,11 +6,12 @@ use super::problem::{Problem, Severity};
 use super::report::{NodeReport, leader};
 use super::setup::{format, setup};
 use crate::raft::{FailureTolerance, Roster};
+use crate::text::size;
 use std::collections::BTreeMap;
 
 /// A node that lacks fewer entries than this may only be a moment behind.
 const LAG_ENTRIES: u64 = 5000;
-/// A node with less room than this will soon be full.
+/// A node with less space than this will soon be full.
 const LOW_BYTES: u64 = 1 << 30;
 
 /// All problems, the worst ones first.
@@ -62,8 +63,8 @@ pub fn tolerance(reports: &[NodeReport], roster: &Roster) -> Option<FailureToler
     leader(reports).and(roster.failure_tolerance())
 }
 
-/// How many bytes can be stored: a change needs room on a majority.
-pub fn room(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
+/// How many bytes can be stored: a change needs space on a majority.
+pub fn free_bytes(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
     let mut free: Vec<u64> = voters(reports, roster).filter_map(|report| report.free_bytes).collect();
     free.sort_unstable_by(|a, b| b.cmp(a));
     free.get(majority(roster) - 1).copied()
@@ -74,11 +75,11 @@ pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
     let healthy = is_healthy(&problems(reports, roster));
     let mut parts = vec![if healthy { "healthy".to_string() } else { "needs attention".to_string() }];
     parts.extend(tolerance(reports, roster).map(|tolerance| match tolerance.may_fail {
-        0 => "no more node may fail".into(),
+        0 => "the next failure of a node stops the cluster".into(),
         1 => "1 more node may fail".into(),
         more => format!("{more} more nodes may fail"),
     }));
-    parts.extend(room(reports, roster).map(|bytes| format!("room for {:.1} GB", bytes as f64 / 1e9)));
+    parts.extend(free_bytes(reports, roster).map(|bytes| format!("{} free", size(bytes))));
     parts.extend(format(reports).map(|format| format!("format {format}")));
     parts.join("; ")
 }
@@ -129,12 +130,12 @@ fn of_node(report: &NodeReport) -> Option<Problem> {
         return problem(Severity::Warning, why.clone(), advice);
     }
     if report.storage_full == Some(true) {
-        let advice = "delete files, or make room on its disk".into();
+        let advice = "delete files, or free space on its disk".into();
         return problem(Severity::Warning, "its disk is full, so it stores no new data".into(), advice);
     }
     if let Some(free) = report.free_bytes.filter(|free| *free < LOW_BYTES) {
-        let advice = "delete files, or make room on its disk".into();
-        return problem(Severity::Notice, format!("it has room for only {} MB", free / 1_000_000), advice);
+        let advice = "delete files, or free space on its disk".into();
+        return problem(Severity::Notice, format!("it has only {} free", size(free)), advice);
     }
     let lag = report.lag.filter(|lag| *lag >= LAG_ENTRIES)?;
     let advice = "it catches up by itself; if this lasts, check its disk and its network".into();
@@ -143,13 +144,13 @@ fn of_node(report: &NodeReport) -> Option<Problem> {
 
 /// The disks of a majority are full.
 fn full(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
-    let with_room = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
+    let with_space = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
     let full = voters(reports, roster).filter(|report| report.storage_full == Some(true)).count();
-    (full > 0 && with_room < majority(roster)).then(|| Problem {
+    (full > 0 && with_space < majority(roster)).then(|| Problem {
         severity: Severity::Warning,
         node: None,
         what: "too many disks are full: files can be deleted, but not extended".into(),
-        advice: "delete files, or make room on the disks".into(),
+        advice: "delete files, or free space on the disks".into(),
     })
 }
 

@@ -83,12 +83,12 @@ fn a_former_leader_does_not_count() {
 #[test]
 fn the_summary_counts_the_voters_that_may_fail() {
     let mut reports = reports();
-    assert_eq!(summary(&reports, &roster(1..=5)), "healthy; 2 more nodes may fail; room for 1.1 GB");
+    assert_eq!(summary(&reports, &roster(1..=5)), "healthy; 2 more nodes may fail; 1G free");
     reports[5] = down(6);
-    assert_eq!(summary(&reports, &roster(1..=5)), "needs attention; 2 more nodes may fail; room for 1.1 GB");
+    assert_eq!(summary(&reports, &roster(1..=5)), "needs attention; 2 more nodes may fail; 1G free");
     reports[4] = down(5);
-    assert_eq!(summary(&reports, &roster(1..=5)), "needs attention; 1 more node may fail; room for 1.1 GB");
-    assert_eq!(summary(&reports[..1], &roster([1])), "healthy; no more node may fail; room for 1.1 GB");
+    assert_eq!(summary(&reports, &roster(1..=5)), "needs attention; 1 more node may fail; 1G free");
+    assert_eq!(summary(&reports[..1], &roster([1])), "healthy; the next failure of a node stops the cluster; 1G free");
 }
 
 #[test]

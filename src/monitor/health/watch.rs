@@ -1,7 +1,7 @@
 //! Looks at a cluster again and again.
 
 use super::problem::{Problem, Severity};
-use super::problems::{problems, room, summary, tolerance};
+use super::problems::{free_bytes, problems, summary, tolerance};
 use super::report::{NodeReport, gather_with_metrics, leader};
 use super::work::{Rates, Work, value};
 use crate::net::NodeId;
@@ -55,7 +55,7 @@ pub struct Storage {
     pub file_bytes: Option<u64>,
     /// On the disk of the node that uses most.
     pub used_bytes: Option<u64>,
-    /// What a majority of the nodes has room for.
+    /// What a majority of the nodes has space for.
     pub free_bytes: Option<u64>,
 }
 
@@ -74,7 +74,7 @@ pub struct Watch {
     client: Client,
     /// Shown as long as no node responds.
     known: Option<Members>,
-    last: Look,
+    last: Sample,
     /// Since when each node without a response is down.
     down: BTreeMap<NodeId, Instant>,
 }
@@ -86,18 +86,24 @@ struct Members {
 }
 
 /// What the nodes had done at one moment.
-struct Look {
+struct Sample {
     at: Instant,
     work: BTreeMap<NodeId, Work>,
 }
 
 impl Watch {
     pub fn new(client: Client) -> Watch {
-        Watch { client, known: None, last: Look { at: Instant::now(), work: BTreeMap::new() }, down: BTreeMap::new() }
+        Watch { client, known: None, last: Sample { at: Instant::now(), work: BTreeMap::new() }, down: BTreeMap::new() }
+    }
+
+    /// The released name.
+    #[doc(hidden)]
+    pub async fn look(&mut self) -> Option<Overview> {
+        self.sample().await
     }
 
     /// Takes at most a few seconds. `None`: no node has ever responded.
-    pub async fn look(&mut self) -> Option<Overview> {
+    pub async fn sample(&mut self) -> Option<Overview> {
         if let Some(members) = self.members().await {
             self.known = Some(members);
         }
@@ -136,7 +142,7 @@ impl Watch {
     /// The rates of each node since the last look.
     fn rates(&mut self, metrics: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, Rates> {
         let work = metrics.iter().map(|(node, metrics)| (*node, Work::parse(metrics))).collect();
-        let last = std::mem::replace(&mut self.last, Look { at: Instant::now(), work });
+        let last = std::mem::replace(&mut self.last, Sample { at: Instant::now(), work });
         let elapsed = self.last.at - last.at;
         if elapsed > RATES_MAX {
             return BTreeMap::new();
@@ -169,7 +175,7 @@ fn overview(
         files: of_tree("keelfs_files"),
         file_bytes: of_tree("keelfs_file_bytes"),
         used_bytes: reports.iter().filter_map(|report| report.log_bytes).max(),
-        free_bytes: room(&reports, roster),
+        free_bytes: free_bytes(&reports, roster),
     };
     let total = rates.values().copied().reduce(|mut total, rates| {
         total += rates;

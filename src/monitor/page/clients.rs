@@ -3,7 +3,7 @@
 use super::files::{Denied, is_listed_for_all};
 use super::json::{encoded, json};
 use crate::client::Client;
-use crate::fs::{Ino, LockEntry, LockMode, LockStanding, SessionId};
+use crate::fs::{Ino, LockEntry, LockMode, LockStatus, SessionId};
 use crate::text::printable;
 use crate::volume::ask::{self, LockedFiles};
 use axum::extract::State;
@@ -27,7 +27,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
     for file in &files {
         let path = shown(file.paths.first().map_or(&[], |path| &path[..])).await;
         locks.extend(file.locks.iter().take(ROWS_MAX + 1).map(|LockEntry { lock, standing }| {
-            let (is_exclusive, waits) = (lock.mode == LockMode::Exclusive, *standing == LockStanding::Waiting);
+            let (is_exclusive, waits) = (lock.mode == LockMode::Exclusive, *standing == LockStatus::Waiting);
             json!({ "path": path, "client": client(lock.session), "exclusive": is_exclusive, "waits": waits })
         }));
     }

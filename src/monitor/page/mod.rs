@@ -62,7 +62,7 @@ async fn overview(State(latest): State<Arc<Mutex<Latest>>>) -> Response {
     {
         return json(text.clone());
     }
-    let overview: Option<Overview> = latest.watch.look().await;
+    let overview: Option<Overview> = latest.watch.sample().await;
     let Some(text) = overview.map(|overview| encoded(&overview)) else {
         return (StatusCode::SERVICE_UNAVAILABLE, "no node has responded yet").into_response();
     };

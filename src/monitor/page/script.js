@@ -48,8 +48,8 @@ const plural = (count, one, more = `${one}s`) => `${number(count)} ${count === 1
 const clock = time => new Date(time).toLocaleTimeString('en-GB');
 const moment = time => new Date(time).toLocaleString('en-GB', { dateStyle: 'medium', timeStyle: 'short' });
 const bytes = value => {
-  const power = Math.max(0, Math.min(4, Math.floor(Math.log10(value || 1) / 3)));
-  return `${few(value / 1000 ** power)} ${['bytes', 'kB', 'MB', 'GB', 'TB'][power]}`;
+  const power = Math.max(0, Math.min(4, Math.floor(Math.log2(value || 1) / 10)));
+  return `${few(value / 1024 ** power)}${[' bytes', 'K', 'M', 'G', 'T'][power]}`;
 };
 // Commands are in backquotes.
 const withCode = text => text.split('`').map((part, at) => at % 2 ? el('code', {}, part) : part);
@@ -62,7 +62,7 @@ const HEADLINES = { healthy: 'Healthy', attention: 'Needs attention', unavailabl
 const safety = ({ may_fail, voters }) => {
   if (may_fail == null) return 'Files can be neither read nor changed now.';
   if (voters === 1) return 'The only node is running. If it fails, files are unavailable.';
-  if (may_fail === 0) return 'All files are available, but no more node may fail.';
+  if (may_fail === 0) return 'All files are available, but the next failure of a node stops the cluster.';
   return `All files are available, even if ${plural(may_fail, 'more node fails', 'more nodes fail')}.`;
 };
 

@@ -3,6 +3,7 @@
 //! Decision: the certificate of a limited client names neither of the roles that earlier releases know, so their nodes refuse
 //! it. The limit is a URI, such as `keelfs:read:/team-a`, which other programs can show.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use rustls::pki_types::{CertificateDer, ServerName};
 use std::fmt;
 use std::sync::Arc;
@@ -57,11 +58,8 @@ const WRITE: &str = "keelfs:write:";
 impl Limit {
     /// All bytes of the path but letters, digits and a few signs are encoded as in a URL.
     pub(super) fn to_uri(&self) -> String {
-        let byte = |byte: &u8| match byte {
-            b'/' | b'.' | b'-' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(*byte).to_string(),
-            _ => format!("%{byte:02X}"),
-        };
-        let path: String = self.path.iter().map(byte).collect();
+        const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+        let path = percent_encode(&self.path, ENCODED);
         format!("{}{path}", if self.read_only { READ } else { WRITE })
     }
 
@@ -71,12 +69,10 @@ impl Limit {
             (Some(path), _) => (true, path),
             (_, path) => (false, path?),
         };
-        let mut parts = encoded.split('%');
-        let mut path = parts.next()?.as_bytes().to_vec();
-        for part in parts {
-            path.push(u8::from_str_radix(part.get(..2)?, 16).ok()?);
-            path.extend_from_slice(part.get(2..)?.as_bytes());
-        }
+        // The crate would keep a `%` that no two digits follow.
+        let is_escape =
+            |rest: &str| rest.get(..2).is_some_and(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        let path: Vec<u8> = encoded.split('%').skip(1).all(is_escape).then(|| percent_decode_str(encoded).collect())?;
         path.starts_with(b"/").then_some(Limit { path, read_only })
     }
 }

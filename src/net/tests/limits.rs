@@ -69,7 +69,7 @@ async fn call_many(halves_expected: &[u8]) -> usize {
 }
 
 #[tokio::test]
-async fn no_more_responses_are_started_than_there_is_room_for() {
+async fn no_more_responses_are_started_than_there_is_space_for() {
     let live_max = call_many(&[2, 4]).await;
     assert!(live_max <= (16 << 20) / RESPONSE_BYTES, "{live_max} responses at one time");
 }

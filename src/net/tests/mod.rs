@@ -80,7 +80,7 @@ async fn after_a_timeout_the_outcome_is_unknown() {
 #[tokio::test]
 async fn a_link_reconnects_after_its_server_restarted() {
     let (address, server) = server().await;
-    let link = Link::new(identity(Some(2), 1), address, Some(1), Purpose::Pulse);
+    let link = Link::new(identity(Some(2), 1), address, Some(1), Purpose::Control);
     link.call(message(1, b"a", ""), soon()).await.unwrap();
     drop(server);
     let refused = loop {
@@ -117,7 +117,7 @@ async fn slow_proxy(address: SocketAddr, delay: Duration) -> SocketAddr {
 async fn calls_with_deadlines_shorter_than_the_connection_setup_get_a_connection() {
     let (address, _server) = server().await;
     let proxy = slow_proxy(address, Duration::from_millis(400)).await;
-    let link = Link::new(identity(Some(2), 1), proxy, Some(1), Purpose::Pulse);
+    let link = Link::new(identity(Some(2), 1), proxy, Some(1), Purpose::Control);
     let deadline = soon();
     while link.call(message(1, b"beat", ""), Instant::now() + Duration::from_millis(100)).await.is_err() {
         assert!(Instant::now() < deadline, "each call starts a new connection attempt");
@@ -193,24 +193,24 @@ async fn a_refused_link_reconnects_after_growing_pauses() {
     assert!((2..=16).contains(&connections), "{connections} connections for 300 calls");
 }
 
-/// Admits incarnations up to 9, and as a handler none while it is `closed`. Keeps the last expulsion of this process.
+/// Admits incarnations up to 9, and as a handler none while it is `closed`. Keeps the last rejection of this process.
 #[derive(Default)]
 struct Strict {
     closed: std::sync::atomic::AtomicBool,
-    expulsion: parking_lot::Mutex<Option<Expulsion>>,
+    rejection: parking_lot::Mutex<Option<Rejection>>,
 }
 
-fn admit_up_to_9(node: NodeId, start: &Start) -> Result<(), Expulsion> {
-    let expulsion = || Expulsion { removed: node == 3, why: format!("node {node} is rejected") };
-    if start.incarnation > 9 { Err(expulsion()) } else { Ok(()) }
+fn admit_up_to_9(node: NodeId, start: &Start) -> Result<(), Rejection> {
+    let rejection = || Rejection { removed: node == 3, why: format!("node {node} is rejected") };
+    if start.incarnation > 9 { Err(rejection()) } else { Ok(()) }
 }
 
-impl Judge for Strict {
-    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Expulsion> {
+impl AdmissionCheck for Strict {
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         admit_up_to_9(node, start)
     }
-    fn expelled(&self, expulsion: Expulsion) {
-        *self.expulsion.lock() = Some(expulsion);
+    fn expelled(&self, rejection: Rejection) {
+        *self.rejection.lock() = Some(rejection);
     }
 }
 
@@ -218,7 +218,7 @@ impl Handler for Strict {
     fn handle(&self, _: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
         std::future::ready(message)
     }
-    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Expulsion> {
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         let incarnation = if self.closed.load(std::sync::atomic::Ordering::Relaxed) { 10 } else { start.incarnation };
         admit_up_to_9(node, &Start { incarnation, ..*start })
     }
@@ -232,12 +232,12 @@ async fn a_node_that_is_rejected_later_is_notified_on_its_open_connection() {
     let _stop = stop.clone().drop_guard();
     tokio::spawn(Server::run(listener, identity(Some(1), 1), server.clone(), stop));
     let admission = Arc::new(Strict::default());
-    let link = Link::to_peer(identity(Some(3), 1), address, 1, Purpose::Pulse, admission.clone());
+    let link = Link::to_peer(identity(Some(3), 1), address, 1, Purpose::Control, admission.clone());
     link.call(message(1, b"", ""), soon()).await.unwrap();
     server.closed.store(true, std::sync::atomic::Ordering::Relaxed);
     let error = link.call(message(1, b"", ""), soon()).await.unwrap_err();
     assert!(error.to_string().contains("node 3 is rejected"), "{error}");
-    assert!(admission.expulsion.lock().is_some());
+    assert!(admission.rejection.lock().is_some());
 }
 
 #[tokio::test]
@@ -253,10 +253,10 @@ async fn a_rejected_node_is_refused_as_caller_and_as_server_and_is_notified() {
     let admission = Arc::new(Strict::default());
     let error = call(1, 2, &admission).await.unwrap_err();
     assert!(matches!(error, NetError::Handshake { .. }) && error.to_string().contains("node 1 is rejected"), "{error}");
-    assert_eq!(*admission.expulsion.lock(), None, "the server is rejected, not the caller");
+    assert_eq!(*admission.rejection.lock(), None, "the server is rejected, not the caller");
     let error = call(10, 3, &admission).await.unwrap_err();
     assert!(error.to_string().contains("node 3 is rejected"), "{error}");
-    assert_eq!(*admission.expulsion.lock(), Some(Expulsion { removed: true, why: "node 3 is rejected".into() }));
+    assert_eq!(*admission.rejection.lock(), Some(Rejection { removed: true, why: "node 3 is rejected".into() }));
 }
 
 #[tokio::test]

@@ -122,7 +122,7 @@ async fn a_client_certificate_cannot_act_as_a_node() {
     let files = KeyFiles::new();
     let (address, _server) = server_with(Some(files.keys("ours/node"))).await;
     let client = || Some(files.keys("ours/client"));
-    for purpose in [Purpose::Pulse, Purpose::Append, Purpose::Snapshot, Purpose::Client] {
+    for purpose in [Purpose::Control, Purpose::Append, Purpose::Snapshot, Purpose::Client] {
         expect_refused(
             try_with(with(client(), Some(2)), address, purpose).await,
             "its certificate is that of a client",

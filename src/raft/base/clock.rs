@@ -8,7 +8,7 @@
 //! another order than they were stamped.
 //!
 //! If a leader loses its majority and later regains it, cluster time has advanced although no client could send anything. Code
-//! that measures the silence of clients must take this into account (`node::upkeep`).
+//! that measures the silence of clients must take this into account (`node::expiry`).
 //!
 //! Decision: the monotonic clock is `CLOCK_MONOTONIC`, which also advances while a process is stopped (SIGSTOP). A leader that is
 //! continued counts that time. If another leader was elected meanwhile, its stamps are never committed.

@@ -220,7 +220,7 @@ mod tests {
     }
 
     fn entries() -> Vec<(&'static str, Entry)> {
-        let two = Member { name: "two".into(), becomes: Becomes::Instead(9), ..Member::at("10.0.0.2:7000") };
+        let two = Member { name: "two".into(), becomes: TargetRole::Instead(9), ..Member::at("10.0.0.2:7000") };
         let nodes = BTreeMap::from([(1, Member::at("10.0.0.1:7000")), (2, two)]);
         let joint = Membership::new(vec![BTreeSet::from([1]), BTreeSet::from([1, 2])], nodes).unwrap();
         let command = encode_command(&stamped()).unwrap();

@@ -1,6 +1,6 @@
 //! Settings: Raft's timing, and how much of the log is kept.
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::limits::{SCRUB_BYTES_PER_SECOND, SNAPSHOT_AFTER_BYTES};
 use anyhow::Context;
 use openraft::{Config, SnapshotPolicy};
@@ -72,9 +72,9 @@ pub(in crate::raft) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
         enable_elect: false,
         // Followers compare log ids only. A leader that resumed its term after a restart could give the id of an entry that
         // it had lost with its unflushed tail to another entry, and followers would keep the first one silently.
-        enable_leader_restore: Some(planted(Bug::RestoredLeader)),
+        enable_leader_restore: Some(bugs::is_enabled(Bug::RestoredLeader)),
         allow_log_reversion: Some(false),
-        // Snapshots and purges are the keeper's.
+        // Snapshots and purges are for the housekeeping.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: u64::MAX,
         api_channel_size: Some(CORE_QUEUE_MAX),

@@ -75,12 +75,12 @@ pub struct Member {
     /// For people; may be empty.
     pub name: String,
     /// For a learner.
-    pub becomes: Becomes,
+    pub becomes: TargetRole,
 }
 
 /// What a learner becomes once it has caught up.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Becomes {
+pub enum TargetRole {
     #[default]
     Voter,
     /// A voter that replaces this node. The old node is removed in the same step.
@@ -91,7 +91,7 @@ pub enum Becomes {
 
 impl Member {
     pub fn at(address: impl ToString) -> Member {
-        Member { address: address.to_string(), name: String::new(), becomes: Becomes::Voter }
+        Member { address: address.to_string(), name: String::new(), becomes: TargetRole::Voter }
     }
 }
 

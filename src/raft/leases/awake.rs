@@ -1,6 +1,6 @@
 //! Notices that the machine has slept. The monotonic clock, which measures leases, stands still meanwhile.
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
@@ -21,7 +21,7 @@ impl Awake {
     /// Whether the machine has been awake since this time.
     pub fn since(&self, start: Instant) -> bool {
         let (slept, mut seen) = (slept(), self.seen.lock());
-        if slept > seen.0 + SLEEP_MIN && !planted(Bug::LeaseOutlastsSleep) {
+        if slept > seen.0 + SLEEP_MIN && !bugs::is_enabled(Bug::LeaseOutlastsSleep) {
             *seen = (slept, Some(Instant::now()));
         }
         seen.1.is_none_or(|woke| start > woke)

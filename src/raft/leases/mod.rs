@@ -32,7 +32,7 @@ use super::base::blocking::compute;
 use super::base::published::Published;
 use super::base::types::{Entry, LogId};
 use super::peers::messages::{LeaseAnswer, LeaseRequest};
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::fs::{LogIndex, Object, State as Tree};
 use crate::log::EntryId;
 use crate::net::NodeId;
@@ -247,7 +247,7 @@ impl Leases {
     pub async fn end_promises(&self) {
         let Some(leader) = self.trust.leader() else { return };
         self.trust.end(leader);
-        if !planted(Bug::TransferAtOnce) {
+        if !bugs::is_enabled(Bug::TransferAtOnce) {
             self.wait_until_end(|state| {
                 let nodes = state.holders.ends(Instant::now()).map(|(_, last)| last);
                 nodes.max(state.clients.end())
@@ -290,7 +290,7 @@ impl Leases {
         let (first, leads) = self.may_answer()?;
         loop {
             let tree = self.published.root();
-            if tree.applied().0 < first && !planted(Bug::LeaseWithoutFirst) {
+            if tree.applied().0 < first && !bugs::is_enabled(Bug::LeaseWithoutFirst) {
                 self.published.wait(LogIndex(first), deadline).await.then_some(())?;
                 continue;
             }
@@ -334,7 +334,7 @@ impl Leases {
         match state.touches.missing(applied, dependencies) {
             Err(()) => Err(0),
             Ok(None) => Ok(true),
-            Ok(Some(_)) if planted(Bug::HeardNotAwaited) => Ok(true),
+            Ok(Some(_)) if bugs::is_enabled(Bug::HeardNotAwaited) => Ok(true),
             Ok(Some(missing)) => {
                 let shown = if leads { state.announced } else { state.heard(Instant::now()).max(state.reported) };
                 match missing.min(shown) {
@@ -397,7 +397,7 @@ impl Leases {
 impl State {
     fn announce(&mut self, committed: u64, now: Instant) -> u64 {
         let own = if self.clients.any(now) { self.heard(now) } else { committed };
-        let announced = match planted(Bug::AnnouncedUnheard) {
+        let announced = match bugs::is_enabled(Bug::AnnouncedUnheard) {
             true => committed,
             false => self.holders.heard_by_all(committed, now).min(own),
         };
@@ -436,7 +436,7 @@ impl State {
 
     /// The last entry that this node and all its clients have heard.
     fn heard(&self, now: Instant) -> u64 {
-        match self.clients.any(now) && !planted(Bug::HeardBeforeClients) {
+        match self.clients.any(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
             true => self.clients.heard(now).unwrap_or(u64::MAX).min(self.touches.examined()),
             false => self.received(),
         }

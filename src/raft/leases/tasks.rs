@@ -132,7 +132,7 @@ fn broadcast(peers: &Peers, id: LogId) {
     let request = AppendRequest { vote, prev_log_id: Some(id), leader_commit: Some(id), entries: Vec::new() };
     let Ok(message) = messages::append_message(&request) else { return };
     for (node, address) in peers.others() {
-        let (link, message) = (peers.link(node, address, Purpose::Pulse), message.clone());
+        let (link, message) = (peers.link(node, address, Purpose::Control), message.clone());
         tokio::spawn(async move { link.call(message, Instant::now() + LEASE).await });
     }
 }

@@ -15,7 +15,7 @@
 //!   only node is replaced, changes wait for one voter lease.
 
 use super::awake::Awake;
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::raft::base::types::{LeaderId, Reports, Types};
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
@@ -53,7 +53,7 @@ pub struct Leading {
 impl Trust {
     /// `silence`: how long this node, which has voted before it started, neither votes nor campaigns.
     pub fn new(voter_lease: Duration, silence: Option<Duration>, reports: Reports) -> Trust {
-        let silence = silence.filter(|_| !planted(Bug::VoteAfterRestart));
+        let silence = silence.filter(|_| !bugs::is_enabled(Bug::VoteAfterRestart));
         let silent_until = silence.map(|time| Instant::now() + time);
         let promised = Mutex::new(Promised { silent_until, ..Promised::default() });
         Trust { voter_lease, reports, promised, awake: Awake::new() }
@@ -105,7 +105,7 @@ impl Trust {
             let heard = promised.heard.filter(|(leader, _)| promised.handed_over != Some(*leader));
             promised.silent_until.max(heard.map(|(_, at)| at + self.voter_lease))
         };
-        if let Some(until) = until.filter(|until| *until > Instant::now() && !planted(Bug::SoleVoterAtOnce)) {
+        if let Some(until) = until.filter(|until| *until > Instant::now() && !bugs::is_enabled(Bug::SoleVoterAtOnce)) {
             tokio::time::sleep_until(until.into()).await;
         }
     }
@@ -140,7 +140,8 @@ fn last_round(report: &RaftMetrics<Types>) -> Option<(LeaderId, Instant)> {
     }
     // Read before the age is: the result is not later than the time when the round was sent.
     let now = Instant::now();
-    if report.membership_config.voter_ids().all(|node| node == report.id) || planted(Bug::TrustWithoutMajority) {
+    if report.membership_config.voter_ids().all(|node| node == report.id) || bugs::is_enabled(Bug::TrustWithoutMajority)
+    {
         return Some((id, now));
     }
     Some((id, now.checked_sub(report.last_quorum_acked?.into_inner().elapsed())?))

@@ -2,7 +2,7 @@
 //!
 //! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It must never
 //! vote or acknowledge again under its node id. The replicated state contains what reveals such a node
-//! ([`crate::fs::Unfit`]). Each node checks this for every node that connects to it, and for every node that it connects
+//! ([`crate::fs::RejectionReason`]). Each node checks this for every node that connects to it, and for every node that it connects
 //! to.
 //!
 //! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. A single member
@@ -17,8 +17,8 @@
 
 use super::voters::Voters;
 use crate::codec::CodecError;
-use crate::fs::{LogIndex, NodeStart, Unfit};
-use crate::net::{Expulsion, Judge, NodeId, Start};
+use crate::fs::{LogIndex, NodeStart, RejectionReason};
+use crate::net::{AdmissionCheck, NodeId, Rejection, Start};
 use crate::raft::base::payload::MembersAt;
 use crate::raft::base::published::Published;
 use crate::raft::base::types::{LogId, Reports, StoredMembership};
@@ -56,29 +56,29 @@ pub struct AdmissionControl {
     /// process.
     compared: Mutex<BTreeMap<NodeId, (u64, u64)>>,
     /// Why this process may never take part.
-    rejected: SetOnce<Expulsion>,
+    rejected: SetOnce<Rejection>,
     admitted: SetOnce<()>,
     admitted_by: Mutex<BTreeSet<NodeId>>,
     /// The newest membership that another node has sent.
     received: Mutex<Arc<StoredMembership>>,
 }
 
-impl Judge for AdmissionControl {
-    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Expulsion> {
+impl AdmissionCheck for AdmissionControl {
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         let Some(published) = self.published.get() else { return Ok(()) };
         let admitted = published.root().fit(node, &noted(start));
-        admitted.and_then(|()| self.compare(node, start)).map_err(expulsion)
+        admitted.and_then(|()| self.compare(node, start)).map_err(rejection)
     }
 
-    fn expelled(&self, expulsion: Expulsion) {
+    fn expelled(&self, rejection: Rejection) {
         // Only the first reason counts.
-        let _ = self.rejected.set(expulsion);
+        let _ = self.rejected.set(rejection);
     }
 }
 
 impl AdmissionControl {
     /// Resolves when it is known that this process may never take part.
-    pub async fn rejected(&self) -> Expulsion {
+    pub async fn rejected(&self) -> Rejection {
         self.rejected.wait().await.clone()
     }
 
@@ -94,7 +94,7 @@ impl AdmissionControl {
 
     /// The replicated state shows some seconds late how far a node's log reaches. The leader knows it at once. A process is
     /// compared only when it first appears, because its log grows later.
-    fn compare(&self, node: NodeId, start: &Start) -> Result<(), Unfit> {
+    fn compare(&self, node: NodeId, start: &Start) -> Result<(), RejectionReason> {
         let (mut compared, run) = (self.compared.lock(), (start.incarnation, start.run));
         // A process that is still opening its log does not know how far it reaches. It connects again later.
         if compared.get(&node) == Some(&run) || start.log_end == u64::MAX {
@@ -102,7 +102,7 @@ impl AdmissionControl {
         }
         let known = self.acknowledged_by(node);
         if start.log_end < known {
-            return Err(Unfit::OldLog { node, found: start.log_end, known });
+            return Err(RejectionReason::OldLog { node, found: start.log_end, known });
         }
         // A late message of an earlier process must not cause another comparison of the later one.
         if compared.get(&node).is_none_or(|latest| latest.0 <= run.0) {
@@ -244,15 +244,19 @@ pub fn noted(start: &Start) -> NodeStart {
     NodeStart { instance: instance.as_u128(), incarnation, run, log_end: LogIndex(log_end) }
 }
 
-fn expulsion(reason: Unfit) -> Expulsion {
-    let removed = matches!(reason, Unfit::Removed { .. });
+fn rejection(reason: RejectionReason) -> Rejection {
+    let removed = matches!(reason, RejectionReason::Removed { .. });
     let advice = match reason {
-        Unfit::Removed { .. } => "join again as a new node, with an empty data directory and `keelfs join`".into(),
-        Unfit::Wiped { node } | Unfit::OldStart { node, .. } | Unfit::OldLog { node, .. } => format!(
+        RejectionReason::Removed { .. } => {
+            "join again as a new node, with an empty data directory and `keelfs join`".into()
+        }
+        RejectionReason::Wiped { node }
+        | RejectionReason::OldStart { node, .. }
+        | RejectionReason::OldLog { node, .. } => format!(
             "it must not vote again; replace it with a new node, with an empty data directory and `keelfs member replace {node}`"
         ),
     };
-    Expulsion { removed, why: format!("{reason}; {advice}") }
+    Rejection { removed, why: format!("{reason}; {advice}") }
 }
 
 #[cfg(test)]
@@ -290,9 +294,9 @@ mod tests {
 
     #[test]
     fn a_rejection_contains_advice() {
-        let reverted = expulsion(Unfit::OldLog { node: 3, found: 5, known: 9 });
+        let reverted = rejection(RejectionReason::OldLog { node: 3, found: 5, known: 9 });
         assert!(reverted.why.contains("keelfs member replace 3") && !reverted.removed, "{reverted:?}");
-        assert!(expulsion(Unfit::Wiped { node: 3 }).why.contains("member replace 3"));
-        assert!(expulsion(Unfit::Removed { node: 3 }).removed);
+        assert!(rejection(RejectionReason::Wiped { node: 3 }).why.contains("member replace 3"));
+        assert!(rejection(RejectionReason::Removed { node: 3 }).removed);
     }
 }

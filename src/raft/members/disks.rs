@@ -1,28 +1,28 @@
-//! How much room the disks of the members have, and what that means for commands.
+//! How much space the disks of the members have, and what that means for commands.
 //!
 //! Each response to an append tells the leader how many bytes its sender can still write, and up to which entry that is counted.
 //! The leader subtracts the later entries of its log, and the commands in flight. It decides before it proposes a command that
 //! makes the tree grow ([`crate::fs::Command::grows`]):
 //!
-//! | its own disk | a majority has room | then |
+//! | its own disk | a majority has space | then |
 //! |---|---|---|
-//! | has room | yes, or no majority responds at all | propose |
-//! | has room | no | refuse: `NoSpace` |
-//! | is full | yes | transfer leadership to a node with room, which proposes |
+//! | has space | yes, or no majority responds at all | propose |
+//! | has space | no | refuse: `NoSpace` |
+//! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! All other commands are always proposed, and use the reserve ([`crate::log::Room`]). Above all these are deletions, so that a
-//! full cluster can be emptied. If a leader's reserve is used up too, it proposes nothing until there is room or another node
-//! leads. A follower without room accepts entries until only the last segment of its reserve is left. Then it reports this
-//! instead of accepting them. It continues to vote, and catches up when it has room again.
+//! All other commands are always proposed, and use the reserve ([`crate::log::FreeSpace`]). Above all these are deletions, so that a
+//! full cluster can be emptied. If a leader's reserve is used up too, it proposes nothing until there is space or another node
+//! leads. A follower without space accepts entries until only the last segment of its reserve is left. Then it reports this
+//! instead of accepting them. It continues to vote, and catches up when it has space again.
 //!
 //! The state machine never refuses a command for lack of space: it must return the same on all replicas, and their disks differ.
 //!
-//! Cost: when little room is left, a command may be refused too early, by the size of the commands in flight (64 MiB at most).
+//! Cost: when little space is left, a command may be refused too early, by the size of the commands in flight (64 MiB at most).
 
 use super::voters::Voters;
 use crate::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX};
-use crate::log::{Log, Room};
+use crate::log::{FreeSpace, Log};
 use crate::net::NodeId;
 use crate::raft::peers::messages::DiskReport;
 use parking_lot::Mutex;
@@ -31,15 +31,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// A disk with less room than the largest body counts as full.
+/// A disk with less space than the largest body counts as full.
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
-/// The room that only votes may use.
+/// The space that only votes may use.
 const VOTES_BYTES: u64 = 1 << 20;
 /// A leader sends refused entries again within this time.
 const LAGGING_TIME: Duration = Duration::from_secs(10);
 /// How long a measurement of the own disk is used.
 const MEASURE_AGAIN: Duration = Duration::from_millis(50);
-/// With less room than this, every use measures again, and space is reclaimed as soon as possible.
+/// With less space than this, every use measures again, and space is reclaimed as soon as possible.
 const NEAR_BYTES: u64 = 256 << 20;
 /// A peer whose last report is older than this counts as unreachable.
 pub const SILENT_AFTER: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ const TRANSFER_TIME: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decision {
     Propose,
-    /// A majority has room, and this node has none: another one should lead.
+    /// A majority has space, and this node has none: another one should lead.
     Transfer,
     Refuse,
 }
@@ -60,14 +60,14 @@ pub enum Decision {
 enum DiskState {
     Silent,
     Full,
-    HasRoom,
+    HasSpace,
 }
 
 /// What this node knows about the members' disks.
 pub struct Disks {
     own: NodeId,
     log: Log,
-    measured: Mutex<Option<(Instant, Room)>>,
+    measured: Mutex<Option<(Instant, FreeSpace)>>,
     /// Bytes of entries that were accepted from a leader and may not be written yet.
     accepted: AtomicU64,
     known: Mutex<Known>,
@@ -89,15 +89,15 @@ impl Disks {
         Disks { own, log, measured: Mutex::default(), accepted: AtomicU64::new(0), known: Mutex::default() }
     }
 
-    /// The room on this node's disk.
-    pub fn room(&self) -> Room {
+    /// The space on this node's disk.
+    pub fn free_space(&self) -> FreeSpace {
         let mut measured = self.measured.lock();
         match *measured {
-            Some((at, room)) if at.elapsed() < MEASURE_AGAIN && room.free > NEAR_BYTES => room,
+            Some((at, space)) if at.elapsed() < MEASURE_AGAIN && space.free > NEAR_BYTES => space,
             _ => {
-                let room = self.log.room();
-                *measured = Some((Instant::now(), room));
-                room
+                let space = self.log.free_space();
+                *measured = Some((Instant::now(), space));
+                space
             }
         }
     }
@@ -105,7 +105,7 @@ impl Disks {
     /// For the leader. The last written entry is read first, so that entries written meanwhile are counted twice, not missed.
     pub fn report(&self) -> DiskReport {
         let durable = self.log.state().durable.map_or(0, |id| id.index);
-        DiskReport { free: self.room().free, durable }
+        DiskReport { free: self.free_space().free, durable }
     }
 
     pub fn receive(&self, node: NodeId, report: DiskReport) {
@@ -113,50 +113,50 @@ impl Disks {
     }
 
     pub fn is_full(&self) -> bool {
-        self.room().free < FULL_BYTES
+        self.free_space().free < FULL_BYTES
     }
 
     /// Whether this node, as the leader, must not append any more, with so many bytes in flight. The rest is for votes, and for
     /// the few entries that Raft itself creates.
     pub fn is_exhausted(&self, in_flight: u64) -> bool {
-        self.room().all < VOTES_BYTES + in_flight
+        self.free_space().all < VOTES_BYTES + in_flight
     }
 
     pub fn is_nearly_full(&self) -> bool {
-        self.room().free < NEAR_BYTES
+        self.free_space().free < NEAR_BYTES
     }
 
-    /// Accept so many bytes of entries, as a follower, if there is room for them and for those that are accepted and not written
+    /// Accept so many bytes of entries, as a follower, if there is space for them and for those that are accepted and not written
     /// yet. Entries without bodies free space, so they may use nearly all of the reserve. A heartbeat has no bytes and needs no
-    /// room. Keep the result until the entries are durable.
+    /// space. Keep the result until the entries are durable.
     pub fn accept(self: &Arc<Disks>, bytes: u64, with_bodies: bool) -> Option<Accepted> {
         let before = self.accepted.fetch_add(bytes, Ordering::AcqRel);
         let accepted = Accepted { disks: self.clone(), bytes };
         if bytes == 0 {
             return Some(accepted);
         }
-        let room = self.room();
-        let room = if with_bodies { room.with_reserve } else { room.all.saturating_sub(VOTES_BYTES) };
-        let fits = before + bytes <= room;
+        let space = self.free_space();
+        let space = if with_bodies { space.with_reserve } else { space.all.saturating_sub(VOTES_BYTES) };
+        let fits = before + bytes <= space;
         self.known.lock().refused = (!fits).then(Instant::now);
         fits.then_some(accepted)
     }
 
     /// Whether this node lags behind, because it cannot accept entries or has recently refused some.
     pub fn lags_behind(&self) -> bool {
-        self.room().with_reserve < FRAME_BODY_BYTES_MAX as u64
+        self.free_space().with_reserve < FRAME_BODY_BYTES_MAX as u64
             || self.known.lock().refused.is_some_and(|at| at.elapsed() < LAGGING_TIME)
     }
 
     /// Decide about a command that makes the tree grow, with so many bytes in flight. For the leader. A new leader assumes that
-    /// disks without a report have room.
+    /// disks without a report have space.
     pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
         let is_new = self.known.lock().deciding.get_or_insert_with(Instant::now).elapsed() < SILENT_AFTER;
         decide(voters, self.own, |node| match self.free_at(node, in_flight) {
-            None if is_new => DiskState::HasRoom,
+            None if is_new => DiskState::HasSpace,
             None => DiskState::Silent,
             Some(bytes) if bytes < FULL_BYTES => DiskState::Full,
-            Some(_) => DiskState::HasRoom,
+            Some(_) => DiskState::HasSpace,
         })
     }
 
@@ -181,15 +181,15 @@ impl Disks {
         (known.transferring, known.deciding) = (None, None);
     }
 
-    /// Whether the node has reported room on its disk.
-    pub fn has_room(&self, node: NodeId) -> bool {
+    /// Whether the node has reported space on its disk.
+    pub fn has_space(&self, node: NodeId) -> bool {
         self.free_at(node, 0) >= Some(FULL_BYTES)
     }
 
-    /// The bytes that a majority has room for, as far as this node knows.
+    /// The bytes that a majority has space for, as far as this node knows.
     pub fn writable(&self, voters: &Voters) -> u64 {
         match voters.is_empty() {
-            true => self.room().free,
+            true => self.free_space().free,
             false => voters.reached(|node| Some(self.free_at(node, 0).unwrap_or(0))).unwrap_or(0),
         }
     }
@@ -220,9 +220,9 @@ impl Drop for Accepted {
 }
 
 fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> Decision {
-    let able = voters.have_majority(|node| state(node) == DiskState::HasRoom);
+    let able = voters.have_majority(|node| state(node) == DiskState::HasSpace);
     let responding = voters.have_majority(|node| state(node) != DiskState::Silent);
-    match (state(own) == DiskState::HasRoom, able) {
+    match (state(own) == DiskState::HasSpace, able) {
         (true, true) => Decision::Propose,
         // Nothing can be committed now. The caller's timeout decides, as for all commands.
         (true, false) if !responding => Decision::Propose,
@@ -233,7 +233,7 @@ fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::DiskState::{Full, HasRoom, Silent};
+    use super::DiskState::{Full, HasSpace, Silent};
     use super::*;
     use crate::log::disk::simulated::SimulatedDisk;
     use crate::log::{Options, Threading};
@@ -245,19 +245,19 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_with_room_is_enough_and_a_full_leader_transfers_leadership() {
-        assert_eq!(decision(&[HasRoom, HasRoom, HasRoom, Full, Full]), Decision::Propose);
-        assert_eq!(decision(&[HasRoom, HasRoom, Full, Full, Full]), Decision::Refuse);
-        assert_eq!(decision(&[Full, HasRoom, HasRoom, HasRoom, Full]), Decision::Transfer);
-        assert_eq!(decision(&[Full, HasRoom, HasRoom, Full, Full]), Decision::Refuse);
-        assert_eq!(decision(&[HasRoom, HasRoom, Full, Silent, Silent]), Decision::Refuse, "the third is needed");
+    fn a_majority_with_space_is_enough_and_a_full_leader_transfers_leadership() {
+        assert_eq!(decision(&[HasSpace, HasSpace, HasSpace, Full, Full]), Decision::Propose);
+        assert_eq!(decision(&[HasSpace, HasSpace, Full, Full, Full]), Decision::Refuse);
+        assert_eq!(decision(&[Full, HasSpace, HasSpace, HasSpace, Full]), Decision::Transfer);
+        assert_eq!(decision(&[Full, HasSpace, HasSpace, Full, Full]), Decision::Refuse);
+        assert_eq!(decision(&[HasSpace, HasSpace, Full, Silent, Silent]), Decision::Refuse, "the third is needed");
         assert_eq!(
-            decision(&[HasRoom, Full, Silent, Silent, Silent]),
+            decision(&[HasSpace, Full, Silent, Silent, Silent]),
             Decision::Propose,
             "there is no majority at all"
         );
         assert_eq!(decision(&[Full, Silent, Silent]), Decision::Refuse);
-        assert_eq!(decision(&[HasRoom]), Decision::Propose);
+        assert_eq!(decision(&[HasSpace]), Decision::Propose);
         assert_eq!(decision(&[Full]), Decision::Refuse);
     }
 
@@ -269,24 +269,24 @@ mod tests {
     }
 
     #[test]
-    fn accepted_entries_take_room_before_they_are_written() {
+    fn accepted_entries_take_space_before_they_are_written() {
         let disks = disks(Some(8 << 20));
-        let room = disks.room().with_reserve;
-        let first = disks.accept(room - 1000, true).unwrap();
+        let space = disks.free_space().with_reserve;
+        let first = disks.accept(space - 1000, true).unwrap();
         assert!(disks.accept(1001, true).is_none() && disks.lags_behind());
         let second = disks.accept(1000, true).unwrap();
         assert!(disks.accept(1, true).is_none());
         drop((first, second));
-        assert!(disks.accept(room, true).is_some());
+        assert!(disks.accept(space, true).is_some());
     }
 
     #[test]
-    fn a_new_leader_assumes_room_where_it_has_no_report() {
+    fn a_new_leader_assumes_space_where_it_has_no_report() {
         let (disks, voters) = (disks(None), Voters::from([(1..=5).collect()]));
         let report = |node, free| disks.receive(node, DiskReport { free, durable: 0 });
         report(2, 0);
         report(3, 1 << 30);
-        assert_eq!(disks.decide(&voters, 0), Decision::Propose, "4 and 5 may have room");
+        assert_eq!(disks.decide(&voters, 0), Decision::Propose, "4 and 5 may have space");
         disks.known.lock().deciding = Instant::now().checked_sub(SILENT_AFTER);
         assert_eq!(disks.decide(&voters, 0), Decision::Refuse, "they are unreachable, and 2 would be needed");
         disks.does_not_lead();
@@ -296,9 +296,9 @@ mod tests {
     }
 
     #[test]
-    fn while_the_voters_change_both_majorities_need_room() {
+    fn while_the_voters_change_both_majorities_need_space() {
         let voters = Voters::from([[1, 2, 3].into(), [3, 4, 5].into()]);
-        let full = |full: &'static [u64]| move |node| if full.contains(&node) { Full } else { HasRoom };
+        let full = |full: &'static [u64]| move |node| if full.contains(&node) { Full } else { HasSpace };
         assert_eq!(decide(&voters, 1, full(&[2, 4])), Decision::Propose);
         assert_eq!(decide(&voters, 1, full(&[4, 5])), Decision::Refuse);
         assert_eq!(decide(&voters, 1, full(&[1])), Decision::Transfer);

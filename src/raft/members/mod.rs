@@ -1,4 +1,4 @@
-//! The members of the cluster: majorities, progress, admission, changes, and room on their disks.
+//! The members of the cluster: majorities, progress, admission, changes, and space on their disks.
 
 pub mod admission;
 pub mod changes;

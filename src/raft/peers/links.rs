@@ -4,7 +4,7 @@
 //! may be a name, which is resolved again and again.
 
 use super::messages;
-use crate::net::{Identity, Judge, Link, NodeAddress, NodeId, Purpose, Resolver};
+use crate::net::{AdmissionCheck, Identity, Link, NodeAddress, NodeId, Purpose, Resolver};
 use crate::raft::base::blocking::io_error;
 use crate::raft::base::types::{Reports, StoredMembership};
 use bytes::Bytes;
@@ -22,7 +22,7 @@ pub struct Peers {
     resolver: Resolver,
     links: Mutex<BTreeMap<(NodeId, Purpose), Link>>,
     /// Decides which nodes may take part.
-    admission: Arc<dyn Judge>,
+    admission: Arc<dyn AdmissionCheck>,
     reports: Reports,
     /// When the last message of a leader arrived.
     leader_heard: Mutex<Option<Instant>>,
@@ -32,7 +32,7 @@ impl Peers {
     pub fn new<A: Into<NodeAddress>>(
         own: Identity,
         configured: BTreeMap<NodeId, A>,
-        admission: Arc<dyn Judge>,
+        admission: Arc<dyn AdmissionCheck>,
         reports: Reports,
     ) -> Peers {
         Peers {
@@ -101,7 +101,7 @@ impl Peers {
     ) -> io::Result<(A, Bytes)> {
         // These do not wait for large messages.
         let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE);
-        let purpose = if is_urgent { Purpose::Pulse } else { Purpose::Snapshot };
+        let purpose = if is_urgent { Purpose::Control } else { Purpose::Snapshot };
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await
     }
 

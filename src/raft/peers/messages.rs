@@ -75,7 +75,7 @@ pub struct PackedEntry {
     body_length: u32,
 }
 
-/// The response to an append, with the room on the follower's disk. Not only responses to heartbeats contain it: openraft gives
+/// The response to an append, with the space on the follower's disk. Not only responses to heartbeats contain it: openraft gives
 /// heartbeats up while a slow disk writes entries, and a disk without a report may count as full.
 #[derive(Serialize, Deserialize)]
 pub struct Appended {

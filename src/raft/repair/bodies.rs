@@ -174,8 +174,8 @@ impl Fetcher {
         mut body: Bytes,
         dead: &mut Vec<u64>,
     ) -> io::Result<BTreeSet<u64>> {
-        if self.log.room().with_reserve < body.len() as u64 {
-            let source = io::Error::new(io::ErrorKind::StorageFull, "this node's disk is full: make room on it");
+        if self.log.free_space().with_reserve < body.len() as u64 {
+            let source = io::Error::new(io::ErrorKind::StorageFull, "this node's disk is full: free space on it");
             return Err(io_error(StorageError::Io { operation: "import", file: "a peer's bodies".into(), source }));
         }
         let (mut imports, mut done) = (Vec::new(), BTreeSet::new());

@@ -166,10 +166,10 @@ async fn install(
     // remain.
     let uncertain = parts.published.applied().0 + 1..u64::MAX;
     let dead = fetcher.fetch_missing(&state, uncertain, fetched).await?;
-    let (room, needed) = log.space_for_snapshot();
+    let (free, needed) = log.space_for_snapshot();
     // The own snapshot may be small. The file of this one is about as long as its items.
-    if room < needed.max(bytes + bytes / 8) {
-        return Err(io::Error::other("this node's disk is full: there is no room for a snapshot; make room on it"));
+    if free < needed.max(bytes + bytes / 8) {
+        return Err(io::Error::other("this node's disk is full: there is no space for a snapshot; free space on it"));
     }
     // The lock on the space is moved along, so that the next transfer waits until this has ended.
     let staged = blocking(move || {

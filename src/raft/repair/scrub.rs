@@ -65,7 +65,7 @@ pub struct Finding {
 /// A requested pass.
 struct Demand {
     number: u64,
-    mend: bool,
+    repair: bool,
 }
 
 /// The interface of the scrubber for other tasks.
@@ -83,10 +83,10 @@ impl ScrubHandle {
 
     /// Request a pass. Returns its number, which [`ScrubStatus::demand_done`] reaches when the pass is done. `None`: too many are
     /// waiting.
-    pub fn demand(&self, mend: bool) -> Option<u64> {
+    pub fn demand(&self, repair: bool) -> Option<u64> {
         let mut demanded = self.demanded.lock();
         let number = *demanded + 1;
-        self.demands.try_send(Demand { number, mend }).ok()?;
+        self.demands.try_send(Demand { number, repair }).ok()?;
         *demanded = number;
         Some(number)
     }
@@ -107,14 +107,14 @@ async fn run(raft: &Raft, parts: &Parts, status: &Mutex<ScrubStatus>, rate: u64,
         let pass_when_due = async {
             tokio::time::sleep_until(next.into()).await;
             next = Instant::now() + PASS_EVERY;
-            Pass { raft, parts, status, mend: true, rate: Some(rate) }.run().await;
+            Pass { raft, parts, status, repair: true, rate: Some(rate) }.run().await;
         };
         // A requested pass replaces the slow one.
         tokio::select! {
             () = pass_when_due, if rate > 0 => {}
             demand = wanted.recv() => {
-                let Some(Demand { number, mend }) = demand else { return };
-                Pass { raft, parts, status, mend, rate: None }.run().await;
+                let Some(Demand { number, repair }) = demand else { return };
+                Pass { raft, parts, status, repair, rate: None }.run().await;
                 status.lock().demand_done = number;
             }
         }
@@ -125,7 +125,7 @@ struct Pass<'s> {
     raft: &'s Raft,
     parts: &'s Parts,
     status: &'s Mutex<ScrubStatus>,
-    mend: bool,
+    repair: bool,
     /// Bytes per second.
     rate: Option<u64>,
 }
@@ -245,17 +245,17 @@ impl Pass<'_> {
             let missing = missing(&self.parts.log, &root, from, 0..0).await.unwrap_or_default();
             let Some(last) = missing.last() else { return };
             from = LogIndex(last + 1);
-            let (mut found, mut mended) = (false, false);
+            let (mut found, mut repaired) = (false, false);
             for index in missing {
                 // It may have been reclaimed since the state was read.
                 if self.is_needed(index) {
-                    let is_mended = self.found(index, StorageError::NoBody { index }).await;
-                    found |= is_mended.is_some();
-                    mended |= is_mended == Some(true);
+                    let is_repaired = self.found(index, StorageError::NoBody { index }).await;
+                    found |= is_repaired.is_some();
+                    repaired |= is_repaired == Some(true);
                     self.pace(self.parts.log.body_length(index).unwrap_or(0).into()).await;
                 }
             }
-            if self.mend && found && !mended {
+            if self.repair && found && !repaired {
                 // No node sends them now. The next pass asks again.
                 return;
             }
@@ -264,8 +264,8 @@ impl Pass<'_> {
 
     /// Repair a damaged entry or body if wanted, and note it. Returns whether it was repaired; `None`: it is not needed any more.
     async fn found(&self, index: u64, damage: StorageError) -> Option<bool> {
-        let mended = self.mend && self.repair(index, &damage).await;
-        if !mended && !self.is_needed(index) {
+        let repaired = self.repair && self.repair(index, &damage).await;
+        if !repaired && !self.is_needed(index) {
             return None;
         }
         let mut files = Vec::new();
@@ -273,10 +273,10 @@ impl Pass<'_> {
             let root = self.parts.published.root();
             let paths = blocking(move || Ok(root.files_of_body(LogIndex(index), FILES_MAX))).await.unwrap_or_default();
             files.extend(paths.iter().map(|path| path.escape_ascii().to_string()));
-            tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {mended}");
+            tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {repaired}");
         }
-        self.status.lock().note(Finding { what: damage.to_string(), files, mended });
-        Some(mended)
+        self.status.lock().note(Finding { what: damage.to_string(), files, mended: repaired });
+        Some(repaired)
     }
 
     async fn snapshot(&self) {
@@ -286,9 +286,9 @@ impl Pass<'_> {
                 self.status.lock().bytes += bytes;
             }
             Err(damage) => {
-                let mended = self.mend && self.rebuild_snapshot().await;
-                tracing::warn!("the scrub found: {damage}; replaced: {mended}");
-                self.status.lock().note(Finding { what: damage.to_string(), files: Vec::new(), mended });
+                let repaired = self.repair && self.rebuild_snapshot().await;
+                tracing::warn!("the scrub found: {damage}; replaced: {repaired}");
+                self.status.lock().note(Finding { what: damage.to_string(), files: Vec::new(), mended: repaired });
             }
         }
     }

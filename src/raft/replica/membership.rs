@@ -7,11 +7,11 @@ use super::Replica;
 use crate::fs::{Command, NodeCommand, Outcome, Reply, Request};
 use crate::net::{NodeAddress, NodeId};
 use crate::raft::base::errors::TryError;
-use crate::raft::base::types::{Becomes, Member};
+use crate::raft::base::types::{Member, TargetRole};
 use crate::raft::members::changes::{
     Changes, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, Step, View,
 };
-use crate::raft::members::changes::{IN_PROGRESS, member_name, why_not};
+use crate::raft::members::changes::{member_name, why_not};
 use bytes::Bytes;
 use openraft::ChangeMembers;
 use openraft::raft::Precondition;
@@ -61,7 +61,7 @@ impl Replica {
         view: &View,
         address: NodeAddress,
         name: String,
-        becomes: Becomes,
+        becomes: TargetRole,
     ) -> Result<MemberChanged, MemberError> {
         let (address, name) = (self.storable(address).await?, member_name(&name)?);
         view.may_add(&address, becomes)?;
@@ -76,12 +76,10 @@ impl Replica {
             let view = self.view(self.silence_max);
             let added = match view.may_add(&address, becomes) {
                 Ok(()) => self.change(&view, ChangeMembers::AddNodes(BTreeMap::from([(node, member.clone())]))).await,
-                Err(why) => Err(MemberError::Refused(why)),
+                Err(why) => Err(why),
             };
             match added {
-                Err(MemberError::Refused(why)) if why == IN_PROGRESS && Instant::now() < until => {
-                    tokio::time::sleep(ASK_EVERY).await
-                }
+                Err(MemberError::InProgress) if Instant::now() < until => tokio::time::sleep(ASK_EVERY).await,
                 added => return added.map(|_| MemberChanged::Added(node)),
             }
         }

@@ -1,4 +1,4 @@
-//! One node's replica, as the rooms `volume` and `node` use it.
+//! One node's replica, as the modules `volume` and `node` use it.
 
 pub mod formats;
 pub mod gauges;
@@ -24,12 +24,12 @@ use super::repair::scrub::{ScrubHandle, ScrubStatus};
 use super::repair::state::Exports;
 use super::storage::machine::Raft;
 use super::transport::lane::Lane;
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::codec::CodecError;
-use crate::fs::{Answer, ClusterTime, Command, Expected, LogIndex, NodeStart, Outcome, Query, Refusal, Request, State};
+use crate::fs::{ClusterTime, Command, LogIndex, NodeStart, Outcome, Refusal, Request, State};
 use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use crate::log::{Body, StorageError};
-use crate::net::{Judge, NodeId, Start};
+use crate::net::{AdmissionCheck, NodeId, Start};
 use anyhow::Context;
 use bytes::Bytes;
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
@@ -134,15 +134,14 @@ impl Replica {
     ///
     /// A request that is too large is refused as `Invalid`. A request that makes the tree grow is refused as `NoSpace` if too
     /// many disks are full ([`super::members::disks`]). Refused requests are not proposed.
-    pub async fn propose(&self, mut request: Request, body: Bytes) -> Result<Outcome, TryError> {
+    pub async fn propose(&self, request: Request, body: Bytes) -> Result<Outcome, TryError> {
         self.leading()?;
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
             // After a failure, the proposal below fails as well, or the membership task tries again.
             let _ = self.raise_format_boxed().await;
         }
-        if planted(Bug::CasNotAtomic) {
-            decide_early(&self.state(), &mut request.command);
-        }
+        #[cfg(feature = "bugs")]
+        let request = decide_early(&self.state(), request);
         let encoded = match payload::encode_request(&request) {
             Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
             _ => return Ok(Err(Refusal::Invalid)),
@@ -158,17 +157,17 @@ impl Replica {
         if request.command.grows() {
             match self.parts.disks.decide(&self.parts.voters(), self.in_flight()) {
                 Decision::Propose => {}
-                // The keeper transfers leadership, and the client looks for the next leader.
+                // The housekeeping transfers leadership, and the client looks for the next leader.
                 Decision::Transfer if self.parts.disks.begin_transfer() => {
                     return Err(TryError::NotLeader { leader: None });
                 }
                 Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
             }
         }
-        // The log has only room for votes. This is not a refusal: clients that must repeat their request, as for an unlock, are
-        // served as soon as there is room, or by another leader.
+        // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an unlock, are
+        // served as soon as there is space, or by another leader.
         if self.parts.disks.is_exhausted(self.in_flight()) {
-            let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_room(*node);
+            let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_space(*node);
             if self.parts.voters().all().iter().any(is_other) {
                 self.parts.disks.begin_transfer();
             }
@@ -259,7 +258,7 @@ impl Replica {
     /// The cluster time now, if this node leads: the stamp that a proposal would get.
     pub fn cluster_time(&self) -> Option<ClusterTime> {
         let leader = self.leading().ok()?;
-        if planted(Bug::WallClockExpiry) {
+        if bugs::is_enabled(Bug::WallClockExpiry) {
             return Some(clock::from_wall(clock::wall()));
         }
         Some(self.clock.peek(leader.term, self.parts.published.root().cluster_time(), Instant::now()))
@@ -290,7 +289,7 @@ impl Replica {
             log_bytes: self.parts.log.bytes_on_disk(),
             compared: self.compared.lock().clone(),
             scrub: self.scrub.status(),
-            free_bytes: self.parts.disks.room().free,
+            free_bytes: self.parts.disks.free_space().free,
             storage_full: self.parts.disks.is_full(),
         }
     }
@@ -319,16 +318,16 @@ impl Replica {
 
     /// Read and verify everything that is stored here, now and at full speed. Returns the number of that pass, which
     /// [`ScrubStatus::demand_done`] reaches when it is done. `None`: too many passes are waiting.
-    pub fn scrub(&self, mend: bool) -> Option<u64> {
-        self.scrub.demand(mend)
+    pub fn scrub(&self, repair: bool) -> Option<u64> {
+        self.scrub.demand(repair)
     }
 
-    /// The bytes that can be written: a majority's disks have room for them, as far as this node knows. Only a leader knows more
+    /// The bytes that can be written: a majority's disks have space for them, as far as this node knows. Only a leader knows more
     /// than its own disk.
     pub fn writable_bytes(&self) -> u64 {
         match self.leading() {
             Ok(_) => self.parts.disks.writable(&self.parts.voters()),
-            Err(_) => self.parts.disks.room().free,
+            Err(_) => self.parts.disks.free_space().free,
         }
     }
 
@@ -336,8 +335,8 @@ impl Replica {
     pub async fn transfer_to_successor(&self) -> Option<NodeId> {
         let report = self.parts.reports.now();
         let successor = |able: &dyn Fn(NodeId) -> bool| progress::successor(&report, self.silence_max, able);
-        // A leader without room would transfer leadership again.
-        let successor = successor(&|node| self.parts.disks.has_room(node)).or_else(|| successor(&|_| true))?;
+        // A leader without space would transfer leadership again.
+        let successor = successor(&|node| self.parts.disks.has_space(node)).or_else(|| successor(&|_| true))?;
         self.transfer_leader(successor).await.ok()?;
         let mut leader = self.leader();
         let transferred = leader.wait_for(|leader| leader.is_some_and(|leader| leader != self.parts.own));
@@ -373,8 +372,8 @@ impl Replica {
 
     /// Check this process itself: it may have been removed, or a copy of it may have started elsewhere.
     pub fn examine_itself(&self) {
-        if let Err(expulsion) = self.admission().admit(self.id(), &self.start) {
-            self.admission().expelled(expulsion);
+        if let Err(rejection) = self.admission().admit(self.id(), &self.start) {
+            self.admission().expelled(rejection);
         }
     }
 
@@ -428,7 +427,7 @@ impl Replica {
     /// Add the times to a request. `encoded` is the encoded request.
     fn stamp(&self, leader: LeaderId, request: Request, encoded: &[u8], body: Bytes) -> Result<Proposal, CodecError> {
         let (wall, applied) = (clock::wall(), self.state().cluster_time());
-        let cluster = match planted(Bug::WallClockExpiry) {
+        let cluster = match bugs::is_enabled(Bug::WallClockExpiry) {
             true => clock::from_wall(wall),
             false => self.clock.stamp(leader.term, applied, Instant::now()),
         };
@@ -448,14 +447,17 @@ impl Replica {
 }
 
 /// [`Bug::CasNotAtomic`]: the version is not compared again when the command is applied.
-fn decide_early(state: &State, command: &mut Command) {
-    let Command::Put { parent, name, expected, .. } = command else { return };
-    let found = state.answer(&Query::Lookup { parent: *parent, name: name.clone() });
-    if let Ok(Answer::Attributes(attributes)) = found
-        && *expected == Expected::Version(attributes.version)
+#[cfg(feature = "bugs")]
+fn decide_early(state: &State, mut request: Request) -> Request {
+    use crate::fs::{Answer, Command, Expected, Query};
+    if bugs::is_enabled(Bug::CasNotAtomic)
+        && let Command::Put { parent, name, expected, .. } = &mut request.command
+        && let Ok(Answer::Attributes(found)) = state.answer(&Query::Lookup { parent: *parent, name: name.clone() })
+        && *expected == Expected::Version(found.version)
     {
         *expected = Expected::Anything;
     }
+    request
 }
 
 /// The leader in the metrics. This node counts only if it does lead.

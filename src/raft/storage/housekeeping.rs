@@ -24,7 +24,7 @@ use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How often the keeper checks what is due.
+/// How often the task checks what is due.
 const INTERVAL: Duration = Duration::from_millis(500);
 /// How often the reserve is checked while entries are applied. An idle node checks it every [`INTERVAL`].
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
@@ -41,7 +41,7 @@ const TRIM_INTERVAL: Duration = Duration::from_secs(60);
 /// The entries that are kept before the snapshot while space is short.
 const SHORT_KEEP_ENTRIES: u64 = 10;
 
-pub struct Keeper {
+pub struct Housekeeping {
     pub raft: Raft,
     pub parts: Arc<Parts>,
     pub tuning: Tuning,
@@ -85,7 +85,7 @@ async fn return_memory() {
     }
 }
 
-impl Keeper {
+impl Housekeeping {
     pub async fn run(self) {
         let (at, applied) = (Instant::now(), self.parts.published.applied());
         let reclaimed = Reclaimed { at, applied, took: Duration::ZERO, more: false, protected: false };
@@ -145,16 +145,16 @@ impl Keeper {
         let full = self.parts.disks.is_full();
         match (done.full, full) {
             (false, true) => tracing::error!(
-                "storage full: this node accepts no more data; delete files, or make room on the file system of its data \
+                "storage full: this node accepts no more data; delete files, or free space on the file system of its data \
                  directory"
             ),
-            (true, false) => tracing::info!("there is room on the disk again"),
+            (true, false) => tracing::info!("there is space on the disk again"),
             _ => {}
         }
         (done.full, done.short) = (full, self.parts.disks.is_nearly_full());
     }
 
-    /// A leader with a full disk transfers leadership to a node with room.
+    /// A leader with a full disk transfers leadership to a node with space.
     async fn transfer_if_full(&self) {
         let (Parts { disks, leases, .. }, report) = (&*self.parts, self.parts.reports.now());
         if !report.state.is_leader() {
@@ -163,7 +163,7 @@ impl Keeper {
         }
         let voters = Voters::of(&report.membership_config);
         let should = disks.decide(&voters, 0) == Decision::Transfer && disks.begin_transfer();
-        let successor = || progress::successor(&report, SILENT_AFTER, |node| disks.has_room(node));
+        let successor = || progress::successor(&report, SILENT_AFTER, |node| disks.has_space(node));
         if (should || disks.is_transferring())
             && let Some(successor) = successor()
         {
@@ -173,7 +173,7 @@ impl Keeper {
         }
     }
 
-    /// While space is short, snapshots are due sooner, so that deleted data can be reclaimed. But there must be room for them,
+    /// While space is short, snapshots are due sooner, so that deleted data can be reclaimed. But there must be space for them,
     /// and they must not be most of what is written.
     fn snapshot_is_due(&self, snapshot: u64, done: &mut Done) -> bool {
         let since = self.parts.log.bytes_since(snapshot);
@@ -186,10 +186,10 @@ impl Keeper {
             let root = self.parts.published.root();
             return self.turns(&root).may_begin(root.cluster_time(), waited);
         }
-        let (room, needed) = self.parts.log.space_for_snapshot();
+        let (free, needed) = self.parts.log.space_for_snapshot();
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
         let overdue = done.full && since > 0 && done.snapshot_at.elapsed() >= SHORT_SNAPSHOT_INTERVAL;
-        (since >= enough || overdue) && room >= needed
+        (since >= enough || overdue) && free >= needed
     }
 
     fn turns(&self, root: &State) -> Turns {
@@ -200,7 +200,7 @@ impl Keeper {
         let report = self.parts.reports.now();
         let members = || report.membership_config.nodes().map(|(node, _)| *node);
         Turns {
-            place: members().filter(|node| *node < report.id).count() as u64,
+            rank: members().filter(|node| *node < report.id).count() as u64,
             members: members().count().max(1) as u64,
             leads: report.state.is_leader(),
             inodes,

@@ -197,7 +197,7 @@ impl RaftStateMachine<Types> for Machine {
     async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot<SnapshotData>>> {
         let log = self.parts.log.clone();
         match blocking(move || snapshot::newest(&log)).await {
-            // Without room for another one, the next call finds the damage again.
+            // Without space for another one, the next call finds the damage again.
             Err(damage) if is_damage(&damage) => {
                 tracing::warn!("replacing the newest snapshot: {damage}");
                 self.get_snapshot_builder().await.build_snapshot().await.map(Some)
@@ -232,9 +232,9 @@ impl RaftSnapshotBuilder<Types> for Builder {
         let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
         let (writing, state, stored) = (log.clone(), self.state.clone(), meta.clone());
         match in_background(move || snapshot::write(&writing, &stored, &state)).await {
-            // The former snapshot remains, and so do the entries after it. A later try may find room.
+            // The former snapshot remains, and so do the entries after it. A later try may find space.
             Err(e) if is_full(&e) => {
-                tracing::warn!("no room for a snapshot: {e}");
+                tracing::warn!("no space for a snapshot: {e}");
                 match snapshot::newest(log) {
                     Err(damage) if is_damage(&damage) => on_disk(log, None),
                     newest => on_disk(log, newest?.as_ref()),

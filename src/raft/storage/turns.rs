@@ -14,7 +14,7 @@ const INODES_PER_SECOND: u64 = 50_000;
 #[derive(Clone, Copy, Debug)]
 pub struct Turns {
     /// The position of this node among the members, from 0.
-    pub place: u64,
+    pub rank: u64,
     pub members: u64,
     pub leads: bool,
     /// In the state.
@@ -33,7 +33,7 @@ impl Turns {
     /// Only the first half of a turn: a snapshot that begins later ends in the next one.
     fn is_ours(self, ClusterTime(now): ClusterTime, turn: Duration) -> bool {
         let turn = turn.as_nanos() as u64;
-        now / turn % self.members == self.place && now % turn < turn / 2
+        now / turn % self.members == self.rank && now % turn < turn / 2
     }
 }
 
@@ -47,8 +47,8 @@ mod tests {
     /// The seconds that each member waits if the snapshot is due for all at this time.
     fn begin(due: u64, inodes: u64) -> Vec<u64> {
         let seconds = Duration::from_secs;
-        let begins = |place| {
-            let turns = Turns { place, members: MEMBERS, leads: place == LEADER, inodes };
+        let begins = |rank| {
+            let turns = Turns { rank, members: MEMBERS, leads: rank == LEADER, inodes };
             let now = |waited| ClusterTime(seconds(due + waited).as_nanos() as u64);
             (0..).find(|waited| turns.may_begin(now(*waited), seconds(*waited))).unwrap()
         };

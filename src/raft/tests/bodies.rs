@@ -27,7 +27,7 @@ impl Handler for BreaksOff {
         })
     }
 
-    fn admit(&self, _: NodeId, _: &Start) -> Result<(), Expulsion> {
+    fn admit(&self, _: NodeId, _: &Start) -> Result<(), Rejection> {
         Ok(())
     }
 }
@@ -45,7 +45,7 @@ fn identity(node: NodeId) -> Identity {
     Identity { cluster: uuid::Uuid::from_u128(1), node: Some(node), start, keys: None }
 }
 
-/// The fetcher of node 2, which is no member.
+/// The fetcher of node 2, which is not a member.
 fn fetcher(log: &Log, sources: Vec<(NodeId, SocketAddr)>) -> Fetcher {
     let (members, admission) = (BTreeMap::<NodeId, SocketAddr>::new(), Arc::<AdmissionControl>::default());
     let peers = Arc::new(Peers::new(identity(2), members, admission, Reports::default()));
@@ -77,12 +77,12 @@ fn lacks(log: &Log, live: &[u64]) -> usize {
 async fn fetched_bodies_are_stored() {
     let (_cluster, source, state, live) = with_files().await;
 
-    // The disk has no room. The error says so, although another peer could be asked.
+    // The disk has no space. The error says so, although another peer could be asked.
     let disk = SimulatedDisk::new();
     disk.set_capacity(Some(SEGMENT_BYTES + (64 << 10)));
     let log = open(&disk);
     let on_full = fetcher(&log, vec![source, source]);
-    let why = on_full.fetch_missing(&state, 0..0, |_| ()).await.expect_err("there is no room").to_string();
+    let why = on_full.fetch_missing(&state, 0..0, |_| ()).await.expect_err("there is no space").to_string();
     assert!(why.contains("disk is full"), "{why}");
     assert_eq!(lacks(&log, &live), 20);
     disk.set_capacity(None);

@@ -24,7 +24,7 @@ use crate::limits::SEGMENT_BYTES;
 use crate::log::disk::simulated::SimulatedDisk;
 use crate::log::disk::{Disk, RealDisk};
 use crate::log::{Log, Options};
-use crate::net::{Caller, Expulsion, Handler, Identity, Judge, Message, NodeId, Purpose, Server, Start};
+use crate::net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Purpose, Rejection, Server, Start};
 use bytes::{Bytes, BytesMut};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -111,7 +111,7 @@ impl Handler for Serve {
         }
     }
 
-    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Expulsion> {
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
         self.0.admission().admit(node, start)
     }
 }
@@ -230,7 +230,7 @@ impl Cluster {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             for replica in self.running() {
-                // Not by its lease: the responses also tell the leader how much room the others have now.
+                // Not by its lease: the responses also tell the leader how much space the others have now.
                 if replica.status().role == "leader" && replica.confirmed_index().await.is_ok() {
                     return replica;
                 }
@@ -574,7 +574,7 @@ async fn vote_of(replica: &Replica, candidate: NodeId) -> (u8, String) {
     let (address, start) = (([127, 0, 0, 1], 1).into(), Start::default());
     let answer = replica
         .handle(
-            &Caller { address, node: Some(candidate), start, purpose: Purpose::Pulse, key: 0, limit: None },
+            &Caller { address, node: Some(candidate), start, purpose: Purpose::Control, key: 0, limit: None },
             message,
         )
         .await;
@@ -618,7 +618,7 @@ async fn copies_come_from_the_current_members_or_from_the_configured_nodes() {
     reports.begin(leader.raft.metrics());
     assert_eq!(others(), configured);
     let address = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-    let joins = MemberChange::Add { address, name: String::new(), becomes: Becomes::Learner };
+    let joins = MemberChange::Add { address, name: String::new(), becomes: TargetRole::Learner };
     assert_eq!(leader.change_members(joins).await, Ok(MemberChanged::Added(4)));
     leader.change_members(MemberChange::Remove { node: removed }).await.unwrap();
     peers.link(removed, cluster.addresses()[&removed], Purpose::Snapshot);

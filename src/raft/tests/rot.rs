@@ -33,9 +33,9 @@ impl Cluster {
     }
 
     /// One pass of the scrub, at full speed.
-    async fn scrub(&self, id: NodeId, mend: bool) -> ScrubStatus {
+    async fn scrub(&self, id: NodeId, repair: bool) -> ScrubStatus {
         let replica = self.replica(id);
-        let number = replica.scrub(mend).unwrap();
+        let number = replica.scrub(repair).unwrap();
         until("a scrub is done", || replica.status().scrub.demand_done >= number).await;
         replica.status().scrub
     }
@@ -247,9 +247,9 @@ async fn a_scrub_finds_and_repairs_damage_in_unread_data() {
     cluster.rot(2, &last[..100]);
     rot::damage_snapshot(cluster.log_of(2));
     // A scrub without repair changes nothing.
-    for mend in [false, false, true] {
-        let found = cluster.scrub(2, mend).await;
-        assert_eq!((found.damaged, found.mended), (3, if mend { 3 } else { 0 }), "{found:?}");
+    for repair in [false, false, true] {
+        let found = cluster.scrub(2, repair).await;
+        assert_eq!((found.damaged, found.mended), (3, if repair { 3 } else { 0 }), "{found:?}");
         assert_eq!(found.findings[0].files, ["/kept"], "{found:?}");
         assert_eq!(found.findings[1].files, ["/last"], "{found:?}");
         assert!(found.findings[2].what.contains("snapshot-"), "{found:?}");

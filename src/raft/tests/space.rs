@@ -136,7 +136,7 @@ async fn a_full_majority_refuses_new_data_and_a_full_minority_lags_behind() {
         cluster.close_orphans().await;
         // Space is reclaimed in the background. Until then, writes may be refused.
         for replica in cluster.running() {
-            until("there is room again", || replica.status().free_bytes >= 8 * MIB).await;
+            until("there is space again", || replica.status().free_bytes >= 8 * MIB).await;
         }
     }
     cluster.agree().await;
@@ -166,7 +166,7 @@ async fn a_full_majority_refuses_new_data_and_a_full_minority_lags_behind() {
 
 /// Commands that neither need nor free space in the tree still need some in the log. A full disk does not stop them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_without_any_reserve_waits_for_room() {
+async fn a_leader_without_any_reserve_waits_for_space() {
     let mut cluster = Cluster::start_on(vec![SimulatedDisk::new()], SEGMENT_BYTES).await;
     cluster.put("file", body(1, 1000)).await;
     let leader = cluster.leader().await;

@@ -96,7 +96,7 @@ impl RaftNetworkFactory<Types> for Network {
     }
 
     async fn new_heartbeat_client(&mut self, node: NodeId, at: &Member) -> Connection {
-        self.connection(node, at, Purpose::Pulse)
+        self.connection(node, at, Purpose::Control)
     }
 
     async fn new_snapshot_client(&mut self, node: NodeId, at: &Member) -> Connection {
@@ -202,7 +202,7 @@ impl Unanswered {
 
 fn append_result(response: AppendResponse, previous: Option<LogId>, last: Option<LogId>) -> Appending {
     if let (AppendResponse::Conflict, None) = (&response, previous) {
-        return Err(unreachable("a peer reports a conflict where none can be: before the first entry"));
+        return Err(unreachable("a peer reports a conflict before the first entry of the log"));
     }
     Ok(response.into_stream_result(previous, last))
 }
@@ -284,7 +284,7 @@ impl RaftNetworkV2<Types> for Connection {
         }
         self.parts.leases.end_promises().await;
         // The next leader must soon have all entries. On this connection, they come before the request.
-        let purpose = if *request.to_node_id() == self.node { self.purpose } else { Purpose::Pulse };
+        let purpose = if *request.to_node_id() == self.node { self.purpose } else { Purpose::Control };
         let (vote, last) = ((*request.from_leader()).into(), request.last_log_id().copied().map(entry_id));
         let transfer = Transfer { from: vote, to: *request.to_node_id(), last };
         let Transferred::Accepted = self.ask(purpose, messages::TRANSFER, &transfer, option.hard_ttl()).await?;
@@ -319,7 +319,7 @@ impl Connection {
             last: request.last_log_id.map(entry_id),
             transfer: request.leadership_transfer,
         };
-        let answer: messages::VoteAnswer = self.ask(Purpose::Pulse, kind, &request, option.hard_ttl()).await?;
+        let answer: messages::VoteAnswer = self.ask(Purpose::Control, kind, &request, option.hard_ttl()).await?;
         let (vote, last_log_id) = (answer.vote.into(), answer.last.map(log_id));
         Ok(VoteResponse { vote, vote_granted: answer.granted, last_log_id })
     }

@@ -6,7 +6,7 @@
 //!
 //! Never kept: the result of this client's own changes. The client hears of its changes like everybody else.
 
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::fs::syntax;
 use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal};
 use crate::raft::{Awake, Invalidation};
@@ -80,6 +80,7 @@ pub struct Lease {
     first: u64,
     touched: HashMap<Object, u64>,
     /// Only with [`Bug::WriterNotInvalidated`].
+    #[cfg(feature = "bugs")]
     dropped_early: Option<Vec<Object>>,
 }
 
@@ -88,7 +89,7 @@ struct Weight;
 
 /// A question to the node that gave the lease. Its answer may be kept.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::volume) struct Question {
+pub(in crate::volume) struct CacheFill {
     pub(in crate::volume) node: SocketAddr,
     asked: u64,
 }
@@ -173,9 +174,10 @@ impl Cache {
         lease.now += 1;
         let now = lease.now;
         match objects {
+            #[cfg(feature = "bugs")]
             Some(objects) if lease.dropped_early.take_if(|own| own == objects).is_some() => {}
             Some(objects) => lease.touched.extend(objects.iter().map(|object| (object.clone(), now))),
-            None if is_new && planted(Bug::KeptFromEarlierLease) => {}
+            None if is_new && bugs::is_enabled(Bug::KeptFromEarlierLease) => {}
             None => {
                 lease.touched.clear();
                 lease.first = now;
@@ -188,6 +190,7 @@ impl Cache {
     }
 
     /// [`Bug::WriterNotInvalidated`]: drop what an own change touches now, and not when the node asks for it.
+    #[cfg(feature = "bugs")]
     pub(in crate::volume) fn drop_early(&self, objects: Option<Vec<Object>>) {
         let mut lease = self.lease.write();
         lease.now += 1;
@@ -210,10 +213,10 @@ impl Cache {
     // --- questions
 
     /// Begin a question whose answer may be kept. `None`: there is no lease.
-    pub(in crate::volume) fn ask(&self) -> Option<Question> {
+    pub(in crate::volume) fn ask(&self) -> Option<CacheFill> {
         let lease = self.lease.read();
         match (lease.node, lease.is_valid(&self.awake)) {
-            (Some(node), true) => Some(Question { node, asked: lease.now }),
+            (Some(node), true) => Some(CacheFill { node, asked: lease.now }),
             _ => {
                 self.wanted.notify_one();
                 None
@@ -254,41 +257,35 @@ impl Cache {
     }
 
     /// Keep an answer, if the node allows it.
-    pub(in crate::volume) fn keep(&self, mut question: Question, query: &Query, leased: &LeasedAnswer) {
+    pub(in crate::volume) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
-        if planted(Bug::KeptOvertaken) {
-            question.asked = self.lease.read().now;
+        if bugs::is_enabled(Bug::KeptOvertaken) {
+            fill.asked = self.lease.read().now;
         }
         let dependencies = Arc::<[Object]>::from(&dependencies[..]);
         match (&leased.answer, query) {
             (Ok(Answer::Attributes(attributes)), Query::Lookup { .. } | Query::Attributes { .. }) => {
-                return self.keep_attributes(
-                    question,
-                    query.clone(),
-                    *attributes,
-                    &dependencies,
-                    &leased.without_xattrs,
-                );
+                return self.keep_attributes(fill, query.clone(), *attributes, &dependencies, &leased.without_xattrs);
             }
             (Ok(Answer::Directory { entries, .. }), Query::ReadDirectory { ino, .. }) => {
-                entries.iter().for_each(|entry| self.keep_entry(question, *ino, entry, &leased.without_xattrs));
+                entries.iter().for_each(|entry| self.keep_entry(fill, *ino, entry, &leased.without_xattrs));
             }
             _ => {}
         }
-        let cached = Cached { asked: question.asked, dependencies, value: Value::Answer(leased.answer.clone()) };
+        let cached = Cached { asked: fill.asked, dependencies, value: Value::Answer(leased.answer.clone()) };
         self.kept.insert(Key::Answer(query.clone()), Arc::new(cached));
     }
 
-    fn keep_entry(&self, question: Question, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
+    fn keep_entry(&self, fill: CacheFill, parent: Ino, entry: &DirectoryEntry, without_xattrs: &[Ino]) {
         let Some(dependencies) = entry.attributes.dependencies_at(parent, &entry.name) else { return };
         let lookup = Query::Lookup { parent, name: entry.name.clone() };
-        self.keep_attributes(question, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);
+        self.keep_attributes(fill, lookup, entry.attributes, &Arc::from(dependencies), without_xattrs);
     }
 
     /// Keep attributes for this query and for the inode, and that it has no extended attributes.
     fn keep_attributes(
         &self,
-        Question { asked, .. }: Question,
+        CacheFill { asked, .. }: CacheFill,
         query: Query,
         attributes: Attributes,
         dependencies: &Arc<[Object]>,
@@ -350,7 +347,7 @@ impl Cache {
     /// Keep bytes that begin at a multiple of [`PIECE_BYTES`].
     pub(in crate::volume) fn keep_bytes(
         &self,
-        question: Question,
+        fill: CacheFill,
         FileRange { ino, offset, .. }: FileRange,
         head: Head,
         bytes: &Bytes,
@@ -368,7 +365,7 @@ impl Cache {
             // A slice would keep the whole response in memory after the other pieces are evicted.
             let piece = Bytes::copy_from_slice(&bytes[(from - offset) as usize..(to - offset) as usize]);
             let value = Value::Piece(head, piece);
-            let copy = Cached { asked: question.asked, dependencies: dependencies.clone(), value };
+            let copy = Cached { asked: fill.asked, dependencies: dependencies.clone(), value };
             self.kept.insert(Key::Piece(ino, number), Arc::new(copy));
         }
     }

@@ -69,7 +69,7 @@ pub struct NoAddress;
 
 /// Where a request goes.
 #[derive(Clone)]
-pub(super) enum Target {
+pub(super) enum Route {
     Here(Server),
     At(SocketAddr),
 }
@@ -88,7 +88,7 @@ pub(super) struct Answered<T> {
     pub(super) body: Bytes,
     /// An earlier try may have been executed too.
     uncertain: bool,
-    pub(super) from: Target,
+    pub(super) from: Route,
 }
 
 impl Client {
@@ -172,8 +172,8 @@ impl Client {
         deadline: Instant,
     ) -> Option<C::Response> {
         let target = match &self.inner.here {
-            Some(server) if self.node() == Some(node) => Target::Here(server.clone()),
-            _ => Target::At(address),
+            Some(server) if self.node() == Some(node) => Route::Here(server.clone()),
+            _ => Route::At(address),
         };
         Some(self.try_at(&target, request, &Bytes::new(), deadline).boxed().await.ok()?.0)
     }
@@ -191,8 +191,8 @@ impl Client {
 
     /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too many are
     /// waiting.
-    pub async fn scrub(&self, mend: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
-        self.ask(|_| StartScrub { mend }, deadline).await
+    pub async fn scrub(&self, repair: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
+        self.ask(|_| StartScrub { repair }, deadline).await
     }
 
     /// The addresses of the members, as the first node that answers knows them. Names are resolved here: a node may have another
@@ -212,15 +212,15 @@ impl Client {
         Ok(*self.ask(|_| GetRoster {}, deadline).await?)
     }
 
-    /// Whether the node in use reaches a program at this address that answers with `word`. `None`: the node does not answer, or
+    /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not answer, or
     /// runs an earlier release, which does not know this request.
     pub async fn reaches(
         &self,
         address: &NodeAddress,
-        word: uuid::Uuid,
+        token: uuid::Uuid,
         deadline: Instant,
     ) -> Option<Result<(), String>> {
-        let request = TestAddress { place: address.clone(), word };
+        let request = TestAddress { node_address: address.clone(), token };
         self.try_at(&self.target()?, request, &Bytes::new(), deadline).await.ok().map(|(reached, _)| reached)
     }
 
@@ -305,7 +305,7 @@ impl Client {
         deadline: Instant,
     ) -> Option<(C::Response, Bytes)> {
         let deadline = deadline.min(Instant::now() + RENEWAL_TIME);
-        self.try_at(&Target::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).boxed().await.ok()
+        self.try_at(&Route::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).boxed().await.ok()
     }
 
     /// Ask something that changes nothing.
@@ -320,7 +320,7 @@ impl Client {
     /// The same. `only`: no other node can answer.
     pub(super) async fn ask_of<C: Call>(
         &self,
-        only: Option<&Target>,
+        only: Option<&Route>,
         request: impl Fn(u32) -> C,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
@@ -330,7 +330,7 @@ impl Client {
     /// Send a request until a node answers it, or the time is up. `request` gets the milliseconds that the node may take.
     async fn call<C: Call>(
         &self,
-        only: Option<&Target>,
+        only: Option<&Route>,
         repeat: Repeat,
         request: impl Fn(u32) -> C,
         body: &Bytes,
@@ -341,7 +341,7 @@ impl Client {
             let target = only.cloned().or_else(|| leader.take()).or_else(|| self.target());
             let target = target.ok_or(Failure::NoMajority)?;
             let until = match (&target, repeat) {
-                (Target::At(_), Repeat::Yes) => deadline.min(Instant::now() + TRY_TIME),
+                (Route::At(_), Repeat::Yes) => deadline.min(Instant::now() + TRY_TIME),
                 _ => deadline,
             };
             // Boxed: this future is large, and each front end would contain it.
@@ -352,10 +352,10 @@ impl Client {
                 Err(TryError::Unsupported) if !uncertain => return Err(Refusal::Unsupported.into()),
                 Err(TryError::Denied) => return Err(Refusal::NotPermitted.into()),
                 // This process is ending, so there is no other try.
-                Err(TryError::Stopped { why }) if matches!(target, Target::Here(_)) => {
+                Err(TryError::Stopped { why }) if matches!(target, Route::Here(_)) => {
                     return Err(if uncertain { Failure::Unknown } else { Failure::Stopped(why) });
                 }
-                Err(TryError::NotLeader { leader: Some((_, address)) }) => leader = Some(Target::At(address)),
+                Err(TryError::NotLeader { leader: Some((_, address)) }) => leader = Some(Route::At(address)),
                 Err(TryError::NotLeader { leader: None }) => {}
                 Err(TryError::NoMajority | TryError::Stopped { .. }) => self.leave(&target),
                 Err(TryError::Unknown | TryError::Unsupported) => uncertain = true,
@@ -376,32 +376,32 @@ impl Client {
     /// Send a request to one node, once.
     async fn try_at<C: Call>(
         &self,
-        target: &Target,
+        target: &Route,
         request: C,
         body: &Bytes,
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
         match target {
-            Target::Here(server) => {
+            Route::Here(server) => {
                 let (response, body) = server.answer(None, request.into(), body.clone()).await;
                 Ok((C::from_response(response)?, body))
             }
-            Target::At(address) => {
+            Route::At(address) => {
                 let to = To { address: *address, node: None, lane: Lane::of(body) };
                 self.inner.links.ask(to, request, body.clone(), deadline).await
             }
         }
     }
 
-    fn target(&self) -> Option<Target> {
+    fn target(&self) -> Option<Route> {
         match &self.inner.here {
-            Some(server) => Some(Target::Here(server.clone())),
-            None => self.inner.nodes.lock().current().map(Target::At),
+            Some(server) => Some(Route::Here(server.clone())),
+            None => self.inner.nodes.lock().current().map(Route::At),
         }
     }
 
-    fn leave(&self, target: &Target) {
-        if let Target::At(address) = target {
+    fn leave(&self, target: &Route) {
+        if let Route::At(address) = target {
             self.inner.nodes.lock().leave(*address);
         }
     }
@@ -411,7 +411,7 @@ impl Client {
         let Some(node) = self.inner.nodes.lock().to_test() else { return };
         let until = Instant::now() + TEST_TIME;
         let query = RunQuery { query: Query::Usage, freshness: Freshness::Linearizable, wait_ms: wait_ms(until) };
-        let answer = self.try_at(&Target::At(node), query, &Bytes::new(), until).await;
+        let answer = self.try_at(&Route::At(node), query, &Bytes::new(), until).await;
         self.inner.nodes.lock().tested(node, matches!(answer, Ok((Ok(_), _))));
     }
 }

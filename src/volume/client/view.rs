@@ -3,7 +3,7 @@
 //! One node keeps that state for the client ([`crate::volume::protocol::KeepView`]), so only this node can answer. It ends the view when it
 //! restarts, when the client is silent for too long, or when a full disk needs the space.
 
-use super::{Answered, Client, Target};
+use super::{Answered, Client, Route};
 use crate::fs::{Answer, Ino, LogIndex, Query, Refusal};
 use crate::volume::protocol::{EndView, FileRange, QueryView, ReadView};
 use crate::volume::results::Failure;
@@ -16,7 +16,7 @@ const END_TIME: Duration = Duration::from_secs(1);
 /// A state that a node keeps. All calls are refused as `SessionEnded` once it no longer does.
 pub struct View {
     pub(in crate::volume) client: Client,
-    pub(in crate::volume) node: Target,
+    pub(in crate::volume) node: Route,
     pub(in crate::volume) at: LogIndex,
 }
 

@@ -24,7 +24,7 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-/// The lowest message kind of this room.
+/// The lowest message kind of this module.
 pub const KIND_FIRST: u8 = 64;
 const KIND_REQUEST: u8 = KIND_FIRST;
 const KIND_RESPONSE: u8 = KIND_FIRST + 1;
@@ -167,7 +167,7 @@ requests! {
     /// From node to node: a part of an entry's body that the sender's disk has lost. The bytes are the body of the response.
     FetchBody { part: BodyPart } -> Body(());
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
-    /// From a node to the leader: the bytes that a majority's disks have room for.
+    /// From a node to the leader: the bytes that a majority's disks have space for.
     GetWritable {} -> Writable(u64);
     /// Orphans above `after` about which the cluster asks this session, the first of them.
     GetOrphans { session: SessionId, after: Ino } -> Orphans(Vec<Ino>);
@@ -184,9 +184,9 @@ requests! {
     CheckState {} -> Checked(Option<String>);
     /// Read and verify all that the node stores. Returns the number of the pass; `None`: too many are waiting. The node's
     /// status shows the progress and the result.
-    StartScrub { mend: bool } -> Scrubbing(Option<u64>);
+    StartScrub { repair: bool } -> Scrubbing(Option<u64>);
     /// Whether a program at this address answers with this word. `Err`: it does not, and why.
-    TestAddress { place: NodeAddress, word: Uuid } -> Reached(Result<(), String>);
+    TestAddress { node_address: NodeAddress, token: Uuid } -> Reached(Result<(), String>);
     /// As `ReadIndex`, after a majority has confirmed that the node leads.
     ConfirmIndex { wait_ms: u32 } -> Index(LogIndex);
     /// From a client that keeps answers: it has dropped what entries up to `dropped` touch; `None`: it keeps nothing.

@@ -1,8 +1,8 @@
 //! The wire format. Nodes and clients of all releases use it: these bytes may never change their meaning.
 
 use super::*;
-use crate::fs::{Quota, QuotaUse, Room, Space, Usage};
-use crate::raft::{Becomes, Comparison, Finding, Member, ReplicaStatus, RosterEntry, ScrubStatus};
+use crate::fs::{Allowance, Quota, QuotaUse, Space, Usage};
+use crate::raft::{Comparison, Finding, Member, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
 
 /// One message in a line, in hexadecimal: first the requests, then the responses.
 const WIRE: &str = include_str!("../../../tests/fixtures/client-messages.txt");
@@ -41,7 +41,7 @@ fn status() -> NodeStatus {
 }
 
 fn roster() -> Roster {
-    let member = Member { becomes: Becomes::Instead(3), ..Member::at("h:1") };
+    let member = Member { becomes: TargetRole::Instead(3), ..Member::at("h:1") };
     let (incarnation, lag, answers) = (Some(2), Some(3), Some(true));
     let entry = RosterEntry { member, voter: true, incarnation, holds: 9, lag, answers };
     Roster { leader: Some(1), changing: false, nodes: BTreeMap::from([(1, entry)]) }
@@ -61,8 +61,8 @@ fn session() -> fs::SessionEntry {
 fn locked_file() -> fs::LockedFile {
     let (owner, range) = (fs::LockOwner::Posix(9), fs::LockRange { start: 0, end: 4 });
     let lock = fs::LockHolder { session: SessionId(7), owner, range, mode: fs::LockMode::Exclusive, pid: 300 };
-    let held = fs::LockEntry { lock, standing: fs::LockStanding::Held { generation: 2 } };
-    let waiting = fs::LockEntry { lock, standing: fs::LockStanding::Waiting };
+    let held = fs::LockEntry { lock, standing: fs::LockStatus::Held { generation: 2 } };
+    let waiting = fs::LockEntry { lock, standing: fs::LockStatus::Waiting };
     fs::LockedFile { ino: Ino(5), paths: vec![Bytes::from_static(b"/a")], names: 1, locks: vec![held, waiting] }
 }
 
@@ -71,7 +71,7 @@ fn objects() -> Vec<Object> {
 }
 
 fn space() -> Space {
-    Space { usage: Usage { inodes: 1, bytes: 2 }, bytes: Some(Room { limit: 4, available: 3 }), files: None }
+    Space { usage: Usage { inodes: 1, bytes: 2 }, bytes: Some(Allowance { limit: 4, available: 3 }), files: None }
 }
 
 fn quota() -> QuotaUse {
@@ -80,7 +80,7 @@ fn quota() -> QuotaUse {
 }
 
 fn requests() -> Vec<Request> {
-    let (wait_ms, place) = (1000, "keel1:7700".parse().unwrap());
+    let (wait_ms, node_address) = (1000, "keel1:7700".parse().unwrap());
     vec![
         Propose { request: command(), wait_ms }.into(),
         Submit { request: command(), wait_ms }.into(),
@@ -98,8 +98,8 @@ fn requests() -> Vec<Request> {
         GetRoster {}.into(),
         ChangeMembers { change: MemberChange::Remove { node: 3 }, wait_ms }.into(),
         CheckState {}.into(),
-        StartScrub { mend: true }.into(),
-        TestAddress { place, word: Uuid::from_u128(5) }.into(),
+        StartScrub { repair: true }.into(),
+        TestAddress { node_address, token: Uuid::from_u128(5) }.into(),
         ConfirmIndex { wait_ms }.into(),
         RenewLease { client: 7, dropped: Some(300) }.into(),
         LeasedQuery { query: Query::Usage, wait_ms }.into(),
@@ -108,7 +108,7 @@ fn requests() -> Vec<Request> {
         query(Query::Sessions { after: SessionId(7), limit: 8 }),
         query(Query::Locks { under: Ino(1), after: Ino(5), limit: 8 }),
         GetClock {}.into(),
-        ChangeMembers { change: MemberChange::Move { node: 3, place: "h:1".parse().unwrap() }, wait_ms }.into(),
+        ChangeMembers { change: MemberChange::Move { node: 3, node_address: "h:1".parse().unwrap() }, wait_ms }.into(),
         GetMetrics {}.into(),
         LeasedQuery { query: Query::Space { ino: Ino(2) }, wait_ms }.into(),
         LeasedQuery { query: Query::Quotas { below: Ino(1), after: Ino(2), limit: 3 }, wait_ms }.into(),

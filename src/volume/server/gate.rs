@@ -30,7 +30,7 @@ struct Inner {
     next: Mutex<Option<Shared<BoxFuture<'static, Round>>>>,
     /// Locked during a round.
     running: tokio::sync::Mutex<()>,
-    room: Semaphore,
+    permits: Semaphore,
 }
 
 impl ReadGate {
@@ -38,13 +38,13 @@ impl ReadGate {
     pub(in crate::volume) fn new(
         start_round: impl Fn() -> BoxFuture<'static, Round> + Send + Sync + 'static,
     ) -> ReadGate {
-        let (start_round, room) = (Box::new(start_round), Semaphore::new(WAITING_MAX));
-        ReadGate(Arc::new(Inner { start_round, next: Mutex::default(), running: Default::default(), room }))
+        let (start_round, permits) = (Box::new(start_round), Semaphore::new(WAITING_MAX));
+        ReadGate(Arc::new(Inner { start_round, next: Mutex::default(), running: Default::default(), permits }))
     }
 
     /// Wait for the next round, and return its result.
     pub(super) async fn pass(&self, deadline: Instant) -> Round {
-        let _waiting = self.0.room.try_acquire().map_err(|_| TryError::NoMajority)?;
+        let _waiting = self.0.permits.try_acquire().map_err(|_| TryError::NoMajority)?;
         let round = self.0.next.lock().get_or_insert_with(|| self.clone().round()).clone();
         timeout_at(deadline.into(), round).await.unwrap_or(Err(TryError::NoMajority))
     }
@@ -93,7 +93,7 @@ mod tests {
 
     /// Wait until so many reads wait, beside the one whose round runs.
     async fn waiting(gate: &ReadGate, count: usize) {
-        while WAITING_MAX - gate.0.room.available_permits() != count + 1 {
+        while WAITING_MAX - gate.0.permits.available_permits() != count + 1 {
             tokio::task::yield_now().await;
         }
     }

@@ -191,15 +191,16 @@ impl Server {
             Request::ChangeMembers(ChangeMembers { change, wait_ms }) => {
                 let changed = replica.change_members(change).map(|changed| match changed {
                     Err(MemberError::Refused(why)) => Ok(Err(why)),
+                    Err(MemberError::InProgress) => Ok(Err(crate::raft::CHANGE_IN_PROGRESS.into())),
                     Err(MemberError::Failed(error)) => Err(error),
                     Ok(changed) => Ok(Ok(changed)),
                 });
                 respond::<ChangeMembers>(within(deadline(wait_ms), changed).await)
             }
             Request::CheckState(_) => respond::<CheckState>(self.check_state().await),
-            Request::StartScrub(StartScrub { mend }) => respond::<StartScrub>(Ok(replica.scrub(mend))),
-            Request::TestAddress(TestAddress { place, word }) => {
-                respond::<TestAddress>(Ok(reaches(&place, word).await))
+            Request::StartScrub(StartScrub { repair }) => respond::<StartScrub>(Ok(replica.scrub(repair))),
+            Request::TestAddress(TestAddress { node_address, token }) => {
+                respond::<TestAddress>(Ok(reaches(&node_address, token).await))
             }
             Request::ConfirmIndex(ConfirmIndex { wait_ms }) => {
                 respond::<ConfirmIndex>(within(deadline(wait_ms), replica.confirmed_index()).await)

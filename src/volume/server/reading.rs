@@ -6,7 +6,7 @@
 
 use super::gate::ReadGate;
 use super::leader::LeaderPath;
-use crate::bugs::{Bug, planted};
+use crate::bugs::{self, Bug};
 use crate::fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
 use crate::raft::{Local, Replica, StorageError, TryError, compute};
 use crate::volume::ask::Within;
@@ -60,7 +60,7 @@ impl Reader {
     /// The published state, as fresh as requested.
     async fn state(&self, freshness: Freshness, deadline: Instant) -> Result<Arc<State>, TryError> {
         self.replica.going_on()?;
-        if freshness != Freshness::Nearest && !planted(Bug::LocalRead) {
+        if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
             let index = self.read_index(freshness, deadline).await?;
             if !self.replica.wait_applied(index, deadline).await {
                 return Err(TryError::NoMajority);
@@ -255,7 +255,7 @@ impl Reader {
         Err(TryError::Unreadable { why: damage.to_string() })
     }
 
-    /// The free bytes are those that can be written before the cluster is full: a majority's disks have room for them, beside
+    /// The free bytes are those that can be written before the cluster is full: a majority's disks have space for them, beside
     /// their reserves. The leader knows them. If it does not answer, this node's own disk counts.
     pub(in crate::volume) async fn capacity(&self, deadline: Instant) -> Capacity {
         let free_bytes = match self.leader.writable_bytes(deadline).await {

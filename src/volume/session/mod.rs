@@ -75,7 +75,7 @@ impl Session {
         Arc::new(Session { id, window: Mutex::new(Window::new()), slid: Notify::new(), front: Default::default() })
     }
 
-    /// Take a sequence number, waiting until the window has room. `None`: not in time.
+    /// Take a sequence number, waiting until the window has space. `None`: not in time.
     pub(super) async fn begin(self: &Arc<Session>, deadline: Instant) -> Option<Ticket> {
         let _front = timeout_at(deadline.into(), self.front.lock()).await.ok()?;
         loop {

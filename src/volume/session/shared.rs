@@ -2,7 +2,6 @@
 
 use super::current::CurrentSession;
 use super::opens::Opens;
-use crate::bugs::{Bug, planted};
 use crate::fs::{Command, Credentials, Refusal, Reply, SessionId};
 use crate::limits::BODY_BYTES_MAX;
 use crate::volume::client::Client;
@@ -50,12 +49,15 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Reply, Failure> {
         check_body(&command, &body)?;
-        if let Some(cache) = self.cache.get().filter(|_| planted(Bug::WriterNotInvalidated)) {
+        #[cfg(feature = "bugs")]
+        if let Some(cache) =
+            self.cache.get().filter(|_| crate::bugs::is_enabled(crate::bugs::Bug::WriterNotInvalidated))
+        {
             cache.drop_early(command.touched());
         }
-        // Wait for room among the commands in flight.
-        let room = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
-        let Ok(Ok(_room)) = timeout_at(deadline.into(), room).await else { return Err(Failure::NoMajority) };
+        // Wait for space among the commands in flight.
+        let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
+        let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::NoMajority) };
         let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
         match in_session().await? {
             Some(reply) => Ok(reply),

@@ -274,7 +274,7 @@ async fn a_given_up_unlock_never_releases_a_lock_that_was_acquired_since() {
     let (request, body) = cluster.inner.lock().held.pop().unwrap();
     assert_eq!(cluster.apply(&request, &body), Err(Refusal::GivenUp));
     let standing = volume.query(Query::LockStanding { ino, session, owner, range }, later()).await;
-    assert!(matches!(standing, Ok(Answer::LockStanding(crate::fs::LockStanding::Held { .. }))), "{standing:?}");
+    assert!(matches!(standing, Ok(Answer::LockStanding(crate::fs::LockStatus::Held { .. }))), "{standing:?}");
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use std::io::Write;
 #[test]
 fn the_text_protocol_on_any_node() {
     let cluster = Cluster::start(3, 1..=3);
-    every_verb(&cluster);
+    every_subcommand(&cluster);
     same_files_as_on_the_mounts(&cluster);
     pieces_and_pipelines(&cluster);
     malformed(&cluster);
@@ -22,7 +22,7 @@ fn connect(cluster: &Cluster, node: u64) -> Client {
     Client::connect(cluster.cs733(node))
 }
 
-fn every_verb(cluster: &Cluster) {
+fn every_subcommand(cluster: &Cluster) {
     let [mut one, mut two, mut three] = [1, 2, 3].map(|node| connect(cluster, node));
     assert_eq!(one.ask("read f\r\n"), "ERR_FILE_NOT_FOUND\r\n");
     let first = one.write("write f 3\r\nabc\r\n");

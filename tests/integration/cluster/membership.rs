@@ -263,7 +263,7 @@ fn a_wiped_node_and_old_copies_never_take_part_again() {
 }
 
 /// FAULTS 21 and 22 for a node that founded the cluster alone. With an old or empty disk it believes to be the only member, so
-/// there is no member that it could ask.
+/// there is not a member that it could ask.
 #[test]
 fn a_lone_founder_is_told_by_those_that_came_later_that_it_has_forgotten_them() {
     let cluster = Cluster::start(1, []);

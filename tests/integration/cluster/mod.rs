@@ -10,6 +10,7 @@ mod archives;
 mod attributes;
 mod backup;
 mod churn;
+mod client;
 mod coherence;
 mod contention;
 mod crowd;

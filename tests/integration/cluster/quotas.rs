@@ -36,7 +36,7 @@ fn a_quota_holds_on_all_mounts() {
     assert_eq!(xattr::get(&there, "quota"), Ok("4194304 files=5".into()));
 
     // Full through one mount, and so through the other.
-    fs::write(here.join("a"), vec![1; 3 << 20]).expect("room for 3 MiB");
+    fs::write(here.join("a"), vec![1; 3 << 20]).expect("space for 3 MiB");
     let refused = fs::write(there.join("b"), vec![1; 2 << 20]).map_err(errno);
     assert_eq!(refused, Err(Errno::DQUOT));
     fs::write(there.join("b"), vec![2; 1 << 20]).expect("the last MiB");
@@ -51,7 +51,7 @@ fn a_quota_holds_on_all_mounts() {
     assert!(!moved.succeeded() && moved.stderr.contains("quota exceeded"), "{}", moved.stderr);
     assert_eq!(fs::read_to_string(cluster.at(1).join("c")).expect("the file"), "x");
 
-    // In a full directory, overwriting and deleting work, and make room.
+    // In a full directory, overwriting and deleting work, and free space.
     fs::OpenOptions::new()
         .write(true)
         .open(there.join("b"))
@@ -92,7 +92,7 @@ fn a_quota_holds_on_all_mounts() {
     cluster.expect_agreement();
 }
 
-/// A hole needs no room, but a store in it does. Holds [D5].
+/// A hole needs no space, but a store in it does. Holds [D5].
 fn lost_stores_are_logged(cluster: &Cluster, path: &std::path::Path) {
     let (file, length) = (fs::File::create_new(path).expect("a file"), 8 * MIB as usize);
     file.set_len(length as u64).expect("a hole");

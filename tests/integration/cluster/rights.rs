@@ -160,23 +160,23 @@ fn attributes_of_other_programs_are_kept(cluster: &Cluster) {
 fn commands_accept_any_file_name(cluster: &Cluster) {
     let name = OsStr::from_bytes(b"not UTF-8 \xff\n");
     fs::write(cluster.at(1).join(name), "content").expect("a write");
-    let verb = |verb: &str, more: &[&str], path: &OsStr| {
+    let subcommand = |subcommand: &str, more: &[&str], path: &OsStr| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_keelfs"));
-        run(command.arg(verb).args(more).args(["--node", &cluster.address(1)]).arg(path), None, SHORT)
+        run(command.arg(subcommand).args(more).args(["--node", &cluster.address(1)]).arg(path), None, SHORT)
     };
     let path = Path::new("/").join(name);
-    assert_eq!(verb("read", &[], path.as_os_str()).expect_success().stdout, "content");
-    let printed = verb("stat", &["--json"], path.as_os_str()).expect_success().stdout;
+    assert_eq!(subcommand("read", &[], path.as_os_str()).expect_success().stdout, "content");
+    let printed = subcommand("stat", &["--json"], path.as_os_str()).expect_success().stdout;
     let printed: serde_json::Value = serde_json::from_str(&printed).expect("JSON");
     assert_eq!(
         (&printed["path_hex"], &printed["size"]),
         (&"2f6e6f74205554462d3820ff0a".into(), &7.into()),
         "{printed}"
     );
-    assert!(verb("stat", &[], path.as_os_str()).expect_success().stdout.contains("/not UTF-8 \\xff\n"));
-    verb("rm", &[], path.as_os_str()).expect_success();
+    assert!(subcommand("stat", &[], path.as_os_str()).expect_success().stdout.contains("/not UTF-8 \\xff\n"));
+    subcommand("rm", &[], path.as_os_str()).expect_success();
     assert!(!cluster.at(2).join(name).exists());
-    let advice = verb("read", &[], OsStr::new("./a")).stderr;
+    let advice = subcommand("read", &[], OsStr::new("./a")).stderr;
     assert!(advice.contains("use /a\n"), "{advice}");
     println!("commands accept names that are not UTF-8");
 }

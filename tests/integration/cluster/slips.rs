@@ -79,7 +79,7 @@ fn the_log_of_a_mount_says_why_a_value_was_refused() {
 }
 
 #[test]
-fn the_verbs_of_a_node_read_its_settings() {
+fn the_subcommands_of_a_node_read_its_settings() {
     script(
         &Cluster::start(1, []),
         r#"

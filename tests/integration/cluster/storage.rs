@@ -112,8 +112,8 @@ impl SmallDisks {
         std::os::unix::fs::symlink(&there, &data).expect("a link to the new place");
     }
 
-    fn command(&self, verb: &str) {
-        self.cluster.command([verb.into()]).expect_success();
+    fn command(&self, subcommand: &str) {
+        self.cluster.command([subcommand.into()]).expect_success();
     }
 
     fn disk(&self, node: u64) -> &Disk {
@@ -200,7 +200,7 @@ fn full_disks_of_a_minority_cost_nothing_but_those_nodes() {
     assert!(setup.log_of(first).contains("storage full"));
 
     let second = (1..=5).find(|id| ![first, leader].contains(id)).expect("a follower");
-    let third = (1..=5).find(|id| ![first, second].contains(id)).expect("a node with room");
+    let third = (1..=5).find(|id| ![first, second].contains(id)).expect("a node with space");
     let full = [first, second];
     let pids = full.map(|id| setup.node(id).pid);
     setup.fill(second, cluster.at(third));

@@ -1,4 +1,4 @@
-//! A model of the kernel's copy of one inode (docs/kernel.md) and of the mount's rules for it (`src/fuse/coherence.rs` and
+//! A model of the kernel's copy of one inode (docs/kernel.md) and of the mount's rules for it (`src/fuse/operations/coherence.rs` and
 //! `cached_attributes.rs`), searched for a call that uses an old value.
 //!
 //! The inode has one value that only grows: its size, or the number of changes of its mode. Two threads use it. With all rules, the

@@ -1,7 +1,7 @@
-//! Imports go one way: between the rooms as the table of `src/lib.rs` says, inside a room without circles, and inside
-//! `src/raft` from higher layers to lower ones. Some foreign crates live in one room only.
+//! Imports go one way: between the top-level modules as the table of `docs/architecture.md` says, inside a module without circles, and
+//! from its later layers to earlier ones. Some foreign crates live in one module only.
 //!
-//! Both tables are read from the sources, so they cannot drift from what is tested. Tests may use any room.
+//! The tables are read from the documentation, so they cannot drift from what is tested. Tests may use any module.
 
 mod modules;
 mod source;
@@ -10,7 +10,7 @@ use modules::{Import, Module, Modules, absolute, circles};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Crates that only one room may name.
+/// Crates that only one module may name.
 const FOREIGN_CRATES: &[(&str, &str)] = &[
     ("bincode", "codec"),
     ("openraft", "raft"),
@@ -19,21 +19,23 @@ const FOREIGN_CRATES: &[(&str, &str)] = &[
     ("rcgen", "net"),
     ("webpki", "net"),
 ];
-/// Open to all rooms.
-const COMMON: [&str; 5] = ["limits", "seeded", "repeated", "pauses", "timings"];
+/// Open to all modules.
+const COMMON: [&str; 4] = ["limits", "bugs", "telemetry", "text"];
+/// The modules that list their layers.
+const LAYERED: [&str; 7] = ["cli", "client", "fs", "fuse", "log", "raft", "volume"];
 /// Circles that are allowed, each with its reason.
 const ALLOWED_CIRCLES: &[(&str, &str)] = &[];
 
 type Table = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
-fn every_room_imports_only_what_the_table_allows() {
-    let broken = forbidden_imports(&Modules::read(&source()), &table(&read("lib.rs")));
+fn every_module_imports_only_what_the_table_allows() {
+    let broken = forbidden_imports(&Modules::read(&source()), &table(&read("../docs/architecture.md")));
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
 #[test]
-fn foreign_crates_stay_in_their_room() {
+fn foreign_crates_stay_in_their_module() {
     let broken = misplaced_crates(&Modules::read(&source()));
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
@@ -41,9 +43,8 @@ fn foreign_crates_stay_in_their_room() {
 #[test]
 fn the_table_names_the_modules_that_exist() {
     let modules = Modules::read(&source());
-    let declared: BTreeSet<&str> =
-        modules.iter().map(|(path, _)| room(path)).filter(|room| is_in_table(room)).collect();
-    let table = table(&read("lib.rs"));
+    let declared: BTreeSet<&str> = modules.iter().map(|(path, _)| top(path)).filter(|name| is_in_table(name)).collect();
+    let table = table(&read("../docs/architecture.md"));
     assert_eq!(declared, table.keys().map(String::as_str).collect());
 }
 
@@ -62,16 +63,34 @@ fn modules_do_not_import_each_other_in_circles() {
 }
 
 #[test]
-fn modules_of_raft_import_only_their_layer_and_lower_ones() {
-    let layers = layers(&read("raft/mod.rs"));
-    if layers.is_empty() {
-        return;
-    }
+fn layers_import_only_themselves_and_earlier_ones() {
     let modules = Modules::read(&source());
-    let declared = modules.iter().filter(|(_, module)| !module.is_test).filter_map(|(path, _)| part_of_raft(path));
-    assert_eq!(declared.collect::<BTreeSet<_>>(), layers.keys().map(String::as_str).collect(), "modules, and rows");
-    let broken = upward_imports(&modules.imports(), &layers);
-    assert!(broken.is_empty(), "{}", broken.join("\n"));
+    for name in LAYERED {
+        let layers = layers(&read(&format!("{name}/mod.rs")));
+        let declared = modules.iter().filter(|(_, module)| !module.is_test).filter_map(|(path, _)| part_of(name, path));
+        assert_eq!(
+            declared.collect::<BTreeSet<_>>(),
+            layers.keys().map(String::as_str).collect(),
+            "{name}: modules, rows"
+        );
+        let broken = upward_imports(name, &modules.imports(), &layers);
+        assert!(broken.is_empty(), "{}", broken.join("\n"));
+    }
+}
+
+#[test]
+fn every_folder_has_its_module_in_mod_rs() {
+    let modules = Modules::read(&source());
+    let files = modules.iter().map(|(_, module)| &module.file);
+    let beside: Vec<_> = files.filter(|file| file.with_extension("").is_dir()).collect();
+    assert!(beside.is_empty(), "{beside:?}");
+}
+
+/// Only the tests of this package may enable the deliberate bugs.
+#[test]
+fn no_feature_is_a_default() {
+    let manifest: toml::Table = read("../Cargo.toml").parse().expect("Cargo.toml");
+    assert!(manifest["features"].as_table().expect("features").keys().eq(["bugs"]));
 }
 
 /// The checks above find what they look for.
@@ -80,7 +99,7 @@ fn violations_are_found() {
     let a = "use crate::{a::x, b::{Y, Z},\nc};\nfn f() { crate::limits::L; super::d::e(); openraft::g() }\n\
         #[cfg(test)]\nmod tests { crate::e::h(); ::fuser::Session }\n// crate::e::f";
     let modules = modules::modules(&[("a", a), ("b", "use bincode::x;"), ("codec", "use bincode::x;")]);
-    let table = table("//! | [`a`] | x | `b` |\n//! | [`b`] | x | nothing of ours |\n//! | [`codec`] | x | all |");
+    let table = table("| `a` | x | `b` |\n| `b` | x | nothing of ours |\n| `codec` | x | all |");
     let expected = ["x.rs:2: `a` may not import `c`", "x.rs:3: `a` may not import `d`"];
     assert_eq!(forbidden_imports(&modules, &table), expected);
     let expected = ["x.rs:3: openraft belongs in `raft` only", "x.rs:5: fuser belongs in `fuse` only"];
@@ -91,7 +110,7 @@ fn violations_are_found() {
 #[test]
 fn tables_are_read() {
     let table = table(
-        "//! | [`fs`] | a | nothing of ours |\n//! | [`node`] | a | all but `cli` |\n//! | [`cli`] | b | all |\n//! | [`net`] | c | `fs` |",
+        "| `fs` | a | nothing of ours |\n| `node` | a | all but `cli` |\n| `cli` | b | all |\n| `net` | c | `fs` |",
     );
     assert!(table["fs"].is_empty());
     assert_eq!(table["net"], BTreeSet::from(["fs".to_owned()]));
@@ -107,21 +126,21 @@ fn tables_are_read() {
         import("raft::types", "raft::log"),
         import("raft::log", "raft::peers"),
     ];
-    assert_eq!(upward_imports(&imports, &layers), ["x.rs:1: y: `log` is in layer 1, `peers` in layer 2"]);
+    assert_eq!(upward_imports("raft", &imports, &layers), ["x.rs:1: y: `log` is in layer 1, `peers` in layer 2"]);
 }
 
 fn forbidden_imports(modules: &Modules, table: &Table) -> Vec<String> {
     let mut broken = Vec::new();
-    for (path, module) in modules.iter().filter(|(path, module)| is_in_table(room(path)) && !module.is_test) {
-        let room = room(path);
-        let allowed = table.get(room).unwrap_or_else(|| panic!("src/lib.rs has no row for the room {room:?}"));
+    for (path, module) in modules.iter().filter(|(path, module)| is_in_table(top(path)) && !module.is_test) {
+        let name = top(path);
+        let allowed = table.get(name).unwrap_or_else(|| panic!("the architecture has no row for the module {name:?}"));
         for named in paths(module).filter(|named| !named.is_test) {
             let Some(imported) = absolute(path, &named.names).and_then(|names| names.first().cloned()) else {
                 continue;
             };
-            if imported != room && !COMMON.contains(&imported.as_str()) && !allowed.contains(&imported) {
+            if imported != name && !COMMON.contains(&imported.as_str()) && !allowed.contains(&imported) {
                 let place = format!("{}:{}", module.file.display(), named.line);
-                broken.push(format!("{place}: `{room}` may not import `{imported}`"));
+                broken.push(format!("{place}: `{name}` may not import `{imported}`"));
             }
         }
     }
@@ -133,7 +152,7 @@ fn misplaced_crates(modules: &Modules) -> Vec<String> {
     for (path, module) in modules.iter() {
         for named in paths(module) {
             for (foreign, home) in FOREIGN_CRATES {
-                if room(path) != *home && named.names.iter().any(|name| name == foreign) {
+                if top(path) != *home && named.names.iter().any(|name| name == foreign) {
                     let place = format!("{}:{}", module.file.display(), named.line);
                     broken.push(format!("{place}: {foreign} belongs in `{home}` only"));
                 }
@@ -153,10 +172,10 @@ fn places(circle: &[String], imports: &[Import]) -> Vec<String> {
     circle.windows(2).filter_map(step).map(|import| import.place.clone()).collect()
 }
 
-fn upward_imports(imports: &[Import], layers: &BTreeMap<String, u32>) -> Vec<String> {
+fn upward_imports(name: &str, imports: &[Import], layers: &BTreeMap<String, u32>) -> Vec<String> {
     let mut broken = Vec::new();
     for import in imports {
-        let (Some(from), Some(to)) = (part_of_raft(&import.from), part_of_raft(&import.to)) else { continue };
+        let (Some(from), Some(to)) = (part_of(name, &import.from), part_of(name, &import.to)) else { continue };
         if layers[from] < layers[to] {
             let place = &import.place;
             broken.push(format!("{place}: `{from}` is in layer {}, `{to}` in layer {}", layers[from], layers[to]));
@@ -166,35 +185,35 @@ fn upward_imports(imports: &[Import], layers: &BTreeMap<String, u32>) -> Vec<Str
 }
 
 /// `raft::members::roster` → `members`.
-fn part_of_raft(path: &str) -> Option<&str> {
-    path.strip_prefix("raft::")?.split("::").next()
+fn part_of<'p>(name: &str, path: &'p str) -> Option<&'p str> {
+    path.strip_prefix(name)?.strip_prefix("::")?.split("::").next()
 }
 
-fn room(path: &str) -> &str {
+fn top(path: &str) -> &str {
     path.split("::").next().unwrap_or_default()
 }
 
-fn is_in_table(room: &str) -> bool {
-    !room.is_empty() && !COMMON.contains(&room)
+fn is_in_table(name: &str) -> bool {
+    !name.is_empty() && !COMMON.contains(&name)
 }
 
-/// Rows `| [`room`] | … | may import |` of the crate's documentation.
+/// Rows `| `module` | … | may import |` of the architecture.
 fn table(text: &str) -> Table {
     let rows: Vec<(String, String)> = text.lines().filter_map(row).collect();
-    let all: BTreeSet<String> = rows.iter().map(|(room, _)| room.clone()).collect();
-    assert!(!all.is_empty(), "src/lib.rs holds no table of rooms");
-    rows.into_iter().map(|(room, rule)| (room, allowed(&rule, &all))).collect()
+    let all: BTreeSet<String> = rows.iter().map(|(name, _)| name.clone()).collect();
+    assert!(!all.is_empty(), "the architecture holds no table of modules");
+    rows.into_iter().map(|(name, rule)| (name, allowed(&rule, &all))).collect()
 }
 
 fn row(line: &str) -> Option<(String, String)> {
-    let cells: Vec<&str> = line.strip_prefix("//! | [`")?.trim_end().trim_end_matches('|').split(" | ").collect();
-    let room = cells.first()?.strip_suffix("`]")?;
-    Some((room.to_owned(), cells.last()?.trim().to_owned()))
+    let cells: Vec<&str> = line.strip_prefix("| `")?.trim_end().trim_end_matches('|').split(" | ").collect();
+    let name = cells.first()?.strip_suffix("`").filter(|_| cells.len() == 3)?;
+    Some((name.to_owned(), cells.last()?.trim().to_owned()))
 }
 
 fn allowed(rule: &str, all: &BTreeSet<String>) -> BTreeSet<String> {
     let named: BTreeSet<String> = quoted(rule).flat_map(|words| words.split(' ')).map(str::to_owned).collect();
-    assert!(named.is_subset(all), "the rule {rule:?} names a room that is not in the table");
+    assert!(named.is_subset(all), "the rule {rule:?} names a module that is not in the table");
     match rule {
         "nothing of ours" => BTreeSet::new(),
         "all" => all.clone(),
@@ -203,11 +222,16 @@ fn allowed(rule: &str, all: &BTreeSet<String>) -> BTreeSet<String> {
     }
 }
 
-/// Rows `| 3 | `module`, `module` | … |` of the documentation of `raft`: the layer of each module.
+/// Rows `| 3 | `module`, `module` | … |` of the first comment of a module: the layer of each module.
 fn layers(text: &str) -> BTreeMap<String, u32> {
     let mut layers = BTreeMap::new();
     for line in text.lines() {
-        let mut cells = line.strip_prefix("//! |").into_iter().flat_map(|row| row.split('|')).map(str::trim);
+        let mut cells = line
+            .trim_start_matches(['/', '!'])
+            .strip_prefix(" |")
+            .into_iter()
+            .flat_map(|row| row.split('|'))
+            .map(str::trim);
         let Some(layer) = cells.next().and_then(|cell| cell.parse().ok()) else { continue };
         for module in quoted(cells.next().unwrap_or_default()) {
             assert!(layers.insert(module.to_owned(), layer).is_none(), "`{module}` is in two layers");

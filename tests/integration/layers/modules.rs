@@ -4,7 +4,7 @@ use super::source::{Source, Use, parse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
-/// By path, such as `raft::store`; the crate itself has an empty one.
+/// By path, such as `raft::storage`; the crate itself has an empty one.
 pub struct Modules(BTreeMap<String, Module>);
 
 pub struct Module {
@@ -164,7 +164,7 @@ fn imports_of(texts: &[(&str, &str)]) -> Vec<String> {
 
 #[test]
 fn a_name_leads_to_the_module_that_defines_it() {
-    let room = ("", "mod r;");
+    let root = ("", "mod r;");
     let base = ("r", "mod a; mod b; pub use a::{A, f}; use b::B; pub struct Own; fn g() { b::h() }");
     let a = ("r::a", "pub struct A; pub fn f() {}");
     for (text, expected) in [
@@ -180,10 +180,10 @@ fn a_name_leads_to_the_module_that_defines_it() {
     ] {
         let b = format!("pub struct B; pub fn h() {{}} {text}");
         let expected = ["r -> r::b".to_owned(), format!("r::b -> {expected}")];
-        assert_eq!(imports_of(&[room, base, a, ("r::b", &b)]), expected, "{text}");
+        assert_eq!(imports_of(&[root, base, a, ("r::b", &b)]), expected, "{text}");
     }
     let b = "#[cfg(test)]\nmod tests { use super::super::A; }\nuse super::*; pub struct B; fn h(f: u8) { f; x.f(); }";
-    assert_eq!(imports_of(&[room, base, a, ("r::b", b)]), ["r -> r::b"]);
+    assert_eq!(imports_of(&[root, base, a, ("r::b", b)]), ["r -> r::b"]);
 }
 
 #[test]

@@ -63,9 +63,9 @@ fn any_acl() -> impl Strategy<Value = Bytes> {
     })
 }
 
-fn any_place() -> impl Strategy<Value = Place> {
+fn any_place() -> impl Strategy<Value = Location> {
     let parent = prop_oneof![Just(Ino::ROOT), any_ino()];
-    (parent, name()).prop_map(|(parent, name)| Place { parent, name })
+    (parent, name()).prop_map(|(parent, name)| Location { parent, name })
 }
 
 fn any_expiry() -> impl Strategy<Value = ExpiryChange> {

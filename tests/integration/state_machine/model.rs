@@ -21,8 +21,8 @@ enum Act {
     /// Replace one file by another on a condition (`replace-if`).
     Publish {
         client: usize,
-        from: Place,
-        to: Place,
+        from: Location,
+        to: Location,
         version: LogIndex,
     },
     /// Send an earlier request of this client again.
@@ -67,13 +67,13 @@ fn name() -> impl Strategy<Value = Name> {
     prop::sample::select(vec!["a", "b", "c", "d"]).prop_map(|text| Name::new(text.as_bytes()).unwrap())
 }
 
-fn place() -> impl Strategy<Value = Place> {
-    (parent(), name()).prop_map(|(parent, name)| Place { parent, name })
+fn place() -> impl Strategy<Value = Location> {
+    (parent(), name()).prop_map(|(parent, name)| Location { parent, name })
 }
 
 /// Usually a name that exists.
-fn taken_place() -> impl Strategy<Value = Place> {
-    let taken = (0..64u64, name()).prop_map(|(n, name)| Place { parent: Ino(pick::ENTRY + n), name });
+fn taken_place() -> impl Strategy<Value = Location> {
+    let taken = (0..64u64, name()).prop_map(|(n, name)| Location { parent: Ino(pick::ENTRY + n), name });
     prop_oneof![3 => taken, 1 => place()]
 }
 

@@ -4,7 +4,7 @@
 
 use super::copier::Copier;
 use super::item::{Item, hidden_beside, set_local};
-use crate::cli::args::copy_path::Place;
+use crate::cli::args::copy_path::Endpoint;
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::client::{self, ATTEMPTS, TreePath};
 use std::fs::{File, OpenOptions, Permissions};
@@ -15,7 +15,7 @@ use std::path::Path;
 impl Copier<'_> {
     /// Returns the size.
     pub async fn download(&self, from: &TreePath, to: &Path, item: &Item, is_named: bool) -> CliResult<u64> {
-        let failed = || format!("cannot write {}", Place::Local(to.into()));
+        let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let existing = if is_named { std::fs::metadata(to) } else { std::fs::symlink_metadata(to) };
         let existing = match existing {
             Ok(existing) => Some(existing),

@@ -1,7 +1,7 @@
 //! What there is at a place, on either side: its attributes, the entries of directories, and how to make the same elsewhere.
 
 use super::copier::Copier;
-use crate::cli::args::copy_path::Place;
+use crate::cli::args::copy_path::Endpoint;
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::client::{self, DirEntry};
 use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
@@ -81,24 +81,25 @@ fn metadata(path: &Path, links: Links) -> std::io::Result<Metadata> {
 
 impl Copier<'_> {
     /// `None`: there is nothing.
-    pub async fn look(&self, place: &Place, links: Links) -> CliResult<Option<Item>> {
-        match place {
-            Place::Local(path) => match metadata(path, links) {
+    pub async fn look(&self, endpoint: &Endpoint, links: Links) -> CliResult<Option<Item>> {
+        match endpoint {
+            Endpoint::Local(path) => match metadata(path, links) {
                 Ok(found) => Ok(Some(Item::from(&found))),
                 Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
-                Err(why) => Err(why).context(|| format!("cannot read {place}")),
+                Err(why) => Err(why).context(|| format!("cannot read {endpoint}")),
             },
-            Place::Tree(path) => {
-                let found = self.tree.find(path).await.map_err(|failure| ExitError::call("read", place, &failure))?;
+            Endpoint::Tree(path) => {
+                let found =
+                    self.tree.find(path).await.map_err(|failure| ExitError::call("read", endpoint, &failure))?;
                 Ok(found.as_ref().map(Item::from))
             }
         }
     }
 
-    pub async fn entries(&self, directory: &Place) -> CliResult<Vec<(Vec<u8>, Item)>> {
+    pub async fn entries(&self, directory: &Endpoint) -> CliResult<Vec<(Vec<u8>, Item)>> {
         match directory {
-            Place::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
-            Place::Tree(path) => {
+            Endpoint::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
+            Endpoint::Tree(path) => {
                 let item = |entry: &DirEntry| (entry.name().as_bytes().to_vec(), Item::from(&entry.metadata().0));
                 Ok(self.tree.read_dir(path).await?.iter().map(item).collect())
             }
@@ -106,49 +107,51 @@ impl Copier<'_> {
     }
 
     /// Make a directory, unless there is one. On this machine its owner may write to it, as the copy has to.
-    pub async fn make_directory(&self, place: &Place, like: &Item, links: Links) -> CliResult {
+    pub async fn make_directory(&self, endpoint: &Endpoint, like: &Item, links: Links) -> CliResult {
         let mode = self.new_mode(like.mode);
-        let is_taken = match place {
-            Place::Local(path) => match DirBuilder::new().mode(mode | 0o700).create(path) {
+        let is_taken = match endpoint {
+            Endpoint::Local(path) => match DirBuilder::new().mode(mode | 0o700).create(path) {
                 Err(why) if why.kind() == ErrorKind::AlreadyExists => true,
-                made => return made.context(|| format!("cannot create {place}")),
+                made => return made.context(|| format!("cannot create {endpoint}")),
             },
-            Place::Tree(path) if path.is_root() => false,
-            Place::Tree(path) => match self.tree.make_directory(path, mode).await {
+            Endpoint::Tree(path) if path.is_root() => false,
+            Endpoint::Tree(path) => match self.tree.make_directory(path, mode).await {
                 Err(error) if error.kind() == client::ErrorKind::AlreadyExists => true,
-                made => return Ok(made.map_err(|error| error.during("create", place))?),
+                made => return Ok(made.map_err(|error| error.during("create", endpoint))?),
             },
         };
-        match is_taken && self.look(place, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
-            true => Err(ExitError::failed(format!("cannot create the directory {place}: a file has this name"))),
+        match is_taken && self.look(endpoint, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
+            true => Err(ExitError::failed(format!("cannot create the directory {endpoint}: a file has this name"))),
             false => Ok(()),
         }
     }
 
-    pub async fn copy_link(&self, from: &Place, to: &Place) -> CliResult {
+    pub async fn copy_link(&self, from: &Endpoint, to: &Endpoint) -> CliResult {
         let target = match from {
-            Place::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
-            Place::Tree(path) => self.tree.read_link(path).await?,
+            Endpoint::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
+            Endpoint::Tree(path) => self.tree.read_link(path).await?,
         };
         match to {
-            Place::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),
-            Place::Tree(path) => Ok(self.tree.symlink(target, path).await?),
+            Endpoint::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),
+            Endpoint::Tree(path) => Ok(self.tree.symlink(target, path).await?),
         }
     }
 
     /// With `--preserve`: give a copy the attributes of its source.
-    pub async fn finish(&self, place: &Place, like: &Item) -> CliResult {
-        match place {
-            Place::Local(path) => set_local(path, like).context(|| format!("cannot set the attributes of {place}")),
-            Place::Tree(path) => {
+    pub async fn finish(&self, endpoint: &Endpoint, like: &Item) -> CliResult {
+        match endpoint {
+            Endpoint::Local(path) => {
+                set_local(path, like).context(|| format!("cannot set the attributes of {endpoint}"))
+            }
+            Endpoint::Tree(path) => {
                 let found = self.tree.resolve(path).await;
-                let ino = found.map_err(|failure| ExitError::call("set the attributes of", place, &failure))?.ino;
-                self.set_in_tree(place, ino, like).await
+                let ino = found.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))?.ino;
+                self.set_in_tree(endpoint, ino, like).await
             }
         }
     }
 
-    pub async fn set_in_tree(&self, place: impl Display, ino: Ino, like: &Item) -> CliResult {
+    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, like: &Item) -> CliResult {
         let is_root = rustix::process::geteuid().is_root();
         let changes = AttributeChanges {
             mode: Some(like.kept_mode()),
@@ -159,14 +162,14 @@ impl Copier<'_> {
             mtime: Some(TimeChange::To(like.mtime)),
         };
         let set = self.tree.run(Command::SetAttributes { ino, changes }).await;
-        set.map_err(|failure| ExitError::call("set the attributes of", place, &failure))
+        set.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))
     }
 
     /// The inode of the target in the tree, if the source is in the same tree. A mount on this machine may show that tree.
-    pub async fn common_inode(&self, from: &Place, to: &Place) -> CliResult<Option<u64>> {
+    pub async fn common_inode(&self, from: &Endpoint, to: &Endpoint) -> CliResult<Option<u64>> {
         let is_same = match (from, to) {
-            (Place::Tree(_), Place::Tree(_)) => true,
-            (Place::Local(local), _) | (_, Place::Local(local)) => self.is_in_tree(local).await,
+            (Endpoint::Tree(_), Endpoint::Tree(_)) => true,
+            (Endpoint::Local(local), _) | (_, Endpoint::Local(local)) => self.is_in_tree(local).await,
         };
         Ok(if is_same { self.look(to, Links::Follow).await?.map(|target| target.ino) } else { None })
     }

@@ -12,7 +12,7 @@ mod item;
 
 use super::input::Input;
 use crate::cli::args::CpArgs;
-use crate::cli::args::copy_path::{CopyPath, Place};
+use crate::cli::args::copy_path::{CopyPath, Endpoint};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, Progress, warn};
 use crate::cli::remote::Remote;
@@ -35,8 +35,8 @@ const ERRORS_MAX: usize = 100;
 
 /// One file or directory to copy.
 struct Task {
-    from: Place,
-    to: Place,
+    from: Endpoint,
+    to: Endpoint,
     item: Item,
     /// `to` was given as an argument. Only then a symbolic link there is followed: any other may come from this copy.
     is_named: bool,
@@ -52,7 +52,7 @@ struct Copied {
     bytes: u64,
     errors: Vec<ExitError>,
     /// Their attributes are set at the end, because each new entry changes the time of its directory. Parents come first.
-    finished_last: Vec<(Place, Item)>,
+    finished_last: Vec<(Endpoint, Item)>,
 }
 
 /// `keelfs cp`
@@ -60,11 +60,11 @@ pub async fn cp(args: CpArgs, output: Output) -> CliResult {
     let Some((target, sources)) = args.paths.split_last() else {
         return Err(ExitError::usage("what shall be copied?"));
     };
-    let is_local = |path: &&CopyPath| matches!(path.place, Place::Local(_));
+    let is_local = |path: &&CopyPath| matches!(path.endpoint, Endpoint::Local(_));
     if let Some(source) = sources.iter().find(is_local).filter(|_| is_local(&target)) {
         return Err(ExitError::usage(format!(
             "{} and {} are both on this machine: mark a path of the cluster with a colon, as in :/dir/name",
-            source.place, target.place
+            source.endpoint, target.endpoint
         )));
     }
     let tree = Remote::new(&args.remote)?.tree().await?;
@@ -92,13 +92,13 @@ pub async fn cp(args: CpArgs, output: Output) -> CliResult {
 }
 
 fn no_directory(target: &CopyPath) -> ExitError {
-    ExitError::new(Exit::NotFound, format!("cannot copy to {}: no such directory", target.place))
+    ExitError::new(Exit::NotFound, format!("cannot copy to {}: no such directory", target.endpoint))
 }
 
-fn same_name(source: &CopyPath, other: &Place) -> ExitError {
+fn same_name(source: &CopyPath, other: &Endpoint) -> ExitError {
     ExitError::failed(format!(
         "cannot copy both {} and {other}: they have the same name, so one would replace the other",
-        source.place
+        source.endpoint
     ))
 }
 
@@ -111,10 +111,10 @@ fn umask() -> u32 {
 
 impl Copier<'_> {
     async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> CliResult {
-        let into = match self.look(&target.place, Links::Follow).await? {
+        let into = match self.look(&target.endpoint, Links::Follow).await? {
             Some(found) if found.kind == FileKind::Directory => true,
             Some(_) if target.is_directory || sources.len() > 1 => {
-                return Err(ExitError::failed(format!("cannot copy to {}: not a directory", target.place)));
+                return Err(ExitError::failed(format!("cannot copy to {}: not a directory", target.endpoint)));
             }
             None if sources.len() > 1 => return Err(no_directory(target)),
             _ => false,
@@ -122,16 +122,17 @@ impl Copier<'_> {
         let (mut tasks, mut files) = (Vec::new(), HashMap::new());
         for source in sources.iter().rev() {
             let to = match &source.name {
-                Some(name) if into => target.place.entry(name),
-                _ => target.place.clone(),
+                Some(name) if into => target.endpoint.entry(name),
+                _ => target.endpoint.clone(),
             };
             match self.first_task(source, to, !into).await {
                 Ok(task) if target.is_directory && !into && task.item.kind != FileKind::Directory => {
                     return Err(no_directory(target));
                 }
                 // As in cp(1), one copy must not replace another. Directories are merged.
-                Ok(task) if task.item.kind != FileKind::Directory => match files.insert(&source.name, &source.place) {
-                    Some(other) if *other != source.place => return Err(same_name(source, other)),
+                Ok(task) if task.item.kind != FileKind::Directory => match files.insert(&source.name, &source.endpoint)
+                {
+                    Some(other) if *other != source.endpoint => return Err(same_name(source, other)),
                     _ => tasks.push(task),
                 },
                 Ok(task) => tasks.push(task),
@@ -139,14 +140,14 @@ impl Copier<'_> {
             }
         }
         self.run(tasks, copied).await?;
-        while let Some((place, item)) = copied.finished_last.pop() {
-            self.finish(&place, &item).await?;
+        while let Some((endpoint, item)) = copied.finished_last.pop() {
+            self.finish(&endpoint, &item).await?;
         }
         Ok(())
     }
 
-    async fn first_task(&self, source: &CopyPath, to: Place, is_named: bool) -> CliResult<Task> {
-        let from = source.place.clone();
+    async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> CliResult<Task> {
+        let from = source.endpoint.clone();
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
         let found = self.look(&from, links).await?;
         let mut item =
@@ -158,7 +159,7 @@ impl Copier<'_> {
             FileKind::Directory | FileKind::File => {}
             _ if source.is_directory => return Err(ExitError::failed(format!("cannot copy {from}: not a directory"))),
             // As with cp(1): what a pipe or a device delivers is the content.
-            FileKind::Fifo | FileKind::CharDevice if !self.recursive && matches!(from, Place::Local(_)) => {
+            FileKind::Fifo | FileKind::CharDevice if !self.recursive && matches!(from, Endpoint::Local(_)) => {
                 item.kind = FileKind::File;
             }
             _ => {}
@@ -244,16 +245,16 @@ impl Copier<'_> {
     }
 
     /// Returns the size.
-    async fn copy_file(&self, from: &Place, to: &Place, item: &Item, is_named: bool) -> CliResult<u64> {
+    async fn copy_file(&self, from: &Endpoint, to: &Endpoint, item: &Item, is_named: bool) -> CliResult<u64> {
         let to = match (from, to) {
-            (Place::Tree(from), Place::Local(to)) => return self.download(from, to, item, is_named).await,
-            (_, Place::Tree(to)) => to,
-            (Place::Local(_), Place::Local(_)) => unreachable!("`cp` refuses two paths of this machine"),
+            (Endpoint::Tree(from), Endpoint::Local(to)) => return self.download(from, to, item, is_named).await,
+            (_, Endpoint::Tree(to)) => to,
+            (Endpoint::Local(_), Endpoint::Local(_)) => unreachable!("`cp` refuses two paths of this machine"),
         };
         let options = WriteOptions::new().mode(self.new_mode(item.mode));
         let file = match from {
-            Place::Local(path) => self.tree.write_from(to, Input::open(path)?, options).await?,
-            Place::Tree(from) => self.tree.copy(from, to, options).await?,
+            Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).await?,
+            Endpoint::Tree(from) => self.tree.copy(from, to, options).await?,
         };
         if self.preserve {
             self.set_in_tree(to, file.0.ino, item).await?;

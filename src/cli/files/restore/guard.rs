@@ -22,11 +22,11 @@ pub async fn check(
     // From the target to the directory that was saved.
     let below = start.and_then(|start| start.path.strip_prefix(target.trim_end_matches('/'))?.strip_prefix('/'));
     let below = below.filter(|below| !below.is_empty());
-    let own_place = below.map(|below| format!("{}/{below}", path.to_string().trim_end_matches('/')));
+    let own_path = below.map(|below| format!("{}/{below}", path.to_string().trim_end_matches('/')));
     if !args.replace {
-        let how = match &own_place {
-            Some(own_place) => {
-                format!("put the backup in its own place with `keelfs restore {archive} {own_place} --replace`")
+        let how = match &own_path {
+            Some(own_path) => {
+                format!("put the backup in its own place with `keelfs restore {archive} {own_path} --replace`")
             }
             None => "delete the old content with --replace".into(),
         };
@@ -35,15 +35,15 @@ pub async fn check(
             for_stderr(first.as_bytes())
         ));
     }
-    if let (Some(start), Some(below), Some(own_place)) = (start, below, own_place) {
+    if let (Some(start), Some(below), Some(own_path)) = (start, below, own_path) {
         let is_there = |name: &Name| below.split('/').next() == Some(&name.as_bytes().escape_ascii().to_string());
         let cluster = remote.cluster().await?;
         let is_from_here =
             cluster == start.cluster || lineage::supersedes(cluster, start.cluster) || old_names.iter().any(is_there);
         if args.path.is_none() || (is_from_here && !args.force) {
             return refused(format!(
-                "{archive} is a backup of only {own_place}, and everything else in {path} would be deleted. To put it back: `keelfs \
-                 restore {archive} {own_place} --replace`. To replace all of {path} with it: `keelfs restore {archive} {path} \
+                "{archive} is a backup of only {own_path}, and everything else in {path} would be deleted. To put it back: `keelfs \
+                 restore {archive} {own_path} --replace`. To replace all of {path} with it: `keelfs restore {archive} {path} \
                  --replace --force`"
             ));
         }

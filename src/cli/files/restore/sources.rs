@@ -140,7 +140,7 @@ impl Items {
 /// Whether a mount has such attributes, and they describe a file. Others of the virtual ones would be executed.
 fn is_known(name: &[u8]) -> bool {
     match virtual_name(name) {
-        Some(word) => matches!(Virtual::named(word), Some(Virtual::Expires | Virtual::DefaultTtl | Virtual::Quota)),
+        Some(suffix) => matches!(Virtual::named(suffix), Some(Virtual::Expires | Virtual::DefaultTtl | Virtual::Quota)),
         None => {
             AclKind::named(name).is_some()
                 || ["user.", "trusted.", "security."].iter().any(|space| name.starts_with(space.as_bytes()))

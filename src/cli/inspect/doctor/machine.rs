@@ -6,6 +6,7 @@ use crate::fuse::{kernel, table};
 use crate::net::Keys;
 use crate::net::keys::valid_for;
 use crate::node::{OPEN_FILES_WANTED, memory};
+use crate::text::size;
 use rustix::fs::{Mode, OFlags, fdatasync, open, statvfs};
 use rustix::io::write;
 use rustix::process::{Resource, getrlimit};
@@ -28,8 +29,8 @@ pub fn disk_space(data: &Path) -> Finding {
         Ok(disk) => disk.f_bavail * disk.f_frsize,
         Err(why) => return check.skipped(format!("cannot read {}: {why}", data.display())),
     };
-    let found = format!("{:.1} GB free for {}", free as f64 / 1e9, data.display());
-    check.judge(free >= SPACE_MIN_BYTES, found, "make room on this disk, or move the data directory to a larger one")
+    let found = format!("{} free for {}", size(free), data.display());
+    check.judge(free >= SPACE_MIN_BYTES, found, "free space on this disk, or move the data directory to a larger one")
 }
 
 /// The time of a sync in the data directory, with a file that has no name.
@@ -129,6 +130,6 @@ pub fn fuse() -> Vec<Finding> {
 /// Linux ends processes when memory runs out, and a node is often the largest one.
 pub fn memory() -> Finding {
     let Some(limit) = memory::machine() else { return Check::Memory.skipped("/proc/meminfo is missing") };
-    let found = format!("{} of {} MiB are in use", limit.used >> 20, limit.bytes >> 20);
+    let found = format!("{} of {} are in use", size(limit.used), size(limit.bytes));
     Check::Memory.judge(!limit.is_close(false), found, "end other programs, or give the machine more memory")
 }

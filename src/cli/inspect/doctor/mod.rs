@@ -1,7 +1,7 @@
 //! `keelfs doctor`: what to change on this machine and its connections, the most important first.
 //!
 //! Each check is a function that compares what it finds with a threshold. The thresholds and their reasons are constants beside the
-//! checks. The verb changes nothing, connects to no other nodes than those that the user names, and ends within ten seconds.
+//! checks. The subcommand changes nothing, connects to no other nodes than those that the user names, and ends within ten seconds.
 //!
 //! Deliberately absent: the state of the cluster as a whole, which `keelfs status` and `keelfs check` show.
 

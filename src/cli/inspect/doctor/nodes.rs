@@ -117,7 +117,7 @@ pub fn space(probes: &[Probe]) -> Vec<Finding> {
     let full = responding(probes).filter(|(_, status)| status.replica.storage_full);
     let found = full.map(|(_, status)| {
         Check::DiskSpace
-            .bad(format!("the disk of node {} is full", status.node), "make room there, or delete files of the tree")
+            .bad(format!("the disk of node {} is full", status.node), "free space there, or delete files of the tree")
     });
     found.collect()
 }

@@ -10,6 +10,7 @@ use crate::cli::output::{Output, columns, for_stdout, raw};
 use crate::cli::remote::Remote;
 use crate::monitor::health::{Member, Overview, Rate, State, Watch};
 use crate::node::signals::Signals;
+use crate::text::size;
 use screen::{Colour, Line, Screen};
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
@@ -43,7 +44,7 @@ fn look_again(mut watch: Watch, interval: Duration) -> Receiver<Option<Overview>
     tokio::spawn(async move {
         loop {
             let pause = sleep(interval);
-            if sender.send(watch.look().await).await.is_err() {
+            if sender.send(watch.sample().await).await.is_err() {
                 return;
             }
             pause.await;
@@ -109,16 +110,15 @@ fn report(overview: &Overview) -> Vec<Line> {
 fn work(Overview { rates, storage, .. }: &Overview) -> String {
     let rate = |what, rate: Rate| {
         let time = rate.milliseconds.map(|time| format!(", {time:.1} ms each"));
-        format!("{:.0} {what}/s{}, {:.1} MB/s", rate.per_second, time.unwrap_or_default(), rate.bytes_per_second / 1e6)
+        format!("{:.0} {what}/s{}, {}/s", rate.per_second, time.unwrap_or_default(), size(rate.bytes_per_second as u64))
     };
     let rates = rates.map(|rates| [rate("changes", rates.changes), rate("reads", rates.reads)]);
-    let stored =
-        storage.files.zip(storage.file_bytes).map(|(files, bytes)| format!("{files} files, {}", gigabytes(bytes)));
+    let stored = storage.files.zip(storage.file_bytes).map(|(files, bytes)| format!("{files} files, {}", size(bytes)));
     rates.into_iter().flatten().chain(stored).collect::<Vec<_>>().join("; ")
 }
 
 fn table(Overview { nodes, .. }: &Overview) -> String {
-    let heads = ["NODE", "ADDRESS", "NAME", "ROLE", "LAG", "USED", "FREE", "CHANGES/S", "READS/S", "MB/S"];
+    let heads = ["NODE", "ADDRESS", "NAME", "ROLE", "LAG", "USED", "FREE", "CHANGES/S", "READS/S", "BYTES/S"];
     columns(heads, nodes.iter().map(row).collect())
 }
 
@@ -127,7 +127,7 @@ fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
     let rate = |rate: Option<Rate>| or_dash(rate.map(|rate| format!("{:.0}", rate.per_second)));
     let free = match report.storage_full {
         Some(true) => Some("full".into()),
-        _ => report.free_bytes.map(gigabytes),
+        _ => report.free_bytes.map(size),
     };
     [
         report.id.to_string(),
@@ -138,16 +138,10 @@ fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
             None => report.role.clone(),
         },
         or_dash(report.lag.map(|lag| lag.to_string())),
-        or_dash(report.log_bytes.map(gigabytes)),
+        or_dash(report.log_bytes.map(size)),
         or_dash(free),
         rate(rates.map(|rates| rates.changes)),
         rate(rates.map(|rates| rates.reads)),
-        or_dash(
-            rates.map(|rates| format!("{:.1}", (rates.changes.bytes_per_second + rates.reads.bytes_per_second) / 1e6)),
-        ),
+        or_dash(rates.map(|rates| size((rates.changes.bytes_per_second + rates.reads.bytes_per_second) as u64))),
     ]
-}
-
-fn gigabytes(bytes: u64) -> String {
-    format!("{:.1} GB", bytes as f64 / 1e9)
 }

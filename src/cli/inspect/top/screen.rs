@@ -12,7 +12,7 @@ use tokio::sync::mpsc::{Receiver, channel};
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
 const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
 /// In the first row, at the right.
-const HELP: &str = "q ends";
+const HELP: &str = "q: quit";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Colour {
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(wrap("123456789", 4), ["1234", "5678", "9"]);
         assert_eq!(wrap("", 4), [""]);
         let lines = vec![Line { text: "healthy".into(), colour: Colour::Good }, Line::plain("a"), Line::plain("b")];
-        let expected = "\x1b[H\x1b[32mhealthy\x1b[0m\x1b[K\r\na\x1b[K\x1b[J\x1b[1;15Hq ends";
+        let expected = "\x1b[H\x1b[32mhealthy\x1b[0m\x1b[K\r\na\x1b[K\x1b[J\x1b[1;14Hq: quit";
         assert_eq!(frame(&lines, 20, 2, true), expected);
         assert_eq!(frame(&lines[..1], 10, 2, false), "\x1b[Hhealthy\x1b[K\x1b[J");
     }

@@ -63,8 +63,8 @@ impl InodeLocks {
         self.held.iter().find(|held| conflicts(&held.lock, request))
     }
 
-    /// Whether there is room for one more grant or waiter.
-    pub fn has_room(&self) -> bool {
+    /// Whether there is space for one more grant or waiter.
+    pub fn has_space(&self) -> bool {
         self.weight().saturating_add(WAITER_WEIGHT) <= LOCKS_PER_INODE_MAX
     }
 
@@ -142,14 +142,14 @@ impl InodeLocks {
     /// The owners that block any request of this owner.
     pub fn blockers_of(&self, holder: Holder) -> impl Iterator<Item = Holder> + '_ {
         let own = self.waiting.iter().enumerate().filter(move |(_, w)| Holder::of(w) == holder);
-        own.flat_map(|(place, w)| self.blockers_at(place, w))
+        own.flat_map(|(location, w)| self.blockers_at(location, w))
     }
 
     /// Owners of conflicting locks and of conflicting earlier waiters, for a request at this place of the queue. The search stops
     /// at an exclusive waiter whose range contains that of the request: all other blockers also block that waiter, or own it.
-    fn blockers_at(&self, place: usize, request: &LockHolder) -> Vec<Holder> {
+    fn blockers_at(&self, location: usize, request: &LockHolder) -> Vec<Holder> {
         let mut found = Vec::new();
-        for earlier in self.waiting.iter().take(place).rev().filter(|w| conflicts(w, request)) {
+        for earlier in self.waiting.iter().take(location).rev().filter(|w| conflicts(w, request)) {
             found.push(Holder::of(earlier));
             if earlier.mode == LockMode::Exclusive && contains(earlier.range, request.range) {
                 return found;
@@ -167,17 +167,17 @@ impl InodeLocks {
     /// may unblock earlier waiters, so the search restarts at the first of them. All other effects of a grant can only block
     /// more. Every change must end with this, to restore L4.
     pub fn grant_waiters(&mut self, next_token: u64) {
-        let mut place = 0;
-        while let Some(waiter) = self.waiting.get(place).copied() {
-            if self.is_blocked(place, &waiter) {
-                place = place.saturating_add(1);
+        let mut location = 0;
+        while let Some(waiter) = self.waiting.get(location).copied() {
+            if self.is_blocked(location, &waiter) {
+                location = location.saturating_add(1);
                 continue;
             }
-            self.waiting.remove(place);
+            self.waiting.remove(location);
             if self.would_downgrade(&waiter) {
                 let was = LockHolder { mode: LockMode::Exclusive, ..waiter };
                 let freed = |earlier: &LockHolder| earlier.mode == LockMode::Shared && conflicts(earlier, &was);
-                place = self.waiting.iter().take(place).position(freed).unwrap_or(place);
+                location = self.waiting.iter().take(location).position(freed).unwrap_or(location);
             }
             self.grant(&waiter, next_token);
         }
@@ -189,8 +189,8 @@ impl InodeLocks {
         request.mode == LockMode::Shared && self.held.iter().filter(older).any(|h| h.lock.mode == LockMode::Exclusive)
     }
 
-    fn is_blocked(&self, place: usize, waiter: &LockHolder) -> bool {
-        self.conflict(waiter).is_some() || self.waiting.iter().take(place).any(|earlier| conflicts(earlier, waiter))
+    fn is_blocked(&self, location: usize, waiter: &LockHolder) -> bool {
+        self.conflict(waiter).is_some() || self.waiting.iter().take(location).any(|earlier| conflicts(earlier, waiter))
     }
 
     /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same mode.
@@ -230,8 +230,8 @@ impl InodeLocks {
     }
 
     fn insert(&mut self, held: Held) {
-        let place = self.held.partition_point(|other| order(&other.lock) < order(&held.lock));
-        self.held.insert(place, held);
+        let location = self.held.partition_point(|other| order(&other.lock) < order(&held.lock));
+        self.held.insert(location, held);
     }
 
     /// Check L1 to L6.
@@ -246,7 +246,7 @@ impl InodeLocks {
         ensure("L2", in_order, || "held locks are out of order".into())?;
         ensure("L2", !pairs(should_be_merged), || "ranges of one owner overlap or should be merged".into())?;
         ensure("L3", !pairs(conflicts), || "two held locks conflict".into())?;
-        let blocked = self.waiting.iter().enumerate().all(|(place, w)| self.is_blocked(place, w));
+        let blocked = self.waiting.iter().enumerate().all(|(location, w)| self.is_blocked(location, w));
         ensure("L4", blocked, || "a waiter is not blocked".into())?;
         ensure("L5", self.held.iter().all(|h| h.generation <= self.generation), || {
             "a lock has a higher generation than the inode".into()

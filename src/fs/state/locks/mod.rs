@@ -33,8 +33,8 @@ pub use inode::InodeLocks;
 
 use super::hash::hash_of;
 use crate::fs::{
-    Broken, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStanding, LogIndex, Outcome, Refusal, Reply,
-    SessionId, ensure,
+    Broken, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Outcome, Refusal, Reply, SessionId,
+    ensure,
 };
 use imbl::{OrdMap, OrdSet};
 use inode::Holder;
@@ -84,7 +84,7 @@ impl Locks {
         if blocked && self.would_deadlock(ino, &request) {
             return Err(Refusal::Deadlock);
         }
-        if self.get(ino).is_some_and(|locks| !locks.has_room()) {
+        if self.get(ino).is_some_and(|locks| !locks.has_space()) {
             return Err(Refusal::TooManyLocks);
         }
         let next_token = self.next_token;
@@ -155,15 +155,15 @@ impl Locks {
     }
 
     /// [`Query::LockStanding`](crate::fs::Query::LockStanding). An owner that waits to convert a held lock is `Waiting`.
-    pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStanding {
+    pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStatus {
         let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {
-            return LockStanding::Gone;
+            return LockStatus::Gone;
         };
         let holder = Holder { session, owner };
         if locks.waits(holder, range) {
-            return LockStanding::Waiting;
+            return LockStatus::Waiting;
         }
-        locks.covered(holder, range).map_or(LockStanding::Gone, |generation| LockStanding::Held { generation })
+        locks.covered(holder, range).map_or(LockStatus::Gone, |generation| LockStatus::Held { generation })
     }
 
     /// The fencing token of the last exclusive grant on the inode. 0: there was none.

@@ -55,17 +55,17 @@ impl ModelInode {
         });
     }
 
-    fn earlier_against(&self, place: usize, r: &LockHolder) -> Vec<Holder> {
-        self.waiting[..place].iter().filter(|w| waiters_clash(w, r)).map(Holder::of).collect()
+    fn earlier_against(&self, location: usize, r: &LockHolder) -> Vec<Holder> {
+        self.waiting[..location].iter().filter(|w| waiters_clash(w, r)).map(Holder::of).collect()
     }
 
     fn settle(&mut self) {
-        let free = |inode: &ModelInode, place: usize| {
-            let w = &inode.waiting[place];
-            inode.holders_against(w).is_empty() && inode.earlier_against(place, w).is_empty()
+        let free = |inode: &ModelInode, location: usize| {
+            let w = &inode.waiting[location];
+            inode.holders_against(w).is_empty() && inode.earlier_against(location, w).is_empty()
         };
-        while let Some(place) = (0..self.waiting.len()).find(|place| free(self, *place)) {
-            let granted = self.waiting.remove(place);
+        while let Some(location) = (0..self.waiting.len()).find(|location| free(self, *location)) {
+            let granted = self.waiting.remove(location);
             self.give(&granted);
         }
     }
@@ -76,8 +76,8 @@ impl Model {
     fn edges(&self) -> Vec<(Holder, Holder)> {
         let mut edges = Vec::new();
         for inode in self.inodes.values() {
-            for (place, w) in inode.waiting.iter().enumerate() {
-                let blockers = inode.holders_against(w).into_iter().chain(inode.earlier_against(place, w));
+            for (location, w) in inode.waiting.iter().enumerate() {
+                let blockers = inode.holders_against(w).into_iter().chain(inode.earlier_against(location, w));
                 edges.extend(blockers.map(|b| (Holder::of(w), b)));
             }
         }
@@ -224,7 +224,7 @@ fn compare(locks: &Locks, model: &Model) {
         assert_eq!(locks.waiting(ino).collect::<Vec<_>>(), expected.waiting, "waiting on {ino:?}");
         assert_eq!(locks.generation(ino), expected.generation);
         for w in &expected.waiting {
-            assert_eq!(locks.standing(ino, w.session, w.owner, w.range), LockStanding::Waiting);
+            assert_eq!(locks.standing(ino, w.session, w.owner, w.range), LockStatus::Waiting);
         }
     }
 }
@@ -288,7 +288,7 @@ fn unlocking_the_middle_splits_a_range_and_locking_it_again_merges_it() {
     assert_eq!(ranges(&locks), [(0, 9), (20, u64::MAX)]);
     assert_eq!(
         locks.standing(FILE, SessionId(1), LockOwner::Posix(1), LockRange { start: 5, end: 25 }),
-        LockStanding::Gone
+        LockStatus::Gone
     );
     locks.lock(FILE, posix(1, 10, 19, Exclusive), false).unwrap();
     assert_eq!(ranges(&locks), [(0, u64::MAX)]);
@@ -379,7 +379,7 @@ fn the_fencing_token_rises_with_exclusive_grants_and_outlives_the_locks() {
     locks.lock(FILE, flock(2, Exclusive), WAIT).unwrap();
     locks.end_session(SessionId(1));
     let token = locks.standing(FILE, SessionId(2), LockOwner::Flock(1), LockRange { start: 0, end: u64::MAX });
-    assert_eq!(token, LockStanding::Held { generation: 2 });
+    assert_eq!(token, LockStatus::Held { generation: 2 });
     assert_eq!(
         locks.cancel(FILE, SessionId(2), LockOwner::Flock(1), LockRange { start: 0, end: 0 }),
         Ok(Reply::Locked { generation: 2 })
@@ -403,7 +403,7 @@ fn locks_beyond_the_limit_and_reversed_ranges_are_refused() {
     });
     locks.change(FILE, |empty| *empty = full);
     assert_eq!(locks.lock(FILE, posix(2, 0, 0, Shared), WAIT), Err(Refusal::TooManyLocks));
-    assert_eq!(locks.lock(FILE, posix(1, 1, 1, Unlock), WAIT), Ok(Reply::Done), "there is room for one more range");
+    assert_eq!(locks.lock(FILE, posix(1, 1, 1, Unlock), WAIT), Ok(Reply::Done), "there is space for one more range");
     assert_eq!(locks.lock(FILE, posix(1, 5, 5, Unlock), WAIT), Err(Refusal::TooManyLocks));
     assert_eq!(locks.lock(FILE, posix(1, 4, 6, Unlock), WAIT), Ok(Reply::Done));
 }

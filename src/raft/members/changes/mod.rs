@@ -19,7 +19,7 @@ use crate::fs::State;
 use crate::limits::MEMBER_NAME_BYTES_MAX;
 use crate::net::{NodeAddress, NodeId};
 use crate::raft::base::errors::TryError;
-use crate::raft::base::types::{Becomes, LogId, Member, Types};
+use crate::raft::base::types::{LogId, Member, TargetRole, Types};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
 use serde::{Deserialize, Serialize};
@@ -39,7 +39,7 @@ pub enum MemberChange {
     Add {
         address: SocketAddr,
         name: String,
-        becomes: Becomes,
+        becomes: TargetRole,
     },
     /// Make a learner that has caught up a voter.
     Promote {
@@ -52,7 +52,7 @@ pub enum MemberChange {
     AddNamed {
         place: NodeAddress,
         name: String,
-        becomes: Becomes,
+        becomes: TargetRole,
     },
     /// Change the address of a node.
     Move {
@@ -80,11 +80,15 @@ pub enum MemberError {
     /// The change would harm the cluster, or makes no sense. Nothing was changed.
     #[error("{0}")]
     Refused(String),
+    /// Nothing was changed, and the same request may succeed in a moment.
+    #[error("{IN_PROGRESS}")]
+    InProgress,
 }
 
+/// On the wire, a refusal is its text.
 impl From<String> for MemberError {
     fn from(why: String) -> MemberError {
-        MemberError::Refused(why)
+        if why == IN_PROGRESS { MemberError::InProgress } else { MemberError::Refused(why) }
     }
 }
 
@@ -188,29 +192,29 @@ impl View {
         }
     }
 
-    fn known(&self, node: NodeId) -> Result<&Member, String> {
+    fn known(&self, node: NodeId) -> Result<&Member, MemberError> {
         let list = || self.nodes.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
-        self.nodes.get(&node).ok_or_else(|| format!("node {node} is no member: the members are {}", list()))
+        self.nodes.get(&node).ok_or_else(|| format!("node {node} is not a member: the members are {}", list()).into())
     }
 
     /// Check that a majority of these voters would respond.
-    fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), String> {
+    fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let silent: Vec<_> = voters.difference(&self.responding).map(u64::to_string).collect();
         let (all, responding) = (voters.len(), voters.len() - silent.len());
         match Voters::from([voters.clone()]).have_majority(|node| self.responding.contains(&node)) {
-            _ if all == 0 => Err(format!("{what} would leave the cluster without a voter")),
+            _ if all == 0 => Err(format!("{what} would leave the cluster without a voter").into()),
             true => Ok(()),
             false => Err(format!(
                 "{what} would leave {all} voters of which only {responding} answer, and nothing could be changed any more: first \
                  start node {}, or replace it",
                 silent.join(", ")
-            )),
+            ).into()),
         }
     }
 
-    fn must_be_settled(&self) -> Result<(), String> {
+    fn must_be_settled(&self) -> Result<(), MemberError> {
         match self.voters.are_changing() || !self.committed {
-            true => Err(IN_PROGRESS.into()),
+            true => Err(MemberError::InProgress),
             false => Ok(()),
         }
     }
@@ -227,10 +231,10 @@ impl View {
     ///
     /// The voters stay the same, so this needs no second set of them. It is as safe as the rule that nobody starts a node twice: an
     /// address is only where to connect, and both ends check which node responds there.
-    pub fn may_move(&self, node: NodeId, address: &NodeAddress) -> Result<Option<Member>, String> {
+    pub fn may_move(&self, node: NodeId, address: &NodeAddress) -> Result<Option<Member>, MemberError> {
         let member = self.known(node)?;
         if let Some(other) = self.node_at(address, Some(node)) {
-            return Err(format!("{address} is node {other}'s address: give node {node} one of its own"));
+            return Err(format!("{address} is node {other}'s address: give node {node} one of its own").into());
         }
         if member.address.parse().as_ref() == Ok(address) {
             return Ok(None);
@@ -241,13 +245,13 @@ impl View {
         Ok(Some(Member { address: address.to_string(), ..member.clone() }))
     }
 
-    pub fn may_add(&self, address: &NodeAddress, becomes: Becomes) -> Result<(), String> {
+    pub fn may_add(&self, address: &NodeAddress, becomes: TargetRole) -> Result<(), MemberError> {
         let replaced = match becomes {
-            Becomes::Instead(node) => Some(self.known(node).map(|_| node)?),
-            Becomes::Voter | Becomes::Learner => None,
+            TargetRole::Instead(node) => Some(self.known(node).map(|_| node)?),
+            TargetRole::Voter | TargetRole::Learner => None,
         };
         if let Some(node) = self.node_at(address, replaced) {
-            return Err(format!("{address} is node {node}'s address: give the new node one of its own"));
+            return Err(format!("{address} is node {node}'s address: give the new node one of its own").into());
         }
         let voters = self.voters.all();
         let is_rival = |(node, member): &(&NodeId, &Member)| {
@@ -255,29 +259,29 @@ impl View {
         };
         match (self.nodes.iter().find(is_rival), replaced) {
             (Some((node, _)), Some(old)) => Err(format!(
-                "node {node} is about to replace node {old} already: start it, or give it up with `keelfs member remove {node}`"
-            )),
+                "node {node} is about to replace node {old} already: start it, or remove it with `keelfs member remove {node}`"
+            ).into()),
             _ => self.must_be_settled(),
         }
     }
 
-    pub fn may_promote(&self, node: NodeId) -> Result<(), String> {
+    pub fn may_promote(&self, node: NodeId) -> Result<(), MemberError> {
         self.known(node)?;
         self.must_be_settled()?;
         if !self.responding.contains(&node) || !self.started.contains(&node) {
-            return Err(format!("node {node} does not answer: start it, and promote it when it has caught up"));
+            return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
         }
         let lag = self.lags.get(&node).copied();
         if lag.is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
             let lag = lag.map_or("everything".into(), |lag| format!("{lag} entries"));
-            return Err(format!("node {node} has not caught up: it lacks {lag}; see `keelfs member list`"));
+            return Err(format!("node {node} has not caught up: it lacks {lag}; see `keelfs member list`").into());
         }
         let mut voters = self.voters.all();
         voters.insert(node);
         self.must_live(&voters, &format!("promoting node {node}"))
     }
 
-    pub fn may_remove(&self, node: NodeId) -> Result<(), String> {
+    pub fn may_remove(&self, node: NodeId) -> Result<(), MemberError> {
         self.known(node)?;
         self.must_be_settled()?;
         let mut voters = self.voters.all();
@@ -299,10 +303,10 @@ impl View {
         let learners = self.nodes.iter().filter(|(node, _)| !voters.contains(node));
         let mut steps = learners.filter_map(|(node, member)| {
             let instead = match member.becomes {
-                Becomes::Learner => return None,
-                Becomes::Voter => None,
+                TargetRole::Learner => return None,
+                TargetRole::Voter => None,
                 // The old node may have been removed meanwhile.
-                Becomes::Instead(old) => Some(old).filter(|old| self.nodes.contains_key(old)),
+                TargetRole::Instead(old) => Some(old).filter(|old| self.nodes.contains_key(old)),
             };
             let mut after = voters.clone();
             after.insert(*node);
@@ -340,18 +344,17 @@ pub fn why_not(
         RaftError::Fatal(fatal) => return TryError::Stopped { why: fatal.to_string() }.into(),
         RaftError::APIError(error) => error,
     };
-    let in_progress = || MemberError::Refused(IN_PROGRESS.into());
     match error {
         // It was appended, and may be committed under another leader.
         ClientWriteError::LogEntryDiscarded(_) => TryError::Unknown.into(),
         ClientWriteError::PreconditionFailed(PreconditionFailed::LastMembershipLogIdMismatch { expected, .. })
             if expected == checked =>
         {
-            in_progress()
+            MemberError::InProgress
         }
         ClientWriteError::ForwardToLeader(_) if now == checked => TryError::NotLeader { leader: None }.into(),
         ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) if now == checked => {
-            in_progress()
+            MemberError::InProgress
         }
         // The second step failed. The first one was made, and this leader or the next one continues from there.
         ClientWriteError::ForwardToLeader(_)

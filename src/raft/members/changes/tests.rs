@@ -8,9 +8,9 @@ fn set(nodes: &[NodeId]) -> BTreeSet<NodeId> {
 }
 
 /// Node 1 leads. All responding nodes have started and caught up.
-fn view(voters: &[NodeId], learners: &[(NodeId, Becomes)], responding: &[NodeId]) -> View {
+fn view(voters: &[NodeId], learners: &[(NodeId, TargetRole)], responding: &[NodeId]) -> View {
     let at = |node: NodeId, becomes| (node, Member { becomes, ..Member::at(format!("10.0.0.{node}:7700")) });
-    let voting = voters.iter().map(|node| at(*node, Becomes::Voter));
+    let voting = voters.iter().map(|node| at(*node, TargetRole::Voter));
     View {
         own: 1,
         voters: Voters::from([set(voters)]),
@@ -29,8 +29,8 @@ impl View {
     }
 }
 
-fn refused(result: Result<(), String>, with: &str) {
-    let why = result.unwrap_err();
+fn refused(result: Result<(), MemberError>, with: &str) {
+    let why = result.unwrap_err().to_string();
     assert!(why.contains(with), "{why}");
 }
 
@@ -42,45 +42,45 @@ fn no_removal_leaves_the_cluster_without_a_majority_that_responds() {
     refused(five.may_remove(3), "start node 4, 5");
     refused(five.may_remove(9), "the members are 1, 2, 3, 4, 5");
     refused(view(&[1], &[], &[1]).may_remove(1), "without a voter");
-    assert_eq!(view(&[1], &[(2, Becomes::Learner)], &[1]).may_remove(2), Ok(()), "a learner never counts");
+    assert_eq!(view(&[1], &[(2, TargetRole::Learner)], &[1]).may_remove(2), Ok(()), "a learner never counts");
 }
 
 #[test]
 fn a_learner_is_promoted_only_if_it_responds_and_has_caught_up() {
-    let mut with = view(&[1, 2, 3], &[(6, Becomes::Learner)], &[1, 2, 3, 6]);
+    let mut with = view(&[1, 2, 3], &[(6, TargetRole::Learner)], &[1, 2, 3, 6]);
     assert_eq!(with.may_promote(6), Ok(()));
     with.lags.insert(6, LAG_ENTRIES_MAX + 1);
     refused(with.may_promote(6), "lacks 257 entries");
     with.lags.remove(&6);
     refused(with.may_promote(6), "lacks everything");
-    let silent = view(&[1, 2, 3], &[(6, Becomes::Learner)], &[1, 2, 3]);
+    let silent = view(&[1, 2, 3], &[(6, TargetRole::Learner)], &[1, 2, 3]);
     refused(silent.may_promote(6), "does not answer");
     with.lags.insert(6, 0);
     with.started.remove(&6);
     refused(with.may_promote(6), "does not answer");
-    refused(view(&[1, 2], &[(6, Becomes::Learner)], &[1, 6]).may_promote(4), "no member");
+    refused(view(&[1, 2], &[(6, TargetRole::Learner)], &[1, 6]).may_promote(4), "not a member");
 }
 
 #[test]
 fn an_address_belongs_to_one_node_unless_the_new_one_replaces_it() {
     let three = view(&[1, 2, 3], &[], &[1, 2]);
     let (taken, free) = ("10.0.0.3:7700".parse().unwrap(), "10.0.0.6:7700".parse().unwrap());
-    assert_eq!(three.may_add(&free, Becomes::Voter), Ok(()));
-    refused(three.may_add(&taken, Becomes::Voter), "node 3's address");
-    assert_eq!(three.may_add(&taken, Becomes::Instead(3)), Ok(()));
-    refused(three.may_add(&free, Becomes::Instead(9)), "no member");
-    let replacing = view(&[1, 2, 3], &[(6, Becomes::Instead(3))], &[1, 2]);
-    refused(replacing.may_add(&"10.0.0.7:7700".parse().unwrap(), Becomes::Instead(3)), "member remove 6");
+    assert_eq!(three.may_add(&free, TargetRole::Voter), Ok(()));
+    refused(three.may_add(&taken, TargetRole::Voter), "node 3's address");
+    assert_eq!(three.may_add(&taken, TargetRole::Instead(3)), Ok(()));
+    refused(three.may_add(&free, TargetRole::Instead(9)), "not a member");
+    let replacing = view(&[1, 2, 3], &[(6, TargetRole::Instead(3))], &[1, 2]);
+    refused(replacing.may_add(&"10.0.0.7:7700".parse().unwrap(), TargetRole::Instead(3)), "member remove 6");
 }
 
 #[test]
 fn one_change_at_a_time_and_an_interrupted_one_is_finished() {
-    let mut joint = view(&[1, 2, 3], &[(6, Becomes::Voter)], &[1, 2, 3, 6]);
+    let mut joint = view(&[1, 2, 3], &[(6, TargetRole::Voter)], &[1, 2, 3, 6]);
     joint.voters = Voters::from([set(&[1, 2, 3]), set(&[1, 2, 3, 6])]);
     joint.committed = false;
     assert_eq!(joint.due(), None, "its first step is not committed yet");
     refused(
-        view(&[1], &[], &[1]).uncommitted().may_add(&NodeAddress::At(([10, 0, 0, 9], 1).into()), Becomes::Voter),
+        view(&[1], &[], &[1]).uncommitted().may_add(&NodeAddress::At(([10, 0, 0, 9], 1).into()), TargetRole::Voter),
         "in progress",
     );
     joint.committed = true;
@@ -88,7 +88,7 @@ fn one_change_at_a_time_and_an_interrupted_one_is_finished() {
     for refusal in [
         joint.may_remove(2),
         joint.may_promote(6),
-        joint.may_add(&NodeAddress::At(([10, 0, 0, 9], 1).into()), Becomes::Voter),
+        joint.may_add(&NodeAddress::At(([10, 0, 0, 9], 1).into()), TargetRole::Voter),
     ] {
         refused(refusal, "in progress");
     }
@@ -96,15 +96,15 @@ fn one_change_at_a_time_and_an_interrupted_one_is_finished() {
 
 #[test]
 fn the_leader_promotes_learners_and_a_replacement_takes_one_step() {
-    let ready = view(&[1, 2, 3], &[(6, Becomes::Learner), (7, Becomes::Voter)], &[1, 2, 3, 6, 7]);
+    let ready = view(&[1, 2, 3], &[(6, TargetRole::Learner), (7, TargetRole::Voter)], &[1, 2, 3, 6, 7]);
     assert_eq!(ready.due(), Some(Step::Promote { node: 7, instead: None }));
-    assert_eq!(view(&[1, 2, 3], &[(7, Becomes::Voter)], &[1, 2, 3]).due(), None, "it does not respond yet");
-    let replacing = view(&[1, 2, 3], &[(7, Becomes::Instead(3))], &[1, 2, 7]);
+    assert_eq!(view(&[1, 2, 3], &[(7, TargetRole::Voter)], &[1, 2, 3]).due(), None, "it does not respond yet");
+    let replacing = view(&[1, 2, 3], &[(7, TargetRole::Instead(3))], &[1, 2, 7]);
     assert_eq!(replacing.due(), Some(Step::Promote { node: 7, instead: Some(3) }));
     // One of two voters is dead. With the new node in its place, both respond.
-    let pair = view(&[1, 2], &[(7, Becomes::Instead(2))], &[1, 7]);
+    let pair = view(&[1, 2], &[(7, TargetRole::Instead(2))], &[1, 7]);
     assert_eq!(pair.due(), Some(Step::Promote { node: 7, instead: Some(2) }));
-    let gone = view(&[1, 2], &[(7, Becomes::Instead(3))], &[1, 2, 7]);
+    let gone = view(&[1, 2], &[(7, TargetRole::Instead(3))], &[1, 2, 7]);
     assert_eq!(gone.due(), Some(Step::Promote { node: 7, instead: None }));
 }
 
@@ -118,11 +118,7 @@ fn the_outcome_of_a_change_that_may_have_been_made_is_unknown() {
     let why = |error: ClientWriteError<Types>, now| why_not(RaftError::APIError(error), checked, now);
     let elsewhere = MemberError::Failed(TryError::NotLeader { leader: None });
     assert_eq!(why(forward().into(), checked), elsewhere, "nothing was changed");
-    assert_eq!(
-        why(mismatch(checked).into(), id(7)),
-        MemberError::Refused(IN_PROGRESS.into()),
-        "another change was made"
-    );
+    assert_eq!(why(mismatch(checked).into(), id(7)), MemberError::InProgress, "another change was made");
     for (error, now) in [
         (ClientWriteError::LogEntryDiscarded(forward()), checked),
         (forward().into(), joint),
@@ -167,10 +163,10 @@ fn the_name_of_a_member_fits_on_a_line() {
 #[test]
 fn a_move_changes_only_the_address_and_can_be_repeated() {
     let at = |text: &str| text.parse::<NodeAddress>().unwrap();
-    let three = view(&[1, 2, 3], &[(6, Becomes::Learner)], &[1, 2]);
+    let three = view(&[1, 2, 3], &[(6, TargetRole::Learner)], &[1, 2]);
     assert_eq!(three.may_move(3, &at("keel3")), Ok(Some(Member::at("keel3:7700"))), "it need not run");
     let learner = three.may_move(6, &at("keel6")).unwrap().unwrap();
-    assert_eq!(learner.becomes, Becomes::Learner);
+    assert_eq!(learner.becomes, TargetRole::Learner);
     assert_eq!(three.may_move(3, &at("10.0.0.3")), Ok(None));
     refused(three.may_move(3, &at("10.0.0.2")).map(drop), "node 2's address");
     refused(view(&[1, 2, 3], &[], &[1]).may_move(3, &at("keel3")).map(drop), "only 1 answer");

@@ -140,7 +140,7 @@ impl<P: Proposer> LeaderPath<P> {
         Ok(index)
     }
 
-    /// The bytes that the disks of a majority have room for. `None`: this node leads, or the leader does not answer.
+    /// The bytes that the disks of a majority have space for. `None`: this node leads, or the leader does not answer.
     pub(super) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
         let address = self.other(leader).ok()??;

@@ -14,7 +14,7 @@ pub struct Maker<'a> {
     /// All that were ever created, and their names.
     directories: Vec<Ino>,
     others: Vec<Ino>,
-    places: Vec<Place>,
+    places: Vec<Location>,
 }
 
 impl Maker<'_> {
@@ -66,13 +66,13 @@ impl Maker<'_> {
         }
     }
 
-    fn new_place(&mut self) -> Place {
-        let place = Place { parent: self.directory(), name: Name::new(&self.text()).expect("a name") };
+    fn new_place(&mut self) -> Location {
+        let place = Location { parent: self.directory(), name: Name::new(&self.text()).expect("a name") };
         self.places.push(place.clone());
         place
     }
 
-    fn old_place(&mut self) -> Place {
+    fn old_place(&mut self) -> Location {
         if self.places.is_empty() { self.new_place() } else { self.rng.pick(&self.places).clone() }
     }
 
@@ -91,7 +91,7 @@ impl Maker<'_> {
     }
 
     fn creation(&mut self) -> Command {
-        let (Place { parent, name }, mode, rdev) = (self.new_place(), self.rng.u32(..0o10000), self.rng.u32(..));
+        let (Location { parent, name }, mode, rdev) = (self.new_place(), self.rng.u32(..0o10000), self.rng.u32(..));
         let node = match self.rng.u64(..16) {
             0..4 => NewNode::Directory,
             4..7 => {
@@ -118,7 +118,7 @@ impl Maker<'_> {
 
     fn of_names(&mut self) -> Command {
         let (from, to) = (self.old_place(), if self.rng.percent(70) { self.new_place() } else { self.old_place() });
-        let Place { parent, name } = from.clone();
+        let Location { parent, name } = from.clone();
         match self.rng.u64(..13) {
             0..3 => Command::Link { ino: self.other(), parent: to.parent, name: to.name },
             3..5 => Command::LinkNameless { ino: self.other(), parent: to.parent, name: to.name },

@@ -393,10 +393,10 @@ impl Script {
         }
     }
 
-    fn place(&self, path: &str) -> Result<Place, Refusal> {
+    fn place(&self, path: &str) -> Result<Location, Refusal> {
         let (parent, name) = path.rsplit_once('/').unwrap_or_else(|| panic!("not a path: {path}"));
         let parent = self.find(if parent.is_empty() { "/" } else { parent })?;
-        Ok(Place { parent, name: Name::new(&unescape(name)).unwrap() })
+        Ok(Location { parent, name: Name::new(&unescape(name)).unwrap() })
     }
 
     fn submit(&mut self, command: Command, body: Bytes) -> Outcome {
@@ -410,7 +410,7 @@ impl Script {
         answered(&make(self).and_then(|command| self.submit(command, Bytes::new())))
     }
 
-    fn named(&mut self, path: &str, make: impl FnOnce(&Script, Place) -> Result<Command, Refusal>) -> String {
+    fn named(&mut self, path: &str, make: impl FnOnce(&Script, Location) -> Result<Command, Refusal>) -> String {
         self.command(|s| make(s, s.place(path)?))
     }
 
@@ -449,7 +449,7 @@ impl Script {
         }
         let length = body.len() as u32;
         let command =
-            |at: Place| Command::Put { parent: at.parent, name: at.name, expected, expiry, mode: 0o644, length };
+            |at: Location| Command::Put { parent: at.parent, name: at.name, expected, expiry, mode: 0o644, length };
         answered(&self.place(path).map(command).and_then(|command| self.submit(command, body)))
     }
 
@@ -517,14 +517,14 @@ impl Script {
             Ok(Answer::Lock(holder)) => {
                 holder.map_or("free".to_owned(), |h| format!("session {} holds {}", h.session.0, lock_shown(&h)))
             }
-            Ok(Answer::LockStanding(LockStanding::Held { generation })) => format!("held, generation {generation}"),
+            Ok(Answer::LockStanding(LockStatus::Held { generation })) => format!("held, generation {generation}"),
             Ok(Answer::LockStanding(standing)) => format!("{standing:?}").to_lowercase(),
             Ok(Answer::Usage(usage)) => format!("{} inodes, {} bytes", usage.inodes, usage.bytes),
             Ok(Answer::Space(Space { bytes, files, .. })) => {
-                let room = |room: Option<Room>| {
-                    room.map_or("no limit".to_owned(), |room| format!("{} of {}", room.available, room.limit))
+                let space = |space: Option<Allowance>| {
+                    space.map_or("no limit".to_owned(), |space| format!("{} of {}", space.available, space.limit))
                 };
-                format!("free bytes: {}, free files: {}", room(bytes), room(files))
+                format!("free bytes: {}, free files: {}", space(bytes), space(files))
             }
             Ok(Answer::Quotas(quotas)) if quotas.is_empty() => "none".to_owned(),
             Ok(Answer::Quotas(quotas)) => {

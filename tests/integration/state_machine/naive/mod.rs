@@ -482,8 +482,8 @@ impl Naive {
 
     fn rename(
         &mut self,
-        from: Place,
-        to: Place,
+        from: Location,
+        to: Location,
         mode: RenameMode,
         moved: Option<Ino>,
         seen: Option<Option<Ino>>,
@@ -530,8 +530,8 @@ impl Naive {
 
     fn move_names(
         &mut self,
-        from: &Place,
-        to: &Place,
+        from: &Location,
+        to: &Location,
         source: Ino,
         target: Option<Ino>,
         exchange: bool,
@@ -561,7 +561,7 @@ impl Naive {
         }
     }
 
-    fn point(&mut self, place: &Place, ino: Ino) {
+    fn point(&mut self, place: &Location, ino: Ino) {
         let entries = &mut self.nodes.get_mut(&place.parent).unwrap().entries;
         entries.iter_mut().filter(|(n, _)| *n == place.name).for_each(|(_, i)| *i = ino);
     }

@@ -94,7 +94,7 @@ impl Naive {
     }
 
     /// The inode at a place, whose marks are replaced.
-    pub fn look(&self, place: &mut Place) -> Option<Ino> {
+    pub fn look(&self, place: &mut Location) -> Option<Ino> {
         self.resolve_place(&mut place.parent, &mut place.name);
         self.lookup(place.parent, &place.name)
     }
