@@ -15,6 +15,8 @@ pub const NODES_VARIABLE: &str = "KEELFS_NODES";
 pub const KEYS_VARIABLE: &str = "KEELFS_TLS";
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long connecting may wait for the addresses of all nodes. Later, the client asks for them from time to time.
+const MEMBERS_TIME: Duration = Duration::from_secs(2);
 /// A longer timeout is as good as none, and could overflow a time.
 const TIMEOUT_MAX: Duration = Duration::from_secs(365 * 86_400);
 
@@ -89,6 +91,8 @@ impl ConnectOptions {
                 volume::Client::with_keys(nodes, cluster, keys)?
             }
         };
+        // The only node that was named may fail at any moment.
+        chosen.learn_members(deadline.min(Instant::now() + MEMBERS_TIME)).await;
         Ok(Client::with_session(&chosen, &program(), timeout))
     }
 }

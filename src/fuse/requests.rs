@@ -7,10 +7,10 @@ use super::abi::translate::{self, CreateMode};
 use super::abi::wire::{self, ParsedLock};
 use super::adapter::Adapter;
 use super::operations::call::Call;
-use super::operations::contents::{Position, WriteAt};
+use super::operations::contents::{Position, Reported, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
-use super::respond::{DirectoryReply, Reported, XattrReply};
+use super::respond::{DirectoryReply, XattrReply};
 use crate::fs::{AttributeChanges, LockMode, LockOwner, NewNode};
 use bytes::Bytes;
 use fuser::{

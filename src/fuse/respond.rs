@@ -1,9 +1,8 @@
 //! One trait for all types of replies that fuser has.
 
 use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
-use super::kernel_cache::inodes::Asker;
 use super::operations::call::Mounted;
-use super::operations::contents::READS_PAGES;
+use super::operations::contents::{READS_PAGES, Reported};
 use super::operations::names::{Created, Entry, Opened};
 use super::state::handles::OpenGuard;
 use crate::fs::{Attributes, Ino, LockHolder, Query, Space};
@@ -33,12 +32,6 @@ pub fn log_of_killed_caller() -> (&'static str, String) {
 pub trait Respond: Send + 'static {
     type With: Send;
     fn respond(self, outcome: Result<Self::With, Errno>, mounted: &Mounted);
-}
-
-/// The reply to a request for attributes, or to a change of them.
-pub struct Reported {
-    pub attributes: Attributes,
-    pub asker: Asker,
 }
 
 impl Mounted {

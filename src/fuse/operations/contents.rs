@@ -10,8 +10,7 @@ use crate::fs::{
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::translate;
-use crate::fuse::kernel_cache::inodes::Purpose;
-use crate::fuse::respond::{READS_PAGES, Reported};
+use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
 use crate::fuse::state::overlay::{Overlay, PageRead, Ticket};
 use crate::volume::ask::{self, Ask, Copied, Within};
 use crate::volume::{Capacity, Failure};
@@ -39,6 +38,12 @@ pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
+
+/// The reply to a request for attributes, or to a change of them.
+pub struct Reported {
+    pub attributes: Attributes,
+    pub asker: Asker,
+}
 
 /// Where a write goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

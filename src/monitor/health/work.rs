@@ -1,4 +1,4 @@
-//! How many changes and reads a node answers, and how fast. This comes from its metrics: two looks give a rate.
+//! How many changes and reads a node answers, and how fast. This comes from its metrics: two samples give a rate.
 //!
 //! What mounts answer from their own memory is not counted: no node hears of it.
 
@@ -25,7 +25,7 @@ struct Total {
     bytes: f64,
 }
 
-/// What was answered between two looks.
+/// What was answered between two samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Rates {
     pub changes: Rate,
@@ -53,7 +53,7 @@ impl Work {
         Work { changes: total(&CHANGES, "keelfs_written_bytes_total"), reads: total(&READS, "keelfs_read_bytes_total") }
     }
 
-    /// The rates since an earlier look. `None`: the node has restarted meanwhile.
+    /// The rates since an earlier sample. `None`: the node has restarted meanwhile.
     pub fn since(&self, earlier: &Work, elapsed: Duration) -> Option<Rates> {
         Some(Rates {
             changes: self.changes.since(&earlier.changes, elapsed)?,

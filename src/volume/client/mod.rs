@@ -122,6 +122,15 @@ impl Client {
         }
     }
 
+    /// Use the addresses of all members from now on, if a node answers.
+    pub(crate) async fn learn_members(&self, deadline: Instant) {
+        if let Ok(members) = self.members(deadline).await
+            && !members.is_empty()
+        {
+            self.inner.nodes.lock().learn(&members.into_values().collect());
+        }
+    }
+
     /// The status of the first node that answers.
     pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
         Ok(*self.ask(|_| GetStatus {}, deadline).await?)
@@ -431,12 +440,7 @@ async fn follow_members(client: Weak<Inner>) {
         sleep(MEMBERS_EVERY).await;
         let Some(inner) = client.upgrade() else { return };
         let client = Client { inner };
-        match client.members(Instant::now() + MEMBERS_TIME).await {
-            Ok(members) if !members.is_empty() => {
-                client.inner.nodes.lock().learn(&members.into_values().collect());
-            }
-            _ => {}
-        }
+        client.learn_members(Instant::now() + MEMBERS_TIME).await;
         client.test_preferred_node().await;
     }
 }

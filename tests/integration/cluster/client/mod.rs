@@ -23,7 +23,7 @@ mod example {
     include!("example.rs");
 
     #[test]
-    #[ignore = "started by the test below, with the environment of its cluster"]
+    #[ignore = "a process that another test starts, not a test"]
     fn runs() {
         main().expect("the example");
     }
@@ -275,7 +275,7 @@ async fn limited_keys_quotas_links_and_expiry_hold() {
     wait_for("the expiry", || (!app.join("token").exists()).then_some(()));
 
     if rustix::process::geteuid().is_root() {
-        rustix::fs::setxattr(&app, "user.keelfs.quota", b"bytes=8M", rustix::fs::XattrFlags::empty()).expect("a quota");
+        rustix::fs::setxattr(&app, "user.keelfs.quota", b"8M", rustix::fs::XattrFlags::empty()).expect("a quota");
         assert_eq!(kind(writer.copy("/large", "/copy", WriteOptions::new()).await), ErrorKind::QuotaExceeded);
     }
     assert_eq!(names(&app), ["large", "link"]);
