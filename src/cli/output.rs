@@ -18,9 +18,10 @@ pub struct Output {
 impl Output {
     /// Print one result: `value` as JSON, or else `text`.
     pub fn show(self, value: &impl Serialize, text: impl FnOnce() -> String) -> CliResult {
-        let line = match self.json {
-            true => serde_json::to_string_pretty(value).context(|| "cannot write the result as JSON".into())?,
-            false => text(),
+        let line = if self.json {
+            serde_json::to_string_pretty(value).context(|| "cannot write the result as JSON".into())?
+        } else {
+            text()
         };
         raw(line.as_bytes())?;
         raw(b"\n").map(drop)
@@ -32,9 +33,10 @@ impl Output {
     }
 
     pub fn error(self, error: &ExitError) {
-        let text = match self.json {
-            true => serde_json::json!({ "error": error.message, "exit": error.exit as u8 }).to_string(),
-            false => return write_message(3, &error.message),
+        let text = if self.json {
+            serde_json::json!({ "error": error.message, "exit": error.exit as u8 }).to_string()
+        } else {
+            return write_message(3, &error.message);
         };
         let _ = writeln!(stderr(), "{text}");
     }

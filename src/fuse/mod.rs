@@ -203,10 +203,7 @@ impl MountedAt {
     /// Unmount it, if it is still mounted there.
     fn unmount(&self) -> Result<(), MountError> {
         let uppermost = table::mounted_at(&self.path).map(|entry| entry.device);
-        match self.device.is_some() && uppermost == self.device {
-            true => mount::unmount(&self.path),
-            false => Ok(()),
-        }
+        if self.device.is_some() && uppermost == self.device { mount::unmount(&self.path) } else { Ok(()) }
     }
 }
 

@@ -259,9 +259,10 @@ impl Filesystem for Adapter {
             let (call, data) = (call.into_writer(keeps_setuid), Bytes::copy_from_slice(data));
             async move { call.write(Position { ino, offset }, handle.0, target, data, ticket).await }
         };
-        match is_write_back {
-            true => self.run_write_back(request, reply, work),
-            false => self.run(request, data.len(), reply, work),
+        if is_write_back {
+            self.run_write_back(request, reply, work)
+        } else {
+            self.run(request, data.len(), reply, work)
         }
     }
 

@@ -28,10 +28,11 @@ impl Default for Budget {
 impl Budget {
     /// Wait for a permit for this many bytes, at most [`BODY_BYTES_MAX`].
     pub async fn take(&self, bytes: usize) -> Permit {
-        match bytes > CS733_SMALL_BYTES {
+        if bytes > CS733_SMALL_BYTES {
             // The semaphore is never closed.
-            true => self.bytes.clone().acquire_many_owned(bytes.min(BODY_BYTES_MAX) as u32).await.ok(),
-            false => None,
+            self.bytes.clone().acquire_many_owned(bytes.min(BODY_BYTES_MAX) as u32).await.ok()
+        } else {
+            None
         }
     }
 

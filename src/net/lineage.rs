@@ -52,9 +52,10 @@ struct Lineage {
 impl Lineage {
     fn of(cluster: Uuid) -> Lineage {
         let id = cluster.as_u128();
-        match get(id, VERSION) == 8 && get(id, CHECKSUM) == checksum(id) {
-            true => Lineage { family: get(id, FAMILY), recoveries: get(id, RECOVERIES), entry: get(id, ENTRY) },
-            false => Lineage { family: xxh3_64(cluster.as_bytes()) & highest(FAMILY), recoveries: 0, entry: 0 },
+        if get(id, VERSION) == 8 && get(id, CHECKSUM) == checksum(id) {
+            Lineage { family: get(id, FAMILY), recoveries: get(id, RECOVERIES), entry: get(id, ENTRY) }
+        } else {
+            Lineage { family: xxh3_64(cluster.as_bytes()) & highest(FAMILY), recoveries: 0, entry: 0 }
         }
     }
 }

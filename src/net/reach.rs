@@ -48,10 +48,7 @@ pub async fn reaches(address: &NodeAddress, token: Uuid) -> Result<(), String> {
         let mut stream = TcpStream::connect(address).await.map_err(|e| e.to_string())?;
         let mut received = [0; 16];
         let read = timeout(REACH_TIME / 2, stream.read_exact(&mut received)).await;
-        match matches!(read, Ok(Ok(_))) && received == *token.as_bytes() {
-            true => Ok(()),
-            false => Err(TAKEN.to_string()),
-        }
+        if matches!(read, Ok(Ok(_))) && received == *token.as_bytes() { Ok(()) } else { Err(TAKEN.to_string()) }
     };
     timeout(REACH_TIME, attempt).await.unwrap_or_else(|_| Err("no response".into()))
 }

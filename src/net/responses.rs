@@ -90,9 +90,10 @@ impl ResponsePermits {
 /// Replace a response that is too large for a frame by a refusal. Otherwise the caller would close the connection, and with it
 /// end all its other calls.
 fn sendable(message: Message) -> Message {
-    match message.header.len() > FRAME_HEADER_BYTES_MAX || message.body.len() > FRAME_BODY_BYTES_MAX {
-        true => Message::refused("the response is too large"),
-        false => message,
+    if message.header.len() > FRAME_HEADER_BYTES_MAX || message.body.len() > FRAME_BODY_BYTES_MAX {
+        Message::refused("the response is too large")
+    } else {
+        message
     }
 }
 

@@ -265,10 +265,8 @@ impl<H: Handler> Server<H> {
             return Ok((prelude.read_rest(read).await?, permit));
         }
         let prelude = prelude.within(CLIENT_HEADER_BYTES_MAX, BODY_BYTES_MAX)?;
-        let _arriving = match bytes > SMALL_FRAME_BYTES {
-            true => Some(permits(self.large_arriving.clone(), 1).await?),
-            false => None,
-        };
+        let _arriving =
+            if bytes > SMALL_FRAME_BYTES { Some(permits(self.large_arriving.clone(), 1).await?) } else { None };
         let frame = prelude.read_rest(read).await?;
         Ok((frame, permits(request_bytes.clone(), bytes).await?))
     }

@@ -182,13 +182,14 @@ impl DataDirectory {
     /// Fails if the node was removed from its cluster.
     pub fn check_member(&self) -> Result<(), ExitError> {
         let DataDirectory { path, cluster, node, .. } = self;
-        match self.removed {
-            true => Err(ExitError::setup(format!(
+        if self.removed {
+            Err(ExitError::setup(format!(
                 "cannot start from {}: node {node} was removed from cluster {cluster}, and node ids are not reused; delete \
                  the directory, and join again as a new node with `keelfs join`",
                 path.display()
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 

@@ -180,10 +180,7 @@ impl Cluster {
         self.node_mut(id).mounting = Some(self.spawn(id, "mount", &words, false)?);
         // Another process checks the mount, because the check hangs if the mount does.
         let answers = || host::try_run(&["timeout", "5", "mountpoint", "-q", &path.display().to_string()]).is_ok();
-        match until(PATIENCE, answers) {
-            true => Ok(()),
-            false => Err(format!("the mount of node {id} does not respond")),
-        }
+        if until(PATIENCE, answers) { Ok(()) } else { Err(format!("the mount of node {id} does not respond")) }
     }
 
     pub fn signal(&self, id: u64, signal: Signal) {
@@ -297,9 +294,10 @@ impl Cluster {
     pub fn ends_or_catches_up(&mut self, id: u64) -> Result<bool, String> {
         let last = self.statuses().iter().map(|status| status.replica.last_log).max().unwrap_or(0);
         let caught_up = |all: Vec<NodeStatus>| all.iter().any(|one| place_of(one) == id && one.replica.applied >= last);
-        match until(PATIENCE, || !self.runs(id) || caught_up(self.statuses())) {
-            true => Ok(!self.runs(id)),
-            false => Err(format!("node {id} has neither caught up nor ended after {PATIENCE:?}: {}", self.describe())),
+        if until(PATIENCE, || !self.runs(id) || caught_up(self.statuses())) {
+            Ok(!self.runs(id))
+        } else {
+            Err(format!("node {id} has neither caught up nor ended after {PATIENCE:?}: {}", self.describe()))
         }
     }
 

@@ -187,11 +187,12 @@ impl Replay {
             self.end(session);
         }
         let bytes = unhex(entry["body"].as_str().unwrap_or_default());
-        match self.begins_at.is_none_or(|first| session >= first)
+        if self.begins_at.is_none_or(|first| session >= first)
             || self.first_certain.get(&session).is_some_and(|from| sequence >= *from)
         {
-            true => self.execute(index, command, &bytes),
-            false => self.execute_uncertain(command, &bytes),
+            self.execute(index, command, &bytes)
+        } else {
+            self.execute_uncertain(command, &bytes)
         }
     }
 

@@ -328,9 +328,10 @@ pub fn demanded(fault_times: &[Range<Nanos>], outage: bool) -> u64 {
 }
 
 fn unwanted(op: &Op, nemesis: &Nemesis) -> Option<String> {
-    match nemesis.unnoticed && op.answer().is_none() {
-        true => Some(format!("this fault must not be noticed: {op:?}")),
-        false => workload::unexpected(op, nemesis.errors),
+    if nemesis.unnoticed && op.answer().is_none() {
+        Some(format!("this fault must not be noticed: {op:?}"))
+    } else {
+        workload::unexpected(op, nemesis.errors)
     }
 }
 
@@ -360,10 +361,7 @@ fn check(
     stages.end("reading");
     for workload in chosen {
         for what in (workload.check)(history, final_tree).into_iter().take(5) {
-            match what.ends_with("void") {
-                true => report.void.push(what),
-                false => report.violations.push(what),
-            }
+            if what.ends_with("void") { report.void.push(what) } else { report.violations.push(what) }
         }
     }
     stages.end("checking");
@@ -418,10 +416,7 @@ fn check_logs(cluster: &Cluster, agreed: u64, history: &History, report: &mut Re
             }
         }
     }
-    match report.violations.is_empty() {
-        true => Ok(()),
-        false => keep_logs(&cluster.setup.directory, &logs),
-    }
+    if report.violations.is_empty() { Ok(()) } else { keep_logs(&cluster.setup.directory, &logs) }
 }
 
 /// The disks are deleted after the run. This keeps the printed logs with the histories.

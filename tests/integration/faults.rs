@@ -64,9 +64,10 @@ fn runs(root: &Path, name: &str) -> bool {
         return root.join(name).is_file();
     }
     let Some((file, function)) = name.split_once("::") else { return false };
-    match file == CHAOS {
-        true => nemeses(root).contains_key(function),
-        false => tests_of(&read(&root.join(file))).contains(function) || is_called(root, file, function),
+    if file == CHAOS {
+        nemeses(root).contains_key(function)
+    } else {
+        tests_of(&read(&root.join(file))).contains(function) || is_called(root, file, function)
     }
 }
 

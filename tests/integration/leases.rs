@@ -125,16 +125,13 @@ impl Model {
 
     /// What a node answers by itself now.
     fn answer(&self, node: &Node) -> Option<u8> {
-        let may_answer = match node.leads {
-            true => {
-                let is_trusted = node.trusted > 0 && !node.hands_over || !self.has(Rule::LeadersAreTrusted);
-                is_trusted && node.applied >= node.first_own && node.applied >= node.value(node.announced)
-            }
-            false => {
-                let has_first = node.applied >= node.first || !self.has(Rule::LeaseHasFirst);
-                let has_heard = node.value(node.length) <= node.applied || !self.has(Rule::HeardIsAwaited);
-                node.lease > 0 && has_first && has_heard
-            }
+        let may_answer = if node.leads {
+            let is_trusted = node.trusted > 0 && !node.hands_over || !self.has(Rule::LeadersAreTrusted);
+            is_trusted && node.applied >= node.first_own && node.applied >= node.value(node.announced)
+        } else {
+            let has_first = node.applied >= node.first || !self.has(Rule::LeaseHasFirst);
+            let has_heard = node.value(node.length) <= node.applied || !self.has(Rule::HeardIsAwaited);
+            node.lease > 0 && has_first && has_heard
         };
         may_answer.then(|| node.value(node.applied))
     }

@@ -48,9 +48,10 @@ fn collect(directory: &Path, quoted: &mut BTreeSet<String>) {
         } else if !path.ends_with("semantics.rs") {
             let text = fs::read_to_string(&path).unwrap_or_default();
             let below = |top: &str| path.starts_with(Path::new(env!("CARGO_MANIFEST_DIR")).join(top));
-            match below("scripts") {
-                true => quoted.extend(text.lines().filter_map(|line| line.strip_prefix('#')).flat_map(quotations)),
-                false => quoted.extend(quotations_of_tests(&text, below("tests"))),
+            if below("scripts") {
+                quoted.extend(text.lines().filter_map(|line| line.strip_prefix('#')).flat_map(quotations))
+            } else {
+                quoted.extend(quotations_of_tests(&text, below("tests")))
             }
         }
     }

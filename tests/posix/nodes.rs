@@ -65,9 +65,10 @@ pub fn devices_are_stored(fixture: &Fixture) {
     mknodat(CWD, fixture.here.join("large"), FileType::BlockDevice, mode, large).expect("a large number");
     assert_eq!(fs::symlink_metadata(fixture.there.join("large")).expect("a stat").rdev(), large);
     let opened = File::open(&there);
-    match rustix::fs::statvfs(&there).expect("statfs").f_flag.contains(StatVfsMountFlags::NODEV) {
-        true => assert_eq!(code(&opened.expect_err("a device on a mount with nodev")), libc::EACCES),
-        false => assert_eq!(opened.and_then(|mut null| null.read(&mut [0])).expect("a read of /dev/null"), 0),
+    if rustix::fs::statvfs(&there).expect("statfs").f_flag.contains(StatVfsMountFlags::NODEV) {
+        assert_eq!(code(&opened.expect_err("a device on a mount with nodev")), libc::EACCES)
+    } else {
+        assert_eq!(opened.and_then(|mut null| null.read(&mut [0])).expect("a read of /dev/null"), 0)
     }
 }
 

@@ -328,12 +328,11 @@ impl Client {
     async fn walk(&mut self, within: Duration) {
         let Some(directory) = self.directory(within).await else { return };
         let passing = format!("passing-{}", self.rng.below(4));
-        let change = match self.rng.chance(50) {
-            true => {
-                let node = NewNode::File;
-                Command::Make { parent: directory, name: name(&passing), node, mode: 0o644, umask: 0 }
-            }
-            false => Command::Unlink { parent: directory, name: name(&passing), expected: None },
+        let change = if self.rng.chance(50) {
+            let node = NewNode::File;
+            Command::Make { parent: directory, name: name(&passing), node, mode: 0o644, umask: 0 }
+        } else {
+            Command::Unlink { parent: directory, name: name(&passing), expected: None }
         };
         let (mut after, mut seen) = (0, Vec::new());
         let mut change = Some(change);

@@ -314,9 +314,10 @@ impl Locker {
         let begin = os::now_ms();
         self.held_until(holding, |until| until.min(begin));
         let LockRequest { ino, owner, .. } = request;
-        let release = match self.rng.chance(50) {
-            true => Command::ReleaseOwner { ino, owner },
-            false => LockRequest { mode: LockMode::Unlock, ..request }.command(),
+        let release = if self.rng.chance(50) {
+            Command::ReleaseOwner { ino, owner }
+        } else {
+            LockRequest { mode: LockMode::Unlock, ..request }.command()
         };
         match self.submit(holding.session, release).await {
             // So its session was open until now.

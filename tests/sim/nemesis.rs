@@ -709,18 +709,20 @@ impl Nemesis {
         let starts = content.chunks(RECORD_ALIGNMENT).enumerate();
         let records: Vec<usize> =
             starts.filter(|(_, block)| block.starts_with(b"kREC")).map(|(at, _)| at * RECORD_ALIGNMENT).collect();
-        let settled = match newest == Some(file.clone()) {
-            true => records.iter().filter_map(|at| durable_mark(&content[*at..])).filter(|to| *to <= written).max(),
-            false => Some(written),
+        let settled = if newest == Some(file.clone()) {
+            records.iter().filter_map(|at| durable_mark(&content[*at..])).filter(|to| *to <= written).max()
+        } else {
+            Some(written)
         };
         let settled = settled.unwrap_or(0);
         if settled < 4096 {
             return Attempt::Impossible;
         }
         let records: Vec<usize> = records.into_iter().filter(|at| *at < settled).skip(2).collect();
-        let at = match header && !records.is_empty() {
-            true => *self.rng.pick(&records) + self.rng.below(RECORD_ALIGNMENT as u64) as usize,
-            false => self.rng.below(settled as u64) as usize,
+        let at = if header && !records.is_empty() {
+            *self.rng.pick(&records) + self.rng.below(RECORD_ALIGNMENT as u64) as usize
+        } else {
+            self.rng.below(settled as u64) as usize
         };
         if !node.disk.flip_bit(&file, at as u64, self.rng.below(8) as u8) {
             return Attempt::Impossible;
@@ -735,10 +737,7 @@ impl Nemesis {
 
 fn give(orders: &Orders, order: Order) -> Attempt {
     let before = orders.done();
-    match orders.order(order) {
-        true => Attempt::Armed(Evidence::Ordered(before), NEVER),
-        false => Attempt::Impossible,
-    }
+    if orders.order(order) { Attempt::Armed(Evidence::Ordered(before), NEVER) } else { Attempt::Impossible }
 }
 
 /// The offset up to which the segment was durable when this record was written (see src/log/segment/format.rs).

@@ -155,9 +155,10 @@ impl Machine {
             Some((_, until)) if now < until => return false,
             Some((since, _)) => {
                 self.paused_ms = None;
-                match std::mem::take(&mut self.is_asleep) {
-                    true => self.slept_ms += now - since,
-                    false => self.jump(network, wall_offset_ms, now - since),
+                if std::mem::take(&mut self.is_asleep) {
+                    self.slept_ms += now - since
+                } else {
+                    self.jump(network, wall_offset_ms, now - since)
                 }
             }
             None => {}

@@ -392,9 +392,10 @@ impl World {
             self.invariants.look_at_log(node.id, &process.log)?;
             return self.exited(number, &why);
         }
-        match pumped {
-            true => self.invariants.pumped(node.id, &process.log)?,
-            false => self.invariants.look_at_log(node.id, &process.log)?,
+        if pumped {
+            self.invariants.pumped(node.id, &process.log)?
+        } else {
+            self.invariants.look_at_log(node.id, &process.log)?
         }
         if pumped && node.is_cut_after_vote() {
             node.crash(&self.environment.network, Some(Survival::Nothing), now + self.rng.between(20, 1500));

@@ -217,9 +217,10 @@ impl Staging {
         if old_quota != top.quota && (self.plan.is_backup || top.quota.is_limited()) {
             let set = Command::SetQuota { ino, quota: top.quota };
             let (old, new) = (text(old_quota), text(top.quota));
-            match !keeps_quota && (self.steps.is_known || self.steps.submit(set).await.is_ok()) {
-                true => (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}")),
-                false => (self.warn)(&format!("the quota of {path} stays {old}; that in the archive is {new}")),
+            if !keeps_quota && (self.steps.is_known || self.steps.submit(set).await.is_ok()) {
+                (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}"))
+            } else {
+                (self.warn)(&format!("the quota of {path} stays {old}; that in the archive is {new}"))
             }
         }
         tokio::select! {
@@ -242,13 +243,12 @@ impl Staging {
     /// After an exchange, the hidden directory has the old entries.
     async fn remove_old(&self) {
         let (Staging { hidden, hidden_path, steps, .. }, parent) = (self, self.plan.parent.ino);
-        let removed = match self.replace {
-            true => remove_entry(&steps.client, parent, hidden).await,
-            false => {
-                steps
-                    .submit(Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) })
-                    .await
-            }
+        let removed = if self.replace {
+            remove_entry(&steps.client, parent, hidden).await
+        } else {
+            steps
+                .submit(Command::RemoveDirectory { parent, name: hidden.name.clone(), expected: Some(self.ino()) })
+                .await
         };
         match removed {
             Ok(()) => {}
@@ -326,11 +326,12 @@ async fn metadata(client: &Client, found: &Attributes) -> Result<Metadata, Failu
 /// Check that all nodes know the exchange, before anything is uploaded.
 async fn check_exchange(steps: &Steps, Plan { path, way, parent, .. }: &Plan, free: &Name) -> Result<(), Error> {
     let command = Command::ExchangeEntries { directory: parent.ino, name: free.clone(), inner: parent.ino };
-    match matches!(way, Way::Exchange { .. }) && steps.submit(command).await == Err(Refusal::Unsupported.into()) {
-        true => Err(Error::other(format!(
+    if matches!(way, Way::Exchange { .. }) && steps.submit(command).await == Err(Refusal::Unsupported.into()) {
+        Err(Error::other(format!(
             "cannot restore {path}: this directory exists, and some nodes run a release before 0.2.0 that cannot exchange \
              directories; upgrade all nodes, or name a new directory"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }

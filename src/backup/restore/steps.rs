@@ -42,17 +42,19 @@ impl Steps {
 
     pub async fn write(&self, ino: Ino, offset: u64, data: Bytes) -> Result<(), Failure> {
         let length = data.len() as u32;
-        let command = match self.is_known {
-            true => Command::Restore(RestoreStep::Write { ino, offset, length }),
-            false => Command::Write { ino, offset, length },
+        let command = if self.is_known {
+            Command::Restore(RestoreStep::Write { ino, offset, length })
+        } else {
+            Command::Write { ino, offset, length }
         };
         self.client.submit(command, data).await.map(drop)
     }
 
     pub async fn link(&self, ino: Ino, Location { parent, name }: Location) -> Result<(), Failure> {
-        let command = match self.is_known {
-            true => Command::Restore(RestoreStep::Link { ino, parent, name }),
-            false => Command::Link { ino, parent, name },
+        let command = if self.is_known {
+            Command::Restore(RestoreStep::Link { ino, parent, name })
+        } else {
+            Command::Link { ino, parent, name }
         };
         self.submit(command).await
     }

@@ -63,9 +63,10 @@ pub fn address(text: &str) -> Result<SocketAddr, String> {
 
 /// The same for a service without a usual port: `HOST:PORT`.
 pub fn address_with_port(text: &str) -> Result<SocketAddr, String> {
-    match text.parse::<NodeAddress>()?.to_string().rsplit(':').next() == text.trim().rsplit(':').next() {
-        true => address(text),
-        false => Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700")),
+    if text.parse::<NodeAddress>()?.to_string().rsplit(':').next() == text.trim().rsplit(':').next() {
+        address(text)
+    } else {
+        Err(format!("{text:?} has no port: use HOST:PORT, as in localhost:9700"))
     }
 }
 

@@ -40,20 +40,18 @@ pub fn layout(args: &StartArgs) -> CliResult<Vec<NodeConfig>> {
     };
     let nodes: Vec<_> = ids.iter().map(node).collect();
     let ports = || nodes.iter().flat_map(|n| [Some(n.address), n.cs733, n.metrics]).flatten();
-    match ports().collect::<BTreeSet<_>>().len() == ports().count() {
-        true => Ok(nodes),
-        false => Err(ExitError::usage(
+    if ports().collect::<BTreeSet<_>>().len() == ports().count() {
+        Ok(nodes)
+    } else {
+        Err(ExitError::usage(
             "--base-port, --cs733-base-port and --metrics-base-port overlap: choose them at least 8 apart",
-        )),
+        ))
     }
 }
 
 /// The default base port for the cs733 protocol.
 fn cs733_base(base: u16) -> u16 {
-    match base <= BASE_PORT_MAX - CS733_DISTANCE {
-        true => base + CS733_DISTANCE,
-        false => base - CS733_DISTANCE,
-    }
+    if base <= BASE_PORT_MAX - CS733_DISTANCE { base + CS733_DISTANCE } else { base - CS733_DISTANCE }
 }
 
 /// The default address for the cs733 protocol of the node at this address.
@@ -65,10 +63,7 @@ pub fn cs733_of(node: NodeId, address: SocketAddr) -> SocketAddr {
 /// The mount point of each node, from the arguments. By default only the first node has one.
 pub fn mounts_for(ids: &[NodeId], args: &StartArgs) -> CliResult<BTreeMap<NodeId, PathBuf>> {
     let first = ids.first().map(|node| MountAt { node: *node, path: MOUNT.into() });
-    match args.mount.is_empty() && !args.no_mount {
-        true => mounts_of(ids, first.as_slice()),
-        false => mounts_of(ids, &args.mount),
-    }
+    if args.mount.is_empty() && !args.no_mount { mounts_of(ids, first.as_slice()) } else { mounts_of(ids, &args.mount) }
 }
 
 /// The mount points by node, as absolute paths. Fails on unknown nodes and duplicates.

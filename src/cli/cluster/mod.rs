@@ -43,10 +43,7 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> CliResult {
 /// `keelfs cluster kill`
 fn kill(args: KillArgs, output: Output) -> CliResult {
     let cluster = ClusterDir::load(&args.at.dir)?;
-    let leader = match args.which.contains(&Which::Leader) {
-        true => leader(&report(&cluster)?),
-        false => None,
-    };
+    let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
     let mut killed = Vec::new();
     for node in cluster.chosen(&args.which, leader)? {
         match server(&cluster, node) {
@@ -74,10 +71,7 @@ fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalNam
 fn restart(args: RestartArgs, output: Output) -> CliResult {
     let cluster = ClusterDir::load(&args.at.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;
-    let leader = match args.which.contains(&Which::Leader) {
-        true => leader(&report(&cluster)?),
-        false => None,
-    };
+    let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
     let chosen = cluster.chosen(&args.which, leader)?;
     // Live mounts stay: they use the other nodes in the meantime.
     stop::end_nodes(&cluster, &chosen, output)?;

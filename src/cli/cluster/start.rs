@@ -44,10 +44,11 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
     if ClusterDir::is_lost(&args.at.dir) {
         recover::rebuild(&args)?;
     }
-    let cluster = match ClusterDir::exists(&args.at.dir) {
-        true => load_existing(&args)?,
+    let cluster = if ClusterDir::exists(&args.at.dir) {
+        load_existing(&args)?
+    } else {
         // A failed start leaves nothing behind: remove the directory if it is empty.
-        false => create(&args).inspect_err(|_| drop(fs::remove_dir(&args.at.dir)))?,
+        create(&args).inspect_err(|_| drop(fs::remove_dir(&args.at.dir)))?
     };
     let all: Vec<_> = cluster.nodes().collect();
     all.iter().filter_map(|node| node.mount.as_deref()).try_for_each(|path| check_mount_point(&cluster, path))?;
@@ -65,14 +66,15 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
 
 /// Fails if another cluster or a user has mounted keelfs at this path since this cluster used it.
 fn check_mount_point(cluster: &ClusterDir, path: &Path) -> CliResult {
-    match is_foreign_mount(cluster, path) {
-        false => Ok(()),
-        true => Err(ExitError::failed(format!(
+    if is_foreign_mount(cluster, path) {
+        Err(ExitError::failed(format!(
             "{} is a keelfs mount that this cluster has not made: run `keelfs umount {}` first, or choose another mount point \
              for this cluster with --mount NODE=PATH",
             path.display(),
             path.display()
-        ))),
+        )))
+    } else {
+        Ok(())
     }
 }
 

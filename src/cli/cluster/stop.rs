@@ -135,9 +135,12 @@ pub fn destroy(args: DestroyArgs, output: Output) -> CliResult {
     end_nodes(&cluster, &all, output)?;
     remove_cluster(&cluster)?;
     let dir = cluster.dir.display();
-    output.show(&json!({ "destroyed": cluster.dir.to_string_lossy() }), || match cluster.dir.exists() {
-        false => format!("{dir} is deleted"),
-        true => format!("the cluster is deleted; {dir} contains other files and stays"),
+    output.show(&json!({ "destroyed": cluster.dir.to_string_lossy() }), || {
+        if cluster.dir.exists() {
+            format!("the cluster is deleted; {dir} contains other files and stays")
+        } else {
+            format!("{dir} is deleted")
+        }
     })
 }
 

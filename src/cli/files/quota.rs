@@ -15,9 +15,12 @@ pub async fn quota(args: QuotaArgs, output: Output) -> CliResult {
     let found = all(&Remote::new(&args.remote)?.tree().await?, &args.path).await;
     let mut quotas = found.map_err(|failure| failed(&args.path, &failure))?;
     quotas.sort_by(|a, b| a.path.cmp(&b.path));
-    output.show(&quotas.iter().map(object).collect::<Vec<_>>(), || match quotas.is_empty() {
-        true => format!("no quotas at {} or below", for_stdout(args.path.as_bytes())),
-        false => columns(["PATH", "USED", "OF", "FILES", "OF"], quotas.iter().map(row).collect()),
+    output.show(&quotas.iter().map(object).collect::<Vec<_>>(), || {
+        if quotas.is_empty() {
+            format!("no quotas at {} or below", for_stdout(args.path.as_bytes()))
+        } else {
+            columns(["PATH", "USED", "OF", "FILES", "OF"], quotas.iter().map(row).collect())
+        }
     })
 }
 

@@ -223,10 +223,7 @@ fn line(node: &NodeResult) -> String {
 }
 
 fn conclusion(comparison: &Comparison) -> CliResult {
-    let exit = match comparison.nodes.iter().any(|node| unrepaired(node) > 0) {
-        true => Exit::Damaged,
-        false => Exit::Failed,
-    };
+    let exit = if comparison.nodes.iter().any(|node| unrepaired(node) > 0) { Exit::Damaged } else { Exit::Failed };
     if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison))) }
 }
 

@@ -30,9 +30,8 @@ pub async fn locks(args: LocksArgs, output: Output) -> CliResult {
         }
     };
     let (files, clients) = all(&tree, under).await.map_err(|failure| cannot_list("locks", &failure))?;
-    output.show(&files.iter().map(|file| object(file, &clients)).collect::<Vec<_>>(), || match files.is_empty() {
-        true => "no locks".into(),
-        false => table(&files, &clients),
+    output.show(&files.iter().map(|file| object(file, &clients)).collect::<Vec<_>>(), || {
+        if files.is_empty() { "no locks".into() } else { table(&files, &clients) }
     })
 }
 

@@ -18,9 +18,8 @@ const STEP: u32 = 1000;
 pub async fn sessions(args: RemoteArgs, output: Output) -> CliResult {
     let tree = Remote::new(&args)?.tree().await?;
     let sessions = all(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
-    output.show(&sessions.iter().map(object).collect::<Vec<_>>(), || match sessions.is_empty() {
-        true => "no client is connected".into(),
-        false => table(&sessions),
+    output.show(&sessions.iter().map(object).collect::<Vec<_>>(), || {
+        if sessions.is_empty() { "no client is connected".into() } else { table(&sessions) }
     })
 }
 

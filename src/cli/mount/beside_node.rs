@@ -159,10 +159,7 @@ impl NodeMount {
         };
         let status = spawn_blocking(move || child.wait()).await.context(what)?.context(what)?;
         let log = || self.log.as_ref().map(|log| last_lines(log, log_from, LOG_LINES)).unwrap_or_default();
-        match status.success() {
-            true => Ok(()),
-            false => Err(ExitError::failed(format!("its process ended ({status}){}", log()))),
-        }
+        if status.success() { Ok(()) } else { Err(ExitError::failed(format!("its process ended ({status}){}", log()))) }
     }
 
     /// The mount's path without symlinks, and its process.

@@ -117,11 +117,12 @@ pub fn check_fuse() -> CliResult {
         ));
     }
     let paths = std::env::var_os("PATH").unwrap_or_default();
-    match std::env::split_paths(&paths).any(|dir| dir.join("fusermount3").exists()) {
-        true => Ok(()),
-        false => Err(ExitError::failed(
+    if std::env::split_paths(&paths).any(|dir| dir.join("fusermount3").exists()) {
+        Ok(())
+    } else {
+        Err(ExitError::failed(
             "cannot mount as an ordinary user: fusermount3 is not installed. Install the package fuse3",
-        )),
+        ))
     }
 }
 

@@ -265,9 +265,10 @@ pub async fn join(args: JoinArgs, output: Output) -> CliResult {
     let local = Local::of(&args.new.local)?;
     let remote = Remote::with_own_keys(&args.remote, &local)?;
     let JoinArgs { new, address, as_node, learner, .. } = args;
-    let (becomes, then) = match learner {
-        true => (TargetRole::Learner, "it stays a learner until `keelfs member promote`"),
-        false => (TargetRole::Voter, "it becomes a voter when it has caught up"),
+    let (becomes, then) = if learner {
+        (TargetRole::Learner, "it stays a learner until `keelfs member promote`")
+    } else {
+        (TargetRole::Voter, "it becomes a voter when it has caught up")
     };
     let id = match (as_node, address) {
         (Some(node), _) => {

@@ -96,13 +96,14 @@ async fn check_lost(directory: &DataDirectory, remote: Remote) -> CliResult {
         Err(why) if why.exit == Exit::NoMajority => return Ok(()),
         checked => checked?,
     }
-    match remote.has_majority(ELECTION_TIMEOUT).await {
-        false => Ok(()),
-        true => Err(ExitError::failed(format!(
+    if remote.has_majority(ELECTION_TIMEOUT).await {
+        Err(ExitError::failed(format!(
             "a majority of cluster {} responds, so nothing is lost: start this node again, or replace it with \
              `keelfs member replace {}`",
             directory.cluster, directory.node
-        ))),
+        )))
+    } else {
+        Ok(())
     }
 }
 

@@ -104,9 +104,10 @@ pub fn serve(args: ServeArgs) -> CliResult {
         node.run().await
     });
     if let Some(path) = path.and_then(|path| points::absolute(&path).ok()) {
-        match DataDirectory::open(&args.data).is_ok_and(|directory| directory.removed) {
-            true => beside_node::release(&path),
-            false => beside_node::log_remaining(&path),
+        if DataDirectory::open(&args.data).is_ok_and(|directory| directory.removed) {
+            beside_node::release(&path)
+        } else {
+            beside_node::log_remaining(&path)
         }
     }
     ended

@@ -126,9 +126,10 @@ fn is_same_directory(pid: u32, named: &Path, data: &Path) -> bool {
         (Ok(theirs), Ok(ours)) => theirs == ours,
         // A directory was deleted or is not accessible: only the paths can be compared.
         _ => {
-            let named = match named.is_relative() {
-                true => fs::read_link(format!("/proc/{pid}/cwd")).map(|cwd| cwd.join(named)),
-                false => Ok(named.to_owned()),
+            let named = if named.is_relative() {
+                fs::read_link(format!("/proc/{pid}/cwd")).map(|cwd| cwd.join(named))
+            } else {
+                Ok(named.to_owned())
             };
             let plain = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
             named.is_ok_and(|named| sees_our_mounts(pid) && plain(&named) == plain(data))

@@ -144,9 +144,10 @@ fn file_name(dir: &Path) -> String {
         other => format!("%{other:02x}"),
     };
     let name: String = path.strip_prefix(b"/").unwrap_or(path).iter().map(letter).collect();
-    match name.len() <= NAME_BYTES_MAX {
-        true => format!("{name}.log"),
-        false => format!("{}%{:016x}.log", &name[..NAME_BYTES_MAX], xxhash_rust::xxh3::xxh3_64(path)),
+    if name.len() <= NAME_BYTES_MAX {
+        format!("{name}.log")
+    } else {
+        format!("{}%{:016x}.log", &name[..NAME_BYTES_MAX], xxhash_rust::xxh3::xxh3_64(path))
     }
 }
 

@@ -27,10 +27,7 @@ pub fn start(default: &str, writer: Option<LogWriter>) {
     let is_journal = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
     let writer = writer.map_or_else(|| BoxMakeWriter::new(std::io::stderr), |to| BoxMakeWriter::new(Arc::new(to)));
     let lines = fmt::layer().with_writer(writer).with_ansi(false);
-    let lines = match is_journal {
-        true => lines.event_format(Journal::default()).boxed(),
-        false => lines.boxed(),
-    };
+    let lines = if is_journal { lines.event_format(Journal::default()).boxed() } else { lines.boxed() };
     tracing_subscriber::registry().with(filter).with(KilledCallers).with(lines).init();
     if let Some(why) = bad {
         tracing::warn!("{LOG_VARIABLE} is ignored: {why}; examples: debug; info,keelfs::raft=debug");

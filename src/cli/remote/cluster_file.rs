@@ -222,9 +222,10 @@ fn advice(dir: &Path) -> String {
             "Its nodes have their data: `keelfs cluster start --dir {shown}` writes the file again from it"
         );
     }
-    match fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
-        true => "Name the directory of a cluster with --dir, or an empty one for `keelfs cluster start`".into(),
-        false => format!("Start one with `keelfs cluster start --dir {shown}`"),
+    if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        "Name the directory of a cluster with --dir, or an empty one for `keelfs cluster start`".into()
+    } else {
+        format!("Start one with `keelfs cluster start --dir {shown}`")
     }
 }
 

@@ -49,9 +49,10 @@ impl State {
     pub(super) fn check_xattr_space(&self, ino: Ino, name: &[u8], value: Option<&[u8]>) -> Result<(), Refusal> {
         let total = self.xattr_bytes_after(ino, name, value) as usize;
         let is_new = value.is_some() && !self.xattrs.contains(&(ino, Bytes::copy_from_slice(name)));
-        match total > XATTRS_BYTES_MAX || is_new && self.format >= 3 && !self.list_fits(ino, name, total) {
-            true => Err(Refusal::XattrsFull),
-            false => Ok(()),
+        if total > XATTRS_BYTES_MAX || is_new && self.format >= 3 && !self.list_fits(ino, name, total) {
+            Err(Refusal::XattrsFull)
+        } else {
+            Ok(())
         }
     }
 

@@ -50,9 +50,12 @@ pub async fn unless_killed<T>(tid: u32, work: impl Future<Output = Result<T, Err
 
 /// Whether this thread has a pending signal that would interrupt a blocking system call.
 pub fn interrupted(tid: u32) -> bool {
-    Signals::read(tid).is_some_and(|signals| match signals.has_unblocked() && signals.process != tid {
-        true => signals.without_those_of(Signals::read(signals.process)).has_unblocked(),
-        false => signals.has_unblocked(),
+    Signals::read(tid).is_some_and(|signals| {
+        if signals.has_unblocked() && signals.process != tid {
+            signals.without_those_of(Signals::read(signals.process)).has_unblocked()
+        } else {
+            signals.has_unblocked()
+        }
     })
 }
 

@@ -161,12 +161,11 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
 
 /// The SELinux labels of the options. Without SELinux the kernel would refuse them, so they are left out.
 fn labels(options: &MountOptions) -> &[String] {
-    match Path::new(SELINUX).exists() {
-        true => &options.labels,
-        false => {
-            options.labels.iter().for_each(|label| warn_without_effect(label, "this machine does not use SELinux"));
-            &[]
-        }
+    if Path::new(SELINUX).exists() {
+        &options.labels
+    } else {
+        options.labels.iter().for_each(|label| warn_without_effect(label, "this machine does not use SELinux"));
+        &[]
     }
 }
 
@@ -279,11 +278,10 @@ pub fn unmount(path: &Path) -> Result<(), MountError> {
 
 /// Remove the mount from the directory tree now. It ends with the last process that uses it.
 fn detach(path: &Path) -> Result<(), MountError> {
-    match rustix::process::geteuid().is_root() {
-        true => {
-            rustix::mount::unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).map_err(|errno| refused(&errno))
-        }
-        false => fusermount_unmount(path, &["-u", "-z"]),
+    if rustix::process::geteuid().is_root() {
+        rustix::mount::unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).map_err(|errno| refused(&errno))
+    } else {
+        fusermount_unmount(path, &["-u", "-z"])
     }
 }
 

@@ -247,9 +247,10 @@ impl Call {
         let capacity = self.volume().capacity(self.deadline).await;
         let free = capacity.map_err(|failure| of_failure(&failure, Kind::Change))?.free_bytes;
         // Space that the file already has, in this range or another, need not be free.
-        match free >= length || free.saturating_add(self.attributes(ino).await?.allocated) >= length {
-            true => Ok(()),
-            false => Err(Errno::ENOSPC),
+        if free >= length || free.saturating_add(self.attributes(ino).await?.allocated) >= length {
+            Ok(())
+        } else {
+            Err(Errno::ENOSPC)
         }
     }
 

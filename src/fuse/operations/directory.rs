@@ -90,10 +90,7 @@ impl Call {
             return Ok(false);
         }
         // The parent of a removed directory may be deleted, and the parent of the mount's root is outside the mount.
-        let parent = match ino == self.mounted.root.ino() {
-            true => None,
-            false => self.ask(ask::parent(ino)).await.ok(),
-        };
+        let parent = if ino == self.mounted.root.ino() { None } else { self.ask(ask::parent(ino)).await.ok() };
         Ok(listing.add(OFFSET_DOT_DOT, b"..", parent.as_ref().unwrap_or(&own)))
     }
 

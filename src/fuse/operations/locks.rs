@@ -83,18 +83,14 @@ impl Call {
         let session = self.volume().session(self.deadline).await;
         let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
-        let holder = match self.mounted.locks.needs_claim(ino) {
-            false => test(owner, range, mode).await?,
-            true => {
-                let claim = test(CLAIMANT, CLAIMED, CLAIM_MODE).await?;
-                let holder = if claim.is_some() { claim } else { test(owner, claims::to_stored(range), mode).await? };
-                holder.map(|holder| LockHolder { range: claims::to_program(holder.range), ..holder })
-            }
+        let holder = if self.mounted.locks.needs_claim(ino) {
+            let claim = test(CLAIMANT, CLAIMED, CLAIM_MODE).await?;
+            let holder = if claim.is_some() { claim } else { test(owner, claims::to_stored(range), mode).await? };
+            holder.map(|holder| LockHolder { range: claims::to_program(holder.range), ..holder })
+        } else {
+            test(owner, range, mode).await?
         };
-        Ok(holder.map(|holder| match holder.session == session {
-            true => holder,
-            false => LockHolder { pid: 0, ..holder },
-        }))
+        Ok(holder.map(|holder| if holder.session == session { holder } else { LockHolder { pid: 0, ..holder } }))
     }
 
     pub async fn lock(&self, request: LockRequest) -> Result<(), Errno> {

@@ -108,9 +108,10 @@ impl Call {
     pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
         let name = translate::name(name)?;
         // Only the kernel knows whether a file of `O_TMPFILE` may get a name. It sends no request if the file may not.
-        let command = match self.mounted.handles.is_nameless(ino) {
-            true => Command::LinkNameless { ino, parent, name },
-            false => Command::Link { ino, parent, name },
+        let command = if self.mounted.handles.is_nameless(ino) {
+            Command::LinkNameless { ino, parent, name }
+        } else {
+            Command::Link { ino, parent, name }
         };
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.mounted.handles.set_named(ino);

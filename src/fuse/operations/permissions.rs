@@ -45,9 +45,10 @@ impl Call {
             Err(Errno::NO_XATTR) => None,
             list => Some(list?),
         };
-        match caller::may_access(self.tid, self.credentials, &inode, list.as_deref(), wanted) {
-            true => Ok(()),
-            false => Err(Errno::EACCES),
+        if caller::may_access(self.tid, self.credentials, &inode, list.as_deref(), wanted) {
+            Ok(())
+        } else {
+            Err(Errno::EACCES)
         }
     }
 
@@ -76,9 +77,10 @@ impl Call {
             return Ok(());
         }
         let file = self.attributes(ino).await?;
-        match owner && caller::may_change_owner(self.tid, self.credentials, &file) {
-            true => Ok(()),
-            false => self.check_owner(&file),
+        if owner && caller::may_change_owner(self.tid, self.credentials, &file) {
+            Ok(())
+        } else {
+            self.check_owner(&file)
         }
     }
 

@@ -133,8 +133,9 @@ impl Shared {
 
 /// `NoBody` if the body was reclaimed, or else the damage.
 fn damage_or_no_body(damaged: StorageError, segment: &Segment, body: BodyPosition, index: u64) -> StorageError {
-    match body.position.body >= LARGE_BODY_BYTES && segment.is_hole(&body.position) {
-        true => StorageError::NoBody { index },
-        false => damaged,
+    if body.position.body >= LARGE_BODY_BYTES && segment.is_hole(&body.position) {
+        StorageError::NoBody { index }
+    } else {
+        damaged
     }
 }

@@ -129,9 +129,10 @@ impl Index {
 
     /// At most `count` bodies with indexes in `from..to`, in order.
     pub fn bodies(&self, from: u64, to: u64, count: usize) -> Vec<(u64, BodyPosition)> {
-        match from < to {
-            true => self.bodies.range(from..to).take(count).map(|(index, body)| (*index, *body)).collect(),
-            false => Vec::new(),
+        if from < to {
+            self.bodies.range(from..to).take(count).map(|(index, body)| (*index, *body)).collect()
+        } else {
+            Vec::new()
         }
     }
 

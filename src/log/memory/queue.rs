@@ -330,9 +330,10 @@ impl Shared {
             let position = Position { segment: 1, offset: STATE_BYTES_MAX, command, body };
             position.end() + 4 * (HEADER_BYTES + ROW_BYTES) as u64 <= self.options.segment_bytes
         });
-        match fits {
-            true => Ok(()),
-            false => Err(self.invalid_call(format!("{what} of {command} + {body} bytes does not fit in a segment"))),
+        if fits {
+            Ok(())
+        } else {
+            Err(self.invalid_call(format!("{what} of {command} + {body} bytes does not fit in a segment")))
         }
     }
 

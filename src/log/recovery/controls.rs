@@ -50,8 +50,5 @@ fn apply(recorded: &mut RecordedState, kind: Kind, bytes: Vec<u8>) -> Option<()>
 
 /// The id with the higher index; `other` if they are equal.
 pub fn later(id: Option<EntryId>, other: Option<EntryId>) -> Option<EntryId> {
-    match id.map(|id| id.index) > other.map(|other| other.index) {
-        true => id,
-        false => other,
-    }
+    if id.map(|id| id.index) > other.map(|other| other.index) { id } else { other }
 }

@@ -56,10 +56,7 @@ pub fn rewrite(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
         segment.file.write_at(at, &mut [IoSlice::new(&bytes)]).map_err(|e| segment.io("write", e))?;
         at = next;
     }
-    match from < to {
-        true => segment.file.sync_data().map_err(|e| segment.io("sync", e)),
-        false => Ok(()),
-    }
+    if from < to { segment.file.sync_data().map_err(|e| segment.io("sync", e)) } else { Ok(()) }
 }
 
 fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError> {

@@ -135,9 +135,10 @@ fn open_segment(disk: &dyn Disk, sequence: u32) -> Result<Arc<Segment>, StorageE
     let name = segment_name(sequence);
     let file = disk.open(&name).map_err(|e| disk.io_error("open", &name, e))?;
     let segment = Segment::open(file, disk.path_of(&name))?;
-    match segment.header.sequence == sequence {
-        true => Ok(Arc::new(segment)),
-        false => Err(segment.damaged(0, None, format!("the header is that of segment {}", segment.header.sequence))),
+    if segment.header.sequence == sequence {
+        Ok(Arc::new(segment))
+    } else {
+        Err(segment.damaged(0, None, format!("the header is that of segment {}", segment.header.sequence)))
     }
 }
 

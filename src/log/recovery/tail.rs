@@ -32,9 +32,10 @@ pub fn open_tail(
         return Err(segment.damaged(HEADER_BYTES as u64, None, "the State record of the last segment is not readable"));
     };
     let proven = scan.durable.max(state.position.end());
-    let corrupt_gaps = match bugs::is_enabled(Bug::TruncatedDamage) {
-        true => 0,
-        false => scan.gaps.iter().take_while(|gap| gap.at < proven).count(),
+    let corrupt_gaps = if bugs::is_enabled(Bug::TruncatedDamage) {
+        0
+    } else {
+        scan.gaps.iter().take_while(|gap| gap.at < proven).count()
     };
     replay.note_gaps(&segment, &scan, corrupt_gaps)?;
     let fetched = fetch_lost_end(&segment, &scan, corrupt_gaps, fetch)?;

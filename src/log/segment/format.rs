@@ -208,10 +208,7 @@ impl Position {
 
     pub fn body_at(&self) -> u64 {
         let end = self.command_at() + self.command as u64;
-        match self.body >= LARGE_BODY_BYTES {
-            true => end.next_multiple_of(LARGE_BODY_ALIGN),
-            false => end,
-        }
+        if self.body >= LARGE_BODY_BYTES { end.next_multiple_of(LARGE_BODY_ALIGN) } else { end }
     }
 
     /// Where the next record starts.

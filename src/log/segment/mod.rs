@@ -217,9 +217,10 @@ impl Segment {
         let (first, last) = (from as usize / BODY_CHECKSUM_BYTES, (to as usize).div_ceil(BODY_CHECKSUM_BYTES));
         let start = first * BODY_CHECKSUM_BYTES;
         let stop = (last * BODY_CHECKSUM_BYTES).min(position.body as usize);
-        let (head, blocks) = match position.body < LARGE_BODY_BYTES {
-            true => self.read_small_body(position, index, start, stop)?,
-            false => self.read_large_body(position, index, start, stop)?,
+        let (head, blocks) = if position.body < LARGE_BODY_BYTES {
+            self.read_small_body(position, index, start, stop)?
+        } else {
+            self.read_large_body(position, index, start, stop)?
         };
         self.check_head(position, &head, kind, index)?;
         self.check_blocks(position, &head, first, &blocks, index)?;
@@ -273,9 +274,10 @@ impl Segment {
         let kind_fits = header.kind == kind || (header.kind == Kind::Repair && kind == Kind::Entry);
         let matches =
             kind_fits && header.id.index == index && (header.command, header.body) == (position.command, position.body);
-        match matches {
-            true => Ok(header),
-            false => Err(self.damaged(position.offset as u64, Some(index), "record of another entry")),
+        if matches {
+            Ok(header)
+        } else {
+            Err(self.damaged(position.offset as u64, Some(index), "record of another entry"))
         }
     }
 
@@ -355,9 +357,8 @@ impl Segment {
             return Err(damaged(length, "the file is truncated".into()));
         }
         let mut bytes = [0; HEADER_BYTES];
-        file.read_at(0, &mut bytes).map_err(|source| match is_unreadable(&source) {
-            true => damaged(0, format!("unreadable: {source}")),
-            false => io("read", source),
+        file.read_at(0, &mut bytes).map_err(|source| {
+            if is_unreadable(&source) { damaged(0, format!("unreadable: {source}")) } else { io("read", source) }
         })?;
         let header = SegmentHeader::decode(&bytes).map_err(|error| error.into_error(path.clone()))?;
         if length < header.bytes {

@@ -47,9 +47,10 @@ impl Staged {
         encode_record(segment, position.offset, record, body, &mut self.arena);
         self.arena.extend_from_slice(command);
         self.pad(position.body_at() - position.command_at() - command.len() as u64);
-        match position.body >= LARGE_BODY_BYTES {
-            true => self.bodies.push((self.arena.len(), body.clone())),
-            false => self.arena.extend_from_slice(body),
+        if position.body >= LARGE_BODY_BYTES {
+            self.bodies.push((self.arena.len(), body.clone()))
+        } else {
+            self.arena.extend_from_slice(body)
         }
         self.pad(position.end() - position.body_at() - position.body as u64);
     }

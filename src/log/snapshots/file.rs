@@ -198,10 +198,7 @@ impl Sink<'_> {
     fn put(&mut self, bytes: &[u8]) -> std::io::Result<()> {
         self.crc = crc32c::crc32c_append(self.crc, bytes);
         self.buffer.extend_from_slice(bytes);
-        match self.buffer.len() >= BUFFER_BYTES {
-            true => self.flush(),
-            false => Ok(()),
-        }
+        if self.buffer.len() >= BUFFER_BYTES { self.flush() } else { Ok(()) }
     }
 
     fn flush(&mut self) -> std::io::Result<()> {
@@ -314,10 +311,7 @@ impl SnapshotReader {
         let is_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..])
             && (get_u64(&end, 8), get_u32(&end, 16)) == (self.items, file_crc)
             && self.source.remaining() == 0;
-        match is_intact {
-            true => Ok(None),
-            false => Err(self.source.damaged("checksum mismatch in the whole snapshot")),
-        }
+        if is_intact { Ok(None) } else { Err(self.source.damaged("checksum mismatch in the whole snapshot")) }
     }
 }
 
@@ -371,10 +365,7 @@ impl Source {
         }
         self.take(8)?;
         let item = self.take(length as usize)?;
-        match crc32c::crc32c(&item) == crc {
-            true => Ok(Some(item)),
-            false => Err(self.damaged("checksum mismatch in an item")),
-        }
+        if crc32c::crc32c(&item) == crc { Ok(Some(item)) } else { Err(self.damaged("checksum mismatch in an item")) }
     }
 
     fn take(&mut self, bytes: usize) -> Result<Bytes, StorageError> {

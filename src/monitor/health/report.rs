@@ -158,9 +158,10 @@ pub(super) async fn gather_with_metrics(
 
 /// The node of this process answers through memory: it need not be able to connect to its own address.
 async fn status_of(client: &Client, id: NodeId, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
-    match client.node() == Some(id) {
-        true => client.status(deadline).await.map_err(|why| why.to_string()),
-        false => client.status_of(address, deadline).await.map_err(|why| without_number(&why)),
+    if client.node() == Some(id) {
+        client.status(deadline).await.map_err(|why| why.to_string())
+    } else {
+        client.status_of(address, deadline).await.map_err(|why| without_number(&why))
     }
 }
 

@@ -78,12 +78,13 @@ pub(super) fn read(path: &Path, secret: Secret) -> Result<Vec<u8>> {
 
 /// Both forms of OpenSSL have this word.
 pub(super) fn check_unencrypted(file: &str, text: &[u8]) -> Result<()> {
-    match text.split(|byte| matches!(byte, b' ' | b',' | b'\n')).any(|word| word == b"ENCRYPTED") {
-        true => bad(format!(
+    if text.split(|byte| matches!(byte, b' ' | b',' | b'\n')).any(|word| word == b"ENCRYPTED") {
+        bad(format!(
             "{file} is encrypted, and keelfs asks for no password: decrypt it with `openssl pkey -in {file} -out plain.pem`, and put \
              that in its place, with mode 0600"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }
 

@@ -397,9 +397,10 @@ impl Leases {
 impl State {
     fn announce(&mut self, committed: u64, now: Instant) -> u64 {
         let own = if self.clients.any(now) { self.heard(now) } else { committed };
-        let announced = match bugs::is_enabled(Bug::AnnouncedUnheard) {
-            true => committed,
-            false => self.holders.heard_by_all(committed, now).min(own),
+        let announced = if bugs::is_enabled(Bug::AnnouncedUnheard) {
+            committed
+        } else {
+            self.holders.heard_by_all(committed, now).min(own)
         };
         self.announced = self.announced.max(announced);
         announced
@@ -436,9 +437,10 @@ impl State {
 
     /// The last entry that this node and all its clients have heard.
     fn heard(&self, now: Instant) -> u64 {
-        match self.clients.any(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
-            true => self.clients.heard(now).unwrap_or(u64::MAX).min(self.touches.examined()),
-            false => self.received(),
+        if self.clients.any(now) && !bugs::is_enabled(Bug::HeardBeforeClients) {
+            self.clients.heard(now).unwrap_or(u64::MAX).min(self.touches.examined())
+        } else {
+            self.received()
         }
     }
 }

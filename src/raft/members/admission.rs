@@ -200,10 +200,7 @@ impl AdmissionControl {
     /// The addresses of all nodes, as far as they are known.
     fn nodes(&self, peers: &Peers) -> BTreeMap<NodeId, SocketAddr> {
         let newest = self.newest_membership();
-        match Voters::of(&newest).is_empty() {
-            true => peers.configured_addresses(),
-            false => peers.addresses_of(&newest),
-        }
+        if Voters::of(&newest).is_empty() { peers.configured_addresses() } else { peers.addresses_of(&newest) }
     }
 
     fn may_vote(&self, peers: &Peers, own: NodeId, waited: Duration) -> bool {

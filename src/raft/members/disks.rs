@@ -188,20 +188,20 @@ impl Disks {
 
     /// The bytes that a majority has space for, as far as this node knows.
     pub fn writable(&self, voters: &Voters) -> u64 {
-        match voters.is_empty() {
-            true => self.free_space().free,
-            false => voters.reached(|node| Some(self.free_at(node, 0).unwrap_or(0))).unwrap_or(0),
+        if voters.is_empty() {
+            self.free_space().free
+        } else {
+            voters.reached(|node| Some(self.free_at(node, 0).unwrap_or(0))).unwrap_or(0)
         }
     }
 
     /// The bytes that a node can write in addition to this log and the commands in flight. `None`: it is silent.
     fn free_at(&self, node: NodeId, in_flight: u64) -> Option<u64> {
-        let report = match node == self.own {
-            true => self.report(),
-            false => {
-                let (at, report) = *self.known.lock().peers.get(&node)?;
-                (at.elapsed() < SILENT_AFTER).then_some(report)?
-            }
+        let report = if node == self.own {
+            self.report()
+        } else {
+            let (at, report) = *self.known.lock().peers.get(&node)?;
+            (at.elapsed() < SILENT_AFTER).then_some(report)?
         };
         Some(report.free.saturating_sub(self.log.bytes_since(report.durable)).saturating_sub(in_flight))
     }

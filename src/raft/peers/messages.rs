@@ -257,9 +257,10 @@ pub fn joined(mut parts: Vec<Bytes>) -> Bytes {
 
 /// The next `length` bytes, without a copy.
 pub fn take(bytes: &mut Bytes, length: usize) -> Result<Bytes, CodecError> {
-    match length <= bytes.len() {
-        true => Ok(bytes.split_to(length)),
-        false => Err(CodecError::Undecodable { what: "message body", why: "shorter than its header says".into() }),
+    if length <= bytes.len() {
+        Ok(bytes.split_to(length))
+    } else {
+        Err(CodecError::Undecodable { what: "message body", why: "shorter than its header says".into() })
     }
 }
 

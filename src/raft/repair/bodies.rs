@@ -72,9 +72,10 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
         Err(e) => {
             // The state is read after the failure: the body may have been reclaimed meanwhile.
             let state = published.root();
-            match state.applied().0 >= index && !state.refers_to(LogIndex(index)) {
-                true => Ok(Err(state.applied())),
-                false => Err(e),
+            if state.applied().0 >= index && !state.refers_to(LogIndex(index)) {
+                Ok(Err(state.applied()))
+            } else {
+                Err(e)
             }
         }
     }
@@ -84,10 +85,8 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
 pub async fn missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> io::Result<Vec<u64>> {
     let (state, log) = (state.clone(), log.clone());
     blocking(move || {
-        let is_missing = |index: &u64| match uncertain.contains(index) {
-            true => !log.has_import(*index),
-            false => !log.has_body(*index),
-        };
+        let is_missing =
+            |index: &u64| if uncertain.contains(index) { !log.has_import(*index) } else { !log.has_body(*index) };
         Ok(state.live_bodies(from).map(|index| index.0).filter(is_missing).take(ASKED_MAX).collect())
     })
     .await
@@ -219,10 +218,7 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     let (mut sources, leader) = (parts.peers.others(), parts.reports.now().current_leader);
     sources.sort_by_key(|(node, _)| Some(*node) != leader);
     let fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
-    match fetcher.fetch(vec![index.0]).await?.is_empty() {
-        true => Ok(()),
-        false => Err(unneeded()),
-    }
+    if fetcher.fetch(vec![index.0]).await?.is_empty() { Ok(()) } else { Err(unneeded()) }
 }
 
 /// Repair a body, unless it is being repaired, or could not be repaired recently. `recent`: such bodies, and until when they are

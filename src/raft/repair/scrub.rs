@@ -183,9 +183,10 @@ impl Pass<'_> {
         );
         while !is_purged() {
             let snapshot = self.parts.reports.now().snapshot.map(|id| id.index);
-            let triggered = match snapshot >= Some(index) {
-                true => self.raft.trigger().purge_log(index).await,
-                false => self.raft.trigger().snapshot().await,
+            let triggered = if snapshot >= Some(index) {
+                self.raft.trigger().purge_log(index).await
+            } else {
+                self.raft.trigger().snapshot().await
             };
             if triggered.is_err() || Instant::now() >= deadline {
                 return false;

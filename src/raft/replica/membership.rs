@@ -139,9 +139,10 @@ impl Replica {
         {
             return Err(self.not_leader(Some(leader)).into());
         }
-        let change = match view.voters.all().contains(&node) {
-            true => ChangeMembers::RemoveVoters(BTreeSet::from([node])),
-            false => ChangeMembers::RemoveNodes(BTreeSet::from([node])),
+        let change = if view.voters.all().contains(&node) {
+            ChangeMembers::RemoveVoters(BTreeSet::from([node]))
+        } else {
+            ChangeMembers::RemoveNodes(BTreeSet::from([node]))
         };
         self.change(view, change).await?;
         Ok(MemberChanged::Removed(node))

@@ -427,9 +427,10 @@ impl Replica {
     /// Add the times to a request. `encoded` is the encoded request.
     fn stamp(&self, leader: LeaderId, request: Request, encoded: &[u8], body: Bytes) -> Result<Proposal, CodecError> {
         let (wall, applied) = (clock::wall(), self.state().cluster_time());
-        let cluster = match bugs::is_enabled(Bug::WallClockExpiry) {
-            true => clock::from_wall(wall),
-            false => self.clock.stamp(leader.term, applied, Instant::now()),
+        let cluster = if bugs::is_enabled(Bug::WallClockExpiry) {
+            clock::from_wall(wall)
+        } else {
+            self.clock.stamp(leader.term, applied, Instant::now())
         };
         let command = payload::stamp(cluster, wall, encoded)?;
         Ok(Proposal { command, stamped: Arc::new(Stamped { cluster, wall, request }), body: Body::Bytes(body) })

@@ -219,10 +219,7 @@ impl Housekeeping {
         // The first index between them with few enough bytes after it.
         while low < high {
             let middle = low + (high - low) / 2;
-            match self.parts.log.bytes_since(middle) <= self.tuning.keep_bytes {
-                true => high = middle,
-                false => low = middle + 1,
-            }
+            if self.parts.log.bytes_since(middle) <= self.tuning.keep_bytes { high = middle } else { low = middle + 1 }
         }
         low
     }

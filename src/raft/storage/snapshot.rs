@@ -86,9 +86,10 @@ pub fn open(log: &Log) -> io::Result<Option<(StoredMeta, SnapshotReader)>> {
 
 fn meta_of(what: &SnapshotId) -> io::Result<StoredMeta> {
     let meta: StoredMeta = payload::decode_formatted("snapshot meta", &what.meta).map_err(io_error)?;
-    match meta.last == what.last {
-        true => Ok(meta),
-        false => Err(io::Error::other(format!("a snapshot of {:?} says that it is of {:?}", what.last, meta.last))),
+    if meta.last == what.last {
+        Ok(meta)
+    } else {
+        Err(io::Error::other(format!("a snapshot of {:?} says that it is of {:?}", what.last, meta.last)))
     }
 }
 
@@ -148,10 +149,9 @@ pub async fn import(mut importer: Importer, body: Bytes) -> io::Result<Importer>
 /// Finish an import. The state must be complete and at the index of the metadata.
 pub fn finish(importer: Importer, meta: &StoredMeta) -> io::Result<State> {
     let state = importer.finish().map_err(io_error)?;
-    match state.applied().0 == meta.last.index {
-        true => Ok(state),
-        false => {
-            Err(io::Error::other(format!("a snapshot of {} holds a state at {}", meta.last.index, state.applied().0)))
-        }
+    if state.applied().0 == meta.last.index {
+        Ok(state)
+    } else {
+        Err(io::Error::other(format!("a snapshot of {} holds a state at {}", meta.last.index, state.applied().0)))
     }
 }

@@ -21,10 +21,7 @@ impl Handler for BreaksOff {
         let indexes: Vec<u64> = messages::header(&message).unwrap();
         assert!(message.kind == FETCH_BODIES && indexes.len() > 1);
         let answer = vec![FetchedBody::Unreadable { why: "rot".into() }];
-        std::future::ready(match first {
-            true => messages::answer(FETCH_BODIES, &answer),
-            false => Message::refused("no more"),
-        })
+        std::future::ready(if first { messages::answer(FETCH_BODIES, &answer) } else { Message::refused("no more") })
     }
 
     fn admit(&self, _: NodeId, _: &Start) -> Result<(), Rejection> {

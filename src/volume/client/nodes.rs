@@ -86,9 +86,10 @@ impl Nodes {
 fn in_order(given: &[SocketAddr], members: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
     let (current, former): (Vec<_>, Vec<_>) = given.iter().partition(|address| members.contains(address));
     let learned = members.iter().filter(|address| !given.contains(address));
-    match current.is_empty() {
-        false => current.into_iter().chain(learned.copied()).chain(former).collect(),
-        true => former.into_iter().chain(learned.copied()).collect(),
+    if current.is_empty() {
+        former.into_iter().chain(learned.copied()).collect()
+    } else {
+        current.into_iter().chain(learned.copied()).chain(former).collect()
     }
 }
 

@@ -457,9 +457,10 @@ pub(super) fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal>
 }
 
 fn decode<T: DeserializeOwned>(what: &'static str, message: &Message, kind: u8) -> Result<T, CodecError> {
-    match message.kind == kind {
-        true => codec::decode(what, &message.header),
-        false => Err(CodecError::Undecodable { what, why: format!("message kind {}, not {kind}", message.kind) }),
+    if message.kind == kind {
+        codec::decode(what, &message.header)
+    } else {
+        Err(CodecError::Undecodable { what, why: format!("message kind {}, not {kind}", message.kind) })
     }
 }
 

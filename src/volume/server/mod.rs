@@ -268,10 +268,7 @@ impl Server {
     /// How long a client waits for an answer from this node's state. The time is short while the node lags behind, so that the
     /// client asks another one.
     fn patience(&self, deadline: Instant) -> Instant {
-        match self.inner.replica.lags_behind() {
-            true => deadline.min(Instant::now() + LAGGING_TIME),
-            false => deadline,
-        }
+        if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
     }
 
     /// An answer that may need the leader, unless this node no longer hears of one.

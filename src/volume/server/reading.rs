@@ -50,10 +50,11 @@ impl Reader {
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
         // Without leases, every leader asks a majority, and nodes of earlier releases do not know the other request.
         let confirmed = freshness == Freshness::Confirmed && self.replica.leases().is_enabled();
-        match confirmed || self.leader.is_here() {
+        if confirmed || self.leader.is_here() {
             // openraft combines the requests itself. Another queue in front of it would only add waiting.
-            true => self.leader.read_index(confirmed, deadline).await,
-            false => self.gate.pass(deadline).await,
+            self.leader.read_index(confirmed, deadline).await
+        } else {
+            self.gate.pass(deadline).await
         }
     }
 
@@ -231,10 +232,7 @@ impl Reader {
     /// Exactly this part of a body, from this node's log.
     pub(super) async fn own_body(&self, part: BodyPart) -> Result<Bytes, StorageError> {
         let bytes = self.replica.read_body(part.index, part.offset, part.length).await?;
-        match bytes.len() == part.length as usize {
-            true => Ok(bytes),
-            false => Err(StorageError::NoBody { index: part.index.0 }),
-        }
+        if bytes.len() == part.length as usize { Ok(bytes) } else { Err(StorageError::NoBody { index: part.index.0 }) }
     }
 
     /// A part that this disk has lost, from the first node that has it.

@@ -33,9 +33,10 @@ fn kill_and_go_ahead(context: &mut Context) -> Result<u64, String> {
         let others = context.cluster.statuses();
         others.len() as u64 == NODES - 1 && others.iter().all(|status| status.replica.applied > last + 20)
     };
-    match host::until(NOTICE_LIMIT, || ahead(context)) {
-        true => Ok(node),
-        false => Err(format!("the other nodes made no progress without node {node}: {}", context.cluster.describe())),
+    if host::until(NOTICE_LIMIT, || ahead(context)) {
+        Ok(node)
+    } else {
+        Err(format!("the other nodes made no progress without node {node}: {}", context.cluster.describe()))
     }
 }
 
@@ -67,9 +68,10 @@ pub fn torn(context: &mut Context) -> Episode {
 
 fn was_reverted(context: &mut Context, node: u64) -> Result<(), String> {
     let (code, output) = (context.cluster.wait_for_end(node, Duration::ZERO), context.cluster.last_output(node));
-    match code == Some(DAMAGED) && output.contains("has been reverted") {
-        true => Ok(()),
-        false => Err(format!("node {node} ended with {code:?} after a torn record: {output}")),
+    if code == Some(DAMAGED) && output.contains("has been reverted") {
+        Ok(())
+    } else {
+        Err(format!("node {node} ended with {code:?} after a torn record: {output}"))
     }
 }
 

@@ -63,9 +63,10 @@ pub fn add(context: &mut Context) -> Episode {
     if checked["agree"] != true {
         return Err(format!("six replicas do not agree: {checked}"));
     }
-    match context.rng.percent(50) {
-        true => context.cluster.keelfs(&["member", "remove", &number.to_string(), "--node", &all])?,
-        false => context.cluster.keelfs(&["leave", "--data", &data])?,
+    if context.rng.percent(50) {
+        context.cluster.keelfs(&["member", "remove", &number.to_string(), "--node", &all])?
+    } else {
+        context.cluster.keelfs(&["leave", "--data", &data])?
     };
     match wait(&mut extra.process, PATIENCE) {
         Some(status) if status.success() => {}
@@ -104,10 +105,7 @@ fn wait_for_replacement(context: &mut Context, place: u64, before: &BTreeMap<u64
     context.cluster.wait_until_healthy()?;
     let new = number_at(context, place)?;
     context.note(format!("node {new} runs at place {place}"));
-    match before.contains_key(&new) {
-        true => Err(format!("the node id {new} was used twice")),
-        false => Ok(true),
-    }
+    if before.contains_key(&new) { Err(format!("the node id {new} was used twice")) } else { Ok(true) }
 }
 
 /// Wait until the cluster has exactly this many members, all of them voters.

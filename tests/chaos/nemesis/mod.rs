@@ -63,9 +63,10 @@ impl Context<'_> {
     /// The same, or, half of the time if the timeout is short, until calls have timed out.
     pub fn hold_perhaps_until_calls_fail(&mut self, low_ms: u64, high_ms: u64) {
         let timeout_ms = self.cluster.setup.timeout_s * 1000;
-        match timeout_ms <= 10_000 && self.rng.percent(50) {
-            true => self.hold(timeout_ms + 1000, timeout_ms + 3000),
-            false => self.hold(low_ms, high_ms),
+        if timeout_ms <= 10_000 && self.rng.percent(50) {
+            self.hold(timeout_ms + 1000, timeout_ms + 3000)
+        } else {
+            self.hold(low_ms, high_ms)
         }
     }
 

@@ -81,11 +81,10 @@ pub fn kill_all(context: &mut Context) -> Episode {
     }
     context.cluster.wait_until_healthy()?;
     let (_, next) = context.cluster.wait_for_leader()?;
-    match next > term {
-        true => Ok(true),
-        false => Err(format!(
-            "the term after all nodes were killed is {next}, not above {term}: an old leader resumed its term"
-        )),
+    if next > term {
+        Ok(true)
+    } else {
+        Err(format!("the term after all nodes were killed is {next}, not above {term}: an old leader resumed its term"))
     }
 }
 
@@ -93,9 +92,10 @@ pub fn pause_leader(context: &mut Context) -> Episode {
     let (leader, term) = context.cluster.wait_for_leader()?;
     context.cluster.signal(leader, Signal::STOP);
     let next = context.cluster.wait_for_leader_but(Some(leader));
-    match context.rng.percent(30) {
-        true => context.hold(10_000, 10_500),
-        false => context.hold(500, 6000),
+    if context.rng.percent(30) {
+        context.hold(10_000, 10_500)
+    } else {
+        context.hold(500, 6000)
     }
     context.cluster.signal(leader, Signal::CONT);
     let (_, next) = next?;
@@ -143,8 +143,9 @@ pub fn pause_mount(context: &mut Context) -> Episode {
     lost.expect_lost()?;
     let file = context.cluster.node(node).mount.join("awake").display().to_string();
     let write = || host::try_run(&["timeout", "-k", "5", "40", "sh", "-c", &format!("echo again >> {file}")]).is_ok();
-    match host::until(PATIENCE, write) {
-        true => Ok(true),
-        false => Err(format!("no write through the mount of node {node} succeeds after it was paused")),
+    if host::until(PATIENCE, write) {
+        Ok(true)
+    } else {
+        Err(format!("no write through the mount of node {node} succeeds after it was paused"))
     }
 }

@@ -51,14 +51,12 @@ fn hold(worker: &mut Worker, file: &str, open: &File) {
 }
 
 fn lock(file: &str, open: &File, waits: bool) -> Result<(), Errno> {
-    let (whole, range) = match waits {
-        true => (FlockOperation::LockExclusive, libc::F_OFD_SETLKW),
-        false => (FlockOperation::NonBlockingLockExclusive, libc::F_OFD_SETLK),
+    let (whole, range) = if waits {
+        (FlockOperation::LockExclusive, libc::F_OFD_SETLKW)
+    } else {
+        (FlockOperation::NonBlockingLockExclusive, libc::F_OFD_SETLK)
     };
-    match file == FILES[0] {
-        true => flock(open, whole),
-        false => lock_range(open, range),
-    }
+    if file == FILES[0] { flock(open, whole) } else { lock_range(open, range) }
 }
 
 fn lock_range(open: &File, command: libc::c_int) -> Result<(), Errno> {

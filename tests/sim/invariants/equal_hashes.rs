@@ -14,11 +14,10 @@ pub struct EqualHashes {
 impl EqualHashes {
     pub fn applied(&mut self, node: NodeId, index: u64, hash: u128) -> Check {
         let (other, first) = *self.hashes.entry(index).or_insert((node, hash));
-        match first == hash {
-            true => Ok(()),
-            false => {
-                Err(format!("equal hashes: after entry {index} node {other} has {first:032x}, node {node} {hash:032x}"))
-            }
+        if first == hash {
+            Ok(())
+        } else {
+            Err(format!("equal hashes: after entry {index} node {other} has {first:032x}, node {node} {hash:032x}"))
         }
     }
 }

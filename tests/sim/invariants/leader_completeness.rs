@@ -50,10 +50,11 @@ impl LeaderCompleteness {
 
 /// `found` is the entry at the same index in that leader's log.
 pub fn holds(node: NodeId, term: u64, committed: EntryId, found: Option<EntryId>) -> Check {
-    match found == Some(committed) {
-        true => Ok(()),
-        false => Err(format!(
+    if found == Some(committed) {
+        Ok(())
+    } else {
+        Err(format!(
             "leader completeness: node {node} leads in term {term} with {found:?} where {committed:?} is committed"
-        )),
+        ))
     }
 }

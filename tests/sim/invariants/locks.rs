@@ -27,9 +27,10 @@ pub fn hold(history: &History) -> Check {
 
 fn exclude(one: &HeldLock, other: &HeldLock) -> Check {
     let (from, until) = (one.from_ms.max(other.from_ms), one.until_ms.min(other.until_ms));
-    match from < until && conflict(one, other) {
-        true => Err(format!("locks: both were held from {from} to {until} ms: {one:?}, {other:?}")),
-        false => Ok(()),
+    if from < until && conflict(one, other) {
+        Err(format!("locks: both were held from {from} to {until} ms: {one:?}, {other:?}"))
+    } else {
+        Ok(())
     }
 }
 
@@ -46,13 +47,12 @@ fn conflict(one: &HeldLock, other: &HeldLock) -> bool {
 fn rise(earlier: &HeldLock, later: &HeldLock) -> Check {
     let twice = earlier.exclusive && later.exclusive && earlier.generation == later.generation;
     let in_order = earlier.from_ms <= later.asked_ms;
-    let falls = match later.exclusive {
-        true => later.generation <= earlier.generation,
-        false => later.generation < earlier.generation,
-    };
-    match twice || in_order && falls {
-        true => Err(format!("locks: the generation does not rise from {earlier:?} to {later:?}")),
-        false => Ok(()),
+    let falls =
+        if later.exclusive { later.generation <= earlier.generation } else { later.generation < earlier.generation };
+    if twice || in_order && falls {
+        Err(format!("locks: the generation does not rise from {earlier:?} to {later:?}"))
+    } else {
+        Ok(())
     }
 }
 

@@ -14,11 +14,10 @@ pub struct StateMachineSafety {
 impl StateMachineSafety {
     pub fn applied(&mut self, node: NodeId, record: Record) -> Check {
         let (other, first) = *self.applied.entry(record.id.index).or_insert((node, record));
-        match first == record {
-            true => Ok(()),
-            false => Err(format!(
-                "state machine safety: node {other} has applied {first:?}, and node {node} applies {record:?}"
-            )),
+        if first == record {
+            Ok(())
+        } else {
+            Err(format!("state machine safety: node {other} has applied {first:?}, and node {node} applies {record:?}"))
         }
     }
 

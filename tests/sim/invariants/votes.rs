@@ -29,9 +29,10 @@ impl Votes {
 
     pub fn opened(&self, node: NodeId, log: &Log) -> Check {
         let (promised, found) = (self.durable.get(&node).copied(), vote(node, log)?);
-        match found >= promised {
-            true => Ok(()),
-            false => Err(format!("votes: node {node} had {promised:?} on disk and after a restart has {found:?}")),
+        if found >= promised {
+            Ok(())
+        } else {
+            Err(format!("votes: node {node} had {promised:?} on disk and after a restart has {found:?}"))
         }
     }
 }

@@ -32,9 +32,10 @@ impl Destination {
             Destination::Stream(file) => file.is_terminal(),
             Destination::File(_) => false,
         };
-        match is_terminal {
-            true => Err(ExitError::usage("the archive is not text: redirect the output, or name a file with --to")),
-            false => Ok(destination),
+        if is_terminal {
+            Err(ExitError::usage("the archive is not text: redirect the output, or name a file with --to"))
+        } else {
+            Ok(destination)
         }
     }
 

@@ -45,12 +45,13 @@ pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> CliResult {
         Since::Entry(entry) => old.since.is_none() && *entry <= old.entry,
         Since::Archive(_) => old.since.is_none() || new.since == Some(old.entry),
     };
-    match is_needed {
-        true => Err(ExitError::usage(format!(
+    if is_needed {
+        Err(ExitError::usage(format!(
             "cannot write the increment to {}: that is a backup which it continues; name another file",
             file.display()
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }
 

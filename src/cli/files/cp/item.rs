@@ -120,9 +120,10 @@ impl Copier<'_> {
                 made => return Ok(made.map_err(|error| error.during("create", endpoint))?),
             },
         };
-        match is_taken && self.look(endpoint, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
-            true => Err(ExitError::failed(format!("cannot create the directory {endpoint}: a file has this name"))),
-            false => Ok(()),
+        if is_taken && self.look(endpoint, links).await?.is_none_or(|found| found.kind != FileKind::Directory) {
+            Err(ExitError::failed(format!("cannot create the directory {endpoint}: a file has this name")))
+        } else {
+            Ok(())
         }
     }
 

@@ -85,9 +85,10 @@ pub async fn cp(args: CpArgs, output: Output) -> CliResult {
         return Err(ExitError::failed(format!("{} files or directories were not copied", errors.len())));
     }
     errors.pop().map_or(Ok(()), Err)?;
-    match output.json {
-        true => output.show(&json!({ "files": files, "directories": directories, "bytes": bytes }), String::new),
-        false => Ok(()),
+    if output.json {
+        output.show(&json!({ "files": files, "directories": directories, "bytes": bytes }), String::new)
+    } else {
+        Ok(())
     }
 }
 

@@ -48,11 +48,12 @@ pub async fn check(
             ));
         }
     }
-    match args.path.is_none() && start.is_none_or(|start| start.path != target) {
-        true => refused(format!(
+    if args.path.is_none() && start.is_none_or(|start| start.path != target) {
+        refused(format!(
             "{archive} is no backup of the whole tree, which would be deleted; name the directory that it replaces, as in `keelfs \
              restore {archive} /DIRECTORY --replace`"
-        )),
-        false => Ok(()),
+        ))
+    } else {
+        Ok(())
     }
 }

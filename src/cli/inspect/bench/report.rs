@@ -36,9 +36,8 @@ pub struct Machine {
 }
 
 pub fn text(report: &Report, directories: &[PathBuf]) -> String {
-    let cell = |column: usize, value: &dyn Fn(usize) -> String| match column < directories.len() {
-        true => value(column),
-        false => "-".into(),
+    let cell = |column: usize, value: &dyn Fn(usize) -> String| {
+        if column < directories.len() { value(column) } else { "-".into() }
     };
     let head = |column| cell(column, &|column| for_stdout(directories[column].as_os_str().as_bytes()));
     let rows = report.operations.iter().map(|figure| {

@@ -88,12 +88,13 @@ impl Locks {
             return Err(Refusal::TooManyLocks);
         }
         let next_token = self.next_token;
-        Ok(self.change(ino, |locks| match blocked {
-            true => {
+        Ok(self.change(ino, |locks| {
+            if blocked {
                 locks.queue(&request);
                 Reply::Waiting
+            } else {
+                Reply::Locked { generation: locks.grant(&request, next_token) }
             }
-            false => Reply::Locked { generation: locks.grant(&request, next_token) },
         }))
     }
 
@@ -239,9 +240,10 @@ impl Locks {
         }
         self.reindex(ino, &before, &after);
         self.hash = self.hash.wrapping_sub(hash_of_inode(ino, &before)).wrapping_add(hash_of_inode(ino, &after));
-        match after == InodeLocks::default() {
-            true => self.inodes.remove(&ino),
-            false => self.inodes.insert(ino, Arc::new(after)),
+        if after == InodeLocks::default() {
+            self.inodes.remove(&ino)
+        } else {
+            self.inodes.insert(ino, Arc::new(after))
         };
         result
     }

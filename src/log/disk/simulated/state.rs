@@ -156,9 +156,10 @@ impl Inode {
     }
 
     pub fn check_readable(&self, mut blocks: Range<u64>) -> io::Result<()> {
-        match blocks.any(|block| self.unreadable.contains(&block)) {
-            true => Err(io::Error::from_raw_os_error(libc::EIO)),
-            false => Ok(()),
+        if blocks.any(|block| self.unreadable.contains(&block)) {
+            Err(io::Error::from_raw_os_error(libc::EIO))
+        } else {
+            Ok(())
         }
     }
 
@@ -272,10 +273,7 @@ impl DiskState {
             name => apply_name(&mut self.names, name),
         }
         self.unsynced.push(change);
-        match interrupted {
-            true => Err(power_failure()),
-            false => Ok(()),
-        }
+        if interrupted { Err(power_failure()) } else { Ok(()) }
     }
 
     fn used_bytes(&self) -> u64 {
@@ -292,18 +290,12 @@ impl DiskState {
         let Some(capacity) = self.capacity else { return Ok(()) };
         let have = self.inodes.get(&inode).map(|inode| &inode.blocks);
         let more = blocks(offset, bytes).filter(|block| !have.is_some_and(|blocks| blocks.contains(block))).count();
-        match self.used_bytes() + more as u64 * BLOCK_BYTES > capacity {
-            true => Err(self.no_space()),
-            false => Ok(()),
-        }
+        if self.used_bytes() + more as u64 * BLOCK_BYTES > capacity { Err(self.no_space()) } else { Ok(()) }
     }
 
     /// ENOSPC if the name is new and no block is free for it.
     pub fn check_name(&mut self, name: &str) -> io::Result<()> {
-        match !self.names.contains_key(name) && self.free_bytes() < BLOCK_BYTES {
-            true => Err(self.no_space()),
-            false => Ok(()),
-        }
+        if !self.names.contains_key(name) && self.free_bytes() < BLOCK_BYTES { Err(self.no_space()) } else { Ok(()) }
     }
 
     pub fn no_space(&mut self) -> io::Error {

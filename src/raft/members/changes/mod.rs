@@ -213,10 +213,7 @@ impl View {
     }
 
     fn must_be_settled(&self) -> Result<(), MemberError> {
-        match self.voters.are_changing() || !self.committed {
-            true => Err(MemberError::InProgress),
-            false => Ok(()),
-        }
+        if self.voters.are_changing() || !self.committed { Err(MemberError::InProgress) } else { Ok(()) }
     }
 
     /// The node with this address, other than `except`.
@@ -285,10 +282,7 @@ impl View {
         self.known(node)?;
         self.must_be_settled()?;
         let mut voters = self.voters.all();
-        match voters.remove(&node) {
-            true => self.must_live(&voters, &format!("removing node {node}")),
-            false => Ok(()),
-        }
+        if voters.remove(&node) { self.must_live(&voters, &format!("removing node {node}")) } else { Ok(()) }
     }
 
     /// The next step without a request.

@@ -36,10 +36,7 @@ impl Proposer for Replica {
         Replica::propose(self, request, body)
     }
     async fn read_index(&self, confirmed: bool) -> Result<LogIndex, TryError> {
-        match confirmed {
-            true => self.confirmed_index().await,
-            false => Replica::read_index(self).await,
-        }
+        if confirmed { self.confirmed_index().await } else { Replica::read_index(self).await }
     }
     fn leader(&self) -> watch::Receiver<Option<NodeId>> {
         Replica::leader(self)
@@ -133,9 +130,10 @@ impl<P: Proposer> LeaderPath<P> {
 
     async fn read_index_at(&self, to: To, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
         let (wait_ms, none) = (wait_ms(deadline), Bytes::new());
-        let (index, _) = match confirmed {
-            true => self.links.ask(to, ConfirmIndex { wait_ms }, none, deadline).await?,
-            false => self.links.ask(to, ReadIndex { wait_ms }, none, deadline).await?,
+        let (index, _) = if confirmed {
+            self.links.ask(to, ConfirmIndex { wait_ms }, none, deadline).await?
+        } else {
+            self.links.ask(to, ReadIndex { wait_ms }, none, deadline).await?
         };
         Ok(index)
     }
@@ -159,10 +157,7 @@ impl<P: Proposer> LeaderPath<P> {
 
     /// The address of another node; `None`: it is this one.
     fn other(&self, node: NodeId) -> Result<Option<SocketAddr>, TryError> {
-        match node == self.own {
-            true => Ok(None),
-            false => self.replica.address(node).map(Some).ok_or(TryError::NoMajority),
-        }
+        if node == self.own { Ok(None) } else { self.replica.address(node).map(Some).ok_or(TryError::NoMajority) }
     }
 
     async fn while_it_leads<T>(

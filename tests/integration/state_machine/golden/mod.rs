@@ -494,9 +494,10 @@ impl Script {
 
     fn list_due(&mut self) -> String {
         self.due = self.world.state.due(ClusterTime(self.world.now_ns)).take(100).collect();
-        match self.due.is_empty() {
-            true => "nothing is due".to_owned(),
-            false => self.due.iter().map(proposal).collect::<Vec<_>>().join("\n"),
+        if self.due.is_empty() {
+            "nothing is due".to_owned()
+        } else {
+            self.due.iter().map(proposal).collect::<Vec<_>>().join("\n")
         }
     }
 
@@ -622,9 +623,10 @@ impl Script {
             Piece::Hole { length } => format!("hole of {length}"),
             Piece::Body { index, offset, length } => format!("{length} from {offset} of entry {}", index.0),
         };
-        match content.pieces.is_empty() {
-            true => "nothing".to_owned(),
-            false => content.pieces.iter().map(piece).collect::<Vec<_>>().join(", "),
+        if content.pieces.is_empty() {
+            "nothing".to_owned()
+        } else {
+            content.pieces.iter().map(piece).collect::<Vec<_>>().join(", ")
         }
     }
 

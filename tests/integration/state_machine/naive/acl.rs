@@ -40,9 +40,10 @@ fn modified(mut entries: Vec<Entry>, mode: u32, modify: impl Fn(u16, u16) -> u16
 
 fn put(node: &mut Node, kind: AclKind, entries: &[Entry]) {
     let name = Bytes::from_static(kind.name());
-    match kind == AclKind::Access && entries.len() == 3 {
-        true => drop(node.xattrs.remove(&name)),
-        false => drop(node.xattrs.insert(name, acl::encode(entries))),
+    if kind == AclKind::Access && entries.len() == 3 {
+        drop(node.xattrs.remove(&name))
+    } else {
+        drop(node.xattrs.insert(name, acl::encode(entries)))
     }
 }
 
