@@ -47,7 +47,7 @@ use totals::{Counted, Total, Totals};
 /// I8  Kept replies belong to existing sessions, are not below `first_outstanding`, and are counted and bounded.
 /// I9  `version` ≤ `change` ≤ the applied index, for each inode.
 /// I10 The derived indexes equal those computed from the replicated maps (see `derived`).
-/// I11 The sum of every map is that of its items (see `summed`).
+/// I11 The sum of every map is that of its items (see `hashed_map`).
 /// I12 Extended attributes belong to existing inodes, which count their bytes, and are within the limits.
 /// I13 Locks are on existing inodes, belong to existing sessions, and satisfy L1 to L8 (see `locks`).
 /// I14 The session of an ephemeral inode exists. The root neither expires nor is ephemeral.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-/// Memory per entry in addition to its bytes: a position in the map and two handles. Measured with entries of 170 bytes.
+/// Memory per entry in addition to its bytes: a slot in the map and two handles. Measured with entries of 170 bytes.
 const ENTRY_BYTES: usize = 200;
 
 pub struct Cached {

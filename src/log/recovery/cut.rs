@@ -30,7 +30,7 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
     Ok(())
 }
 
-/// Overwrite the Seal record of the last segment with zeros, because the log continues in its position. Otherwise, if a crash lost
+/// Overwrite the Seal record of the last segment with zeros, because the log continues in its place. Otherwise, if a crash lost
 /// only the first sector of the next write, the Seal would be valid again and hide the rest of that write from recovery.
 pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageError> {
     write_zeros(segment, scan.end, scan.used_end)?;

@@ -21,7 +21,7 @@
 //! ```
 //!
 //! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of 4 KiB,
-//! so that a hole can be punched in its position. As in SQLite's WAL, a random salt makes old records invalid: each new segment
+//! so that a hole can be punched in its place. As in SQLite's WAL, a random salt makes old records invalid: each new segment
 //! has another one, so neither the previous content of a recycled file nor record bytes that a user stored in a file ever
 //! have a valid checksum.
 //!

@@ -334,7 +334,7 @@ impl Segment {
         decode_record(&self.header, position.offset, head).map(|header| header.command_crc)
     }
 
-    /// Whether the whole body reads as zeros, because a hole was punched in its position.
+    /// Whether the whole body reads as zeros, because a hole was punched in its place.
     pub fn is_hole(&self, position: &Position) -> bool {
         let mut at = position.body_at();
         let end = at + position.body as u64;
