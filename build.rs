@@ -1,5 +1,5 @@
-//! Sets `KEELFS_VERSION`: the package's version, and in release builds also the commit. Development builds omit the commit, because
-//! they would have to be rebuilt after each one.
+//! Sets `KEELFS_VERSION`: the package's version, and in release builds also the commit. Development builds omit the
+//! commit, because they would have to be rebuilt after each one.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,7 +1,7 @@
 //! Encoding and decoding of values. The only user of bincode.
 //!
-//! Callers store a format version beside each value (in a record, frame or snapshot). Decoding uses at most [`VALUE_BYTES_MAX`]
-//! of memory and fails on trailing bytes.
+//! Callers store a format version beside each value (in a record, frame or snapshot). Decoding uses at most
+//! [`VALUE_BYTES_MAX`] of memory and fails on trailing bytes.
 
 use serde::{Serialize, de::DeserializeOwned};
 

@@ -1,4 +1,5 @@
-//! The limits that users can meet, with their units. (Buffers and batches have theirs beside their code.) Assertions at the end check at compile time that they fit together.
+//! The limits that users can meet, with their units. (Buffers and batches have theirs beside their code.) Assertions at
+//! the end check at compile time that they fit together.
 
 use rustix::process::{Resource, getrlimit};
 
@@ -12,8 +13,8 @@ pub const XATTR_NAME_BYTES_MAX: usize = 255;
 pub const XATTR_VALUE_BYTES_MAX: usize = 65_536;
 /// Largest total of all extended attributes of one inode, names and values, in bytes.
 pub const XATTRS_BYTES_MAX: usize = 131_072;
-/// Largest list of the extended attribute names of one inode, each with a NUL, in bytes. The kernel returns no longer ones
-/// (`XATTR_LIST_MAX`).
+/// Largest list of the extended attribute names of one inode, each with a NUL, in bytes. The kernel returns no longer
+/// ones (`XATTR_LIST_MAX`).
 pub const XATTR_LIST_BYTES_MAX: usize = 65_536;
 /// Largest access control list in the kernel's format, in bytes. The kernel requests at most one page.
 pub const ACL_BYTES_MAX: usize = 4096;
@@ -43,11 +44,12 @@ pub const SESSION_LABEL_BYTES_MAX: usize = 255;
 pub const KEY_PATH_BYTES_MAX: usize = 1024;
 /// Longest name of a member, in bytes.
 pub const MEMBER_NAME_BYTES_MAX: usize = 255;
-/// Highest number of names of ephemeral inodes that are removed by the entry that ends their session (a directory counts with its
-/// links). Each of the others is removed by an entry of its own.
+/// Highest number of names of ephemeral inodes that are removed by the entry that ends their session (a directory
+/// counts with its links). Each of the others is removed by an entry of its own.
 pub const EPHEMERAL_NAMES_AT_ONCE_MAX: u32 = 1000;
-/// Highest number of extents that one copy of a range shares. A longer copy is cut short, and the caller continues it. Without
-/// this limit, a file that is repeatedly copied to its own end would double the memory usage of every node each time.
+/// Highest number of extents that one copy of a range shares. A longer copy is cut short, and the caller continues it.
+/// Without this limit, a file that is repeatedly copied to its own end would double the memory usage of every node each
+/// time.
 pub const COPY_EXTENTS_MAX: usize = 4096;
 /// Highest number of entries of one directory that the status page lists.
 pub const PAGE_ENTRIES_MAX: usize = 5000;
@@ -63,11 +65,12 @@ pub const EXCHANGED_BYTES_MAX: usize = 1 << 20;
 pub const EXCHANGED_NAME_BYTES: usize = 16;
 /// The same limit for a restore, since format 6.
 pub const RESTORED_BYTES_MAX: usize = 8 << 20;
-/// Highest number of inodes and names that are listed as touched by entries, or as the dependencies of an answer. Beyond it,
-/// mounts drop all that they keep, or do not keep the answer.
+/// Highest number of inodes and names that are listed as touched by entries, or as the dependencies of an answer.
+/// Beyond it, mounts drop all that they keep, or do not keep the answer.
 pub const OBJECTS_MAX: usize = 8192;
-/// An answer about a file depends on at most so many of its names, and on the directories of the others. Not below 16: mounts of
-/// earlier releases pass an answer with fewer dependencies to the kernel, and then expect no directories among them.
+/// An answer about a file depends on at most so many of its names, and on the directories of the others. Not below 16:
+/// mounts of earlier releases pass an answer with fewer dependencies to the kernel, and then expect no directories
+/// among them.
 pub const DEPENDENT_NAMES_MAX: usize = 16;
 /// Highest number of these directories. Mounts keep no answers about a file with names in more.
 pub const DEPENDENT_DIRECTORIES_MAX: usize = 500;
@@ -87,7 +90,8 @@ pub const LOCK_ANSWER_STEPS_MAX: usize = 200_000;
 /// How long an idle session lives, in nanoseconds of cluster time.
 pub const SESSION_TTL_NS: u64 = 30_000_000_000;
 
-/// Highest number of concurrent requests of one mount. Every [`FUSE_REQUEST_DATA_BYTES`] of data count as one more request.
+/// Highest number of concurrent requests of one mount. Every [`FUSE_REQUEST_DATA_BYTES`] of data count as one more
+/// request.
 pub const FUSE_REQUESTS_MAX: usize = 2048;
 pub const FUSE_REQUEST_DATA_BYTES: usize = 32 << 10;
 /// Highest number of concurrent waits for locks in one mount.
@@ -103,7 +107,8 @@ pub const SNAPSHOT_AFTER_BYTES: u64 = 128 << 20;
 /// Default read rate of the scrub while no requests are waiting, in bytes per second.
 pub const SCRUB_BYTES_PER_SECOND: u64 = 4 << 20;
 
-/// Highest number of states that a node keeps for backups at the same time. Each takes memory for what has changed since.
+/// Highest number of states that a node keeps for backups at the same time. Each takes memory for what has changed
+/// since.
 pub const VIEWS_MAX: usize = 8;
 /// How long a node keeps such a state after its last use, in seconds.
 pub const VIEW_IDLE_SECONDS: u64 = 60;
@@ -139,8 +144,8 @@ pub const MONITOR_CONNECTIONS_MAX: usize = 128;
 /// Largest header of an HTTP request for them, in bytes.
 pub const MONITOR_HEADER_BYTES_MAX: usize = 16 << 10;
 
-/// Limits `connections` to one `part`th of the files that this process may open. The log needs files as well, and a node whose
-/// log cannot open any stops.
+/// Limits `connections` to one `part`th of the files that this process may open. The log needs files as well, and a
+/// node whose log cannot open any stops.
 pub fn within_open_files(connections: usize, part: usize) -> usize {
     let files = getrlimit(Resource::Nofile).current.map_or(usize::MAX, |files| files as usize);
     connections.min(files / part)
@@ -151,7 +156,8 @@ const _: () = assert!(COMMAND_BYTES_MAX > XATTR_VALUE_BYTES_MAX + XATTR_NAME_BYT
 const _: () = assert!(XATTR_VALUE_BYTES_MAX <= XATTRS_BYTES_MAX);
 // All inherited attributes fit into a new inode, so creating one cannot fail because of them.
 const _: () = assert!(2 * (ACL_BYTES_MAX + XATTR_NAME_BYTES_MAX) <= XATTRS_BYTES_MAX);
-// The longest listing fits into a frame with its dependencies. Attributes take less than 160 bytes, the rest of an object 16.
+// The longest listing fits into a frame with its dependencies. Attributes take less than 160 bytes, the rest of an
+// object 16.
 const _: () = assert!(
     DIRECTORY_ANSWER_ENTRIES_MAX * (NAME_BYTES_MAX + 160) + OBJECTS_MAX * (NAME_BYTES_MAX + 16)
         < FRAME_HEADER_BYTES_MAX

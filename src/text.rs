@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-/// Control characters as `\n` or `\u{1b}`, because they could move a cursor or imitate other output, and bytes that are not UTF-8 as
-/// `\xff`. All other text stays unchanged.
+/// Control characters as `\n` or `\u{1b}`, because they could move a cursor or imitate other output, and bytes that are
+/// not UTF-8 as `\xff`. All other text stays unchanged.
 pub fn printable(text: &[u8]) -> String {
     escaped(text, char::is_control)
 }
@@ -28,7 +28,8 @@ fn escaped(text: &[u8], is_special: fn(char) -> bool) -> String {
     escaped
 }
 
-/// A number of bytes with the largest unit that fits, as `ls -h` prints it and as quotas are set: in powers of 1024, rounded up.
+/// A number of bytes with the largest unit that fits, as `ls -h` prints it and as quotas are set: in powers of 1024,
+/// rounded up.
 pub fn size(bytes: u64) -> String {
     let units = [(1_u64 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
     match units.into_iter().find(|(unit, _)| bytes >= *unit) {

@@ -1,7 +1,7 @@
 //! Reads a tree and writes its members: each directory, then its files, then its subdirectories.
 //!
-//! Only one page of each open directory is in memory, and the first name of each file with several. The attributes and contents of
-//! small files are read ahead, many at a time.
+//! Only one page of each open directory is in memory, and the first name of each file with several. The attributes and
+//! contents of small files are read ahead, many at a time.
 //!
 //! An increment contains what has changed since an earlier entry:
 //!
@@ -79,8 +79,8 @@ struct Found {
     content: Option<Bytes>,
 }
 
-/// Write the directory `top` of a view, or what has changed there `since` an entry. Returns the number of sockets, which an archive
-/// cannot contain.
+/// Write the directory `top` of a view, or what has changed there `since` an entry. Returns the number of sockets,
+/// which an archive cannot contain.
 pub async fn save<W: Write>(
     (client, view): (&Client, &Arc<View>),
     (top, since): (&TreePath, Option<LogIndex>),

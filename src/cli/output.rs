@@ -1,4 +1,5 @@
-//! Standard output takes results, as text or as JSON. Standard error takes errors, warnings and, on a terminal, progress.
+//! Standard output takes results, as text or as JSON. Standard error takes errors, warnings and, on a terminal,
+//! progress.
 //!
 //! If the reader of the output has ended (`keelfs … | head`), the subcommand ends without an error.
 
@@ -78,8 +79,8 @@ fn write_message(priority: u8, text: &str) {
     let _ = writeln!(stderr(), "{mark}keelfs: {}", lines.join("\n"));
 }
 
-/// Whether standard error goes to journald. The environment variable alone does not show this, because the program that started
-/// this one may have redirected standard error.
+/// Whether standard error goes to journald. The environment variable alone does not show this, because the program that
+/// started this one may have redirected standard error.
 pub fn is_journal() -> bool {
     let stream = std::env::var("JOURNAL_STREAM").ok();
     let named = stream.as_deref().and_then(|stream| stream.split_once(':'));
@@ -100,7 +101,8 @@ pub fn confirm(question: &str) -> CliResult<Option<bool>> {
     Ok(Some(matches!(answer.trim().to_lowercase().as_str(), "y" | "yes")))
 }
 
-/// Prepare text that users chose (a name, a path, a label) for standard output. Programs get control characters unchanged.
+/// Prepare text that users chose (a name, a path, a label) for standard output. Programs get control characters
+/// unchanged.
 pub fn for_stdout(text: &[u8]) -> String {
     if stdout().is_terminal() { printable(text) } else { unicode(text) }
 }
@@ -124,7 +126,8 @@ pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// A progress line on standard error, overwritten by each update. Nothing is printed unless standard error is a terminal.
+/// A progress line on standard error, overwritten by each update. Nothing is printed unless standard error is a
+/// terminal.
 pub struct Progress {
     shown: bool,
     counted: Instant,

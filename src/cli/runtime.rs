@@ -8,7 +8,8 @@ const THREAD_KEEP_ALIVE: Duration = Duration::from_secs(1);
 
 /// Run a subcommand's future to completion.
 pub fn block_on<T>(future: impl Future<Output = CliResult<T>>) -> CliResult<T> {
-    // A burst of reads starts many threads. With tokio's default of 10 s, a few calls a second would keep all of them alive.
+    // A burst of reads starts many threads. With tokio's default of 10 s, a few calls a second would keep all of them
+    // alive.
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().thread_keep_alive(THREAD_KEEP_ALIVE).build();
     let runtime = runtime.context(|| "cannot start the runtime".into())?;
     let result = runtime.block_on(future);

@@ -15,9 +15,9 @@ const PAGE_ENTRIES: u32 = 1000;
 
 /// A client of one cluster.
 ///
-/// It finds the other nodes itself, and repeats a request at another node until its [timeout](super::ConnectOptions::timeout).
-/// A change is executed once, however often it was sent. Clones are cheap and share the connections, and many tasks may use one
-/// client at the same time. It needs a tokio runtime.
+/// It finds the other nodes itself, and repeats a request at another node until its
+/// [timeout](super::ConnectOptions::timeout). A change is executed once, however often it was sent. Clones are cheap
+/// and share the connections, and many tasks may use one client at the same time. It needs a tokio runtime.
 ///
 /// If the future of a change is dropped, the change may or may not be made.
 #[derive(Clone)]
@@ -48,7 +48,8 @@ pub fn own_credentials() -> Credentials {
 }
 
 impl Client {
-    /// End the client's session, also for its clones. Without this, the cluster ends it 30 seconds after the last clone was dropped.
+    /// End the client's session, also for its clones. Without this, the cluster ends it 30 seconds after the last clone
+    /// was dropped.
     pub async fn close(&self) {
         self.volume.close().await;
     }

@@ -52,7 +52,8 @@ impl ConnectOptions {
         ConnectOptions::default()
     }
 
-    /// `HOST[:PORT][,…]`: some nodes of the cluster, by name or address. One that runs is enough. Default: `KEELFS_NODES`.
+    /// `HOST[:PORT][,…]`: some nodes of the cluster, by name or address. One that runs is enough. Default:
+    /// `KEELFS_NODES`.
     pub fn nodes(self, nodes: &str) -> ConnectOptions {
         ConnectOptions { nodes: Some(nodes.into()), ..self }
     }
@@ -117,7 +118,8 @@ pub fn look_up(nodes: &NodeList) -> Result<Vec<SocketAddr>> {
     nodes.resolve_blocking().map_err(|why| Error::new(ErrorKind::Unavailable, why.to_string()))
 }
 
-/// The named directory of keys, or else that of the environment. The path is absolute, because the keys may be loaded again.
+/// The named directory of keys, or else that of the environment. The path is absolute, because the keys may be loaded
+/// again.
 pub fn keys_directory(named: Option<&Path>) -> Result<Option<PathBuf>> {
     let variable = || std::env::var_os(KEYS_VARIABLE).filter(|text| !text.is_empty()).map(PathBuf::from);
     let Some(dir) = named.map(Path::to_owned).or_else(variable) else { return Ok(None) };

@@ -149,8 +149,8 @@ fn kind_of(refusal: &Refusal) -> ErrorKind {
     }
 }
 
-/// The kinds are those of a mount where it has one, so [`ErrorKind::Unknown`] is `TimedOut` and [`ErrorKind::VersionMismatch`] is
-/// `ResourceBusy`. [`io::Error::downcast`] returns the original.
+/// The kinds are those of a mount where it has one, so [`ErrorKind::Unknown`] is `TimedOut` and
+/// [`ErrorKind::VersionMismatch`] is `ResourceBusy`. [`io::Error::downcast`] returns the original.
 impl From<Error> for io::Error {
     fn from(error: Error) -> io::Error {
         let kind = match error.kind {

@@ -1,11 +1,12 @@
 //! The tree by path, for Rust programs: files, directories, compare-and-swap and expiry, without a mount.
 //!
-//! [`Client`] has all operations, and [`Error`] is their only error. Every operation is linearizable: it sees all changes that
-//! completed before it began, through any client or mount. A change that has returned is durable on a majority of the nodes.
+//! [`Client`] has all operations, and [`Error`] is their only error. Every operation is linearizable: it sees all
+//! changes that completed before it began, through any client or mount. A change that has returned is durable on a
+//! majority of the nodes.
 //!
-//! Paths begin at the root of the tree, or at the directory of a limited key. Symbolic links are never followed, because they are
-//! for the machines that mount the tree. No permissions are checked: the client may do all that its keys allow. New files belong to
-//! the user who runs the program.
+//! Paths begin at the root of the tree, or at the directory of a limited key. Symbolic links are never followed,
+//! because they are for the machines that mount the tree. No permissions are checked: the client may do all that its
+//! keys allow. New files belong to the user who runs the program.
 
 // | layer | modules | contents |
 // |---|---|---|
@@ -14,8 +15,8 @@
 // | 3 | `survey` `connect` | which nodes, which keys, which cluster |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 //
-// The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the kernel
-// speaks of inodes.
+// The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the
+// kernel speaks of inodes.
 
 mod calls;
 mod connect;

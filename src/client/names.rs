@@ -20,8 +20,8 @@ impl Client {
         TreePath::with(path.as_ref(), "stat", |path| async move { Ok(Metadata(self.resolve(&path).await?)) }).await
     }
 
-    /// The entries of a directory, sorted by name. If there are more than 1000, they are listed in several steps: then an entry that
-    /// is added or removed meanwhile may or may not be among them.
+    /// The entries of a directory, sorted by name. If there are more than 1000, they are listed in several steps: then
+    /// an entry that is added or removed meanwhile may or may not be among them.
     pub async fn read_dir(&self, path: impl AsRef<Path>) -> Result<Vec<DirEntry>> {
         TreePath::with(path.as_ref(), "list", |path| async move { self.list(&path).await }).await
     }

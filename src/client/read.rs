@@ -29,8 +29,8 @@ pub struct Contents {
 
 /// Reads one version of a file in chunks, so its size does not matter.
 ///
-/// As with an open file, it can continue after the file was removed, or replaced by a rename. If the file itself is changed, the next
-/// chunk is the error [`ErrorKind::Changed`]: bytes of two versions are never mixed.
+/// As with an open file, it can continue after the file was removed, or replaced by a rename. If the file itself is
+/// changed, the next chunk is the error [`ErrorKind::Changed`]: bytes of two versions are never mixed.
 pub struct Reader {
     client: Client,
     path: TreePath,
@@ -98,7 +98,8 @@ impl Client {
         }
     }
 
-    /// Begin to read a file that was found at this path, with a chunk of so many bytes. The file is not kept if it is removed.
+    /// Begin to read a file that was found at this path, with a chunk of so many bytes. The file is not kept if it is
+    /// removed.
     pub(crate) async fn open_inode(&self, path: &TreePath, ino: Ino, first_bytes: u32) -> Result<Reader> {
         let (head, first) = self.read_range(ino, 0, first_bytes).await?;
         Ok(Reader { client: self.clone(), path: path.clone(), ino, head, first, offset: 0, _in_use: None })

@@ -47,8 +47,8 @@ impl Client {
             .await
     }
 
-    /// Remove a file, or a directory with everything in it. This takes one step for each name, so others can see a part of the
-    /// directory, and after an error a part is left.
+    /// Remove a file, or a directory with everything in it. This takes one step for each name, so others can see a part
+    /// of the directory, and after an error a part is left.
     pub async fn remove_all(&self, path: impl AsRef<Path>) -> ClientResult {
         let remove = |path| async move {
             let Location { parent, name } = self.locate(&path).await?;

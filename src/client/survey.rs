@@ -1,4 +1,5 @@
-//! Which cluster the named nodes belong to. After `keelfs recover`, nodes of the former cluster may still be among them.
+//! Which cluster the named nodes belong to. After `keelfs recover`, nodes of the former cluster may still be among
+//! them.
 
 use super::error::{Error, ErrorKind, Result};
 use crate::net::{Keys, NetError, lineage};
@@ -28,8 +29,8 @@ pub struct Chosen {
     pub warning: Option<String>,
 }
 
-/// Fails early if waiting does not help: if a node refuses this client, none is running, or they belong to unrelated clusters.
-/// `None`: a node may be running, but is slow to answer.
+/// Fails early if waiting does not help: if a node refuses this client, none is running, or they belong to unrelated
+/// clusters. `None`: a node may be running, but is slow to answer.
 pub async fn choose_cluster(
     any: &Client,
     nodes: &[SocketAddr],

@@ -1,12 +1,13 @@
 //! Replacing the whole content of a file.
 //!
-//! Up to [`PUT_BYTES_MAX`] this is one command. A larger file is written to a hidden file in the same directory, which is then
-//! renamed. Until then nothing changes for other users. The hidden file expires, so that an interrupted upload is cleaned up.
-//! The last command before the rename clears that expiry, because the target would inherit it. If the program is killed between
-//! these two commands, the hidden file stays.
+//! Up to [`PUT_BYTES_MAX`] this is one command. A larger file is written to a hidden file in the same directory, which
+//! is then renamed. Until then nothing changes for other users. The hidden file expires, so that an interrupted upload
+//! is cleaned up. The last command before the rename clears that expiry, because the target would inherit it. If the
+//! program is killed between these two commands, the hidden file stays.
 //!
-//! Both ways replace only the content of a regular file: owner, mode, access list and attributes stay. Cost of the second way:
-//! the target gets a new inode, so its other hard links, and programs that have it open, keep the old content.
+//! Both ways replace only the content of a regular file: owner, mode, access list and attributes stay. Cost of the
+//! second way: the target gets a new inode, so its other hard links, and programs that have it open, keep the old
+//! content.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result as ClientResult};
@@ -29,7 +30,8 @@ const UNFINISHED_NS: u64 = 86_400_000_000_000;
 const MODE: u32 = 0o644;
 /// The owner's bits of a mode.
 const OWNERS_BITS: u32 = 0o700;
-/// Larger files share their data with a copy. Smaller ones are copied, in bytes: that takes one command, and sharing five.
+/// Larger files share their data with a copy. Smaller ones are copied, in bytes: that takes one command, and sharing
+/// five.
 const COPIED_BYTES_MAX: u32 = 64 << 10;
 /// Setuid and setgid.
 const PRIVILEGES: u32 = 0o6000;
@@ -87,13 +89,14 @@ enum Source<'a> {
 impl Client {
     /// Create a file or replace its contents, in one step: nobody sees a part of them. Returns the new version.
     ///
-    /// An existing file keeps its owner, permissions and attributes, but no longer expires. Above 1 MiB the file is replaced by a
-    /// rename, so its other hard links, and programs that have it open, keep the old contents.
+    /// An existing file keeps its owner, permissions and attributes, but no longer expires. Above 1 MiB the file is
+    /// replaced by a rename, so its other hard links, and programs that have it open, keep the old contents.
     pub async fn write(&self, path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> ClientResult<u64> {
         Ok(self.write_from(path.as_ref(), contents.as_ref(), WriteOptions::new()).await?.version())
     }
 
-    /// [Write](Client::write) a file only if it has this version; with 0, only if it does not exist. Returns the new version.
+    /// [Write](Client::write) a file only if it has this version; with 0, only if it does not exist. Returns the new
+    /// version.
     ///
     /// Of several writers that expect the same version, one succeeds. The others get [`ErrorKind::VersionMismatch`], or
     /// [`ErrorKind::NotFound`] if the file no longer exists.
@@ -106,7 +109,8 @@ impl Client {
         Ok(self.write_from(path.as_ref(), contents.as_ref(), WriteOptions::new().if_version(version)).await?.version())
     }
 
-    /// [Write](Client::write) a file of any size from a stream, or from a `&[u8]`. If the stream fails, nothing is changed.
+    /// [Write](Client::write) a file of any size from a stream, or from a `&[u8]`. If the stream fails, nothing is
+    /// changed.
     pub async fn write_from(
         &self,
         path: impl AsRef<Path>,
@@ -134,8 +138,8 @@ impl Client {
         self.put(path, Source::Read { first, rest: &mut tokio::io::empty() }, options).await
     }
 
-    /// [Write](Client::write) a file with one version of another file in the tree. Large files then share their data, so this is
-    /// fast and needs no space on the disks.
+    /// [Write](Client::write) a file with one version of another file in the tree. Large files then share their data,
+    /// so this is fast and needs no space on the disks.
     pub async fn copy(
         &self,
         from: impl AsRef<Path>,
@@ -249,7 +253,8 @@ pub fn hidden_name() -> ClientResult<Name> {
     Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))
 }
 
-/// Share the data of a single version of another file. One step copies all of a file, unless it has thousands of extents.
+/// Share the data of a single version of another file. One step copies all of a file, unless it has thousands of
+/// extents.
 async fn share(client: &Client, to: Ino, from: Ino) -> ClientResult {
     let copy = |offset| {
         let command = Command::CopyRange { from, from_offset: offset, to, to_offset: offset, length: FILE_BYTES_MAX };
@@ -290,7 +295,8 @@ async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Cl
     Ok(())
 }
 
-/// Replace the file that has the destination's name now with the hidden file. `before`: the file that had the name at the start.
+/// Replace the file that has the destination's name now with the hidden file. `before`: the file that had the name at
+/// the start.
 async fn replace(
     client: &Client,
     to: &Destination<'_>,
@@ -337,8 +343,8 @@ async fn replaced(client: &Client, to: &Destination<'_>) -> Result<Option<Attrib
     }
 }
 
-/// Copy owner, mode, access list and attributes of the replaced file, so that the same users as before can access the new one. If
-/// the replaced file was removed in the meantime, owner and mode are still known from `before`.
+/// Copy owner, mode, access list and attributes of the replaced file, so that the same users as before can access the
+/// new one. If the replaced file was removed in the meantime, owner and mode are still known from `before`.
 async fn copy_attributes(
     client: &Client,
     ino: Ino,
@@ -376,7 +382,8 @@ async fn copy_xattrs(client: &Client, ino: Ino, from: Ino) -> Result<(), Failure
     Ok(())
 }
 
-/// All attributes except the access list, which has a command of its own, and the file capabilities, which a write clears.
+/// All attributes except the access list, which has a command of its own, and the file capabilities, which a write
+/// clears.
 async fn plain_xattrs(client: &Client, ino: Ino) -> Result<Vec<Bytes>, Failure> {
     let list = client.ask(ask::list_xattrs(ino)).await?;
     let is_plain = |name: &Bytes| !name.is_empty() && *name != AclKind::Access.name() && *name != CAPABILITIES;

@@ -1,7 +1,8 @@
 //! The file system as a pure, deterministic state machine.
 //!
-//! [`State::apply`] is the only way to change a [`State`] (with [`State::set_members`] and [`State::skip`] for entries without a
-//! command). Its result depends only on the state, the stamp and the request, so replicas that apply the same log stay equal.
+//! [`State::apply`] is the only way to change a [`State`] (with [`State::set_members`] and [`State::skip`] for entries
+//! without a command). Its result depends only on the state, the stamp and the request, so replicas that apply the same
+//! log stay equal.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -13,10 +14,11 @@
 //! | 4 | `queries` | reads, and a directory as the whole tree for limited keys |
 //! | 5 | `check` | checks of the invariants |
 //!
-//! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An entry that
-//! caused a panic would stop all replicas, and again after each restart; hence the lints below.
+//! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An
+//! entry that caused a panic would stop all replicas, and again after each restart; hence the lints below.
 //!
-//! Decision: a command is checked completely before it changes anything, so a refused command leaves the tree unchanged.
+//! Decision: a command is checked completely before it changes anything, so a refused command leaves the tree
+//! unchanged.
 
 #![deny(
     clippy::unwrap_used,

@@ -1,8 +1,8 @@
 //! The negotiation with the kernel, and the tasks that serve its requests.
 //!
-//! A handler ([`requests`](super::requests)) runs on an event loop of fuser. It must not panic and must not wait for the cluster.
-//! It may wait until the number of requests in flight is below [`FUSE_REQUESTS_MAX`]. Then the event loops read no further
-//! requests, and the callers of those that the kernel still queues can be killed.
+//! A handler ([`requests`](super::requests)) runs on an event loop of fuser. It must not panic and must not wait for
+//! the cluster. It may wait until the number of requests in flight is below [`FUSE_REQUESTS_MAX`]. Then the event loops
+//! read no further requests, and the callers of those that the kernel still queues can be killed.
 
 use super::abi::waiting;
 use super::kernel_cache::notifier::PRUNES_SINCE;
@@ -24,16 +24,16 @@ use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// The capabilities that the mount requests from the kernel. Each is requested alone, because the kernel rejects a whole set if
-/// it lacks one of them.
+/// The capabilities that the mount requests from the kernel. Each is requested alone, because the kernel rejects a
+/// whole set if it lacks one of them.
 ///
 /// Absent on purpose:
 ///
 /// * WRITEBACK_CACHE: a write must be in the cluster when it returns.
 /// * DO_READDIRPLUS: the kernel caches no names, so it would look each of them up again.
 /// * CACHE_SYMLINKS: links could be stale.
-/// * ATOMIC_O_TRUNC: the kernel would not hold back the write-back of mapped pages during the truncation, as it does when it
-///   sends a separate one, so truncated bytes could return.
+/// * ATOMIC_O_TRUNC: the kernel would not hold back the write-back of mapped pages during the truncation, as it does
+///   when it sends a separate one, so truncated bytes could return.
 /// * SETXATTR_EXT: fuser 0.19 cannot parse the extended requests.
 /// * ALLOW_IDMAP: requests would not contain the caller's ids, which permission checks need.
 /// * ABORT_ERROR: fuser would report the normal end of the session as an error.
@@ -170,7 +170,8 @@ impl Adapter {
         });
     }
 
-    /// Start a task here: most answers come from memory, and need no other thread. What has to wait continues on the runtime.
+    /// Start a task here: most answers come from memory, and need no other thread. What has to wait continues on the
+    /// runtime.
     fn start(&self, task: impl Future<Output = ()> + Send + 'static) {
         let _context = self.mounted.runtime.enter();
         let mut task = Box::pin(task);
@@ -179,9 +180,9 @@ impl Adapter {
         }
     }
 
-    /// As [`Adapter::run`], for pages that the kernel writes back. The program that stored in them has continued and cannot
-    /// retry, so there is no practical deadline. These requests do not count for the limit of requests in flight; the kernel
-    /// sends at most [`BACKGROUND_MAX`] of them at a time.
+    /// As [`Adapter::run`], for pages that the kernel writes back. The program that stored in them has continued and
+    /// cannot retry, so there is no practical deadline. These requests do not count for the limit of requests in
+    /// flight; the kernel sends at most [`BACKGROUND_MAX`] of them at a time.
     pub fn run_write_back<R, W>(&self, request: &Request, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
@@ -219,7 +220,8 @@ impl Adapter {
         if !lock.wait {
             return self.run(request, 0, reply, |call| async move { call.lock(lock).await });
         }
-        // Waits may last long, so they have their own limit. Otherwise they could block the request that would end them.
+        // Waits may last long, so they have their own limit. Otherwise they could block the request that would end
+        // them.
         let Ok(permit) = self.lock_waits.clone().try_acquire_owned() else { return reply.error(Errno::ENOLCK) };
         let call = self.call(request);
         let (has_warned, mounted) = (self.has_warned.clone(), self.mounted.clone());

@@ -1,6 +1,7 @@
 //! The tree as a directory of this machine, through FUSE. Only this module uses the crate fuser.
 //!
-//! Each request of the kernel runs in its own task. The task sends commands and queries to the [`Volume`], then replies.
+//! Each request of the kernel runs in its own task. The task sends commands and queries to the [`Volume`], then
+//! replies.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -13,16 +14,18 @@
 //! | 5 | `operations` | what the requests do |
 //! | 6 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //!
-//! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps answers in
-//! memory under a lease. The kernel caches no names, and only attributes that have stopped changing. Files are opened for direct
-//! IO, so a `read` is one request to this process, and atomic. With the mount option `pages`, files that are open only for reading
-//! use the kernel's page cache instead, and the kernel makes sure before each `read` that it has current attributes.
+//! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps
+//! answers in memory under a lease. The kernel caches no names, and only attributes that have stopped changing. Files
+//! are opened for direct IO, so a `read` is one request to this process, and atomic. With the mount option `pages`,
+//! files that are open only for reading use the kernel's page cache instead, and the kernel makes sure before each
+//! `read` that it has current attributes.
 //!
-//! Mappings, executed programs and `sendfile` always use the page cache. They show changes of other mounts as of the last open or
-//! attribute request. The mount does not drop these pages when another mount writes, because the write would then wait for the
-//! reads of all programs. [`state::overlay`] names further costs.
+//! Mappings, executed programs and `sendfile` always use the page cache. They show changes of other mounts as of the
+//! last open or attribute request. The mount does not drop these pages when another mount writes, because the write
+//! would then wait for the reads of all programs. [`state::overlay`] names further costs.
 //!
-//! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`abi::wire`] reads it from the kernel's bytes.
+//! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`abi::wire`] reads it from the
+//! kernel's bytes.
 //!
 //! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.19.
 
@@ -70,9 +73,9 @@ const EVENT_LOOPS: usize = 4;
 const UNMOUNT_TIME: Duration = Duration::from_secs(3);
 const UNMOUNT_POLL: Duration = Duration::from_millis(10);
 
-/// Mount the volume at an existing directory. If a dead keelfs mount is there, it is removed first. A live keelfs mount and a
-/// dead mount of another file system are errors. Tasks on `runtime` serve the requests. Blocks until the FUSE handshake is
-/// done: call it from a thread that no task needs.
+/// Mount the volume at an existing directory. If a dead keelfs mount is there, it is removed first. A live keelfs mount
+/// and a dead mount of another file system are errors. Tasks on `runtime` serve the requests. Blocks until the FUSE
+/// handshake is done: call it from a thread that no task needs.
 pub fn mount(
     volume: Volume,
     runtime: tokio::runtime::Handle,
@@ -82,8 +85,8 @@ pub fn mount(
     Unserved::mount(at, options, Namespace::default())?.serve(volume, Ino::ROOT, runtime)
 }
 
-/// A mount that exists in the kernel but is not served yet. Programs that use it wait in the kernel without a time limit, and
-/// can be killed. Dropping it unmounts.
+/// A mount that exists in the kernel but is not served yet. Programs that use it wait in the kernel without a time
+/// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
     options: MountOptions,
@@ -120,8 +123,8 @@ impl Unserved {
         Ok(())
     }
 
-    /// Start to serve requests. `root` is the directory of the tree that becomes the root of the mount. Blocks until the FUSE
-    /// handshake is done.
+    /// Start to serve requests. `root` is the directory of the tree that becomes the root of the mount. Blocks until
+    /// the FUSE handshake is done.
     pub fn serve(self, volume: Volume, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
         self.serve_path(volume, (root, b""), runtime)
     }
@@ -262,9 +265,9 @@ impl Mount {
         }
     }
 
-    /// Unmount, and wait for at most [`UNMOUNT_TIME`] until the mount has ended. If processes still use the tree, it disappears
-    /// from the mount point now and ends with the last of them. Blocks, also on pending requests of the kernel: call it from a
-    /// thread that no task needs.
+    /// Unmount, and wait for at most [`UNMOUNT_TIME`] until the mount has ended. If processes still use the tree, it
+    /// disappears from the mount point now and ends with the last of them. Blocks, also on pending requests of the
+    /// kernel: call it from a thread that no task needs.
     pub fn unmount(self) -> Result<(), MountError> {
         self.detach()?;
         let until = Instant::now() + UNMOUNT_TIME;
@@ -281,7 +284,8 @@ impl Mount {
 
     /// Unmount it, if it is still mounted there.
     fn detach(&self) -> Result<(), MountError> {
-        // After the end, another mount at this path may have the same device number: the kernel assigns the lowest free one.
+        // After the end, another mount at this path may have the same device number: the kernel assigns the lowest free
+        // one.
         if matches!(*self.end.borrow(), Some(Ok(()))) {
             return Ok(());
         }

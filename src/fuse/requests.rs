@@ -1,7 +1,8 @@
-//! One handler for each request of the kernel. It converts the arguments and starts a task ([`Adapter::run`]), which replies.
+//! One handler for each request of the kernel. It converts the arguments and starts a task ([`Adapter::run`]), which
+//! replies.
 //!
-//! The tasks run in no particular order. Where the order matters (writes through one handle, names in one directory), the kernel
-//! sends a request only after the reply to the previous one.
+//! The tasks run in no particular order. Where the order matters (writes through one handle, names in one directory),
+//! the kernel sends a request only after the reply to the previous one.
 
 use super::abi::translate::{self, CreateMode};
 use super::abi::wire::{self, ParsedLock};

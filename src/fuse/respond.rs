@@ -15,14 +15,14 @@ use fuser::{
 };
 use std::time::Duration;
 
-/// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not atomic.
-/// Parallel writes: the cluster orders them, so the kernel need not.
+/// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not
+/// atomic. Parallel writes: the cluster orders them, so the kernel need not.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
 /// The unit of `statfs(2)`, in bytes.
 const STATFS_BLOCK_BYTES: u32 = 4096;
 
-/// The target and message that fuser 0.19 logs as an error if the kernel no longer knows the request of a reply. This is normal
-/// after the caller was killed, so the log suppresses it.
+/// The target and message that fuser 0.19 logs as an error if the kernel no longer knows the request of a reply. This
+/// is normal after the caller was killed, so the log suppresses it.
 pub fn log_of_killed_caller() -> (&'static str, String) {
     let unknown = std::io::Error::from_raw_os_error(libc::ENOENT);
     ("fuser::reply", format!("Failed to send FUSE reply: {unknown}"))

@@ -1,8 +1,8 @@
-//! The memory budget for large contents: requests that are arriving, and pieces of responses that are being sent. If it is used
-//! up, further ones wait.
+//! The memory budget for large contents: requests that are arriving, and pieces of responses that are being sent. If it
+//! is used up, further ones wait.
 //!
-//! Small contents need no permit. So clients that transfer large contents slowly never delay small requests. While others wait,
-//! a client that holds a permit must keep transferring.
+//! Small contents need no permit. So clients that transfer large contents slowly never delay small requests. While
+//! others wait, a client that holds a permit must keep transferring.
 
 use super::clients::IDLE_CROWDED;
 use crate::limits::{BODY_BYTES_MAX, CS733_LARGE_BYTES_MAX, CS733_SMALL_BYTES};
@@ -36,8 +36,8 @@ impl Budget {
         }
     }
 
-    /// Returns when the budget is used up, at the earliest after [`IDLE_CROWDED`]: the holder of a permit has this time to
-    /// transfer more bytes.
+    /// Returns when the budget is used up, at the earliest after [`IDLE_CROWDED`]: the holder of a permit has this time
+    /// to transfer more bytes.
     pub async fn used_up(&self) {
         loop {
             sleep(IDLE_CROWDED).await;

@@ -1,8 +1,8 @@
 //! The connected clients: how many there are, and which one is disconnected if there are too many.
 //!
-//! Decision: a new client takes the place of the one that has been idle longest, if that was for some time. Otherwise a few
-//! programs that connect and send nothing would keep out all others until the idle limit ends their connections. Cost: on a
-//! crowded node a client must be ready to reconnect.
+//! Decision: a new client takes the place of the one that has been idle longest, if that was for some time. Otherwise a
+//! few programs that connect and send nothing would keep out all others until the idle limit ends their connections.
+//! Cost: on a crowded node a client must be ready to reconnect.
 
 use crate::limits::CS733_IDLE_CROWDED_SECONDS;
 use parking_lot::Mutex;

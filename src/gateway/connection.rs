@@ -30,7 +30,8 @@ pub struct Common {
     pub budget: Budget,
 }
 
-/// Serve one client until it disconnects, is too slow, sends a request whose end cannot be found, or `stop` is cancelled.
+/// Serve one client until it disconnects, is too slow, sends a request whose end cannot be found, or `stop` is
+/// cancelled.
 pub async fn serve(common: Common, socket: TcpStream, idle: IdleTimer, stop: CancellationToken) {
     let _ = socket.set_nodelay(true);
     let (parser, permit, out) = (Parser::default(), None, Vec::new());
@@ -79,7 +80,8 @@ impl Connection {
         }
     }
 
-    /// Wait for bytes of the client, and before large contents for a permit. Returns 0 if the client has finished sending.
+    /// Wait for bytes of the client, and before large contents for a permit. Returns 0 if the client has finished
+    /// sending.
     async fn receive(&mut self, begun: &mut Option<Instant>) -> io::Result<usize> {
         if self.permit.is_none() {
             self.permit = self.common.budget.take(self.parser.awaited()).await;
@@ -103,7 +105,8 @@ impl Connection {
         }
     }
 
-    /// A client may be idle between requests. A request that has begun must be complete in time, even if bytes keep arriving.
+    /// A client may be idle between requests. A request that has begun must be complete in time, even if bytes keep
+    /// arriving.
     fn read_deadline(&self, begun: &mut Option<Instant>) -> Instant {
         if self.parser.is_within_request() {
             *begun.get_or_insert_with(Instant::now) + TRANSFER
@@ -134,8 +137,9 @@ impl Connection {
         self.send_if_full().await
     }
 
-    /// Send the version that the first line names. Each piece after the first is checked to be of this version. If the file has
-    /// changed, the connection is closed: the client gets fewer bytes than announced, but never bytes of another version.
+    /// Send the version that the first line names. Each piece after the first is checked to be of this version. If the
+    /// file has changed, the connection is closed: the client gets fewer bytes than announced, but never bytes of
+    /// another version.
     async fn send_contents(&mut self, mut contents: Contents) -> io::Result<()> {
         contents.first_line().append_to(&mut self.out);
         while let Some(piece) = contents.reader.chunk().await? {
@@ -166,8 +170,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Send the remaining responses and close. Closing a socket with unread bytes resets the connection, and the client may lose
-    /// the last responses; so what it still sends is read and dropped for a short time.
+    /// Send the remaining responses and close. Closing a socket with unread bytes resets the connection, and the client
+    /// may lose the last responses; so what it still sends is read and dropped for a short time.
     async fn close(&mut self) -> io::Result<()> {
         self.send().await?;
         self.socket.shutdown().await?;

@@ -1,5 +1,5 @@
-//! The cs733 text protocol on the same tree: `read`, `write`, `cas` and `delete` over TCP, for `nc` and for programs written for
-//! the file server that keelfs descends from.
+//! The cs733 text protocol on the same tree: `read`, `write`, `cas` and `delete` over TCP, for `nc` and for programs
+//! written for the file server that keelfs descends from.
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -11,23 +11,23 @@
 //! | `operations` | requests → calls of the client |
 //! | `responses` | results → lines of the protocol |
 //!
-//! Names are those of the root directory. Files written here are ordinary files on every mount, owned by the user that the node
-//! runs as, and files written on a mount can be read here. Versions are those of `user.keelfs.version`.
+//! Names are those of the root directory. Files written here are ordinary files on every mount, owned by the user that
+//! the node runs as, and files written on a mount can be read here. Versions are those of `user.keelfs.version`.
 //!
 //! Deliberately absent:
 //!
 //! * Authentication. The protocol has none: listen on loopback or a trusted network.
 //! * Access checks. Whoever can connect acts as the node.
 //! * Directories below the root.
-//! * Concurrency within one connection. The requests of one client take effect in the order in which they were sent, so each
-//!   starts after the response to the one before. Cost: pipelining saves network round trips, but no rounds of Raft. A client
-//!   that needs more parallelism opens more connections.
+//! * Concurrency within one connection. The requests of one client take effect in the order in which they were sent, so
+//!   each starts after the response to the one before. Cost: pipelining saves network round trips, but no rounds of
+//!   Raft. A client that needs more parallelism opens more connections.
 //!
-//! Decision: there may be many clients, mostly idle. So an idle client uses almost no memory, and the work in progress is
-//! bounded by making clients wait: for memory for large contents, and for their turn in the session. Every client has time limits
-//! (`CS733_*` in [`limits`](crate::limits)). Above the limit of connections, the client that has been idle longest is
-//! disconnected. If none has been idle for some seconds, the new one gets `ERR_INTERNAL` and is disconnected. A failure of one
-//! connection, even a panic, ends only that connection.
+//! Decision: there may be many clients, mostly idle. So an idle client uses almost no memory, and the work in progress
+//! is bounded by making clients wait: for memory for large contents, and for their turn in the session. Every client
+//! has time limits (`CS733_*` in [`limits`](crate::limits)). Above the limit of connections, the client that has been
+//! idle longest is disconnected. If none has been idle for some seconds, the new one gets `ERR_INTERNAL` and is
+//! disconnected. A failure of one connection, even a panic, ends only that connection.
 
 mod budget;
 mod clients;

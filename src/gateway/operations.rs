@@ -1,8 +1,8 @@
 //! The four operations as calls of the client.
 //!
-//! `write`, `cas` and `delete` are one command each. `read` needs three queries, in this order: the inode and its version, the
-//! seconds left, the bytes and their version. Versions only increase. So if the two versions are equal, all results belong to the
-//! same version; otherwise all three queries are repeated until the deadline.
+//! `write`, `cas` and `delete` are one command each. `read` needs three queries, in this order: the inode and its
+//! version, the seconds left, the bytes and their version. Versions only increase. So if the two versions are equal,
+//! all results belong to the same version; otherwise all three queries are repeated until the deadline.
 
 use super::budget::{Budget, Permit};
 use super::responses::Response;
@@ -29,8 +29,8 @@ impl Contents {
     }
 }
 
-/// Create the file or replace its content. Also sets its expiry, or removes it if none is given. With a version, only if the file
-/// has it. 0: only if there is no file of this name.
+/// Create the file or replace its content. Also sets its expiry, or removes it if none is given. With a version, only
+/// if the file has it. 0: only if there is no file of this name.
 pub async fn write(
     client: &Client,
     name: Name,

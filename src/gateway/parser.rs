@@ -1,17 +1,17 @@
 //! Bytes in pieces of any size → requests of the cs733 protocol.
 //!
-//! Pure: no IO, no clock. [`Parser::push`] takes the bytes that have arrived, [`Parser::next_event`] returns complete requests.
-//! The same stream gives the same events however it is split into pieces.
+//! Pure: no IO, no clock. [`Parser::push`] takes the bytes that have arrived, [`Parser::next_event`] returns complete
+//! requests. The same stream gives the same events however it is split into pieces.
 //!
-//! Decision: after an error the parser continues only if it knows where the malformed request ends. `read` and `delete` end with
-//! their line, whatever it contains. `write` and `cas` end after their content. So an invalid name, version or expiry gives one
-//! error response, but an invalid count ends the connection: the bytes that follow could be content or a request, and if content
-//! were executed as requests, the author of a file could issue requests in the name of its writer. A count above
-//! [`PUT_BYTES_MAX`] is treated like an invalid one, so that the gateway need not read content that it will refuse. Cost: a
-//! client that sends too large a file loses the requests that it pipelined after it.
+//! Decision: after an error the parser continues only if it knows where the malformed request ends. `read` and `delete`
+//! end with their line, whatever it contains. `write` and `cas` end after their content. So an invalid name, version or
+//! expiry gives one error response, but an invalid count ends the connection: the bytes that follow could be content or
+//! a request, and if content were executed as requests, the author of a file could issue requests in the name of its
+//! writer. A count above [`PUT_BYTES_MAX`] is treated like an invalid one, so that the gateway need not read content
+//! that it will refuse. Cost: a client that sends too large a file loses the requests that it pipelined after it.
 //!
-//! Lines end with CRLF. After a line feed without a carriage return the parser does not wait for more, but reports that it is
-//! out of sync: a user who types into `nc` without `-C` gets an error instead of no response.
+//! Lines end with CRLF. After a line feed without a carriage return the parser does not wait for more, but reports that
+//! it is out of sync: a user who types into `nc` without `-C` gets an error instead of no response.
 
 use crate::fs::{LogIndex, Name};
 use crate::limits::{CS733_LINE_BYTES_MAX, PUT_BYTES_MAX};
@@ -36,12 +36,13 @@ pub enum Event {
     Request(Request),
     /// A malformed request whose end is known: send an error response and continue.
     Malformed,
-    /// A malformed request whose end cannot be found: send an error response and close the connection. All later events are the
-    /// same.
+    /// A malformed request whose end cannot be found: send an error response and close the connection. All later events
+    /// are the same.
     OutOfSync,
 }
 
-/// Holds at most one incomplete request, and the bytes that were pushed since [`Parser::next_event`] last returned `None`.
+/// Holds at most one incomplete request, and the bytes that were pushed since [`Parser::next_event`] last returned
+/// `None`.
 #[derive(Default)]
 pub struct Parser {
     buffer: BytesMut,
@@ -206,8 +207,8 @@ fn line_end(buffer: &[u8]) -> Option<Result<usize, NoEnd>> {
     }
 }
 
-/// Whether an incomplete line may become a request. A client of another protocol may never end a line, so it gets an error at
-/// once.
+/// Whether an incomplete line may become a request. A client of another protocol may never end a line, so it gets an
+/// error at once.
 fn may_begin_a_request(line: &[u8]) -> bool {
     match line.iter().position(|b| *b == b' ') {
         Some(end) => SUBCOMMANDS.contains(&&line[..end]),
@@ -286,8 +287,8 @@ mod tests {
         Event::Request(Request::Write { name: name(bytes), expiry_ns, content: Bytes::from_static(content) })
     }
 
-    /// The events of a stream that arrives in these pieces, up to the first `OutOfSync`, and the maximum number of buffered
-    /// bytes.
+    /// The events of a stream that arrives in these pieces, up to the first `OutOfSync`, and the maximum number of
+    /// buffered bytes.
     fn run<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Event>, usize) {
         let (mut parser, mut events, mut buffered_max) = (Parser::default(), Vec::new(), 0);
         for piece in pieces {

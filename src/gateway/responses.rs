@@ -1,7 +1,7 @@
 //! The response lines of the protocol, and which one each failure gets.
 //!
-//! The protocol has four error responses. The match below maps each refusal to one of them. It has no wildcard, so a new refusal
-//! does not compile until somebody has chosen its response.
+//! The protocol has four error responses. The match below maps each refusal to one of them. It has no wildcard, so a
+//! new refusal does not compile until somebody has chosen its response.
 
 use crate::client::{Error, ErrorKind};
 use crate::fs::LogIndex;
@@ -25,8 +25,8 @@ pub enum Response {
     },
     FileNotFound,
     Malformed,
-    /// The request failed, or its outcome is unknown: no majority, a storage failure, or the name of something that is not a
-    /// file.
+    /// The request failed, or its outcome is unknown: no majority, a storage failure, or the name of something that is
+    /// not a file.
     Internal,
 }
 

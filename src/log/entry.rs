@@ -11,8 +11,8 @@ pub struct EntryId {
     pub index: u64,
 }
 
-/// One entry. The log does not interpret `command`, which `raft` encodes (payload kind, stamp, request), nor `body`, the
-/// bulk data.
+/// One entry. The log does not interpret `command`, which `raft` encodes (payload kind, stamp, request), nor `body`,
+/// the bulk data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub id: EntryId,

@@ -2,7 +2,8 @@
 
 use std::io;
 
-/// An error of the disk, or damage on it. After a failed write or sync the log is closed for writing: the process must end.
+/// An error of the disk, or damage on it. After a failed write or sync the log is closed for writing: the process must
+/// end.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// Exit 74: a write, sync or read failed. `operation` is a verb: "write", "sync".

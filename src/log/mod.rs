@@ -1,7 +1,7 @@
 //! The log: a segmented file log, which is also the data store of a node.
 //!
-//! Entries, votes, bodies and snapshot items are opaque bytes here. This module knows neither commands nor openraft. Deliberately
-//! absent: replication, and clocks except the one that delays a mark.
+//! Entries, votes, bodies and snapshot items are opaque bytes here. This module knows neither commands nor openraft.
+//! Deliberately absent: replication, and clocks except the one that delays a mark.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -17,21 +17,21 @@
 //!
 //! # Decisions
 //!
-//! * One queue and one writer thread keep entries, votes, truncations, purges and imports in order: [`memory::queue`], [`writer`].
-//!   `append` only queues; entries are readable at once, from memory. Cost: everything that is queued stays in memory until it
-//!   is durable, so callers must limit what they have in flight.
-//! * A body is written once, in the log, and is found by the index of its entry: [`memory::index`], [`read`]. Below the purge point it is
-//!   kept until [`Log::reclaim`] finds it dead.
-//! * After a failed write or sync, the log is closed for writing. Nothing of that batch is acknowledged, and nothing is written
-//!   or synced again. Reads continue. The process must end; the next start recovers the log: [`recovery`].
-//! * A reserve keeps a node usable when its disk is full: [`space`]. The space of dead bodies is released: [`maintenance::reclaim`]. Segments
-//!   that are mostly dead are compacted: [`maintenance::compact`].
+//! * One queue and one writer thread keep entries, votes, truncations, purges and imports in order: [`memory::queue`],
+//!   [`writer`]. `append` only queues; entries are readable at once, from memory. Cost: everything that is queued stays
+//!   in memory until it is durable, so callers must limit what they have in flight.
+//! * A body is written once, in the log, and is found by the index of its entry: [`memory::index`], [`read`]. Below the
+//!   purge point it is kept until [`Log::reclaim`] finds it dead.
+//! * After a failed write or sync, the log is closed for writing. Nothing of that batch is acknowledged, and nothing is
+//!   written or synced again. Reads continue. The process must end; the next start recovers the log: [`recovery`].
+//! * A reserve keeps a node usable when its disk is full: [`space`]. The space of dead bodies is released:
+//!   [`maintenance::reclaim`]. Segments that are mostly dead are compacted: [`maintenance::compact`].
 //! * [`segment::format`] documents the layout of segments, [`snapshots::file`] that of metadata snapshots.
-//! * The disk is a trait with three implementations: [`disk::RealDisk`], [`simulated::SimulatedDisk`], and the read-only
-//!   [`disk::read_only::ReadOnlyDisk`].
+//! * The disk is a trait with three implementations: [`disk::RealDisk`], [`simulated::SimulatedDisk`], and the
+//!   read-only [`disk::read_only::ReadOnlyDisk`].
 //!
-//! Cost of one durable append: its bytes, 64 to 127 bytes of header and padding, and 4 bytes for each 16 KiB of body. All
-//! entries that are queued together share one `pwritev` and one `fdatasync`.
+//! Cost of one durable append: its bytes, 64 to 127 bytes of header and padding, and 4 bytes for each 16 KiB of body.
+//! All entries that are queued together share one `pwritev` and one `fdatasync`.
 
 pub mod disk;
 mod maintenance;
@@ -81,7 +81,8 @@ use writer::Writer;
 /// Longest vote, in bytes.
 pub const VOTE_BYTES_MAX: usize = 1024;
 
-/// The log of one node. Clones share it. When the last one is dropped, everything that is queued is written and the writer ends.
+/// The log of one node. Clones share it. When the last one is dropped, everything that is queued is written and the
+/// writer ends.
 #[derive(Clone)]
 pub struct Log {
     shared: Arc<Shared>,
@@ -117,8 +118,9 @@ impl Drop for Runner {
 }
 
 impl Log {
-    /// Open the log in `dir`, or create it. The caller must hold the lock of the directory. A torn write at the end is cut off,
-    /// and a copy of it is kept; corruption is an error. Reads no bodies except those that are not proven durable.
+    /// Open the log in `dir`, or create it. The caller must hold the lock of the directory. A torn write at the end is
+    /// cut off, and a copy of it is kept; corruption is an error. Reads no bodies except those that are not proven
+    /// durable.
     pub fn open(dir: &Path) -> Result<Log, StorageError> {
         Log::open_with_peers(dir, &|_| Vec::new())
     }
@@ -160,13 +162,14 @@ impl Log {
         Ok(Log { shared, runner: Arc::new(runner) })
     }
 
-    /// Run the writer once, if the owner runs it ([`Threading::Pumped`]). False if there was no work, or the log has failed.
+    /// Run the writer once, if the owner runs it ([`Threading::Pumped`]). False if there was no work, or the log has
+    /// failed.
     pub fn pump(&self) -> bool {
         self.runner.pumped.lock().as_mut().is_some_and(Writer::pump)
     }
 
-    /// Queue entries that continue the log. They are readable at once. The writer thread calls `done`, in order, when they are
-    /// durable. If the first index exists already, the log is truncated before it.
+    /// Queue entries that continue the log. They are readable at once. The writer thread calls `done`, in order, when
+    /// they are durable. If the first index exists already, the log is truncated before it.
     pub fn append(&self, entries: Vec<Entry>, done: Done) {
         self.shared.submit(done, |memory| {
             self.check_entries(memory, &entries)?;
@@ -239,11 +242,12 @@ impl Log {
         });
     }
 
-    /// Remove the entries up to and including `upto` from the Raft log. Their bodies stay until [`Log::reclaim`]. `upto` may be
-    /// after the last entry, when a snapshot was installed: then the log is empty and continues after `upto`.
+    /// Remove the entries up to and including `upto` from the Raft log. Their bodies stay until [`Log::reclaim`].
+    /// `upto` may be after the last entry, when a snapshot was installed: then the log is empty and continues after
+    /// `upto`.
     ///
-    /// If the log does not hold `upto` itself, its entries after the committed point may belong to another history. They are
-    /// removed with their bodies.
+    /// If the log does not hold `upto` itself, its entries after the committed point may belong to another history.
+    /// They are removed with their bodies.
     pub fn purge(&self, upto: EntryId, done: Done) {
         self.shared.submit(done, |memory| {
             if memory.index.purged.is_some_and(|purged| purged.index >= upto.index) {
@@ -275,8 +279,8 @@ impl Log {
         self.shared.memory.lock().state()
     }
 
-    /// The entries of `from..to` that the log holds, in order, up to `max_bytes` of commands and bodies, but at least one. If
-    /// `bodies` is false, bodies are not read and returned as [`Body::Absent`]. Checksums are verified.
+    /// The entries of `from..to` that the log holds, in order, up to `max_bytes` of commands and bodies, but at least
+    /// one. If `bodies` is false, bodies are not read and returned as [`Body::Absent`]. Checksums are verified.
     pub fn entries(&self, from: u64, to: u64, max_bytes: usize, bodies: bool) -> Result<Vec<Entry>, StorageError> {
         self.shared.entries(from, to, max_bytes, bodies)
     }
@@ -296,8 +300,8 @@ impl Log {
         self.shared.cached_body(index, offset, length)
     }
 
-    /// Whether the body of this entry is stored. After a restart this may also be true for a reclaimed body, until the next
-    /// [`Log::reclaim`]; reading it returns `NoBody`.
+    /// Whether the body of this entry is stored. After a restart this may also be true for a reclaimed body, until the
+    /// next [`Log::reclaim`]; reading it returns `NoBody`.
     pub fn has_body(&self, index: u64) -> bool {
         self.shared.has_body(index)
     }
@@ -313,8 +317,8 @@ impl Log {
         self.shared.body_length(index)
     }
 
-    /// Store a body from a peer: one that this node lacks, of an entry that is purged or soon will be, or an intact copy of a
-    /// damaged one. It is readable at once.
+    /// Store a body from a peer: one that this node lacks, of an entry that is purged or soon will be, or an intact
+    /// copy of a damaged one. It is readable at once.
     pub fn import_body(&self, index: u64, body: Bytes, done: Done) {
         self.shared.submit(done, |memory| {
             self.shared.check_size("a body", 0, body.len())?;

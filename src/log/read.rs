@@ -1,5 +1,5 @@
-//! Reads entries and bodies: recent ones from the cache, others from their segments, with all checksums verified. The lock
-//! is not held while the disk is read.
+//! Reads entries and bodies: recent ones from the cache, others from their segments, with all checksums verified. The
+//! lock is not held while the disk is read.
 
 use std::sync::Arc;
 

@@ -1,18 +1,18 @@
 //! Disk space: how much is free, and the reserve that keeps a node usable when the disk is full.
 //!
-//! The reserve consists of spare segments. Their blocks are allocated, so no other program can take them. A new segment uses
-//! a spare, and [`Log::replenish`](super::Log::replenish) creates new ones while the disk has space. If the disk is full, a
-//! snapshot or the copy of a torn tail deletes a spare and tries again. It never deletes the last one, which is kept for
-//! votes and for entries that free space.
+//! The reserve consists of spare segments. Their blocks are allocated, so no other program can take them. A new segment
+//! uses a spare, and [`Log::replenish`](super::Log::replenish) creates new ones while the disk has space. If the disk
+//! is full, a snapshot or the copy of a torn tail deletes a spare and tries again. It never deletes the last one, which
+//! is kept for votes and for entries that free space.
 //!
-//! When a spare becomes a segment, its blocks suffice, but its new name may need one: XFS and ext4 extend a directory by a
-//! block. XFS also needs some blocks to punch a hole. For these cases there is the slack, a small file that is deleted when a
-//! rename or a hole finds the disk full.
+//! When a spare becomes a segment, its blocks suffice, but its new name may need one: XFS and ext4 extend a directory
+//! by a block. XFS also needs some blocks to punch a hole. For these cases there is the slack, a small file that is
+//! deleted when a rename or a hole finds the disk full.
 //!
 //! `raft` decides who may use how much of the reserve: see [`FreeSpace`].
 //!
-//! Cost: two segments per node (128 MiB), plus one and a half times the size of the metadata snapshot if that is large. On file
-//! systems that copy on write or cannot preallocate, the reserve may fail to hold its space.
+//! Cost: two segments per node (128 MiB), plus one and a half times the size of the metadata snapshot if that is large.
+//! On file systems that copy on write or cannot preallocate, the reserve may fail to hold its space.
 
 use std::io;
 use std::sync::atomic::Ordering;
@@ -62,7 +62,8 @@ struct Unused {
     active_bytes: u64,
 }
 
-/// Do the work. If the disk is full, call `release` to free some of the reserve and try again, until `release` returns false.
+/// Do the work. If the disk is full, call `release` to free some of the reserve and try again, until `release` returns
+/// false.
 pub fn retry_when_full<T>(release: &dyn Fn() -> bool, mut work: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     loop {
         match work() {
@@ -82,8 +83,8 @@ pub fn rename(disk: &dyn Disk, from: &str, to: &str) -> io::Result<()> {
     with_slack(disk, || disk.rename(from, to))
 }
 
-/// Allocate all blocks of a file. Succeeds on a full disk if they are allocated already; XFS (`xfs_alloc_file_space`) reports
-/// an error in that case, because it first requires free space for the whole range.
+/// Allocate all blocks of a file. Succeeds on a full disk if they are allocated already; XFS (`xfs_alloc_file_space`)
+/// reports an error in that case, because it first requires free space for the whole range.
 pub fn allocate(file: &dyn DiskFile, bytes: u64) -> io::Result<()> {
     match file.preallocate(bytes) {
         Err(error) if is_full(&error) && file.length()? >= bytes && file.allocated()? >= bytes => Ok(()),
@@ -188,7 +189,8 @@ impl Shared {
         Ok(())
     }
 
-    /// The next step towards a complete reserve, if the disk has space for it. Cheap, because it is called many times a second.
+    /// The next step towards a complete reserve, if the disk has space for it. Cheap, because it is called many times a
+    /// second.
     pub fn next_reserve_step(&self) -> Option<ReserveStep> {
         let (free, segment) = (|| self.disk.free_bytes().unwrap_or(0), self.options.segment_bytes);
         let slack = segment / SLACK_FILE_PARTS;
@@ -208,8 +210,8 @@ impl Shared {
         created.map_err(|e| self.disk.io_error("allocate", SLACK, e))
     }
 
-    /// Take a spare for the next segment, and wait for one that is being created. If there is none, the guard prevents the
-    /// creation of spares, so that the last free bytes are left for a segment that is created without one.
+    /// Take a spare for the next segment, and wait for one that is being created. If there is none, the guard prevents
+    /// the creation of spares, so that the last free bytes are left for a segment that is created without one.
     pub fn take_spare(&self) -> (Option<String>, Option<MutexGuard<'_, ()>>) {
         let take = || {
             let mut memory = self.memory.lock();

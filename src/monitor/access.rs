@@ -1,11 +1,11 @@
 //! Who may use the HTTP server of a node or mount.
 //!
-//! On a loopback address, every user of the machine may. A web page must not, although it runs in the browser of such a user: it can
-//! direct the name of its own server to 127.0.0.1 (DNS rebinding). Then the browser sends that name in the `Host` header. So
-//! there, only loopback names and addresses are accepted.
+//! On a loopback address, every user of the machine may. A web page must not, although it runs in the browser of such a
+//! user: it can direct the name of its own server to 127.0.0.1 (DNS rebinding). Then the browser sends that name in the
+//! `Host` header. So there, only loopback names and addresses are accepted.
 //!
-//! On any other address, a password is required, unless the operator trusts the network. The connection is not encrypted. Where
-//! others can listen, put a proxy with TLS in front of a loopback address.
+//! On any other address, a password is required, unless the operator trusts the network. The connection is not
+//! encrypted. Where others can listen, put a proxy with TLS in front of a loopback address.
 
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -34,8 +34,8 @@ impl fmt::Debug for Password {
 }
 
 impl Password {
-    /// Read a file that contains only the password, as Prometheus does for its `password_file`: white space around it does not
-    /// count. Fails if other users could have read the file.
+    /// Read a file that contains only the password, as Prometheus does for its `password_file`: white space around it
+    /// does not count. Fails if other users could have read the file.
     pub(super) fn read(path: &Path) -> Result<Password, String> {
         let bad = |why: String| format!("cannot use the password in {}: {why}", path.display());
         let file = File::open(path).map_err(|error| bad(error.to_string()))?;
@@ -52,8 +52,8 @@ impl Password {
         }
     }
 
-    /// Whether the header of an HTTP request contains it (`Authorization: Basic`). The time of the comparison depends only on the
-    /// length.
+    /// Whether the header of an HTTP request contains it (`Authorization: Basic`). The time of the comparison depends
+    /// only on the length.
     fn is_in(&self, value: &HeaderValue) -> bool {
         let credentials = value.as_bytes().split_at_checked("Basic ".len());
         let credentials = credentials.filter(|(scheme, _)| scheme.eq_ignore_ascii_case(b"Basic "));

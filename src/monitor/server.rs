@@ -1,7 +1,8 @@
 //! An HTTP server with limits: for connections, the size of a request's header, and time.
 //!
-//! Every limit is small, because the callers are a few browsers and monitoring systems. A caller that waits for a free place gets
-//! one when the next connection ends: each must send a request within [`HEADER_TIME`], and ends after [`CONNECTION_TIME`].
+//! Every limit is small, because the callers are a few browsers and monitoring systems. A caller that waits for a free
+//! place gets one when the next connection ends: each must send a request within [`HEADER_TIME`], and ends after
+//! [`CONNECTION_TIME`].
 
 use super::access::{Access, Password, Refused};
 use crate::limits::{MONITOR_CONNECTIONS_MAX, MONITOR_HEADER_BYTES_MAX, within_open_files};
@@ -74,8 +75,8 @@ impl Server {
         Ok(Server { listener, access })
     }
 
-    /// Answer HTTP requests until `stop` is cancelled and all connections have ended. All routes need what [`Options`] say. A
-    /// response must end within [`CONNECTION_TIME`].
+    /// Answer HTTP requests until `stop` is cancelled and all connections have ended. All routes need what [`Options`]
+    /// say. A response must end within [`CONNECTION_TIME`].
     pub async fn serve(self, routes: Router, stop: CancellationToken) {
         let routes = routes.layer(from_fn_with_state(Arc::new(self.access), check));
         let permits = Arc::new(Semaphore::new(within_open_files(MONITOR_CONNECTIONS_MAX, 16)));

@@ -1,5 +1,5 @@
-//! Node addresses: an IP address or a host name, and a port. A name is looked up repeatedly, because a machine may get another IP
-//! address.
+//! Node addresses: an IP address or a host name, and a port. A name is looked up repeatedly, because a machine may get
+//! another IP address.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -98,8 +98,9 @@ impl NodeAddress {
         }
     }
 
-    /// Where the node itself listens. If this is a name (other than `localhost`), it listens on all addresses: the machine may
-    /// resolve its own name to another address than the other machines do (127.0.1.1 on Debian), and its address may change.
+    /// Where the node itself listens. If this is a name (other than `localhost`), it listens on all addresses: the
+    /// machine may resolve its own name to another address than the other machines do (127.0.1.1 on Debian), and its
+    /// address may change.
     pub fn to_listen(&self) -> SocketAddr {
         match self {
             NodeAddress::At(address) => *address,
@@ -224,7 +225,8 @@ impl fmt::Display for NodeList {
 }
 
 impl NodeList {
-    /// The current addresses. It is enough if one name can be resolved, because users name several nodes in case one is down.
+    /// The current addresses. It is enough if one name can be resolved, because users name several nodes in case one is
+    /// down.
     pub fn resolve_blocking(&self) -> Result<Vec<SocketAddr>, LookupError> {
         let (mut found, mut failed) = (Vec::new(), None);
         for node in &self.0 {

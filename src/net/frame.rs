@@ -92,8 +92,8 @@ impl Frame {
     }
 }
 
-/// Wait without a time limit for the next frame to begin, and read its prelude. `None`: the other end closed the connection
-/// between frames.
+/// Wait without a time limit for the next frame to begin, and read its prelude. `None`: the other end closed the
+/// connection between frames.
 pub(super) async fn read_prelude(from: &mut (impl AsyncRead + Unpin)) -> Result<Option<Prelude>> {
     let mut bytes = [0; PRELUDE_BYTES];
     let mut received = from.read(&mut bytes).await?;

@@ -102,8 +102,8 @@ pub(super) fn rejected(header: &[u8], report: impl FnOnce(Rejection)) -> Error {
     }
 }
 
-/// The server's end. Returns the hello if the caller is accepted. `proven`: the role in the caller's certificate, if it has
-/// presented one. `admit`: whether a start of a node may take part.
+/// The server's end. Returns the hello if the caller is accepted. `proven`: the role in the caller's certificate, if it
+/// has presented one. `admit`: whether a start of a node may take part.
 pub(super) async fn accept(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     own: &Identity,

@@ -47,12 +47,14 @@ pub trait AdmissionCheck: Send + Sync + 'static {
 /// Why a start of a node may never take part in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Rejection {
-    /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or its cluster was replaced.
+    /// `true`: the node was removed from the membership. `false`: its data directory has lost state, or its cluster was
+    /// replaced.
     pub removed: bool,
     pub why: String,
 }
 
-/// How the reason begins if the cluster was replaced. Nodes of all releases decode a rejection, so it cannot have another field.
+/// How the reason begins if the cluster was replaced. Nodes of all releases decode a rejection, so it cannot have
+/// another field.
 const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl Rejection {

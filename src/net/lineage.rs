@@ -1,8 +1,8 @@
 //! The id of a recovered cluster says which cluster it replaces.
 //!
-//! Every node and every handshake has the id anyway. So all members of a recovered cluster, also those that join later, recognise
-//! the nodes and clients of its predecessors, and a client that reaches both knows which one is current. The id is a UUID of
-//! version 8, whose content RFC 9562 leaves open:
+//! Every node and every handshake has the id anyway. So all members of a recovered cluster, also those that join later,
+//! recognise the nodes and clients of its predecessors, and a client that reaches both knows which one is current. The
+//! id is a UUID of version 8, whose content RFC 9562 leaves open:
 //!
 //! | bits | content |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! A link: the calling end of one connection.
 //!
-//! A link connects when it is first used, and again after its connection was lost. Requests are written in the order in which
-//! the calls were started; responses are matched by call number.
+//! A link connects when it is first used, and again after its connection was lost. Requests are written in the order in
+//! which the calls were started; responses are matched by call number.
 
 use super::frame::{self, Direction, Frame, Outgoing, WriteDeadline, write_frames};
 use super::handshake::{self, Hello};
@@ -28,8 +28,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 32 << 20;
 const QUEUE_FRAMES_MAX: usize = 256;
 /// Time limit of one connection attempt, whatever the deadline of the call is.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
-/// If the other end refuses the handshake (wrong keys, wrong cluster), it usually does so again. So the next attempt comes after
-/// a pause, which doubles up to the maximum. Calls fail at once until then.
+/// If the other end refuses the handshake (wrong keys, wrong cluster), it usually does so again. So the next attempt
+/// comes after a pause, which doubles up to the maximum. Calls fail at once until then.
 const REFUSED_PAUSE: Duration = Duration::from_millis(100);
 const REFUSED_PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -118,8 +118,8 @@ impl Link {
         self.start(message, deadline).await?.await
     }
 
-    /// Queue a message and return a future of the response, for pipelining. Messages are sent in the order of these calls.
-    /// Dropping the future abandons the call, but the server may still handle the message.
+    /// Queue a message and return a future of the response, for pipelining. Messages are sent in the order of these
+    /// calls. Dropping the future abandons the call, but the server may still handle the message.
     pub async fn start(
         &self,
         message: Message,
@@ -152,8 +152,8 @@ impl Inner {
         self.check_failures(failures_before)?;
         let permit = self.in_flight.clone().acquire_many_owned(bytes).await.map_err(|e| broken(e.to_string()))?;
         if connection.as_ref().is_none_or(|connection| connection.queue.is_closed()) {
-            // The attempt has its own task, which holds the lock. Otherwise calls whose deadline is shorter than the time to
-            // connect would start it again and again.
+            // The attempt has its own task, which holds the lock. Otherwise calls whose deadline is shorter than the
+            // time to connect would start it again and again.
             let connecting = tokio::spawn(self.clone().connect_locked(connection));
             connection = connecting.await.map_err(|e| broken(e.to_string()))??;
         }
@@ -170,8 +170,8 @@ impl Inner {
         Ok(call)
     }
 
-    /// Calls that waited for the lock during a failed attempt share its error. If each started its own attempt, they would time
-    /// out one after the other.
+    /// Calls that waited for the lock during a failed attempt share its error. If each started its own attempt, they
+    /// would time out one after the other.
     fn check_failures(&self, count_before: u64) -> Result<(), NetError> {
         let failures = self.failures.lock();
         let must_pause = failures.retry_at.is_some_and(|at| Instant::now() < at);
@@ -244,8 +244,8 @@ fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
 }
 
 impl Connection {
-    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the key of the other end is
-    /// no longer accepted.
+    /// Start the task of a new connection. It ends when either direction fails, the link is dropped, or the key of the
+    /// other end is no longer accepted.
     fn run(Wire { read, write }: Wire, peer: Option<Peer>) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });

@@ -7,7 +7,8 @@ use std::net::SocketAddr;
 pub(super) const KIND_HELLO: u8 = 255;
 /// A response that gives the reason, as text, why a message was not handled.
 pub(super) const KIND_REFUSED: u8 = 254;
-/// An [`Rejection`](super::Rejection) of the node that gets this message: as the response to a hello or to a later request.
+/// An [`Rejection`](super::Rejection) of the node that gets this message: as the response to a hello or to a later
+/// request.
 pub(super) const KIND_REJECTED: u8 = 253;
 
 /// A message in either direction: a kind, a bounded header, and raw bytes.

@@ -1,8 +1,8 @@
 //! Bytes ↔ peers.
 //!
-//! A [`Link`] is one TCP connection that carries many calls at once: each request frame gets one response frame with the same
-//! call number, in any order. A peer keeps one link for each [`Purpose`], so that bulk data never delays a heartbeat. A
-//! [`Server`] accepts links, checks the callers, and passes each message to a [`Handler`].
+//! A [`Link`] is one TCP connection that carries many calls at once: each request frame gets one response frame with
+//! the same call number, in any order. A peer keeps one link for each [`Purpose`], so that bulk data never delays a
+//! heartbeat. A [`Server`] accepts links, checks the callers, and passes each message to a [`Handler`].
 //!
 //! | file | what it holds |
 //! |---|---|
@@ -16,21 +16,21 @@
 //! | `link` | the calling end of a connection |
 //! | `server`, `responses` | the accepting end |
 //!
-//! Deliberately absent: retries. A link reports whether a message may have arrived ([`NetError::may_have_arrived`]); the
-//! caller decides what to do.
+//! Deliberately absent: retries. A link reports whether a message may have arrived ([`NetError::may_have_arrived`]);
+//! the caller decides what to do.
 //!
 //! Decisions:
 //!
 //! * Lengths are checked against limits before memory is allocated, and a frame that has begun must end in time.
-//! * The bytes in flight are bounded for each link, and for all clients together. A response is not started until there is
-//!   space for it.
+//! * The bytes in flight are bounded for each link, and for all clients together. A response is not started until there
+//!   is space for it.
 //! * Every call has a deadline.
 //! * A [`AdmissionCheck`] decides which nodes may take part; this module does not know.
 //! * A client that does not know the cluster id yet (the CLI) may connect without it. A node may not.
 //! * With [`Keys`], links are encrypted (TLS 1.3), and both ends prove by certificates of the cluster's own authority
-//!   whether they are nodes or clients. A certificate names a role but no node id, because a node needs its keys before the
-//!   cluster assigns its id. Cost: the stolen key of one node can impersonate all nodes; but even one node could do serious
-//!   damage.
+//!   whether they are nodes or clients. A certificate names a role but no node id, because a node needs its keys before
+//!   the cluster assigns its id. Cost: the stolen key of one node can impersonate all nodes; but even one node could do
+//!   serious damage.
 
 mod address;
 mod frame;

@@ -1,6 +1,6 @@
-//! The test that members reach a new node. Before a node joins, its machine listens at the node's address and sends a random
-//! token to every caller; the members connect and compare. This finds closed ports, wrong addresses, and addresses that mean a
-//! different machine on each machine (127.0.0.1).
+//! The test that members reach a new node. Before a node joins, its machine listens at the node's address and sends a
+//! random token to every caller; the members connect and compare. This finds closed ports, wrong addresses, and
+//! addresses that mean a different machine on each machine (127.0.0.1).
 
 use super::address::NodeAddress;
 use std::io;

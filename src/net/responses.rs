@@ -65,8 +65,8 @@ impl ResponsePermits {
         Ok(held)
     }
 
-    /// Change the size to this many bytes. To grow, return all permits first: responses that hold some while they wait for more
-    /// could deadlock.
+    /// Change the size to this many bytes. To grow, return all permits first: responses that hold some while they wait
+    /// for more could deadlock.
     async fn resize(&mut self, bytes: usize) -> Result<()> {
         let current = self.permits.first().map_or(0, OwnedSemaphorePermit::num_permits);
         if bytes > current {
@@ -87,8 +87,8 @@ impl ResponsePermits {
     }
 }
 
-/// Replace a response that is too large for a frame by a refusal. Otherwise the caller would close the connection, and with it
-/// end all its other calls.
+/// Replace a response that is too large for a frame by a refusal. Otherwise the caller would close the connection, and
+/// with it end all its other calls.
 fn sendable(message: Message) -> Message {
     if message.header.len() > FRAME_HEADER_BYTES_MAX || message.body.len() > FRAME_BODY_BYTES_MAX {
         Message::refused("the response is too large")

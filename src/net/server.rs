@@ -1,5 +1,5 @@
-//! The accepting end of links: which callers are accepted, how much they may use at once, and the way of a request to its
-//! handler and back.
+//! The accepting end of links: which callers are accepted, how much they may use at once, and the way of a request to
+//! its handler and back.
 
 use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
 use super::handshake::{self, Hello};
@@ -26,9 +26,9 @@ use tokio_util::task::TaskTracker;
 
 /// Time limit of a handshake.
 const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
-/// Handshakes in progress. If there are this many, the next connection waits for the oldest, which is disconnected if its
-/// handshake takes longer than the shorter time limit. Real callers send their hello at once. So silent connections cannot keep
-/// them out, and after a power failure, when all callers connect at the same time, none is disconnected.
+/// Handshakes in progress. If there are this many, the next connection waits for the oldest, which is disconnected if
+/// its handshake takes longer than the shorter time limit. Real callers send their hello at once. So silent connections
+/// cannot keep them out, and after a power failure, when all callers connect at the same time, none is disconnected.
 const HANDSHAKES_MAX: usize = 512;
 const HANDSHAKE_TIME_CROWDED: Duration = Duration::from_millis(250);
 /// A client that has sent no request for this long is disconnected; its link reconnects when it has a request.
@@ -37,16 +37,16 @@ const CLIENT_IDLE: Duration = Duration::from_secs(300);
 const CLIENT_IDLE_CROWDED: Duration = Duration::from_secs(10);
 /// Calls of one connection in progress at one time.
 const CALLS_MAX: usize = 1024;
-/// Read buffers for each connection of a peer and of a client. That of a client is small because there are many clients; larger
-/// reads bypass the buffer.
+/// Read buffers for each connection of a peer and of a client. That of a client is small because there are many
+/// clients; larger reads bypass the buffer.
 const PEER_BUFFER_BYTES: usize = 64 << 10;
 const CLIENT_BUFFER_BYTES: usize = 2 << 10;
 /// Bytes of requests in progress from one connection of a peer.
 const PEER_BYTES_MAX: usize = 64 << 20;
 /// Bytes of requests in progress from all clients together.
 const CLIENT_BYTES_MAX: usize = 256 << 20;
-/// Largest header that a client may send: twice the limit of a request, so that a request slightly above it gets an error
-/// instead of a closed connection.
+/// Largest header that a client may send: twice the limit of a request, so that a request slightly above it gets an
+/// error instead of a closed connection.
 const CLIENT_HEADER_BYTES_MAX: usize = 2 * COMMAND_BYTES_MAX;
 /// Frames of clients above this size are large, and this many large frames may be arriving at one time.
 const SMALL_FRAME_BYTES: usize = 64 << 10;
@@ -59,8 +59,8 @@ pub trait Handler: Send + Sync + 'static {
     /// Called in the order of arrival on a link. The futures run concurrently, each in a task of its own.
     fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static;
 
-    /// Estimated size of the response to this message, in bytes; 0 if it is small. The response is not started until there is
-    /// space for this many bytes.
+    /// Estimated size of the response to this message, in bytes; 0 if it is small. The response is not started until
+    /// there is space for this many bytes.
     fn answer_bytes(&self, _message: &Message) -> usize {
         0
     }
@@ -249,9 +249,9 @@ impl<H: Handler> Server<H> {
         }
     }
 
-    /// Read the rest of a frame, and count its bytes against `request_bytes`: the budget of one peer, or that of all clients.
-    /// The bytes of a client are counted after they have arrived. Otherwise many clients that begin frames and do not end
-    /// them could use up the whole budget; now they can only delay other large frames.
+    /// Read the rest of a frame, and count its bytes against `request_bytes`: the budget of one peer, or that of all
+    /// clients. The bytes of a client are counted after they have arrived. Otherwise many clients that begin frames and
+    /// do not end them could use up the whole budget; now they can only delay other large frames.
     async fn read_request(
         &self,
         read: &mut (impl AsyncRead + Unpin),

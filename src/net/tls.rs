@@ -1,9 +1,9 @@
 //! Encryption: TLS 1.3 on a connection, in which both ends prove that they belong to the cluster.
 //!
 //! The caller accepts any node of its own authority, whatever its address is. The server accepts any certificate of its
-//! authority, and learns from it whether the caller is a node or a client; the handshake that follows decides what the caller
-//! may do. A process without keys does not use TLS. If only one end has keys, the connection fails with an error that
-//! says so.
+//! authority, and learns from it whether the caller is a node or a client; the handshake that follows decides what the
+//! caller may do. A process without keys does not use TLS. If only one end has keys, the connection fails with an error
+//! that says so.
 
 use super::frame::{self, Direction, Frame};
 use super::keys::{Keys, Peer, Role};
@@ -70,8 +70,8 @@ async fn refuse(mut both: impl AsyncRead + AsyncWrite + Unpin, why: &str) -> Err
     refused(why.into())
 }
 
-/// Read and drop what the caller still sends, so that it can read the response. Closing a socket with unread bytes resets the
-/// connection, and the caller may lose what was sent to it.
+/// Read and drop what the caller still sends, so that it can read the response. Closing a socket with unread bytes
+/// resets the connection, and the caller may lose what was sent to it.
 pub(super) async fn linger(read: &mut (impl AsyncRead + Unpin)) {
     let _ = tokio::time::timeout(LINGER_TIME, tokio::io::copy(read, &mut tokio::io::sink())).await;
 }

@@ -15,9 +15,9 @@ use tokio::net::{TcpListener, TcpStream};
 /// How long sent data may stay unacknowledged, or the receive window closed, before the connection is closed
 /// (`TCP_USER_TIMEOUT`). A network or a disk that stalls for ten seconds breaks no connection.
 pub(super) const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
-/// The same for connections that this process opens for votes and heartbeats. These messages are small, so a live peer accepts
-/// them at once. A leader that can send but not receive must stop sending soon, so that another can be elected. A new
-/// connection costs little.
+/// The same for connections that this process opens for votes and heartbeats. These messages are small, so a live peer
+/// accepts them at once. A leader that can send but not receive must stop sending soon, so that another can be elected.
+/// A new connection costs little.
 const CONTROL_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(8);
 /// An idle connection is probed after this time, and then at this interval, until the time above is over.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);

@@ -1,15 +1,16 @@
 //! What the leader proposes on its own: expiries and ends of sessions that are due, and ticks.
 //!
-//! The leader selects what is due by the cluster time that a proposal would get now. When the entry is applied, its own stamp
-//! decides again. So a deadline may take effect up to one poll interval late, but never early. Ticks advance cluster time in an
-//! idle cluster: a new leader continues from the last entry, so without ticks each change of leader would extend all deadlines.
+//! The leader selects what is due by the cluster time that a proposal would get now. When the entry is applied, its own
+//! stamp decides again. So a deadline may take effect up to one poll interval late, but never early. Ticks advance
+//! cluster time in an idle cluster: a new leader continues from the last entry, so without ticks each change of leader
+//! would extend all deadlines.
 //!
-//! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while cluster
-//! time may continue at a leader that stays. So sessions are ended only after entries were committed for [`LISTENED_FOR`]
-//! without a break. Cost: after a break, the locks of a dead mount are held for that much longer.
+//! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while
+//! cluster time may continue at a leader that stays. So sessions are ended only after entries were committed for
+//! [`LISTENED_FOR`] without a break. Cost: after a break, the locks of a dead mount are held for that much longer.
 //!
-//! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive that: each
-//! client then has the full lifetime of a session to return.
+//! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
+//! that: each client then has the full lifetime of a session to return.
 //!
 //! Cost: one entry a second in an idle cluster while there is any deadline. Each session has one.
 
@@ -28,10 +29,11 @@ use tokio_util::sync::CancellationToken;
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest time without a new entry while there are deadlines.
 const TICK_AFTER: Duration = Duration::from_secs(1);
-/// If no entry was committed for this long, renewals may have been lost. While there is a session, ticks add one entry a second.
+/// If no entry was committed for this long, renewals may have been lost. While there is a session, ticks add one entry
+/// a second.
 const BREAK: Duration = Duration::from_secs(5);
-/// In this time every live client has renewed its session: a mount tries every 5 s, and one try takes up to half the lifetime
-/// of a session.
+/// In this time every live client has renewed its session: a mount tries every 5 s, and one try takes up to half the
+/// lifetime of a session.
 const LISTENED_FOR: Duration = Duration::from_nanos(SESSION_TTL_NS / 2 + BREAK.as_nanos() as u64);
 /// The most proposals in flight. If a full batch was applied, the next check follows without a pause.
 pub(super) const BATCH_MAX: usize = 256;
@@ -49,7 +51,8 @@ enum Due {
 /// How much longer the lifetime of a session is than [`LISTENED_FOR`].
 const GRACE: Duration = Duration::from_nanos(SESSION_TTL_NS).saturating_sub(LISTENED_FOR);
 
-/// How long ago, on this node's monotonic clock, the last entry was committed, and for how long entries came without a break.
+/// How long ago, on this node's monotonic clock, the last entry was committed, and for how long entries came without a
+/// break.
 struct Silence {
     /// Cluster time of the last entry.
     last: ClusterTime,
@@ -139,8 +142,8 @@ fn due(root: &State, time: ClusterTime, silence: &Silence, now: Instant) -> Due 
     }
 }
 
-/// Propose these commands, and wait until they are applied, so that the next check does not find them again. Returns whether all
-/// of them were applied.
+/// Propose these commands, and wait until they are applied, so that the next check does not find them again. Returns
+/// whether all of them were applied.
 async fn propose(replica: &Replica, commands: Vec<Command>) -> bool {
     let proposals = commands.into_iter().map(|command| replica.propose(Request::sessionless(command), Bytes::new()));
     let Ok(results) = timeout(BATCH_TIMEOUT, join_all(proposals)).await else {

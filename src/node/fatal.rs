@@ -1,7 +1,7 @@
 //! The errors that end a running node: a failed disk, a failed Raft, the end of a task that the node needs.
 //!
-//! The first reason wins. After a failed write nothing more may be acknowledged, so a separate thread ends the process within a
-//! second, even if another part of it hangs.
+//! The first reason wins. After a failed write nothing more may be acknowledged, so a separate thread ends the process
+//! within a second, even if another part of it hangs.
 
 use super::exit::{Exit, ExitError};
 use super::fence;
@@ -55,7 +55,8 @@ impl Fatal {
         });
     }
 
-    /// Run a task that the node needs until `stop` is cancelled. If the task ends earlier, or panics, the node must end.
+    /// Run a task that the node needs until `stop` is cancelled. If the task ends earlier, or panics, the node must
+    /// end.
     pub(super) async fn run_until_stopped(self, what: &str, stop: CancellationToken, task: impl Future<Output = ()>) {
         let panicked = AssertUnwindSafe(task).catch_unwind().await.is_err();
         if !stop.is_cancelled() {

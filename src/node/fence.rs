@@ -1,7 +1,7 @@
 //! The mark that keeps a node whose state has diverged from starting again.
 //!
-//! The wrong state may be in the node's newest snapshot. Without the mark, the node would serve it after a start, until the next
-//! comparison of the replicas.
+//! The wrong state may be in the node's newest snapshot. Without the mark, the node would serve it after a start, until
+//! the next comparison of the replicas.
 
 use super::exit::{Exit, ExitError};
 use super::identity::release_reserve;
@@ -10,7 +10,8 @@ use std::io::{self, Write};
 use std::path::Path;
 
 const FENCED: &str = "fenced";
-/// How often writing the mark is tried on a full disk. The released reserve can be filled again before the mark is written.
+/// How often writing the mark is tried on a full disk. The released reserve can be filled again before the mark is
+/// written.
 const TRIES: usize = 4;
 
 /// Mark this data directory as fenced. A failure is only logged, because the node ends in any case.

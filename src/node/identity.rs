@@ -8,9 +8,9 @@
 //! log/            the log; created by `init`, so that a missing one means lost data and not a new node
 //! ```
 //!
-//! Only `init` creates an identity, never a start: otherwise a node whose disk was replaced by an empty one would vote without
-//! knowing its earlier votes. The cluster records each node's instance and last start, so the other nodes reject a directory
-//! that was created again or is an old copy (`fs::nodes`).
+//! Only `init` creates an identity, never a start: otherwise a node whose disk was replaced by an empty one would vote
+//! without knowing its earlier votes. The cluster records each node's instance and last start, so the other nodes
+//! reject a directory that was created again or is an old copy (`fs::nodes`).
 //!
 //! Cost: after the loss of a disk the node needs a new id (`member replace`); it cannot be repaired in place.
 
@@ -43,8 +43,8 @@ pub struct InitOptions {
     /// The same on all nodes of the cluster.
     pub cluster: Uuid,
     pub node: NodeId,
-    /// The founding members, or the current ones if this node joins; with this node. Each has the address at which the others
-    /// reach it.
+    /// The founding members, or the current ones if this node joins; with this node. Each has the address at which the
+    /// others reach it.
     pub members: BTreeMap<NodeId, NodeAddress>,
     /// The cluster exists already and has assigned this node its id.
     pub joins: bool,
@@ -252,8 +252,8 @@ impl DataDirectory {
         }
     }
 
-    /// Make the name of the directory durable before the node communicates: whoever created the directory may not have synced
-    /// its parent. The node may lack permission to read the parent; then it only logs a warning.
+    /// Make the name of the directory durable before the node communicates: whoever created the directory may not have
+    /// synced its parent. The node may lack permission to read the parent; then it only logs a warning.
     fn sync_name(&self) {
         let path = std::fs::canonicalize(&self.path).unwrap_or_default();
         if let Some(parent) = path.parent()
@@ -269,8 +269,9 @@ impl DataDirectory {
         self.write_identity()
     }
 
-    /// Record the membership, for a start that cannot read it from the log. This node's own address stays as it is: the founding
-    /// members may know each other by different addresses. An invalid membership, or one without this node, is ignored.
+    /// Record the membership, for a start that cannot read it from the log. This node's own address stays as it is: the
+    /// founding members may know each other by different addresses. An invalid membership, or one without this node, is
+    /// ignored.
     pub fn record_members(&mut self, mut members: BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
         let (Some(at), Some(own)) = (self.address().cloned(), members.get_mut(&self.node)) else { return Ok(()) };
         *own = at;
@@ -310,8 +311,8 @@ impl DataDirectory {
         self.begin_cluster(Uuid::new_v4())
     }
 
-    /// The same for a cluster that [replaces](lineage) this one after its log entry `last`. If the node has not run since it began
-    /// such a cluster, it stays in that one.
+    /// The same for a cluster that [replaces](lineage) this one after its log entry `last`. If the node has not run
+    /// since it began such a cluster, it stays in that one.
     pub fn begin_successor(&mut self, last: u64) -> Result<(), ExitError> {
         let is_repeated = lineage::recovered_at(self.cluster).is_some_and(|recovered| last <= recovered + 1)
             && self.members.len() == 1;
@@ -356,8 +357,8 @@ fn check_members(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Resul
     }
 }
 
-/// Founding members must be numbered without gaps: the state machine takes an unused id below the highest for that of a removed
-/// node. A cluster founded again from some of its nodes would reject the others as removed.
+/// Founding members must be numbered without gaps: the state machine takes an unused id below the highest for that of a
+/// removed node. A cluster founded again from some of its nodes would reject the others as removed.
 fn check_founders(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Result<(), ExitError> {
     match (1..).zip(members.keys()).find(|(number, member)| number != *member) {
         None => Ok(()),

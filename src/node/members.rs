@@ -1,5 +1,5 @@
-//! A node's part in the membership. Each node registers its start and ends when it is rejected. The leader also completes
-//! membership changes, and records how far the logs of the nodes reach.
+//! A node's part in the membership. Each node registers its start and ends when it is rejected. The leader also
+//! completes membership changes, and records how far the logs of the nodes reach.
 
 use super::exit::{Exit, ExitError};
 use super::fatal::Fatal;
@@ -23,8 +23,8 @@ use tokio_util::sync::CancellationToken;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time limit of one proposal to register a start.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the leader records how far the logs reach. A copy of a data directory that is less than this out of date is
-/// recognised only by the node that led when the copy was made.
+/// How often the leader records how far the logs reach. A copy of a data directory that is less than this out of date
+/// is recognised only by the node that led when the copy was made.
 const RECORD_INTERVAL: Duration = Duration::from_secs(5);
 /// The time limit of one record.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -47,8 +47,9 @@ pub async fn register_start(server: Server, replica: Replica, stop: Cancellation
     }
 }
 
-/// Until `stop`, record the membership in the data directory whenever it changes, and keep the disk reserve filled. If this node
-/// is rejected, end it; if it was removed, also record that. From here on only this function writes the node's identity.
+/// Until `stop`, record the membership in the data directory whenever it changes, and keep the disk reserve filled. If
+/// this node is rejected, end it; if it was removed, also record that. From here on only this function writes the
+/// node's identity.
 pub(super) async fn keep_identity(
     replica: Replica,
     mut directory: DataDirectory,

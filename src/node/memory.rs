@@ -1,4 +1,5 @@
-//! Memory limits. A node holds the names and attributes of all files in memory, so it fails when the tree outgrows its memory.
+//! Memory limits. A node holds the names and attributes of all files in memory, so it fails when the tree outgrows its
+//! memory.
 //!
 //! The node logs a warning before that. If an allocation fails, it reports how much memory it needs. By default Linux
 //! overcommits memory and kills a process without warning; for that case there is only the earlier warning.

@@ -1,15 +1,15 @@
 //! One running node: it starts the data directory, the log, Raft, the listener and the front ends, and stops them.
 //!
-//! Start, in order: identity, directory lock and ports ([`Claim`]); incarnation; log; Raft, which votes only after the others
-//! have admitted this start; listener; the first membership (once per cluster, on the node with the lowest id); upkeep; front
-//! ends. Stop, in order: front ends and sessions, because the end of a session is a log entry; Raft; the listener last, because
-//! Raft needs it until then.
+//! Start, in order: identity, directory lock and ports ([`Claim`]); incarnation; log; Raft, which votes only after the
+//! others have admitted this start; listener; the first membership (once per cluster, on the node with the lowest id);
+//! upkeep; front ends. Stop, in order: front ends and sessions, because the end of a session is a log entry; Raft; the
+//! listener last, because Raft needs it until then.
 //!
-//! Deliberately absent: mounts. Programs must not notice that a node ends, so each mount is a separate process and a client of
-//! the cluster.
+//! Deliberately absent: mounts. Programs must not notice that a node ends, so each mount is a separate process and a
+//! client of the cluster.
 //!
-//! Deliberately absent: a supervisor. A node that cannot continue ends with an exit code that gives the reason ([`exit::Exit`]).
-//! The program that started it decides about a restart.
+//! Deliberately absent: a supervisor. A node that cannot continue ends with an exit code that gives the reason
+//! ([`exit::Exit`]). The program that started it decides about a restart.
 
 pub mod exit;
 pub mod expiry;
@@ -90,8 +90,8 @@ impl NodeOptions {
     }
 }
 
-/// The locked data directory and the bound ports of a node that has not started yet. Nothing has been changed so far, except the
-/// address of a node that was moved.
+/// The locked data directory and the bound ports of a node that has not started yet. Nothing has been changed so far,
+/// except the address of a node that was moved.
 pub struct Claim {
     directory: DataDirectory,
     options: NodeOptions,
@@ -120,8 +120,8 @@ pub struct Node {
 }
 
 impl Claim {
-    /// Lock the directory and bind the ports. This detects invalid options, and other processes that use the same directory or
-    /// ports. Must be called within a tokio runtime.
+    /// Lock the directory and bind the ports. This detects invalid options, and other processes that use the same
+    /// directory or ports. Must be called within a tokio runtime.
     pub async fn new(options: NodeOptions) -> Result<Claim, ExitError> {
         let mut directory = DataDirectory::open(&options.data)?;
         directory.check_member()?;
@@ -156,8 +156,8 @@ impl Claim {
         let incarnation = directory.count_start()?;
         let DataDirectory { cluster, node, path, .. } = &directory;
         tracing::info!("keelfs {VERSION}: node {node} of cluster {cluster}, at {address}, data in {}", path.display());
-        // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these requests
-        // have a run of their own, and a log end that admission always accepts.
+        // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
+        // requests have a run of their own, and a log end that admission always accepts.
         let (instance, run) = (directory.instance, Uuid::new_v4().as_u64_pair());
         let opening = Start { instance, incarnation, run: run.1, log_end: u64::MAX };
         let own = Identity {
@@ -289,7 +289,8 @@ impl Node {
         (self.status)()
     }
 
-    /// Serve until SIGTERM or SIGINT, or until the node cannot continue; then stop. A second signal ends the process at once.
+    /// Serve until SIGTERM or SIGINT, or until the node cannot continue; then stop. A second signal ends the process at
+    /// once.
     pub async fn run(mut self) -> Result<(), ExitError> {
         let mut signals = Signals::listen()?;
         tokio::select! {

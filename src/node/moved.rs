@@ -1,9 +1,11 @@
 //! What a node does when the cluster changes its address (`keelfs member move`).
 //!
-//! A running node listens at the new address as well. It keeps the old one until its next start, because mounts may still use it.
+//! A running node listens at the new address as well. It keeps the old one until its next start, because mounts may
+//! still use it.
 //!
-//! A node that was down has the old address in its data directory, and usually its machine no longer has that address. Then the
-//! node asks the other members for the new one. Only they can know it: the change is not in the node's own log yet.
+//! A node that was down has the old address in its data directory, and usually its machine no longer has that address.
+//! Then the node asks the other members for the new one. Only they can know it: the change is not in the node's own log
+//! yet.
 
 use super::identity::DataDirectory;
 use crate::net::{Handler, Identity, Keys, NodeAddress, Server};
@@ -84,8 +86,8 @@ impl<H: Handler> Follower<H> {
     }
 }
 
-/// Whether a node that listens at these addresses can be reached at its place. For a name, the port decides: the machine may look
-/// up its own name differently than others do.
+/// Whether a node that listens at these addresses can be reached at its place. For a name, the port decides: the
+/// machine may look up its own name differently than others do.
 fn covers(listening: &[SocketAddr], node_address: &NodeAddress) -> bool {
     let is_same_ip = |at: &SocketAddr| match node_address {
         NodeAddress::At(address) => at.ip().is_unspecified() || at.ip() == address.ip(),

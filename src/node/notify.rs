@@ -1,7 +1,8 @@
-//! Messages to the service manager that started this process: the protocol of systemd's `Type=notify`, see sd_notify(3).
+//! Messages to the service manager that started this process: the protocol of systemd's `Type=notify`, see
+//! sd_notify(3).
 //!
-//! Without a service manager that wants them (`NOTIFY_SOCKET`), nothing is sent. A message that cannot be sent is logged: the node
-//! works without it.
+//! Without a service manager that wants them (`NOTIFY_SOCKET`), nothing is sent. A message that cannot be sent is
+//! logged: the node works without it.
 
 use rustix::time::{ClockId, clock_gettime};
 use std::ffi::OsStr;

@@ -15,14 +15,16 @@
 //! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership |
 //! | 10 | `start` `recover` | the start of a replica; a new cluster from the log of a lost one |
 //!
-//! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request (`volume::client`).
+//! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request
+//! (`volume::client`).
 //!
-//! Decisions. A restarted leader does not resume its term, and pre-vote is on. The log, its tail in memory and all peers share
-//! one copy of a proposal. At most 64 MiB of proposals are in flight. A storage error, a panic in openraft, or an entry that
-//! cannot be decoded ends the replica for good ([`Replica::failed`]). The process must then end, and its next start recovers.
+//! Decisions. A restarted leader does not resume its term, and pre-vote is on. The log, its tail in memory and all
+//! peers share one copy of a proposal. At most 64 MiB of proposals are in flight. A storage error, a panic in openraft,
+//! or an entry that cannot be decoded ends the replica for good ([`Replica::failed`]). The process must then end, and
+//! its next start recovers.
 //!
-//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.0-alpha.37. Comments name the places in its source that we depend
-//! on.
+//! Sources: Ongaro's thesis (chapters 4 to 6); openraft 0.10.0-alpha.37. Comments name the places in its source that we
+//! depend on.
 
 mod base;
 mod leases;
@@ -60,8 +62,8 @@ pub use storage::entries::supply;
 #[doc(hidden)]
 pub use {LogEnd as Remains, TargetRole as Becomes, log_end as remains};
 
-/// The default log filter of a node. openraft's messages are for its developers: it warns several times a second about an
-/// unreachable peer, and reports calls that fail during a stop as errors.
+/// The default log filter of a node. openraft's messages are for its developers: it warns several times a second about
+/// an unreachable peer, and reports calls that fail during a stop as errors.
 pub const LOG_FILTER: &str = "info,openraft=error,openraft::raft=off";
 
 /// For fuzz tests: whether these bytes are the command of an entry with a body of this length.

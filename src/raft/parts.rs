@@ -27,7 +27,8 @@ pub struct Parts {
     pub disks: Arc<Disks>,
     pub downtime: Downtime,
     pub views: Views,
-    /// Locked while the log contains bodies to which the published state does not refer yet. Then nothing may be reclaimed.
+    /// Locked while the log contains bodies to which the published state does not refer yet. Then nothing may be
+    /// reclaimed.
     pub space: Arc<Mutex<()>>,
     pub endings: Endings,
     /// Cancelled when the replica stops.

@@ -1,7 +1,7 @@
 //! A new cluster from the log of one node, when a majority of the old cluster is lost for good.
 //!
-//! The log gets one more entry: a membership with only this node. A majority of the old members has never accepted it. That does no
-//! harm, because the new cluster has an id of its own, so that no process of the old one can take part.
+//! The log gets one more entry: a membership with only this node. A majority of the old members has never accepted it.
+//! That does no harm, because the new cluster has an id of its own, so that no process of the old one can take part.
 
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
@@ -19,7 +19,8 @@ const LOOK_BACK: u64 = 1000;
 /// How recent the data of a stopped node is.
 #[derive(Clone, Copy, Debug)]
 pub struct LogEnd {
-    /// The node whose last entry has the highest term, and then the highest index, has all changes that any of them has.
+    /// The node whose last entry has the highest term, and then the highest index, has all changes that any of them
+    /// has.
     pub last: EntryId,
     /// The time of the last change, by the clock of its leader. `None`: it is not in the log any more.
     pub changed: Option<Timestamp>,

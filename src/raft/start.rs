@@ -34,8 +34,8 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 impl Replica {
-    /// Load the newest snapshot, replay the entries after it that are known to be committed, and start Raft. `members` contains
-    /// the addresses of the nodes until there is a membership.
+    /// Load the newest snapshot, replay the entries after it that are known to be committed, and start Raft. `members`
+    /// contains the addresses of the nodes until there is a membership.
     pub async fn start_tuned<A: Into<NodeAddress>>(
         own: Identity,
         log: Log,

@@ -1,5 +1,5 @@
-//! Logging of repeated warnings. The first is logged at once. Pending ones of the same kind are counted, and logged as one line
-//! per interval. The intervals grow as long as the warnings continue.
+//! Logging of repeated warnings. The first is logged at once. Pending ones of the same kind are counted, and logged as
+//! one line per interval. The intervals grow as long as the warnings continue.
 
 use parking_lot::Mutex;
 use std::collections::HashMap;

@@ -1,8 +1,8 @@
 //! Counts how often each kind of operation was done, and how long it took.
 //!
-//! A mount answers hundreds of thousands of requests a second from memory, on several threads. A counter that they share would cost
-//! each request the transfer of a cache line between processors. So each thread has counters of its own, and a reader adds them up.
-//! Recording costs about 20 ns, on any number of threads. Nothing is sampled.
+//! A mount answers hundreds of thousands of requests a second from memory, on several threads. A counter that they
+//! share would cost each request the transfer of a cache line between processors. So each thread has counters of its
+//! own, and a reader adds them up. Recording costs about 20 ns, on any number of threads. Nothing is sampled.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -47,8 +47,8 @@ impl Drop for Running<'_> {
 /// What was recorded for one kind of operation.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Histogram {
-    /// The upper bound of each bucket in seconds, and how many operations it has beyond the bucket before it. The last bound is
-    /// infinite.
+    /// The upper bound of each bucket in seconds, and how many operations it has beyond the bucket before it. The last
+    /// bound is infinite.
     pub buckets: Vec<(f64, u64)>,
     pub count: u64,
     pub seconds: f64,

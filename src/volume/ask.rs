@@ -1,7 +1,7 @@
 //! Queries and commands with typed results.
 //!
-//! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Each function here builds a query, and names the type
-//! of its answer. [`typed`] is the only place that handles a result of another kind.
+//! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Each function here builds a query, and
+//! names the type of its answer. [`typed`] is the only place that handles a result of another kind.
 
 use super::results::Failure;
 use crate::fs::*;

@@ -62,7 +62,8 @@ pub fn sessionless(command: Command) -> Request {
 }
 
 impl Client {
-    /// The tree, with a session of its own. `label` describes the session to people. Must be called within a tokio runtime.
+    /// The tree, with a session of its own. `label` describes the session to people. Must be called within a tokio
+    /// runtime.
     pub fn volume(&self, label: &str) -> Volume {
         self.follow_members();
         let shared = Arc::new(Shared::new(self.clone(), label));
@@ -83,8 +84,8 @@ impl Volume {
         self.shared.submit(None, credentials, command, body, deadline).await
     }
 
-    /// The same, but only in this session: after its end, the command is refused as `SessionEnded`. For commands that must not
-    /// be executed once the session's locks are lost.
+    /// The same, but only in this session: after its end, the command is refused as `SessionEnded`. For commands that
+    /// must not be executed once the session's locks are lost.
     pub async fn submit_within(
         &self,
         session: SessionId,
@@ -96,9 +97,9 @@ impl Volume {
         self.shared.submit(Some(session), credentials, command, body, deadline).await
     }
 
-    /// Keep answers in memory, at most about so many bytes, and give them again without asking a node, as long as nobody has
-    /// changed anything in them. `on_drop` is called with what was changed, before the change completes: whoever has got answers from
-    /// here must not use them any more when it returns.
+    /// Keep answers in memory, at most about so many bytes, and give them again without asking a node, as long as
+    /// nobody has changed anything in them. `on_drop` is called with what was changed, before the change completes:
+    /// whoever has got answers from here must not use them any more when it returns.
     pub fn enable_cache(&self, bytes_max: u64, on_drop: OnDrop) {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
@@ -132,13 +133,14 @@ impl Volume {
         self.shared.client.query(&query, Freshness::Confirmed, deadline).await
     }
 
-    /// Hold off `on_drop` of [`Volume::enable_cache`], to pass on answers that it will take back. `None`: no answers are kept.
+    /// Hold off `on_drop` of [`Volume::enable_cache`], to pass on answers that it will take back. `None`: no answers
+    /// are kept.
     pub fn hold_cache(&self) -> Option<Held<'_>> {
         Some(self.shared.cache.get()?.hold())
     }
 
-    /// Query the state of the nearest node, however old it is. Use this for what a command checks again (`expected` inodes), or
-    /// for a mount whose user chose stale reads.
+    /// Query the state of the nearest node, however old it is. Use this for what a command checks again (`expected`
+    /// inodes), or for a mount whose user chose stale reads.
     pub async fn peek(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
         if let Some(answer) = self.cached(&query) {
             return Ok(answer?);
@@ -146,14 +148,15 @@ impl Volume {
         self.shared.client.query(&query, Freshness::Nearest, deadline).await
     }
 
-    /// Up to `length` bytes of a file from `offset`, linearizable. Holes are zeros. The result is shorter only at the end of the
-    /// file.
+    /// Up to `length` bytes of a file from `offset`, linearizable. Holes are zeros. The result is shorter only at the
+    /// end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
         Ok(self.read_as(ino, offset, length, Freshness::Linearizable, deadline).await?.1)
     }
 
-    /// The same with a choice of freshness. Also returns the version and size of the file. All bytes are of that version, even
-    /// if they came in several responses. If the file changes during each attempt, this is refused as `VersionMismatch`.
+    /// The same with a choice of freshness. Also returns the version and size of the file. All bytes are of that
+    /// version, even if they came in several responses. If the file changes during each attempt, this is refused as
+    /// `VersionMismatch`.
     pub async fn read_as(
         &self,
         ino: Ino,
@@ -222,8 +225,8 @@ impl Volume {
         self.shared.client.ask(|wait_ms| GetCapacity { wait_ms }, deadline).await
     }
 
-    /// Keep the current state, linearizable, to read all of it as of one log entry. `None`: the node keeps too many states. Refused
-    /// as `Unsupported` by nodes of earlier releases.
+    /// Keep the current state, linearizable, to read all of it as of one log entry. `None`: the node keeps too many
+    /// states. Refused as `Unsupported` by nodes of earlier releases.
     pub async fn view(&self, deadline: Instant) -> Result<Option<View>, Failure> {
         let client = self.shared.client.clone();
         let Answered { response, from: node, .. } =
@@ -231,16 +234,16 @@ impl Volume {
         Ok(response.map(|at| View { client, node, at }))
     }
 
-    /// This volume's session. It is opened when first needed, and again after it has ended, with another id: the locks and
-    /// orphans of the earlier session are lost. Call this before opening files: the cluster asks only live sessions about
-    /// orphans.
+    /// This volume's session. It is opened when first needed, and again after it has ended, with another id: the locks
+    /// and orphans of the earlier session are lost. Call this before opening files: the cluster asks only live sessions
+    /// about orphans.
     pub async fn session(&self, deadline: Instant) -> Result<SessionId, Failure> {
         Ok(self.shared.current.session(deadline).await?.id)
     }
 
-    /// Count a use of an inode, so that the inode is kept while it is unlinked. Call this before checking that the inode exists.
-    /// `false`: nothing was counted, because this session has already reported that it does not use this orphan. Treat the inode
-    /// as deleted.
+    /// Count a use of an inode, so that the inode is kept while it is unlinked. Call this before checking that the
+    /// inode exists. `false`: nothing was counted, because this session has already reported that it does not use this
+    /// orphan. Treat the inode as deleted.
     pub fn opened(&self, ino: Ino) -> bool {
         self.shared.opens.lock().opened(ino)
     }
@@ -250,8 +253,8 @@ impl Volume {
         self.shared.opens.lock().closed(ino);
     }
 
-    /// Wait until the cluster asks about orphans that are in use here. It asks about every second, as long as there are some.
-    /// A front end that does not need one calls [`Volume::closed`].
+    /// Wait until the cluster asks about orphans that are in use here. It asks about every second, as long as there are
+    /// some. A front end that does not need one calls [`Volume::closed`].
     pub async fn nameless(&self) -> Vec<Ino> {
         loop {
             let asked = self.shared.asked.notified();
@@ -263,8 +266,8 @@ impl Volume {
         }
     }
 
-    /// Wait until the state may have changed since `seen` (0: return at once), or until the deadline. Returns the newest applied
-    /// index.
+    /// Wait until the state may have changed since `seen` (0: return at once), or until the deadline. Returns the
+    /// newest applied index.
     pub async fn changed_since(&self, seen: LogIndex, deadline: Instant) -> LogIndex {
         let changed = self.shared.client.ask(|wait_ms| AwaitChange { seen, wait_ms }, deadline).await;
         changed.map_or(seen, |index| index.max(seen))

@@ -1,5 +1,5 @@
-//! A client: a process of its own on one mount, with one thread for each workload, so that a call that hangs cannot stop the
-//! harness. It runs until its standard input ends.
+//! A client: a process of its own on one mount, with one thread for each workload, so that a call that hangs cannot
+//! stop the harness. It runs until its standard input ends.
 
 use crate::common::random::{Choose, Rng};
 use crate::history::{Answer, Call, Nanos, Outcome, Recorder, now};

@@ -290,7 +290,8 @@ impl Cluster {
         Err(format!("the cluster is not healthy after {PATIENCE:?}: {}", self.describe()))
     }
 
-    /// A node that lags behind was started: wait until it has caught up or has ended by itself. Returns whether it has ended.
+    /// A node that lags behind was started: wait until it has caught up or has ended by itself. Returns whether it has
+    /// ended.
     pub fn ends_or_catches_up(&mut self, id: u64) -> Result<bool, String> {
         let last = self.statuses().iter().map(|status| status.replica.last_log).max().unwrap_or(0);
         let caught_up = |all: Vec<NodeStatus>| all.iter().any(|one| place_of(one) == id && one.replica.applied >= last);

@@ -8,8 +8,8 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// `FS_IOC_SHUTDOWN`, `_IOR('X', 125, __u32)`, and its flags: write everything before, or do not even flush the log (linux/fs.h,
-/// xfs_fs.h).
+/// `FS_IOC_SHUTDOWN`, `_IOR('X', 125, __u32)`, and its flags: write everything before, or do not even flush the log
+/// (linux/fs.h, xfs_fs.h).
 const FS_IOC_SHUTDOWN: libc::c_ulong = 0x8004_587d;
 const FLUSH_ALL: u32 = 0;
 const NO_LOG_FLUSH: u32 = 2;
@@ -79,8 +79,8 @@ impl Disk {
 
     /// Let every write and sync fail from now on. Data that was written before is safe.
     ///
-    /// Filling the disk of the image would not do: the loop driver reports a short write to a full image as complete (Linux 6.18,
-    /// `lo_complete_rq`), so the last sync before the first error would report success wrongly.
+    /// Filling the disk of the image would not do: the loop driver reports a short write to a full image as complete
+    /// (Linux 6.18, `lo_complete_rq`), so the last sync before the first error would report success wrongly.
     pub fn fail(&self) -> Result<(), String> {
         self.shut_down(FLUSH_ALL)
     }
@@ -155,8 +155,8 @@ pub fn segments(log: &Path) -> Result<Vec<PathBuf>, String> {
     if segments.is_empty() { Err(format!("no segment in {}", log.display())) } else { Ok(segments) }
 }
 
-/// The records of a segment, in order. They are found by their magic and the segment's number (see `src/log/segment/format.rs`), without
-/// checking checksums.
+/// The records of a segment, in order. They are found by their magic and the segment's number (see
+/// `src/log/segment/format.rs`), without checking checksums.
 pub fn records_of(path: &Path) -> Result<Vec<Record>, String> {
     let bytes = fs::read(path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
     let number = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().unwrap_or_default());

@@ -1,5 +1,5 @@
-//! Measures how long a writer waits when the leader is killed. The writer creates and syncs a small file every 10 ms; the stall
-//! is the longest time between two acknowledgements.
+//! Measures how long a writer waits when the leader is killed. The writer creates and syncs a small file every 10 ms;
+//! the stall is the longest time between two acknowledgements.
 
 use crate::cluster::{Cluster, Setup, wait};
 use crate::history::{Nanos, error_name, now};
@@ -18,8 +18,8 @@ const PEACE: Duration = Duration::from_millis(1500);
 /// The node that the writer's mount asks first. The result depends on whether this node was killed.
 const WRITERS_NODE: u64 = 1;
 
-/// The main function of the writer process. It writes files into a directory and logs when each was acknowledged, until its
-/// standard input ends. Then it reads all files again.
+/// The main function of the writer process. It writes files into a directory and logs when each was acknowledged, until
+/// its standard input ends. Then it reads all files again.
 pub fn writer(directory: &str, log: &str) -> ExitCode {
     let mut log = OpenOptions::new().create(true).append(true).open(log).expect("a log");
     let stop = AtomicBool::new(false);

@@ -1,7 +1,8 @@
-//! The history: what clients did and which responses they got, as JSON lines, one at the begin and one at the end of each call.
+//! The history: what clients did and which responses they got, as JSON lines, one at the begin and one at the end of
+//! each call.
 //!
-//! Times are those of CLOCK_MONOTONIC, which all processes of a machine share. A call without an end, or with an *unknown*
-//! outcome, may have taken effect at any time after its begin, or never.
+//! Times are those of CLOCK_MONOTONIC, which all processes of a machine share. A call without an end, or with an
+//! *unknown* outcome, may have taken effect at any time after its begin, or never.
 
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};

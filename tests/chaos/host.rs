@@ -1,5 +1,5 @@
-//! What the harness needs from the machine: commands, network namespaces and loop-mounted file systems, and their removal after a
-//! run.
+//! What the harness needs from the machine: commands, network namespaces and loop-mounted file systems, and their
+//! removal after a run.
 
 use std::fs;
 use std::io::Write;

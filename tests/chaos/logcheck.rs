@@ -1,12 +1,12 @@
 //! The second check of a history: the committed log, as `keelfs log` prints it for each stopped node.
 //!
-//! All nodes must have the same entries. Requests are replayed by session and sequence, so that each takes effect once. The
-//! entries that clients caused must be in the order of real time, and reads must fit between them. The cost is linear in the
-//! length of the log, while the search for a linearizable order can be exponential. But this check trusts the log, and the other
-//! does not.
+//! All nodes must have the same entries. Requests are replayed by session and sequence, so that each takes effect once.
+//! The entries that clients caused must be in the order of real time, and reads must fit between them. The cost is
+//! linear in the length of the log, while the search for a linearizable order can be exponential. But this check trusts
+//! the log, and the other does not.
 //!
-//! If the beginning of the log was purged, only later calls are checked: those that began after a client had seen a version of
-//! the remaining entries. All requests of such a call, also repeated ones, are in the remaining log.
+//! If the beginning of the log was purged, only later calls are checked: those that began after a client had seen a
+//! version of the remaining entries. All requests of such a call, also repeated ones, are in the remaining log.
 
 use crate::history::{Answer, Call, History, Nanos, Op};
 use crate::workload::out_of_order;
@@ -122,8 +122,8 @@ pub fn check(log: &Printed, agreed: u64, history: &History) -> Findings {
     Findings { wrong: replay.wrong, repeated: replay.repeated, begins_at, checked: checked.len() }
 }
 
-/// The first request of these calls in each session. A session numbers its requests in order, so all later ones are new as well,
-/// and not repetitions of purged requests.
+/// The first request of these calls in each session. A session numbers its requests in order, so all later ones are new
+/// as well, and not repetitions of purged requests.
 fn first_certain(entries: &[(u64, Value)], checked: &[&Op]) -> BTreeMap<u64, u64> {
     let values: BTreeSet<u64> = checked.iter().filter_map(|op| written_by(op)).collect();
     let records: BTreeSet<&str> = checked.iter().filter_map(|op| appended_by(op)).collect();

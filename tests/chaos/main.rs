@@ -1,5 +1,5 @@
-//! Chaos tests: five real processes, each with its own network namespace, disk and mount; clients that use the mounts; a nemesis
-//! that kills, pauses, cuts off and powers off; and checks of what the clients saw.
+//! Chaos tests: five real processes, each with its own network namespace, disk and mount; clients that use the mounts;
+//! a nemesis that kills, pauses, cuts off and powers off; and checks of what the clients saw.
 //!
 //! `scripts/chaos` runs them, as root. `cargo test` only tests the checks, with known histories.
 //!
@@ -13,9 +13,9 @@
 //! | `selftest` | tests of the checks |
 //! | `run`, `failover` | one run; how long a writer waits when the leader is killed |
 //!
-//! A run is *void*, and counts as failed, if its fault never happened or too few calls succeeded. A call that timed out has an
-//! *unknown* outcome: it may have been executed. The method is that of Jepsen (jepsen.io); the linearizability checker is in
-//! `tests/common/linearizability`.
+//! A run is *void*, and counts as failed, if its fault never happened or too few calls succeeded. A call that timed out
+//! has an *unknown* outcome: it may have been executed. The method is that of Jepsen (jepsen.io); the linearizability
+//! checker is in `tests/common/linearizability`.
 
 #[path = "../common/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "these tests use only a part")]

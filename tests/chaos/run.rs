@@ -36,8 +36,8 @@ const JUDGED_BY_LOG_MIN: usize = 100;
 const DEFAULT_TIMEOUT_S: u64 = 30;
 /// Number of workloads in one run.
 const WORKLOADS: usize = 6;
-/// libfaketime reads the file with the clock's offset again when its copy is more than one second old, in whole seconds. So it
-/// can take two seconds until a corrected clock is in use.
+/// libfaketime reads the file with the clock's offset again when its copy is more than one second old, in whole
+/// seconds. So it can take two seconds until a corrected clock is in use.
 const CLOCKS_ARE_READ: Duration = Duration::from_secs(3);
 /// The name of the file that appears when all clocks are right again.
 const CLOCKS_ARE_RIGHT: &str = "clocks-are-right";

@@ -1,4 +1,5 @@
-//! Tests of the checks, with histories whose verdict is known. They need neither root nor a cluster, so `cargo test` runs them.
+//! Tests of the checks, with histories whose verdict is known. They need neither root nor a cluster, so `cargo test`
+//! runs them.
 
 use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History, Op, Outcome};

@@ -21,8 +21,8 @@ pub fn share() -> Share {
 
 /// Run the body of the current test in a process of its own, while no test has a [`share`].
 ///
-/// A test needs this if it serves a mount in its process, or depends on when its files are closed: each program that another test
-/// starts holds a copy of all descriptors for a moment.
+/// A test needs this if it serves a mount in its process, or depends on when its files are closed: each program that
+/// another test starts holds a copy of all descriptors for a moment.
 pub fn alone(test: impl FnOnce()) {
     if std::env::var_os(IS_ALONE).is_some() {
         return test();

@@ -1,7 +1,8 @@
 //! A real cluster for tests: processes of the finished binary in a temporary directory, mounted through the kernel.
 //! When a test ends, also by a panic, all its processes are stopped and all its mounts unmounted.
 //!
-//! Tests fail with a message if the machine lacks something that they need. Those that need root [`skip`] for other users.
+//! Tests fail with a message if the machine lacks something that they need. Those that need root [`skip`] for other
+//! users.
 
 pub mod cs733;
 pub mod linearizability;
@@ -31,8 +32,8 @@ use tempfile::TempDir;
 const COMMAND_LIMIT: Duration = Duration::from_secs(90);
 /// For anything that the cluster should reach by itself.
 pub const PATIENCE: Duration = Duration::from_secs(120);
-/// After this time the nodes are killed, so that a system call that hangs in a mount returns and the test fails. It is long,
-/// because a busy machine is slow. `KEELFS_TEST_SECONDS` changes it.
+/// After this time the nodes are killed, so that a system call that hangs in a mount returns and the test fails. It is
+/// long, because a busy machine is slow. `KEELFS_TEST_SECONDS` changes it.
 const TEST_SECONDS: usize = 1200;
 
 /// A running cluster. Dropping it destroys it and checks that nothing is left.
@@ -194,8 +195,8 @@ impl Cluster {
         }
     }
 
-    /// Wait until `keelfs check` finds the same state on all nodes. It compares them at one index, so it does not matter that the
-    /// log grows meanwhile, even when nobody uses the cluster.
+    /// Wait until `keelfs check` finds the same state on all nodes. It compares them at one index, so it does not
+    /// matter that the log grows meanwhile, even when nobody uses the cluster.
     pub fn expect_agreement(&self) {
         let arguments = [OsString::from("check"), "--dir".into(), self.directory().into()];
         let checked = wait_for("the same state on all nodes", || {

@@ -30,7 +30,8 @@ impl Finished {
     }
 }
 
-/// Run a command until it ends or the limit is over. Its output goes to files, so that surviving children do not block us.
+/// Run a command until it ends or the limit is over. Its output goes to files, so that surviving children do not block
+/// us.
 pub fn run(command: &mut Command, input: Option<&str>, limit: Duration) -> Finished {
     let what = format!("{command:?}");
     let (mut stdout, mut stderr) = (file(), file());

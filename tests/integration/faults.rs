@@ -1,5 +1,5 @@
-//! Checks that `tests/FAULTS.md` names tests that exist and are not ignored. Each row names its tests as `file::function`, or says
-//! why there is none. Whether a test shows what its row says is for the reader to check.
+//! Checks that `tests/FAULTS.md` names tests that exist and are not ignored. Each row names its tests as
+//! `file::function`, or says why there is none. Whether a test shows what its row says is for the reader to check.
 //!
 //! Tests of `tests/chaos` are the nemeses of its table: `scripts/check` runs some of them, `scripts/check --long` all.
 
@@ -57,8 +57,8 @@ fn errors_in(root: &Path, number: usize, cell: &str) -> Vec<String> {
     missing.map(|name| format!("row {number}: there is no test {name}")).collect()
 }
 
-/// Whether this names a test that runs: `file::function`, a nemesis as `tests/chaos::name`, or a golden script. A function that
-/// a test calls is named like a test.
+/// Whether this names a test that runs: `file::function`, a nemesis as `tests/chaos::name`, or a golden script. A
+/// function that a test calls is named like a test.
 fn runs(root: &Path, name: &str) -> bool {
     if name.ends_with(".script") {
         return root.join(name).is_file();

@@ -60,8 +60,8 @@ fn free_address() -> SocketAddr {
     TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).expect("a free port")
 }
 
-/// Some clients send garbage, stop within a request, never read or disconnect. Another client is served all the time and reads
-/// its own data.
+/// Some clients send garbage, stop within a request, never read or disconnect. Another client is served all the time
+/// and reads its own data.
 #[test]
 fn misbehaving_clients_do_not_affect_others() {
     let node = TestNode::start();

@@ -1,9 +1,11 @@
 //! A model of the leases of `src/raft/leases`, searched for a read that returns an old value.
 //!
-//! The model has three nodes, one value, and clocks that tick. With all rules, the search finds nothing. Without any one of them,
-//! it finds a stale read, and prints the steps that lead to it. Whoever changes a rule should change it here first.
+//! The model has three nodes, one value, and clocks that tick. With all rules, the search finds nothing. Without any
+//! one of them, it finds a stale read, and prints the steps that lead to it. Whoever changes a rule should change it
+//! here first.
 //!
-//! Absent: clients with leases, changes of the membership, snapshots, and messages that arrive late. The simulation covers them.
+//! Absent: clients with leases, changes of the membership, snapshots, and messages that arrive late. The simulation
+//! covers them.
 
 use std::collections::HashSet;
 

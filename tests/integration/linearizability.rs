@@ -1,5 +1,5 @@
-//! Tests of the linearizability checker that the simulation and the chaos tests use. Histories whose result is known, and random
-//! ones: made by a linearizable object, then with a stale read added.
+//! Tests of the linearizability checker that the simulation and the chaos tests use. Histories whose result is known,
+//! and random ones: made by a linearizable object, then with a stale read added.
 
 use crate::common::linearizability::register::{self, Input, Output, State};
 use crate::common::linearizability::{Call, Verdict};

@@ -1,7 +1,8 @@
 //! All tests that use the default harness. They are one program, so that what they share is compiled and linked once. A
 //! module's name selects its tests: `scripts/test --test integration cluster::`.
 //!
-//! The tests share the process and the machine. One that cannot tolerate this uses [`machine::alone`](common::machine::alone).
+//! The tests share the process and the machine. One that cannot tolerate this uses
+//! [`machine::alone`](common::machine::alone).
 
 #[path = "../common/mod.rs"]
 mod common;

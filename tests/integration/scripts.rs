@@ -1,4 +1,5 @@
-//! The scripts, and installing from the source, with programs that only print their arguments in place of cargo and apt-get.
+//! The scripts, and installing from the source, with programs that only print their arguments in place of cargo and
+//! apt-get.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -48,8 +49,8 @@ fn the_readme_starts_a_cluster_and_runs_all_tests() {
     assert!(commands.len() == 2 && commands[1].starts_with("cargo test --locked"), "{printed}");
 }
 
-/// Without a terminal, cargo shows no progress, so the script prints a line each minute. Here, a minute is short, and cargo waits
-/// for that line.
+/// Without a terminal, cargo shows no progress, so the script prints a line each minute. Here, a minute is short, and
+/// cargo waits for that line.
 #[test]
 fn a_long_build_reports_progress_without_a_terminal() {
     let stand_ins = StandIns::new(&[

@@ -1,5 +1,5 @@
-//! Checks that tests quote each row of `SEMANTICS.md` that is marked as tested, and that each quoted row exists. A test quotes a row
-//! in the comment directly before its function, as in `/// Holds [V1].`
+//! Checks that tests quote each row of `SEMANTICS.md` that is marked as tested, and that each quoted row exists. A test
+//! quotes a row in the comment directly before its function, as in `/// Holds [V1].`
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

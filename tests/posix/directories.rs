@@ -1,4 +1,5 @@
-//! Listings of directories that change at the same time. Entries that exist all the time must appear once (POSIX, readdir).
+//! Listings of directories that change at the same time. Entries that exist all the time must appear once (POSIX,
+//! readdir).
 
 use crate::common::rounds;
 use crate::common::system::Listing;

@@ -1,9 +1,9 @@
 //! Random operations on one file through two mounts, compared with an array of bytes.
 //!
-//! Like fsx (Apple, 1991), but each operation uses a random side, and the other side must show the result at once. Mappings
-//! follow their own rule: a side reads the attributes before it maps the file, and syncs what it has stored before another side
-//! reads it. `KEELFS_SEED` and `KEELFS_POSIX_OPERATIONS` repeat or lengthen a run. A failure prints both, and the last
-//! operations.
+//! Like fsx (Apple, 1991), but each operation uses a random side, and the other side must show the result at once.
+//! Mappings follow their own rule: a side reads the attributes before it maps the file, and syncs what it has stored
+//! before another side reads it. `KEELFS_SEED` and `KEELFS_POSIX_OPERATIONS` repeat or lengthen a run. A failure prints
+//! both, and the last operations.
 
 use crate::common::random::{self, Rng};
 use crate::common::rounds;

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 /// The file system type that `statfs` returns for FUSE (linux/magic.h).
 const FUSE_SUPER_MAGIC: i64 = 0x6573_5546;
 
-/// The directory of one check. `here` and `there` are paths to it through two mounts, or the same path if only one directory was
-/// given. Dropping it removes the directory.
+/// The directory of one check. `here` and `there` are paths to it through two mounts, or the same path if only one
+/// directory was given. Dropping it removes the directory.
 pub struct Fixture {
     pub here: PathBuf,
     pub there: PathBuf,

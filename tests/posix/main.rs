@@ -1,9 +1,10 @@
-//! POSIX checks that pjdfstest and fsx do not have: open files without a name, directories that change while they are listed,
-//! mappings, holes, attributes with extreme values. All of them use two mounts at the same time.
+//! POSIX checks that pjdfstest and fsx do not have: open files without a name, directories that change while they are
+//! listed, mappings, holes, attributes with extreme values. All of them use two mounts at the same time.
 //!
-//! `cargo test --test posix` starts a cluster and tests it through two mounts. `KEELFS_POSIX_DIRS=DIR[:DIR]` tests other
-//! directories, of any file system; the second one is the same directory through another mount. With one directory both sides are
-//! the same, so that the checks can be compared with a local file system. An argument selects checks by a part of their names.
+//! `cargo test --test posix` starts a cluster and tests it through two mounts. `KEELFS_POSIX_DIRS=DIR[:DIR]` tests
+//! other directories, of any file system; the second one is the same directory through another mount. With one
+//! directory both sides are the same, so that the checks can be compared with a local file system. An argument selects
+//! checks by a part of their names.
 //!
 //! | variable | meaning | default |
 //! |---|---|---|
@@ -12,7 +13,8 @@
 //! | `KEELFS_POSIX_OPERATIONS` | number of random operations | 2,000 |
 //! | `KEELFS_SEED` | seed of the random operations | 1 |
 //!
-//! The harness is `libtest-mimic`, because the default one cannot skip a running test with a reason, or share a cluster among tests.
+//! The harness is `libtest-mimic`, because the default one cannot skip a running test with a reason, or share a cluster
+//! among tests.
 
 #[path = "../common/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "these checks use only a part")]

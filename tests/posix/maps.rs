@@ -1,5 +1,5 @@
-//! Mapped files. On one side, mappings and system calls agree. Between the sides `msync` is the limit: after it, reads on the
-//! other side see the data, and so do mappings that are made there after reading the file's attributes.
+//! Mapped files. On one side, mappings and system calls agree. Between the sides `msync` is the limit: after it, reads
+//! on the other side see the data, and so do mappings that are made there after reading the file's attributes.
 
 use crate::common::system::Map;
 use crate::fixture::{Fixture, assert_same, content, pattern};
@@ -30,8 +30,8 @@ pub fn mappings_and_calls_agree_on_one_side(fixture: &Fixture) {
     assert_same(&content(&file), &expected, "after the maps");
 }
 
-/// A dirty page is written back as a whole, while system calls write other parts of it. Neither may overwrite the other's data
-/// with old bytes, and bytes that are appended to the page must not be lost. Holds [V6].
+/// A dirty page is written back as a whole, while system calls write other parts of it. Neither may overwrite the
+/// other's data with old bytes, and bytes that are appended to the page must not be lost. Holds [V6].
 pub fn stores_writes_and_appends_in_one_page_lose_nothing(fixture: &Fixture) {
     let (path, _) = fixture.both("file");
     let before = pattern(1000, 5);

@@ -136,8 +136,8 @@ pub fn synchronous_writes_are_visible(fixture: &Fixture) {
     }
 }
 
-/// `sendfile` uses cached pages without asking the file system. After a write, a file that is newly opened must show the new
-/// data. The size does not change, so that only the content can reveal the change. Holds [V7].
+/// `sendfile` uses cached pages without asking the file system. After a write, a file that is newly opened must show
+/// the new data. The size does not change, so that only the content can reveal the change. Holds [V7].
 pub fn cached_pages_are_dropped_on_open(fixture: &Fixture) {
     let (one, other) = fixture.open_on_both("file", &pattern(20_000, 0));
     for round in 1..=10 {
@@ -150,8 +150,8 @@ pub fn cached_pages_are_dropped_on_open(fixture: &Fixture) {
     }
 }
 
-/// The same with a descriptor that was open, and had sent the file, before the write. On the other side the program has to read
-/// the file's attributes first, because the kernel uses cached pages without asking. Holds [V10].
+/// The same with a descriptor that was open, and had sent the file, before the write. On the other side the program has
+/// to read the file's attributes first, because the kernel uses cached pages without asking. Holds [V10].
 pub fn cached_pages_are_dropped_on_write(fixture: &Fixture) {
     let (one, other) = fixture.open_on_both("file", &pattern(20_000, 0));
     sent(&other);

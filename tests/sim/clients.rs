@@ -432,8 +432,8 @@ impl Client {
         self.history.with(|records| records.expiring.insert(name, earliest));
     }
 
-    /// Renew the file, preferably at the time when it expires. The command names its version, so success means that the file had
-    /// not expired.
+    /// Renew the file, preferably at the time when it expires. The command names its version, so success means that the
+    /// file had not expired.
     async fn renew(&mut self, within: Duration) {
         let Some(mine) = &self.mine else { return };
         let (file, version, ttl_ms) = (mine.name.clone(), mine.version, mine.ttl_ms);

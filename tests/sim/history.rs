@@ -1,7 +1,7 @@
 //! The history: what clients did and saw. The black-box invariants know nothing else.
 //!
-//! Times are milliseconds of the simulation's clock. A machine executes a whole tick at once, so a call counts from the start of
-//! its first tick to the end of its last one. Two calls are ordered only if they certainly were.
+//! Times are milliseconds of the simulation's clock. A machine executes a whole tick at once, so a call counts from the
+//! start of its first tick to the end of its last one. Two calls are ordered only if they certainly were.
 
 use crate::linearizability::Call;
 use crate::linearizability::register;

@@ -1,8 +1,8 @@
-//! Lock clients. Each takes locks on shared files, holds them for a while, releases them, and records when it certainly held
-//! which lock.
+//! Lock clients. Each takes locks on shared files, holds them for a while, releases them, and records when it certainly
+//! held which lock.
 //!
-//! As on a mount, each attempt uses a new owner. After an attempt with an unknown outcome the client repeats the release until
-//! the cluster confirms it.
+//! As on a mount, each attempt uses a new owner. After an attempt with an unknown outcome the client repeats the
+//! release until the cluster confirms it.
 
 use crate::clients::{GRAIN_MS, name, put};
 use crate::history::{HeldLock, History};

@@ -1,7 +1,7 @@
 //! The whole cluster with clients that keep answers, in one thread, with simulated clocks, network and disks.
 //!
-//! A seed determines everything, so a run can be repeated exactly. Each seed runs in a process of its own, because libraries
-//! keep counters for each process that seed their random choices.
+//! A seed determines everything, so a run can be repeated exactly. Each seed runs in a process of its own, because
+//! libraries keep counters for each process that seed their random choices.
 //!
 //! `sim` checks that a seed replays exactly, then runs the seeds of `KEELFS_SEEDS` (`A..B`), or a few by default;
 //! `sim --seeds A..B` runs these seeds; `sim --bugs [NAME…]` checks that each deliberate bug, or these, are found;
@@ -44,8 +44,8 @@ fn note_panics() {
     }));
 }
 
-/// With `RUST_LOG`, log to standard error. This happens on another thread: each hash map that is created on this thread changes
-/// the keys, and so the order, of all later ones.
+/// With `RUST_LOG`, log to standard error. This happens on another thread: each hash map that is created on this thread
+/// changes the keys, and so the order, of all later ones.
 fn start_logging() {
     if std::env::var_os("RUST_LOG").is_none() {
         return;

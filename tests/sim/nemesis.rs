@@ -1,9 +1,10 @@
 //! The nemesis: injects faults by a plan that depends on the seed.
 //!
-//! Each run uses its own selection of kinds (swarm testing: Groce et al., 2012), which makes rare combinations more likely.
-//! A fault that is impossible now (there is no leader to kill) is tried again later. Some faults are only armed, such as a sync
-//! that will fail or a connection that is cut. They have happened when there is evidence of an effect, and are armed again if
-//! there is none. A run is void if a planned kind never happened. Each fault undoes only its own changes.
+//! Each run uses its own selection of kinds (swarm testing: Groce et al., 2012), which makes rare combinations more
+//! likely. A fault that is impossible now (there is no leader to kill) is tried again later. Some faults are only
+//! armed, such as a sync that will fail or a connection that is cut. They have happened when there is evidence of an
+//! effect, and are armed again if there is none. A run is void if a planned kind never happened. Each fault undoes only
+//! its own changes.
 
 use crate::network::{Host, Impairment, Network, TICK_MS};
 use crate::node::{self, Machine, Node, NodeState};
@@ -68,16 +69,19 @@ pub enum Fault {
     RemoveMember,
     /// A node is added, replaced or removed, so that one to three voters remain. Only in small clusters.
     Resize,
-    /// A node that has just become the only voter is cut off from the former ones, or restarts. Never planned: it follows `Resize`.
+    /// A node that has just become the only voter is cut off from the former ones, or restarts. Never planned: it
+    /// follows `Resize`.
     HastySoleVoter,
-    /// The leader is cut off and the others restart. One of them campaigns at once, while the leader may still be trusted.
+    /// The leader is cut off and the others restart. One of them campaigns at once, while the leader may still be
+    /// trusted.
     HastyElection,
-    /// A follower is cut off, and the leader transfers its leadership to another one while the follower may still answer.
+    /// A follower is cut off, and the leader transfers its leadership to another one while the follower may still
+    /// answer.
     HastyTransfer,
     /// A client machine is paused or cut off for longer than its session lives. Only in long runs.
     ClientsAway,
-    /// For as long, all nodes are cut off from each other, and all clients from the leader, who may lead again afterwards. Only
-    /// in runs without other faults.
+    /// For as long, all nodes are cut off from each other, and all clients from the leader, who may lead again
+    /// afterwards. Only in runs without other faults.
     Splintered,
     /// For as long, no node runs; the clocks of a minority are wrong afterwards. Only in runs without other faults.
     Blackout,
@@ -695,8 +699,8 @@ impl Nemesis {
         self.on_network(fault, until)
     }
 
-    /// Flip a bit that is known to be durable, and restart the process. The last batch is not touched: damage there looks like a
-    /// torn write and is cut off.
+    /// Flip a bit that is known to be durable, and restart the process. The last batch is not touched: damage there
+    /// looks like a torn write and is cut off.
     fn corrupt(&mut self, node: &mut Node, network: &Network) -> Attempt {
         let files = node.disk.list().unwrap_or_default();
         let newest = files.iter().rfind(|name| name.ends_with(".seg")).cloned();

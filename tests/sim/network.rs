@@ -1,8 +1,8 @@
 //! The simulated network: connections with latency, loss, one-way partitions, stalls and resets.
 //!
-//! It behaves like TCP. Bytes arrive in order; lost ones arrive late; if they cannot arrive, the connection stalls, and breaks
-//! after the time for which the kernel would retransmit. Different connections do not keep an order between them. Nothing
-//! arrives in the tick in which it was sent, so the order in which machines run has no effect.
+//! It behaves like TCP. Bytes arrive in order; lost ones arrive late; if they cannot arrive, the connection stalls, and
+//! breaks after the time for which the kernel would retransmit. Different connections do not keep an order between
+//! them. Nothing arrives in the tick in which it was sent, so the order in which machines run has no effect.
 
 use crate::os::{self, Rng};
 use crate::trace::Trace;

@@ -1,8 +1,8 @@
 //! One simulated node: a machine with a disk and a clock, and the process that runs on it.
 //!
-//! The process consists of the same parts as a real node, connected in the same way: log, replica, volume server and expiry.
-//! Client programs run beside them. Each process has its own runtime with one thread and a paused clock. A crash drops the
-//! runtime, and with it the memory of the process.
+//! The process consists of the same parts as a real node, connected in the same way: log, replica, volume server and
+//! expiry. Client programs run beside them. Each process has its own runtime with one thread and a paused clock. A
+//! crash drops the runtime, and with it the memory of the process.
 
 use crate::clients::{self, History};
 use crate::network::{self, Host, Network};
@@ -54,7 +54,8 @@ pub fn is_client_machine(host: Host) -> bool {
     (NODES + 1..FIRST_NEWCOMER).contains(&host)
 }
 
-/// How many nodes found the cluster. Every fifth seed has one or two, because a single voter is a majority without any message.
+/// How many nodes found the cluster. Every fifth seed has one or two, because a single voter is a majority without any
+/// message.
 pub fn founder_count(seed: u64) -> u64 {
     match seed % 10 {
         5 => 1,
@@ -68,8 +69,8 @@ pub fn founders(seed: u64) -> BTreeMap<NodeId, SocketAddr> {
     (1..=founder_count(seed)).map(|node| (node, network::address(node))).collect()
 }
 
-/// The addresses that clients are started with. A small cluster may lose all its founders before a client learns of their
-/// successors, so its clients also know the machines for new nodes.
+/// The addresses that clients are started with. A small cluster may lose all its founders before a client learns of
+/// their successors, so its clients also know the machines for new nodes.
 pub fn known_addresses(seed: u64) -> Vec<SocketAddr> {
     let newcomers = (FIRST_NEWCOMER..FIRST_NEWCOMER + NEWCOMERS_MAX).filter(|_| founder_count(seed) < NODES);
     founders(seed).into_values().chain(newcomers.map(network::address)).collect()
@@ -370,8 +371,8 @@ impl Node {
         net::Start { instance, incarnation: self.incarnation, run, log_end: log.reach() }
     }
 
-    /// Let the process run for one tick, then let the disk execute a batch if it is not busy. `true` if it did, so that all that
-    /// was queued is durable, as far as the process knows.
+    /// Let the process run for one tick, then let the disk execute a batch if it is not busy. `true` if it did, so that
+    /// all that was queued is durable, as far as the process knows.
     pub fn step(&mut self, network: &Network, tick_ms: u64) -> bool {
         let NodeState::Up(process) = &mut self.state else { return false };
         if !process.machine.tick(network, self.wall_offset_ms, tick_ms) {
@@ -398,7 +399,8 @@ impl Node {
         cut
     }
 
-    /// End the process. If power fails, only what the disk preserves survives; otherwise also what was written but not synced.
+    /// End the process. If power fails, only what the disk preserves survives; otherwise also what was written but not
+    /// synced.
     pub fn crash(&mut self, network: &Network, power: Option<Survival>, until_ms: u64) {
         match power {
             Some(survival) => {
@@ -464,7 +466,8 @@ impl Start {
         tokio::spawn(members::register_start(server.clone(), replica.clone(), stop.clone()));
         tokio::spawn(members::maintain_membership(replica.clone(), self.own, stop));
         self.status.lock().replica = Some(replica.clone());
-        // Some programs use the node of their process, as the cs733 protocol does, and the others a connection, as mounts do.
+        // Some programs use the node of their process, as the cs733 protocol does, and the others a connection, as
+        // mounts do.
         let volume = match self.host % 2 {
             0 => Client::within(server).volume(&format!("node {node}")),
             _ => {

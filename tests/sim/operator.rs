@@ -1,8 +1,8 @@
-//! The operator: adds, replaces and removes members one after the other, as `keelfs member` does, from a machine that has no
-//! data. If it gets no response, it looks at the roster.
+//! The operator: adds, replaces and removes members one after the other, as `keelfs member` does, from a machine that
+//! has no data. If it gets no response, it looks at the roster.
 //!
-//! The operator only sends requests and waits. The simulation sets up the machine of a new node; a removed node notices its
-//! removal by itself.
+//! The operator only sends requests and waits. The simulation sets up the machine of a new node; a removed node notices
+//! its removal by itself.
 
 use crate::network;
 use crate::node::{FIRST_NEWCOMER, NEWCOMERS_MAX};
@@ -19,8 +19,8 @@ use tokio::time::sleep;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long one request may take.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// A new node that has not been in the roster for this long will never be a member, because its entry was not committed. It may
-/// also be that a node with an old roster responds; then a member is removed.
+/// A new node that has not been in the roster for this long will never be a member, because its entry was not
+/// committed. It may also be that a node with an old roster responds; then a member is removed.
 const LOST_AFTER: Duration = Duration::from_secs(25);
 
 /// A change of the membership.

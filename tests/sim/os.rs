@@ -1,8 +1,8 @@
 //! Replaces the functions of the C library that return something else in each run: the time and random bytes.
 //!
-//! A symbol that the program defines replaces the one of the C library, for the standard library and for every crate. So the
-//! keys of hash maps, random election timeouts, `Instant` and `SystemTime` all depend on the seed and the simulated clock.
-//! Until a simulation begins, both functions ask the kernel.
+//! A symbol that the program defines replaces the one of the C library, for the standard library and for every crate.
+//! So the keys of hash maps, random election timeouts, `Instant` and `SystemTime` all depend on the seed and the
+//! simulated clock. Until a simulation begins, both functions ask the kernel.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -37,8 +37,8 @@ pub fn set_now_ms(ms: u64) {
     NOW_NS.store(ms * 1_000_000, Relaxed);
 }
 
-/// Run something inside a machine's runtime, with that runtime's time and with a wall clock that is off by this much. The machine
-/// has slept for `slept_ms` in total, which its monotonic clock has not counted.
+/// Run something inside a machine's runtime, with that runtime's time and with a wall clock that is off by this much.
+/// The machine has slept for `slept_ms` in total, which its monotonic clock has not counted.
 pub fn stepping<T>(wall_offset_ms: i64, slept_ms: u64, run: impl FnOnce() -> T) -> T {
     WALL_OFFSET_MS.store(wall_offset_ms, Relaxed);
     SLEPT_NS.store(slept_ms * 1_000_000, Relaxed);

@@ -11,7 +11,8 @@ use std::sync::mpsc;
 
 /// Seeds that `cargo test` runs.
 const SEEDS: Range<u64> = 1..11;
-/// Seeds that have found a bug, which it runs too. 234: a removed leader transferred its leadership while its leases lasted.
+/// Seeds that have found a bug, which it runs too. 234: a removed leader transferred its leadership while its leases
+/// lasted.
 const REGRESSIONS: [u64; 1] = [234];
 /// How much of an unexpected violation is printed.
 const OTHERS_CHARS: usize = 60;

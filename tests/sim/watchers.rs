@@ -1,7 +1,8 @@
 //! Watchers: on each machine, one program looks up the busiest register again and again.
 //!
-//! So all caches are warm, and a stale answer is noticed even if it is given only for some milliseconds. These reads are too many
-//! for the linearizability checker. They need none: no read may return an older version than anybody had seen before it began.
+//! So all caches are warm, and a stale answer is noticed even if it is given only for some milliseconds. These reads
+//! are too many for the linearizability checker. They need none: no read may return an older version than anybody had
+//! seen before it began.
 
 use crate::clients::name;
 use crate::history::{History, WATCHED};

@@ -1,8 +1,8 @@
 //! One run: nodes, clients, the network between them, the faults, and the invariants.
 //!
-//! Time passes in ticks. In each tick the network delivers what is due, the nemesis injects its faults, every machine runs
-//! until it is idle, every disk that is not busy executes one batch, and the invariants are checked. The first phase has
-//! faults and tests safety. Then all faults are healed, and everything must finish, which tests liveness.
+//! Time passes in ticks. In each tick the network delivers what is due, the nemesis injects its faults, every machine
+//! runs until it is idle, every disk that is not busy executes one batch, and the invariants are checked. The first
+//! phase has faults and tests safety. Then all faults are healed, and everything must finish, which tests liveness.
 
 use crate::clients::{self, History};
 use crate::history::Answered;
@@ -25,7 +25,8 @@ use std::time::Duration;
 const PROGRAMS: u64 = 2;
 /// Percent of runs that use locks. Not all do, because a lock of a dead session blocks others until the session ends.
 const LOCKS_PERCENT: u64 = 35;
-/// Percent of runs in which a client machine, or every node, is isolated for longer than a session lives. The limits add up.
+/// Percent of runs in which a client machine, or every node, is isolated for longer than a session lives. The limits
+/// add up.
 const CLIENTS_AWAY_PERCENT: u64 = 4;
 const SPLINTERED_PERCENT: u64 = 1;
 const BLACKOUT_PERCENT: u64 = 12;
@@ -250,7 +251,8 @@ impl World {
         ))
     }
 
-    /// A removed node cannot learn of its removal if all members that it knows are gone too. Its operator switches it off.
+    /// A removed node cannot learn of its removal if all members that it knows are gone too. Its operator switches it
+    /// off.
     fn switch_off_stranded(&mut self) -> Check {
         let is_gone =
             |id: NodeId| self.nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Removed));

@@ -84,7 +84,8 @@ impl Header {
         }
     }
 
-    /// Octal digits; or, as GNU tar writes what does not fit, a first bit that is set, and then a binary number with a sign.
+    /// Octal digits; or, as GNU tar writes what does not fit, a first bit that is set, and then a binary number with a
+    /// sign.
     pub fn number(&self, field: Field) -> Option<i64> {
         let bytes = &self.0[field];
         if bytes[0] & 0x80 != 0 {

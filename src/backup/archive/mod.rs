@@ -1,4 +1,5 @@
-//! Tar archives. A backup has the pax format of POSIX (`pax(1)`, "pax Interchange Format"); the reader also knows v7, ustar and GNU.
+//! Tar archives. A backup has the pax format of POSIX (`pax(1)`, "pax Interchange Format"); the reader also knows v7,
+//! ustar and GNU.
 //!
 //! ```text
 //! backup = start, member*, two blocks of zeros, end
@@ -7,9 +8,10 @@
 //! end    = global header with the comment `keelfs end JSON`: End, with a checksum of everything before it
 //! ```
 //!
-//! Other programs ignore comments, and stop at the zeros. In format 1 the end came before them, and the pieces of a file with holes
-//! were not whole blocks. What POSIX does not define is stored as GNU tar does: attributes as `SCHILY.xattr.*`, access lists also as
-//! `SCHILY.acl.*`, holes in its sparse format 1.0, and the names of a directory in an increment as `GNU.dumpdir`.
+//! Other programs ignore comments, and stop at the zeros. In format 1 the end came before them, and the pieces of a
+//! file with holes were not whole blocks. What POSIX does not define is stored as GNU tar does: attributes as
+//! `SCHILY.xattr.*`, access lists also as `SCHILY.acl.*`, holes in its sparse format 1.0, and the names of a directory
+//! in an increment as `GNU.dumpdir`.
 //!
 //! | file | contents |
 //! |---|---|
@@ -18,7 +20,8 @@
 //! | `writer` | writes a backup |
 //! | `member`, `reader` | the meaning of the headers of one member; reads and verifies a whole archive |
 //!
-//! Decision: no library. The crate `tar` splits records at newlines, which breaks binary attributes, and lacks the sparse format 1.0.
+//! Decision: no library. The crate `tar` splits records at newlines, which breaks binary attributes, and lacks the
+//! sparse format 1.0.
 
 mod acl;
 mod compression;

@@ -19,7 +19,8 @@ const TRAILING: &str = "more data follows its end; restore one archive at a time
 
 /// The largest extended header, in bytes …
 const RECORDS_BYTES_MAX: u64 = 16 << 20;
-/// … except that of a directory in an increment, which lists all its names: this is enough for four million of the longest ones.
+/// … except that of a directory in an increment, which lists all its names: this is enough for four million of the
+/// longest ones.
 const LISTING_BYTES_MAX: u64 = 1 << 30;
 /// The most pieces of a file with holes.
 const PIECES_MAX: usize = 1 << 24;

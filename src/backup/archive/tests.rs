@@ -5,7 +5,8 @@ use super::*;
 use crate::fs::Timestamp;
 use std::io::{Cursor, Read};
 
-/// Both are backups of a directory with the file `holes`, which has `first` at 0 and `second` at 10,000, and a second name.
+/// Both are backups of a directory with the file `holes`, which has `first` at 0 and `second` at 10,000, and a second
+/// name.
 const FORMATS: [&[u8]; 2] = [include_bytes!("format-1.tar.gz"), include_bytes!("format-2.tar.gz")];
 
 fn read(archive: impl Read + Send + 'static) -> Result<Vec<String>, String> {

@@ -1,7 +1,7 @@
 //! Loads archives into the tree.
 //!
-//! Everything is first created below a hidden directory. One log entry makes it visible, after the archive has proved to be complete
-//! and intact. Whatever fails before, nothing has changed.
+//! Everything is first created below a hidden directory. One log entry makes it visible, after the archive has proved
+//! to be complete and intact. Whatever fails before, nothing has changed.
 //!
 //! | file | contents |
 //! |---|---|

@@ -16,8 +16,8 @@ pub struct Failed {
     pub why: Error,
 }
 
-/// Tasks have numbers in the order of their start. A task may wait for earlier ones only. So the oldest one always ends, and its
-/// failure is seen before the tasks that wait for it in vain. Dropping this cancels all of them.
+/// Tasks have numbers in the order of their start. A task may wait for earlier ones only. So the oldest one always
+/// ends, and its failure is seen before the tasks that wait for it in vain. Dropping this cancels all of them.
 #[derive(Default)]
 pub struct Tasks {
     running: VecDeque<(AbortOnDropHandle<Result<(), Failed>>, usize)>,

@@ -1,12 +1,14 @@
 //! Creates the members of archives below a hidden directory, many at a time.
 //!
-//! The names that were created are kept in memory. So members may come in any order, and the nodes are never asked for a path: no
-//! name in an archive can lead anywhere else. Each member is a [task](super::tasks). These rules order them:
+//! The names that were created are kept in memory. So members may come in any order, and the nodes are never asked for
+//! a path: no name in an archive can lead anywhere else. Each member is a [task](super::tasks). These rules order them:
 //!
 //! 1. A task waits until the inodes that it needs exist: its directory, and the file to which it links or writes.
 //! 2. A file gets its times after its data.
-//! 3. A name is removed after all earlier tasks on its inode have ended, and is used again by the task that has removed it.
-//! 4. Directories get their attributes after the last archive. Before that, these would be inherited, and the times would change.
+//! 3. A name is removed after all earlier tasks on its inode have ended, and is used again by the task that has removed
+//!    it.
+//! 4. Directories get their attributes after the last archive. Before that, these would be inherited, and the times
+//!    would change.
 //! 5. Deadlines come last of all, because nothing may expire during the upload.
 
 use super::steps::{self, Steps};

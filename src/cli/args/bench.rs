@@ -7,7 +7,8 @@ use std::time::Duration;
 
 #[derive(Debug, Args)]
 pub struct BenchArgs {
-    /// The directory to measure, on any file system. The files are created in a new directory there, and removed afterwards
+    /// The directory to measure, on any file system. The files are created in a new directory there, and removed
+    /// afterwards
     #[arg(value_name = "DIR")]
     pub directory: PathBuf,
     /// Measure this directory too, in turn with the first one

@@ -1,7 +1,9 @@
-//! The arguments of `cp`: a path in the tree begins with a colon, as in `:/projects`, and all others are on this machine.
+//! The arguments of `cp`: a path in the tree begins with a colon, as in `:/projects`, and all others are on this
+//! machine.
 //!
-//! The colon is that of `scp HOST:PATH` and `keelfs mount NODES:/PATH`, without the host: which cluster it is depends on `--node`,
-//! as for all subcommands. An argument that looks like `HOST:PATH` is refused instead of taken for a local name.
+//! The colon is that of `scp HOST:PATH` and `keelfs mount NODES:/PATH`, without the host: which cluster it is depends
+//! on `--node`, as for all subcommands. An argument that looks like `HOST:PATH` is refused instead of taken for a local
+//! name.
 
 use crate::cli::output;
 use crate::client::TreePath;
@@ -46,7 +48,8 @@ pub struct CopyPath {
     pub endpoint: Endpoint,
     /// It ends with a slash or a dot, so it can only be a directory.
     pub is_directory: bool,
-    /// The name that a copy gets in another directory. `None` for `.`, `DIR/.` and the root: only the contents are copied.
+    /// The name that a copy gets in another directory. `None` for `.`, `DIR/.` and the root: only the contents are
+    /// copied.
     pub name: Option<Vec<u8>>,
 }
 

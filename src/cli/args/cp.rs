@@ -6,7 +6,8 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct CpArgs {
-    /// What to copy, and last the target. Paths of the cluster begin with a colon: `:/dir/name`; all others are on this machine
+    /// What to copy, and last the target. Paths of the cluster begin with a colon: `:/dir/name`; all others are on this
+    /// machine
     #[arg(required = true, num_args = 2.., value_name = "PATH")]
     pub paths: Vec<CopyPath>,
     /// Copy directories with everything in them, and symbolic links as links

@@ -52,8 +52,8 @@ pub struct NewNodeArgs {
 pub struct JoinArgs {
     #[command(flatten)]
     pub new: NewNodeArgs,
-    /// Where the others reach the new node: an address, or a name that they look up for each connection [default: the name of
-    /// this machine]
+    /// Where the others reach the new node: an address, or a name that they look up for each connection [default: the
+    /// name of this machine]
     #[arg(long, value_name = "HOST[:PORT]")]
     pub address: Option<NodeAddress>,
     /// The node id that `keelfs member add` reserved for it
@@ -147,7 +147,8 @@ pub struct RecoverArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub yes: bool,
-    /// Directory of a client's keys, or of this node's, to ask the other nodes [default: those of the settings] [env: KEELFS_TLS]
+    /// Directory of a client's keys, or of this node's, to ask the other nodes [default: those of the settings] [env:
+    /// KEELFS_TLS]
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
 }

@@ -12,14 +12,15 @@ pub const TLS_OPTION: &str = "tls=";
 
 #[derive(Debug, Default, Args)]
 pub struct MountArgs {
-    /// Addresses of nodes, comma-separated, and optionally the directory to mount. Name several nodes, so that one may be down
+    /// Addresses of nodes, comma-separated, and optionally the directory to mount. Name several nodes, so that one may
+    /// be down
     #[arg(value_name = "HOST[:PORT][,…][:/DIR]")]
     pub export: Export,
     /// Where to mount
     pub dir: PathBuf,
     /// Mount options, comma-separated: ro, noallow_other, allow_dev, allow_suid, noexec, timeout=30s, retry=2min, bg,
-    /// consistency=strict|quorum|local, memory=BYTES, pages, max_write=BYTES, metrics=ADDRESS, metrics_password=FILE, tls=DIR (same
-    /// as --tls), and the general options of fstab
+    /// consistency=strict|quorum|local, memory=BYTES, pages, max_write=BYTES, metrics=ADDRESS, metrics_password=FILE,
+    /// tls=DIR (same as --tls), and the general options of fstab
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
     /// Directory of a client's keys, created by `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]
@@ -39,7 +40,8 @@ pub struct MountArgs {
     pub log: Option<PathBuf>,
     #[arg(long, hide = true)]
     pub own_session: bool,
-    /// Mount only this cluster, even if another one answers at the addresses. `keelfs cluster` recognises its mounts by this
+    /// Mount only this cluster, even if another one answers at the addresses. `keelfs cluster` recognises its mounts by
+    /// this
     #[arg(long, value_name = "UUID", hide = true)]
     pub cluster: Option<uuid::Uuid>,
     /// Mount before the cluster has responded; until then programs that use the mount wait

@@ -13,10 +13,12 @@ pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
 /// The node of this machine.
 #[derive(Debug, Args)]
 pub struct LocalArgs {
-    /// The node's data directory; for a new node, an empty or missing one [default: that of the settings, or /var/lib/keelfs]
+    /// The node's data directory; for a new node, an empty or missing one [default: that of the settings, or
+    /// /var/lib/keelfs]
     #[arg(long)]
     pub data: Option<PathBuf>,
-    /// The node's settings, which name its data directory, keys and address [default: /etc/keelfs/keelfs.toml, if it exists]
+    /// The node's settings, which name its data directory, keys and address [default: /etc/keelfs/keelfs.toml, if it
+    /// exists]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -35,8 +37,8 @@ pub struct ReloadArgs {
 pub struct InitArgs {
     #[command(flatten)]
     pub local: LocalArgs,
-    /// Where the others reach this node: an address, or a name that they look up for each connection [default: the name of this
-    /// machine]
+    /// Where the others reach this node: an address, or a name that they look up for each connection [default: the name
+    /// of this machine]
     #[arg(long, value_name = "HOST[:PORT]", conflicts_with = "members")]
     pub address: Option<NodeAddress>,
     /// The cluster's id, to create several nodes at once: the same on all of them [default: a new one]
@@ -61,11 +63,12 @@ pub struct ServeArgs {
     /// Listen here and not at the node's own address in --member; if that is a name, the default is 0.0.0.0
     #[arg(long, value_name = "HOST[:PORT]", value_parser = crate::cli::args::values::address)]
     pub listen: Option<std::net::SocketAddr>,
-    /// Directory of this node's keys, created by `keelfs keys node`: encrypt, and accept only nodes and clients with keys
+    /// Directory of this node's keys, created by `keelfs keys node`: encrypt, and accept only nodes and clients with
+    /// keys
     #[arg(long, value_name = "DIR")]
     pub tls: Option<PathBuf>,
-    /// Allow connections from other machines although they are not encrypted or authenticated. Needed without --tls, and with
-    /// --cs733-listen also with it
+    /// Allow connections from other machines although they are not encrypted or authenticated. Needed without --tls,
+    /// and with --cs733-listen also with it
     #[arg(long)]
     pub insecure_no_tls: bool,
     /// Mount the tree here
@@ -74,8 +77,8 @@ pub struct ServeArgs {
     /// Mount options, comma-separated, as for `keelfs mount`
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// Serve the cs733 text protocol here. It is never encrypted, and checks neither keys nor permissions: any user who reaches the
-    /// port can read and change all files in the top directory
+    /// Serve the cs733 text protocol here. It is never encrypted, and checks neither keys nor permissions: any user who
+    /// reaches the port can read and change all files in the top directory
     #[arg(long, value_name = "HOST:PORT", value_parser = crate::cli::args::values::address_with_port)]
     pub cs733_listen: Option<std::net::SocketAddr>,
     /// Serve metrics for Prometheus here, at /metrics. Other machines need a password: see --metrics-password

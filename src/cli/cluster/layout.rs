@@ -14,7 +14,8 @@ use std::path::PathBuf;
 
 const NODES: u64 = 5;
 const BASE_PORT: u16 = 7700;
-/// The default distance from a node's port to its port for the cs733 protocol: above it, or below if there is no space above.
+/// The default distance from a node's port to its port for the cs733 protocol: above it, or below if there is no space
+/// above.
 const CS733_DISTANCE: u16 = 1000;
 /// The highest base port for a cluster of seven nodes.
 const BASE_PORT_MAX: u16 = u16::MAX - 7;

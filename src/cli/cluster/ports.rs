@@ -6,12 +6,13 @@ use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::time::{Duration, Instant};
 
-/// A killed process keeps its ports until its last thread has ended, which may have to wait for a disk. During this time /proc
-/// does not show its sockets.
+/// A killed process keeps its ports until its last thread has ended, which may have to wait for a disk. During this
+/// time /proc does not show its sockets.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Fails if the address is in use, and names the process if /proc shows it. If it shows none, wait: the process may be ending.
+/// Fails if the address is in use, and names the process if /proc shows it. If it shows none, wait: the process may be
+/// ending.
 pub fn check_free(address: SocketAddr, option: &str) -> CliResult {
     let until = Instant::now() + RELEASE_TIMEOUT;
     loop {

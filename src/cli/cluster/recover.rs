@@ -1,7 +1,7 @@
 //! Recreates a missing or damaged `cluster.toml` from the data of the nodes.
 //!
-//! Settings that only this file had are lost: the places of the mounts, and ports that were chosen for the cs733 protocol or for
-//! metrics.
+//! Settings that only this file had are lost: the places of the mounts, and ports that were chosen for the cs733
+//! protocol or for metrics.
 
 use super::layout::{cs733_of, mounts_for};
 use crate::cli::args::StartArgs;

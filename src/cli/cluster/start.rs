@@ -1,4 +1,5 @@
-//! `keelfs cluster start`: check the arguments, create a new cluster, start what is not running, and wait until it is ready.
+//! `keelfs cluster start`: check the arguments, create a new cluster, start what is not running, and wait until it is
+//! ready.
 
 use super::layout::{layout, mounts_of};
 use super::status::{is_foreign_mount, mount_server, report, server};
@@ -363,8 +364,8 @@ fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
     )
 }
 
-/// Give the root directory of a new tree, which belongs to root, to the current user. Otherwise a user who is not root could not
-/// write to the mount of a cluster that he started.
+/// Give the root directory of a new tree, which belongs to root, to the current user. Otherwise a user who is not root
+/// could not write to the mount of a cluster that he started.
 async fn take_root_directory(remote: &Remote) -> CliResult {
     let take = async |client: &Client| {
         if client.metadata("/").await?.uid() != 0 {

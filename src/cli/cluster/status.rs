@@ -47,7 +47,8 @@ pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
     Daemon::find(&Service::Mount { path: path.to_owned(), cluster: cluster.config.cluster })
 }
 
-/// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount counts as this cluster's own.
+/// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount counts as this
+/// cluster's own.
 pub fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
     points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && points::health(path) != Health::Dead
 }

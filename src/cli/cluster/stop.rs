@@ -46,8 +46,8 @@ pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], output: Output) ->
     Ok(servers.len())
 }
 
-/// Lock a node's data directory. If it stays locked, its process does not end, or is not recognised because it runs another
-/// program file under another name.
+/// Lock a node's data directory. If it stays locked, its process does not end, or is not recognised because it runs
+/// another program file under another name.
 fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> CliResult<Option<DirectoryLock>> {
     let (data, deadline) = (cluster.data(node.id), Instant::now() + limit);
     if !data.exists() {
@@ -86,8 +86,8 @@ fn end_mounts(cluster: &ClusterDir) -> CliResult {
     Ok(())
 }
 
-/// Unmount this cluster's mount at this path; if programs use it or its process is dead, detach it. Another cluster's mount is
-/// left alone.
+/// Unmount this cluster's mount at this path; if programs use it or its process is dead, detach it. Another cluster's
+/// mount is left alone.
 fn unmount(cluster: &ClusterDir, path: &Path) -> CliResult {
     if points::found(path) != Found::Ours {
         points::reopen(path);

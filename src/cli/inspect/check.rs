@@ -1,11 +1,11 @@
 //! `keelfs check`: whether all replicas have the same state, and whether it is valid.
 //!
-//! While the cluster is in use, its replicas are never all at the same index. So each replica reports the hash that its state had
-//! at one index: the highest that any of them had applied when the check began.
+//! While the cluster is in use, its replicas are never all at the same index. So each replica reports the hash that its
+//! state had at one index: the highest that any of them had applied when the check began.
 //!
-//! With `--data`, all nodes read and verify everything they store, at the same time. With `--repair`, they also repair damaged
-//! data with copies from the other nodes. Different damage on several nodes can be repaired, as long as one node has an intact
-//! copy.
+//! With `--data`, all nodes read and verify everything they store, at the same time. With `--repair`, they also repair
+//! damaged data with copies from the other nodes. Different damage on several nodes can be repaired, as long as one
+//! node has an intact copy.
 
 use crate::cli::args::CheckArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
@@ -138,7 +138,8 @@ struct Pass {
 }
 
 async fn request_scrub(remote: &Remote, address: SocketAddr, repair: bool) -> Result<Pass, String> {
-    // The run must be read first: if the node restarts before the second request, the next status shows a different run.
+    // The run must be read first: if the node restarts before the second request, the next status shows a different
+    // run.
     let run = remote.status_of(address, Instant::now() + STATUS_TIMEOUT).await?.run;
     Ok(Pass { run, number: remote.scrub(address, repair).await? })
 }

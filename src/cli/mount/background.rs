@@ -14,8 +14,8 @@ use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// A progress report: one line of JSON on the standard output of the serving process. The two processes may be of different
-/// builds, so the names of the variants must not change.
+/// A progress report: one line of JSON on the standard output of the serving process. The two processes may be of
+/// different builds, so the names of the variants must not change.
 #[derive(Debug, Serialize, Deserialize)]
 enum Progress {
     Mounted,
@@ -82,7 +82,8 @@ fn send(progress: &Progress) -> CliResult {
     raw(format!("{line}\n").as_bytes()).map(drop)
 }
 
-/// Run this command again in a separate process. Return when its mount is ready, or when it continues to try in the background.
+/// Run this command again in a separate process. Return when its mount is ready, or when it continues to try in the
+/// background.
 pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> CliResult {
     let log = Log::choose(args.log.as_deref(), dir)?;
     let what = || "cannot start a keelfs process".to_string();

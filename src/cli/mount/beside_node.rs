@@ -1,7 +1,8 @@
-//! The mount beside a node. It is a separate process, so programs continue while the node is restarted, upgraded or removed.
+//! The mount beside a node. It is a separate process, so programs continue while the node is restarted, upgraded or
+//! removed.
 //!
-//! The mount uses its own node first and the others while that node is down. A later start of the node finds the mount again by
-//! its path and its cluster ([`Service`]), and starts it again if it has died.
+//! The mount uses its own node first and the others while that node is down. A later start of the node finds the mount
+//! again by its path and its cluster ([`Service`]), and starts it again if it has died.
 //!
 //! Problems with the mount do not affect the node: they are logged, and mounting is tried again.
 
@@ -56,8 +57,8 @@ pub struct NodeMount {
 }
 
 impl NodeMount {
-    /// Start the mount's process. It mounts at once, whether a node responds or not. From now on the directory is a mount point:
-    /// programs can use it only while something is mounted there.
+    /// Start the mount's process. It mounts at once, whether a node responds or not. From now on the directory is a
+    /// mount point: programs can use it only while something is mounted there.
     pub fn start(&self) -> CliResult<Child> {
         // Opening an automounter's directory would wait for this same mount.
         if !is_automounted(&self.path) {
@@ -96,8 +97,8 @@ impl NodeMount {
         Daemon::find(&Service::Mount { path, cluster: self.cluster })
     }
 
-    /// Keep the directory mounted until `stop`, or until a user unmounts it. `started` is notified once the mount's process runs
-    /// or could not be started.
+    /// Keep the directory mounted until `stop`, or until a user unmounts it. `started` is notified once the mount's
+    /// process runs or could not be started.
     pub async fn keep(self, started: Arc<Notify>, stop: CancellationToken) {
         let hangups = self.clone().forward_hangups();
         stop.run_until_cancelled(async { tokio::join!(hangups, self.remount_until_unmounted(&started)) }).await;
@@ -207,8 +208,8 @@ pub fn log_remaining(path: &Path) {
     }
 }
 
-/// Make the directory usable for programs after the node has left its cluster. Its mount continues with the other nodes until it
-/// is unmounted.
+/// Make the directory usable for programs after the node has left its cluster. Its mount continues with the other nodes
+/// until it is unmounted.
 pub fn release(path: &Path) {
     if let Err(why) = points::underneath(path).and_then(|point| point.reopen()) {
         tracing::warn!("{why}; run `keelfs umount {}` when the mount is no longer needed", path.display());

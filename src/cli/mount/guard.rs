@@ -1,9 +1,9 @@
-//! Mount points are closed while nothing is mounted on them. Otherwise programs would write data to the local disk that is meant
-//! for the cluster.
+//! Mount points are closed while nothing is mounted on them. Otherwise programs would write data to the local disk that
+//! is meant for the cluster.
 //!
-//! A closed directory has mode 0. It is also immutable, because modes do not restrict root. An extended attribute keeps the
-//! former mode and marks the directory as closed by keelfs. The directory stays closed when the mount's process or the machine
-//! ends. It is reopened by `keelfs umount`, or when its node leaves the cluster.
+//! A closed directory has mode 0. It is also immutable, because modes do not restrict root. An extended attribute keeps
+//! the former mode and marks the directory as closed by keelfs. The directory stays closed when the mount's process or
+//! the machine ends. It is reopened by `keelfs umount`, or when its node leaves the cluster.
 
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::text::plain;
@@ -32,8 +32,8 @@ pub struct MountPoint {
 }
 
 impl MountPoint {
-    /// The directory at this path (absolute, without symlinks), which no keelfs mount may cover. If a user who is not root has
-    /// closed it, it becomes accessible again.
+    /// The directory at this path (absolute, without symlinks), which no keelfs mount may cover. If a user who is not
+    /// root has closed it, it becomes accessible again.
     pub fn at(path: &Path) -> CliResult<MountPoint> {
         let opened = match open(path, DIRECTORY, Mode::empty()) {
             Err(Errno::ACCESS) if is_closed(path) => {
@@ -45,8 +45,8 @@ impl MountPoint {
         Ok(MountPoint { path: path.into(), directory })
     }
 
-    /// The directory below the mount at this path. It is reached through a clone of the surrounding mount, which only root can
-    /// make.
+    /// The directory below the mount at this path. It is reached through a clone of the surrounding mount, which only
+    /// root can make.
     pub fn beneath(path: &Path) -> CliResult<MountPoint> {
         let what = || format!("cannot access the directory below the mount at {}", path.display());
         let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {

@@ -1,5 +1,6 @@
-//! The command lines of other programs. mount(8) runs `mount.keelfs SOURCE DIR [-sfnv] [-N NAMESPACE] [-o OPTIONS] [-t TYPE]`,
-//! and libfuse's mount.fuse runs `keelfs SOURCE DIR -o OPTIONS`. They also define the exit codes.
+//! The command lines of other programs. mount(8) runs
+//! `mount.keelfs SOURCE DIR [-sfnv] [-N NAMESPACE] [-o OPTIONS] [-t TYPE]`, and libfuse's mount.fuse runs
+//! `keelfs SOURCE DIR -o OPTIONS`. They also define the exit codes.
 
 use super::REMOUNT;
 use crate::cli::args::{Export, MountArgs};

@@ -18,8 +18,8 @@ pub fn options(mount: &MountOptions) -> CliResult<Option<Options>> {
     Ok(Some(options))
 }
 
-/// Serve them as long as the process runs. The port may be in use: an earlier mount that was replaced lives until the last program
-/// has closed its files. The files matter more than the metrics, so the mount does not wait for the port.
+/// Serve them as long as the process runs. The port may be in use: an earlier mount that was replaced lives until the
+/// last program has closed its files. The files matter more than the metrics, so the mount does not wait for the port.
 pub async fn serve(options: Options, activity: Arc<Activity>) {
     let mut reported = String::new();
     loop {

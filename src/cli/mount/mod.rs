@@ -63,8 +63,8 @@ fn try_mount(args: &MountArgs, output: Output) -> CliResult {
     }
 }
 
-/// `mount -o remount,ro DIR`: change the flags of an existing mount. All other flags and options stay. Options for the mount's
-/// own process are accepted and ignored, because mount(8) repeats those of fstab or of its table.
+/// `mount -o remount,ro DIR`: change the flags of an existing mount. All other flags and options stay. Options for the
+/// mount's own process are accepted and ignored, because mount(8) repeats those of fstab or of its table.
 fn remount(args: &MountArgs, dir: &Path) -> CliResult {
     let what = || format!("cannot remount {}", dir.display());
     let mut options = fuse::flags_of(dir).context(what)?;

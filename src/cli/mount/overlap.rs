@@ -1,9 +1,10 @@
 //! Finds other mounts on this machine that show the same files.
 //!
-//! The kernel takes two mounts for two file systems. So `cp` does not notice that it copies a file onto itself, and empties it.
+//! The kernel takes two mounts for two file systems. So `cp` does not notice that it copies a file onto itself, and
+//! empties it.
 //!
-//! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount holds an abstract
-//! socket whose name says it. Nobody sends to the socket.
+//! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount
+//! holds an abstract socket whose name says it. Nobody sends to the socket.
 
 use crate::fuse::table;
 use std::os::linux::net::SocketAddrExt;
@@ -17,7 +18,8 @@ const DEPTH_MAX: usize = 12;
 
 /// A directory of a cluster that this process has mounted.
 pub struct Shown<'a> {
-    /// Short hashes of the cluster and of each step of the path, so that the text for a directory begins with that for its parent.
+    /// Short hashes of the cluster and of each step of the path, so that the text for a directory begins with that for
+    /// its parent.
     directory: String,
     at: &'a Path,
 }

@@ -25,7 +25,8 @@ pub enum Found {
     Foreign,
 }
 
-/// `path` must be absolute and without symlinks. The path itself is not accessed, because a dead mount would fail with ENOTCONN.
+/// `path` must be absolute and without symlinks. The path itself is not accessed, because a dead mount would fail with
+/// ENOTCONN.
 pub fn found(path: &Path) -> Found {
     match mounted_at(path) {
         None => Found::Nothing,
@@ -74,8 +75,8 @@ pub fn health(path: &Path) -> Health {
     }
 }
 
-/// Check that something can be mounted here, and remove a dead keelfs mount. Returns the directory, or `None` if it belongs to an
-/// automounter.
+/// Check that something can be mounted here, and remove a dead keelfs mount. Returns the directory, or `None` if it
+/// belongs to an automounter.
 pub fn prepare(path: &Path) -> CliResult<Option<MountPoint>> {
     check_fuse()?;
     match found(path) {
@@ -135,7 +136,8 @@ pub enum Unmount {
     Lazy,
 }
 
-/// Unmount a keelfs mount, and make its directory usable for programs. Fails if nothing or another file system is mounted there.
+/// Unmount a keelfs mount, and make its directory usable for programs. Fails if nothing or another file system is
+/// mounted there.
 pub fn release(path: &Path, how: Unmount) -> CliResult {
     match found(path) {
         Found::Ours => {

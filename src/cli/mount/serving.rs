@@ -144,7 +144,8 @@ struct Tree {
 }
 
 impl Cluster<'_> {
-    /// Wait until the cluster responds, and return its tree and the directory to mount. Each reason for waiting is reported once.
+    /// Wait until the cluster responds, and return its tree and the directory to mount. Each reason for waiting is
+    /// reported once.
     async fn wait_until_ready(&self, limits: Limits, parent: &mut Parent) -> CliResult<Tree> {
         let (started, mut delay, mut reported) = (Instant::now(), RETRY_DELAY_MIN, String::new());
         loop {

@@ -1,5 +1,5 @@
-//! `keelfs generate DIR`: the files of the package that follow from the command line: man pages, shell completions, and the
-//! default settings. They have the same source as `--help`, and so cannot differ from it.
+//! `keelfs generate DIR`: the files of the package that follow from the command line: man pages, shell completions, and
+//! the default settings. They have the same source as `--help`, and so cannot differ from it.
 
 use crate::cli::args::CommandLine;
 use crate::cli::error::{CliResult, Context};

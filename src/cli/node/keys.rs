@@ -1,6 +1,7 @@
 //! `keelfs keys`: the keys that authenticate the nodes and clients of a cluster.
 //!
-//! Arguments name only directories, never a secret, because other users of the machine can read the arguments of a process.
+//! Arguments name only directories, never a secret, because other users of the machine can read the arguments of a
+//! process.
 
 use crate::cli::args::{ClientArgs, IssueArgs, KeysCommand};
 use crate::cli::error::{CliResult, ExitError};

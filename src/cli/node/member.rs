@@ -1,7 +1,8 @@
 //! `keelfs join`, `keelfs leave` and `keelfs member`: the members of the cluster.
 //!
-//! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns the id of
-//! a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the new one.
+//! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns
+//! the id of a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the
+//! new one.
 
 use crate::cli::args::{AddArgs, JoinArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
@@ -146,7 +147,8 @@ async fn remove(args: OneMemberArgs, output: Output) -> CliResult {
     show_removal(output, json!({ "removed": args.member }), &text, remaining(&remote).await.as_ref())
 }
 
-/// How many failures the cluster tolerates after a removal. A new leader needs some time until it knows which members respond.
+/// How many failures the cluster tolerates after a removal. A new leader needs some time until it knows which members
+/// respond.
 async fn remaining(remote: &Remote) -> Option<FailureTolerance> {
     let deadline = Instant::now() + ROSTER_TIMEOUT;
     loop {
@@ -174,8 +176,8 @@ fn tolerance_text(FailureTolerance { voters, may_fail, silent }: &FailureToleran
     format!("\nvoters left: {voters}, of which {more} may fail{}", silent.collect::<String>())
 }
 
-/// A response may be lost, for example with a leader. The retry is then refused, because the node is no longer a member. So an
-/// error counts as success if the node was a member before and is not one now.
+/// A response may be lost, for example with a leader. The retry is then refused, because the node is no longer a
+/// member. So an error counts as success if the node was a member before and is not one now.
 async fn remove_member(remote: &Remote, node: NodeId) -> CliResult {
     let is_member = async || Some(remote.roster().await.ok()?.nodes.contains_key(&node));
     let before = is_member().await;
@@ -331,7 +333,8 @@ async fn add_member(
     }
 }
 
-/// Check the address of a new node. Its data directory may be prepared here for another machine, where nothing listens yet.
+/// Check the address of a new node. Its data directory may be prepared here for another machine, where nothing listens
+/// yet.
 async fn check_new_address(remote: &Remote, node_address: &NodeAddress, replaced: Option<NodeId>) -> CliResult {
     let address = node_address.looked_up().await.ok();
     if node_address.port() == 0
@@ -382,8 +385,8 @@ async fn unreached(
     Ok((failed.collect(), results.len()))
 }
 
-/// Check that the members can connect to the new node: this process listens at its address, and each member tries to connect.
-/// `otherwise`: what to do if they can connect only while the node runs.
+/// Check that the members can connect to the new node: this process listens at its address, and each member tries to
+/// connect. `otherwise`: what to do if they can connect only while the node runs.
 async fn check_address(
     remote: &Remote,
     node_address: &NodeAddress,

@@ -1,7 +1,7 @@
 //! `keelfs init` and `keelfs serve`: create a node's data directory, and run the node.
 //!
-//! A service manager learns that the node is ready when the tree is usable: a majority answers through this node, and the mount,
-//! if there is one, works. Services that are started after it need not wait any more.
+//! A service manager learns that the node is ready when the tree is usable: a majority answers through this node, and
+//! the mount, if there is one, works. Services that are started after it need not wait any more.
 
 use crate::cli::args::{InitArgs, ServeArgs};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
@@ -30,7 +30,8 @@ use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
-/// The mount's log, in the node's data directory. It is not used if the node logs to the journal: then the mount does, too.
+/// The mount's log, in the node's data directory. It is not used if the node logs to the journal: then the mount does,
+/// too.
 const MOUNT_LOG: &str = "mount.log";
 
 /// How long the start of the mount's process may delay the node: its directory may be on a disk that does not respond.
@@ -113,7 +114,8 @@ pub fn serve(args: ServeArgs) -> CliResult {
     ended
 }
 
-/// Reload the keys on each SIGHUP. The service manager is told, once the node is ready: the end of a reload means the same to it.
+/// Reload the keys on each SIGHUP. The service manager is told, once the node is ready: the end of a reload means the
+/// same to it.
 fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> CliResult {
     let mut hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
     tokio::spawn(async move {

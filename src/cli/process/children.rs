@@ -1,12 +1,14 @@
-//! The processes of a cluster: its nodes and its mounts. They are started in sessions of their own and found again through /proc.
+//! The processes of a cluster: its nodes and its mounts. They are started in sessions of their own and found again
+//! through /proc.
 //!
-//! Decision: pid files are written only for users, and never read, because another process may have the number by now. A node's
-//! process is the one that runs `keelfs serve --data` on that directory. A mount's process is the one that runs `keelfs mount`
-//! for this cluster at that path. The name of the program file does not matter. Signals are sent through a pidfd that was opened
-//! before the process was checked, so they cannot reach a later process with the same number.
+//! Decision: pid files are written only for users, and never read, because another process may have the number by now.
+//! A node's process is the one that runs `keelfs serve --data` on that directory. A mount's process is the one that
+//! runs `keelfs mount` for this cluster at that path. The name of the program file does not matter. Signals are sent
+//! through a pidfd that was opened before the process was checked, so they cannot reach a later process with the same
+//! number.
 //!
-//! In another mount namespace (a container), the same path may lead to another directory. So data directories are compared by
-//! device and inode, and paths only with processes in our mount namespace.
+//! In another mount namespace (a container), the same path may lead to another directory. So data directories are
+//! compared by device and inode, and paths only with processes in our mount namespace.
 
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::client::KEYS_VARIABLE;
@@ -102,8 +104,8 @@ impl Daemon {
 
 /// Whether process `pid` provides this service.
 fn serves(pid: u32, service: &Service) -> bool {
-    // Check the program before the arguments. Reading the arguments waits while the process maps or unmaps memory, and that may
-    // never end if it involves a file on a mount that hangs.
+    // Check the program before the arguments. Reading the arguments waits while the process maps or unmaps memory, and
+    // that may never end if it involves a file on a mount that hangs.
     if !is_named_keelfs(pid) && !runs_program(pid, Path::new("/proc/self/exe")) {
         return false;
     }
@@ -148,8 +150,8 @@ fn seen_by(pid: u32, path: &Path) -> rustix::io::Result<rustix::fs::Stat> {
     fstat(openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?)
 }
 
-/// Whether the process is in our mount namespace. For processes of other users this is assumed: only root can look it up, and
-/// only root could signal them.
+/// Whether the process is in our mount namespace. For processes of other users this is assumed: only root can look it
+/// up, and only root could signal them.
 fn sees_our_mounts(pid: u32) -> bool {
     let theirs = match fs::read_link(format!("/proc/{pid}/ns/mnt")) {
         Err(why) if why.kind() == std::io::ErrorKind::PermissionDenied => return true,
@@ -158,13 +160,14 @@ fn sees_our_mounts(pid: u32) -> bool {
     theirs.is_some() && theirs == fs::read_link("/proc/self/ns/mnt").ok()
 }
 
-/// Whether the name of the process is that of this program, possibly with a suffix. The kernel keeps only 15 bytes of a name.
+/// Whether the name of the process is that of this program, possibly with a suffix. The kernel keeps only 15 bytes of a
+/// name.
 fn is_named_keelfs(pid: u32) -> bool {
     fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"keelfs"))
 }
 
-/// Whether the process runs this program file, whatever its name. Uses only attributes that the kernel has in memory: reading
-/// others would block if the file is on a mount that hangs.
+/// Whether the process runs this program file, whatever its name. Uses only attributes that the kernel has in memory:
+/// reading others would block if the file is on a mount that hangs.
 fn runs_program(pid: u32, file: &Path) -> bool {
     let found = |path: &Path| {
         let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
@@ -173,8 +176,9 @@ fn runs_program(pid: u32, file: &Path) -> bool {
     found(file).is_some_and(|file| found(Path::new(&format!("/proc/{pid}/exe"))) == Some(file))
 }
 
-/// The service that a command line provides: `keelfs serve --data DIR`, or `keelfs mount --own-session NODES DIR --cluster UUID`.
-/// A mount without `--cluster` was not started by `keelfs cluster` or `keelfs serve`.
+/// The service that a command line provides: `keelfs serve --data DIR`, or
+/// `keelfs mount --own-session NODES DIR --cluster UUID`. A mount without `--cluster` was not started by
+/// `keelfs cluster` or `keelfs serve`.
 fn service_of(argv: &[&[u8]]) -> Option<Service> {
     let path = |arg: &[u8]| PathBuf::from(OsStr::from_bytes(arg));
     match (*argv.get(1)?, *argv.get(2)?) {

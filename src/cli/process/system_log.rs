@@ -1,4 +1,5 @@
-//! Where a mount in the background writes its log: to the journal, else to syslog, else to a file of its own with a limited size.
+//! Where a mount in the background writes its log: to the journal, else to syslog, else to a file of its own with a
+//! limited size.
 
 use crate::cli::error::{CliResult, Context};
 use crate::cli::output::{is_journal, warn};
@@ -113,7 +114,8 @@ impl fmt::Display for Log {
 fn journal() -> io::Result<UnixStream> {
     let mut stream = UnixStream::connect(JOURNAL)?;
     shutdown(&stream, Shutdown::Read)?;
-    // Identifier, unit, default priority, whether lines may have a priority; do not forward to syslog, kernel log or console.
+    // Identifier, unit, default priority, whether lines may have a priority; do not forward to syslog, kernel log or
+    // console.
     stream.write_all(b"keelfs\n\n6\n1\n0\n0\n0\n")?;
     Ok(stream)
 }
@@ -221,7 +223,8 @@ fn to_syslog(line: &[u8]) {
     }
 }
 
-/// Keep only the second half of a file that has reached its maximum size. Other processes that have it open continue at its end.
+/// Keep only the second half of a file that has reached its maximum size. Other processes that have it open continue at
+/// its end.
 fn limit_size(file: &mut File, bytes_max: u64) -> io::Result<()> {
     if file.metadata()?.len() < bytes_max {
         return Ok(());

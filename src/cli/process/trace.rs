@@ -60,8 +60,8 @@ where
     }
 }
 
-/// Hides one error of the FUSE library: a reply to a caller that was killed in the meantime. All other failed replies are real
-/// errors and are shown.
+/// Hides one error of the FUSE library: a reply to a caller that was killed in the meantime. All other failed replies
+/// are real errors and are shown.
 struct KilledCallers;
 
 impl<S: Subscriber> Layer<S> for KilledCallers {

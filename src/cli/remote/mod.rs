@@ -76,7 +76,8 @@ impl Remote {
         }
     }
 
-    /// The same for a subcommand of this machine's node. Named nodes are reached with its keys, unless there are others.
+    /// The same for a subcommand of this machine's node. Named nodes are reached with its keys, unless there are
+    /// others.
     pub fn with_own_keys(args: &RemoteArgs, local: &Local) -> CliResult<Remote> {
         let are_named = args.node.is_some() || (args.dir.is_none() && nodes_of_environment()?.is_some());
         let tls = if are_named { local.keys(args.tls.as_deref()) } else { args.tls.clone() };
@@ -168,7 +169,8 @@ impl Remote {
         self.found.get().map_or(self.cluster, |(cluster, _)| *cluster)
     }
 
-    /// The same, but restricted to the cluster that responds now, even if later another one responds at these addresses.
+    /// The same, but restricted to the cluster that responds now, even if later another one responds at these
+    /// addresses.
     pub async fn pinned(self) -> CliResult<Remote> {
         self.check_access().await?;
         let cluster = self.client().status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
@@ -198,8 +200,8 @@ impl Remote {
         }
     }
 
-    /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same time. The
-    /// inner `Err` is the leader's refusal.
+    /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same
+    /// time. The inner `Err` is the leader's refusal.
     pub async fn change_members(&self, change: MemberChange) -> Result<Result<MemberChanged, String>, Failure> {
         loop {
             let changed = self.client().change_members(change.clone(), self.deadline()).await;
@@ -251,8 +253,8 @@ impl Remote {
         self.client.clock_of(address, deadline).await
     }
 
-    /// The hash of the node's state after entry `index`, in hexadecimal. `None`: the node has not applied the entry yet, or no
-    /// longer has the hash.
+    /// The hash of the node's state after entry `index`, in hexadecimal. `None`: the node has not applied the entry
+    /// yet, or no longer has the hash.
     pub async fn hash_at(
         &self,
         address: SocketAddr,
@@ -268,8 +270,8 @@ impl Remote {
         self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
     }
 
-    /// Whether the node at `address` can reach `node_address`, where this process responds with `token`. `None`: the node cannot test
-    /// this.
+    /// Whether the node at `address` can reach `node_address`, where this process responds with `token`. `None`: the
+    /// node cannot test this.
     pub async fn reaches(
         &self,
         address: SocketAddr,

@@ -1,7 +1,8 @@
 //! The settings of a node in a file, for `keelfs serve --config FILE`.
 //!
-//! Each flag of `serve` has a key with its name. The file is translated into flags, and these are parsed like all others. So both
-//! have the same syntax and the same errors, and a new flag has a key at once. A flag on the command line wins over the file.
+//! Each flag of `serve` has a key with its name. The file is translated into flags, and these are parsed like all
+//! others. So both have the same syntax and the same errors, and a new flag has a key at once. A flag on the command
+//! line wins over the file.
 //!
 //! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 

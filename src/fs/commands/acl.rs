@@ -1,8 +1,8 @@
 //! POSIX access control lists: acl(5); POSIX.1e draft 17, section 23.
 //!
-//! The kernel of each machine reads the lists and checks access. This file stores them, lets new inodes inherit them, and keeps
-//! them consistent with the mode. A list is an extended attribute with the name and the format that Linux uses
-//! (`linux/posix_acl_xattr.h`). All numbers are little-endian:
+//! The kernel of each machine reads the lists and checks access. This file stores them, lets new inodes inherit them,
+//! and keeps them consistent with the mode. A list is an extended attribute with the name and the format that Linux
+//! uses (`linux/posix_acl_xattr.h`). All numbers are little-endian:
 //!
 //! ```text
 //! list  = version u32 = 2, entry*
@@ -10,8 +10,9 @@
 //! tags  = 1 owner, 2 named user, 4 owning group, 8 named group, 16 mask, 32 others; in this order
 //! ```
 //!
-//! The mask limits the permissions of named users and of all groups. If there is one, the group bits of the mode show the mask.
-//! An access list without mask and named entries is equivalent to a mode (a *minimal* list) and is not stored.
+//! The mask limits the permissions of named users and of all groups. If there is one, the group bits of the mode show
+//! the mask. An access list without mask and named entries is equivalent to a mode (a *minimal* list) and is not
+//! stored.
 
 use crate::fs::state::inode::{Inode, InodeKind, SETGID};
 use crate::fs::state::{Entry, State};
@@ -47,7 +48,8 @@ pub(in crate::fs) struct Acl {
     others: u16,
 }
 
-/// Permissions of a named user or group. Entries keep the order in which they were set, because the kernel uses the first match.
+/// Permissions of a named user or group. Entries keep the order in which they were set, because the kernel uses the
+/// first match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Named {
     id: u32,
@@ -62,7 +64,8 @@ struct AclEntry {
 }
 
 impl Acl {
-    /// Fails with `Invalid` if the list is invalid by acl(5), and with `XattrTooLarge` if the kernel could not read it back.
+    /// Fails with `Invalid` if the list is invalid by acl(5), and with `XattrTooLarge` if the kernel could not read it
+    /// back.
     pub(in crate::fs) fn parse(bytes: &[u8]) -> Result<Acl, Refusal> {
         if bytes.len() > ACL_BYTES_MAX {
             return Err(Refusal::XattrTooLarge);
@@ -111,7 +114,8 @@ impl Acl {
 }
 
 impl Attributes {
-    /// Whether the mode and the access list grant the permission bits `wanted` to a user: the access check algorithm of acl(5).
+    /// Whether the mode and the access list grant the permission bits `wanted` to a user: the access check algorithm of
+    /// acl(5).
     pub fn grants(&self, list: Option<&[u8]>, uid: u32, is_in_group: impl Fn(u32) -> bool, wanted: u32) -> bool {
         let has = |bits: u32| bits & wanted == wanted;
         let (owner, group_class, others) = (has(self.mode >> 6), has(self.mode >> 3), has(self.mode));
@@ -198,8 +202,8 @@ impl State {
         Acl::parse(stored).ok()
     }
 
-    /// Permissions of a new inode in `directory`. If the directory has a default list, the inode gets that list, limited by the
-    /// requested mode. Otherwise the umask applies. Neither applies to symlinks.
+    /// Permissions of a new inode in `directory`. If the directory has a default list, the inode gets that list,
+    /// limited by the requested mode. Otherwise the umask applies. Neither applies to symlinks.
     pub(super) fn inherit(&self, directory: Ino, kind: &InodeKind, mode: u32, umask: u32) -> Inherited {
         let without_lists = |mode| Inherited { mode, access: None, default: None };
         if matches!(kind, InodeKind::Symlink { .. }) {
@@ -231,8 +235,8 @@ impl State {
         }
     }
 
-    /// `None` removes the list; there need not be one. Setting an access list clears the setgid bit unless `keep_setgid` says
-    /// that the caller may set that bit.
+    /// `None` removes the list; there need not be one. Setting an access list clears the setgid bit unless
+    /// `keep_setgid` says that the caller may set that bit.
     pub(in crate::fs) fn set_acl(
         &mut self,
         entry: &Entry,

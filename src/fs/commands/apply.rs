@@ -1,9 +1,10 @@
 //! Applying a log entry: times, exactly-once execution, and dispatch.
 //!
-//! Exactly-once execution follows Ongaro's thesis, section 6.3, as LogCabin implements it. A session keeps the result of each
-//! request until its client reports with `first_outstanding` that it no longer needs it. A request that arrives again gets the
-//! kept result. A request that was abandoned, or whose session has ended, is refused and not executed. A request beyond the limit
-//! of outstanding requests is refused as well, but this refusal is not kept: it may be executed when it arrives again.
+//! Exactly-once execution follows Ongaro's thesis, section 6.3, as LogCabin implements it. A session keeps the result
+//! of each request until its client reports with `first_outstanding` that it no longer needs it. A request that arrives
+//! again gets the kept result. A request that was abandoned, or whose session has ended, is refused and not executed. A
+//! request beyond the limit of outstanding requests is refused as well, but this refusal is not kept: it may be
+//! executed when it arrives again.
 
 use crate::bugs::{self, Bug};
 use crate::fs::state::locks::TOKENS_FORMAT;
@@ -16,8 +17,8 @@ impl State {
     ///
     /// `body_length` is the length of the entry's body. A command that states another length is refused with `Invalid`.
     ///
-    /// The applied index becomes `stamp.index` whatever the result. If `stamp.index` is not above the applied index, the request
-    /// is refused with `Invalid` and nothing changes.
+    /// The applied index becomes `stamp.index` whatever the result. If `stamp.index` is not above the applied index,
+    /// the request is refused with `Invalid` and nothing changes.
     pub fn apply(&mut self, stamp: Stamp, request: &Request, body_length: u64) -> Outcome {
         if stamp.index <= self.applied {
             return Err(Refusal::Invalid);

@@ -39,8 +39,8 @@ impl AttributeChanges {
     }
 }
 
-/// A change of the owner clears the setuid and setgid bits, even if made by root (as on Linux), unless the same command sets the
-/// mode.
+/// A change of the owner clears the setuid and setgid bits, even if made by root (as on Linux), unless the same command
+/// sets the mode.
 fn apply_changes(inode: &mut Inode, entry: &Entry, changes: &AttributeChanges) {
     if (changes.uid.is_some() || changes.gid.is_some()) && !inode.is_directory() {
         inode.drop_privileges(entry.credentials);

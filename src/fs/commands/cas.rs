@@ -1,4 +1,5 @@
-//! Replacement of whole files with a precondition on the version: `user.keelfs.cas`, `write` and `cas` of the CLI, and cs733.
+//! Replacement of whole files with a precondition on the version: `user.keelfs.cas`, `write` and `cas` of the CLI, and
+//! cs733.
 //!
 //! Check and replacement are one command, so exactly one of several writers that saw the same version succeeds.
 
@@ -8,9 +9,9 @@ use crate::fs::state::{Entry, State};
 use crate::fs::{Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Refusal};
 
 impl State {
-    /// Replace by inode. An expected version of 0 is always refused, because the file exists. A file without a name is refused as
-    /// well: another writer that expected the same version may have replaced it by a conditional rename, and only one may
-    /// succeed.
+    /// Replace by inode. An expected version of 0 is always refused, because the file exists. A file without a name is
+    /// refused as well: another writer that expected the same version may have replaced it by a conditional rename, and
+    /// only one may succeed.
     pub(in crate::fs) fn replace(
         &mut self,
         entry: &Entry,

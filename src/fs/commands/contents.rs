@@ -1,8 +1,8 @@
 //! File contents: extents, which refer to data in the bodies of log entries.
 //!
-//! The data of a write stays where the log stored it; the file only gets an extent that refers to it. An overwrite removes the
-//! covered range from older extents. A range without an extent is a hole and reads as zeros. Truncation removes extents at once,
-//! so that the range reads as zeros if the file grows again.
+//! The data of a write stays where the log stored it; the file only gets an extent that refers to it. An overwrite
+//! removes the covered range from older extents. A range without an extent is a hole and reads as zeros. Truncation
+//! removes extents at once, so that the range reads as zeros if the file grows again.
 //!
 //! Deliberately absent: the data. Nothing here reads a body.
 
@@ -53,7 +53,8 @@ impl State {
         });
     }
 
-    /// Change the size of a file. The times change in any case, as with `ftruncate(2)`; the version only if the size changes.
+    /// Change the size of a file. The times change in any case, as with `ftruncate(2)`; the version only if the size
+    /// changes.
     pub(in crate::fs) fn resize(&mut self, entry: &Entry, ino: Ino, size: u64) {
         let Some(before) = self.inodes.get(&ino).cloned() else { return };
         self.update_content(entry, ino, |state, _| {
@@ -65,8 +66,8 @@ impl State {
         }
     }
 
-    /// Change the extents of a file, and then update its inode: size, covered bytes, times, version, privileges. `change` gets
-    /// the old size and returns the new one.
+    /// Change the extents of a file, and then update its inode: size, covered bytes, times, version, privileges.
+    /// `change` gets the old size and returns the new one.
     pub(super) fn update_content(&mut self, entry: &Entry, ino: Ino, change: impl FnOnce(&mut State, u64) -> u64) {
         let Some(old_size) = self.inodes.get(&ino).map(|inode| inode.size()) else { return };
         let covered_before = self.derived.allocated;

@@ -1,11 +1,11 @@
 //! Exchange of all entries of a directory with those of one of its subdirectories.
 //!
-//! A restore uploads a tree into a hidden subdirectory and then makes it visible in one step. The root cannot be renamed, and a
-//! mount of a directory, or a program that works in it, would not notice a rename: so the inodes of the two directories stay where
-//! they are, and everything in them changes places.
+//! A restore uploads a tree into a hidden subdirectory and then makes it visible in one step. The root cannot be
+//! renamed, and a mount of a directory, or a program that works in it, would not notice a rename: so the inodes of the
+//! two directories stay where they are, and everything in them changes places.
 //!
-//! Cost: one log entry moves every name in the two directories, so the number of names is limited. What is below them does not
-//! matter.
+//! Cost: one log entry moves every name in the two directories, so the number of names is limited. What is below them
+//! does not matter.
 
 use super::quotas::Change;
 use crate::fs::state::inode::Inode;

@@ -2,15 +2,15 @@
 //!
 //! Deliberately absent: a clock. Deadlines are compared with cluster time, and only during apply.
 //!
-//! Decision: a file expires at a log entry, not at an instant, because all replicas must agree when it last existed. Cost: it may
-//! outlive its deadline by one tick and one commit. It never expires early.
+//! Decision: a file expires at a log entry, not at an instant, because all replicas must agree when it last existed.
+//! Cost: it may outlive its deadline by one tick and one commit. It never expires early.
 //!
-//! Decision: the deadline belongs to the inode. All names are removed together, and a file that is open becomes an orphan. The
-//! deadline of a directory with entries is suspended until the directory is empty.
+//! Decision: the deadline belongs to the inode. All names are removed together, and a file that is open becomes an
+//! orphan. The deadline of a directory with entries is suspended until the directory is empty.
 //!
-//! Decision: a wall time (`expires`) is converted to cluster time once, by the unadjusted clock of the leader, and is converted
-//! back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it stays ahead, even under
-//! leaders with correct clocks, so a file that should live ten minutes could expire at once.
+//! Decision: a wall time (`expires`) is converted to cluster time once, by the unadjusted clock of the leader, and is
+//! converted back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it
+//! stays ahead, even under leaders with correct clocks, so a file that should live ten minutes could expire at once.
 
 use crate::bugs::{self, Bug};
 use crate::fs::state::inode::{Inode, InodeKind};
@@ -21,8 +21,8 @@ use crate::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 impl State {
-    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name: the renewal of a file that has just
-    /// expired must not succeed.
+    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name: the renewal of a file that has
+    /// just expired must not succeed.
     pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
@@ -56,7 +56,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// `user.keelfs.ephemeral`. An inode without a name cannot become ephemeral, for the same reason as in `set_expiry`.
+    /// `user.keelfs.ephemeral`. An inode without a name cannot become ephemeral, for the same reason as in
+    /// `set_expiry`.
     pub(super) fn set_ephemeral(&mut self, entry: &Entry, ino: Ino, ephemeral: bool) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
@@ -69,8 +70,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Remove an inode whose deadline has passed, as proposed by the leader. Does nothing if the deadline was changed or has not
-    /// passed, or if the inode is a directory with entries.
+    /// Remove an inode whose deadline has passed, as proposed by the leader. Does nothing if the deadline was changed
+    /// or has not passed, or if the inode is a directory with entries.
     pub(in crate::fs) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
         let due = |inode: &Inode| {
             (inode.effective_deadline() == Some(deadline) && deadline <= entry.now)
@@ -82,10 +83,11 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Remove the ephemeral inodes of a session that has ended: files first, newer before older, because entries of a directory
-    /// are mostly newer than the directory. A directory that still has entries gets a deadline that has passed, so it is removed
-    /// once it is empty. Inodes beyond [`EPHEMERAL_NAMES_AT_ONCE_MAX`] get such a deadline too, and are removed by one log entry
-    /// each: the cost of a removed name grows with the number of sessions, and no entry may block the replicas for long.
+    /// Remove the ephemeral inodes of a session that has ended: files first, newer before older, because entries of a
+    /// directory are mostly newer than the directory. A directory that still has entries gets a deadline that has
+    /// passed, so it is removed once it is empty. Inodes beyond [`EPHEMERAL_NAMES_AT_ONCE_MAX`] get such a deadline
+    /// too, and are removed by one log entry each: the cost of a removed name grows with the number of sessions, and no
+    /// entry may block the replicas for long.
     pub(super) fn end_ephemerals(&mut self, entry: &Entry, session: SessionId) {
         let inodes = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
         let mut inodes: Vec<_> = inodes.map(|(_, ino)| *ino).collect();

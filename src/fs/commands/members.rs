@@ -1,23 +1,23 @@
 //! Records about the nodes of the cluster: which node ids are in use, and the last known start of each node.
 //!
-//! A node whose data directory was emptied or reverted has forgotten votes and acknowledged entries. It must never take part
-//! again, because a quorum that counts it could elect two leaders in a term or lose acknowledged entries. Such a node is
-//! recognized by three values that it reported before:
+//! A node whose data directory was emptied or reverted has forgotten votes and acknowledged entries. It must never take
+//! part again, because a quorum that counts it could elect two leaders in a term or lose acknowledged entries. Such a
+//! node is recognized by three values that it reported before:
 //!
-//! * its *instance*, a random number chosen when its data directory was created. Another instance means another directory: the
-//!   first one was lost;
-//! * its *incarnation*, which rises with each start, and its *run*, a random number chosen at each start. A lower incarnation, or
-//!   the same one with another run, means that the directory is an old copy;
-//! * how far its log is durable, which leaders record every few seconds. A later start whose log ends before that point is an old
-//!   copy as well, even if it was made during the last run.
+//! * its *instance*, a random number chosen when its data directory was created. Another instance means another
+//!   directory: the first one was lost;
+//! * its *incarnation*, which rises with each start, and its *run*, a random number chosen at each start. A lower
+//!   incarnation, or the same one with another run, means that the directory is an old copy;
+//! * how far its log is durable, which leaders record every few seconds. A later start whose log ends before that point
+//!   is an old copy as well, even if it was made during the last run.
 //!
-//! Decision: these records are in the replicated state, not on each peer's own disk. Every node gets them by replaying the log or
-//! from a snapshot, also one that joins later or was repaired, and a start is recorded once a majority has it. Cost: one log
-//! entry for each start of a node, and one every few seconds while there is work. A node that lags behind may briefly accept a
-//! start that the others reject.
+//! Decision: these records are in the replicated state, not on each peer's own disk. Every node gets them by replaying
+//! the log or from a snapshot, also one that joins later or was repaired, and a start is recorded once a majority has
+//! it. Cost: one log entry for each start of a node, and one every few seconds while there is work. A node that lags
+//! behind may briefly accept a start that the others reject.
 //!
-//! Node ids are never reused. `next_node` stays above the id of a removed node, which distinguishes it from a node that is not
-//! known yet.
+//! Node ids are never reused. `next_node` stays above the id of a removed node, which distinguishes it from a node that
+//! is not known yet.
 
 use super::rename::MOVES_FORMAT;
 use crate::fs::state::records::NodeRecord;
@@ -126,7 +126,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Ignores reports of earlier runs, and of entries that are not committed: those at or above the index of this entry.
+    /// Ignores reports of earlier runs, and of entries that are not committed: those at or above the index of this
+    /// entry.
     fn record_durable_log(&mut self, entry: &Entry, report: &NodeHolds) {
         let Some(record) = self.nodes.get(&report.node) else { return };
         let is_current = record.start.is_some_and(|start| start.run == report.run);

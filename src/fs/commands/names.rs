@@ -1,8 +1,8 @@
 //! Directories: creating, linking and removing names.
 //!
-//! The rules are those of POSIX.1-2017 (`open`, `mkdir`, `mknod`, `symlink`, `link`, `unlink`, `rmdir`). Where POSIX leaves a
-//! choice, they are those of Linux: `unlink` refuses directories, and new inodes inherit the group of a directory with the setgid
-//! bit. Access is not checked here; the kernel of the calling machine has done that.
+//! The rules are those of POSIX.1-2017 (`open`, `mkdir`, `mknod`, `symlink`, `link`, `unlink`, `rmdir`). Where POSIX
+//! leaves a choice, they are those of Linux: `unlink` refuses directories, and new inodes inherit the group of a
+//! directory with the setgid bit. Access is not checked here; the kernel of the calling machine has done that.
 //!
 //! Decision: a name that is replaced keeps its cookie, so that a concurrent listing shows it exactly once.
 
@@ -53,7 +53,8 @@ impl State {
         ino
     }
 
-    /// Create an inode that inherits from a directory. Its link count already includes a name, which the caller must add.
+    /// Create an inode that inherits from a directory. Its link count already includes a name, which the caller must
+    /// add.
     pub(super) fn create_unlinked(
         &mut self,
         entry: &Entry,

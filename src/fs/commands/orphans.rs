@@ -1,11 +1,12 @@
 //! Orphans: inodes without a name that a process may still have open.
 //!
-//! Opening a file writes no log entry, so the cluster does not know which sessions have a file open when its last name is removed.
-//! Therefore every session that exists at that time counts as a holder, until it reports that it does not have the file open
-//! (`KeepAlive`) or ends. The inode is deleted after its last holder has released it, with its extents, attributes and locks.
+//! Opening a file writes no log entry, so the cluster does not know which sessions have a file open when its last name
+//! is removed. Therefore every session that exists at that time counts as a holder, until it reports that it does not
+//! have the file open (`KeepAlive`) or ends. The inode is deleted after its last holder has released it, with its
+//! extents, attributes and locks.
 //!
-//! Sessions that are opened later are not holders, because they find no name to open. If such a session opens the inode after an
-//! earlier lookup, its descriptor gets ESTALE once the inode is deleted.
+//! Sessions that are opened later are not holders, because they find no name to open. If such a session opens the inode
+//! after an earlier lookup, its descriptor gets ESTALE once the inode is deleted.
 //!
 //! A file that was created without a name is an orphan from the start, held only by the session that created it.
 

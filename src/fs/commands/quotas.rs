@@ -1,12 +1,13 @@
 //! Quotas: how much may be below a directory.
 //!
-//! A command that would exceed a quota is refused, on all mounts alike. What already exceeds a quota stays: then deleting,
-//! shrinking and overwriting still work, and only what grows is refused. With quotas on several directories above a file, each of
-//! them holds.
+//! A command that would exceed a quota is refused, on all mounts alike. What already exceeds a quota stays: then
+//! deleting, shrinking and overwriting still work, and only what grows is refused. With quotas on several directories
+//! above a file, each of them holds.
 //!
-//! What counts: each name below the directory, and at each name of a file its bytes of data. Holes do not count, nor do files
-//! without a name. One file with names in two directories counts in both, because either name may remain when the other is
-//! deleted. If it counted only once, users could get around a quota by adding a name first and deleting the other one later.
+//! What counts: each name below the directory, and at each name of a file its bytes of data. Holes do not count, nor do
+//! files without a name. One file with names in two directories counts in both, because either name may remain when the
+//! other is deleted. If it counted only once, users could get around a quota by adding a name first and deleting the
+//! other one later.
 //!
 //! Cost: a write to a file updates the totals above each of its names. So while there are quotas, a file gets at most
 //! [`LINKS_WITH_QUOTAS_MAX`] names.

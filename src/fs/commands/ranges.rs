@@ -1,7 +1,8 @@
 //! `fallocate(2)` and `copy_file_range(2)`: operations on ranges of files that move no data.
 //!
-//! Space is not reserved. Holes need none, and every later write needs new space in the log anyway. The modes that only reserve
-//! space therefore change at most the size, and `allocated` shows this. They fail if a quota has no space for the range.
+//! Space is not reserved. Holes need none, and every later write needs new space in the log anyway. The modes that only
+//! reserve space therefore change at most the size, and `allocated` shows this. They fail if a quota has no space for
+//! the range.
 //!
 //! Difference from ext4: collapsing and inserting ranges needs no alignment, because there are no blocks.
 
@@ -104,8 +105,8 @@ impl State {
         Ok(Reply::Copied(length))
     }
 
-    /// The extents of a range with their distance from its start, and the number of bytes that they and the holes between them
-    /// cover.
+    /// The extents of a range with their distance from its start, and the number of bytes that they and the holes
+    /// between them cover.
     fn share(&self, ino: Ino, offset: u64, length: u64) -> (Vec<(u64, Extent)>, u64) {
         let end = offset.saturating_add(length);
         let mut parts =

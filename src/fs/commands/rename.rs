@@ -1,9 +1,9 @@
 //! `renameat2(2)`, with the precondition of `user.keelfs.replace-if`.
 //!
-//! Versions: an inode that replaces another gets the index of the rename as its version. The version at a name thus never falls
-//! while there is a file; otherwise a reader that saw version 40 of /f could later see version 30 and take it for older content.
-//! If two inodes are exchanged, only the one with the lower version gets a new one. No two files ever have the same version
-//! (I18), so the expected version of a `cas` identifies one content, wherever it was moved.
+//! Versions: an inode that replaces another gets the index of the rename as its version. The version at a name thus
+//! never falls while there is a file; otherwise a reader that saw version 40 of /f could later see version 30 and take
+//! it for older content. If two inodes are exchanged, only the one with the lower version gets a new one. No two files
+//! ever have the same version (I18), so the expected version of a `cas` identifies one content, wherever it was moved.
 
 use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::state::{Entry, State};
@@ -16,7 +16,8 @@ pub(in crate::fs) const MOVES_FORMAT: u32 = 5;
 const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
 
 impl State {
-    /// `seen`: the inodes that the proposer saw at the two names (moved, replaced). Returns the attributes of the moved inode.
+    /// `seen`: the inodes that the proposer saw at the two names (moved, replaced). Returns the attributes of the moved
+    /// inode.
     pub(in crate::fs) fn rename(
         &mut self,
         entry: &Entry,

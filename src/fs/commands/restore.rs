@@ -1,8 +1,8 @@
 //! The steps of a restore: it builds a tree below a hidden directory, and then makes it visible.
 //!
-//! A tree may hold what the rules for new writes refuse: more than a quota that was lowered, or a file with more names than quotas
-//! allow. And the new tree needs its space beside the one that it replaces. So quotas do not judge the steps that build the tree.
-//! They judge the step that makes it visible, by its result.
+//! A tree may hold what the rules for new writes refuse: more than a quota that was lowered, or a file with more names
+//! than quotas allow. And the new tree needs its space beside the one that it replaces. So quotas do not judge the
+//! steps that build the tree. They judge the step that makes it visible, by its result.
 
 use super::contents::checked_end;
 use super::names::inode_kind;
@@ -84,7 +84,8 @@ impl State {
         Ok(Reply::Done)
     }
 
-    /// Check the quotas of a directory and of those above it. Their totals contain `new`, `old` and `spare`; only `new` will stay.
+    /// Check the quotas of a directory and of those above it. Their totals contain `new`, `old` and `spare`; only `new`
+    /// will stay.
     fn check_result(&self, lowest: Option<Ino>, new: Total, old: Total, spare: Total) -> Result<(), Refusal> {
         let holds = |above| self.keeps_quota(above, self.derived.total(above).minus(new).minus(spare), new, old);
         let mut directories = lowest.into_iter().flat_map(|lowest| self.derived.upwards(lowest));

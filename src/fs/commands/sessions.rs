@@ -1,8 +1,8 @@
 //! Client sessions.
 //!
-//! Every request renews its session. The time since the last request is measured in cluster time. Only an `EndSession` of the
-//! leader ends an idle session, and apply checks it again: a session whose client has returned in the meantime continues. When a
-//! session ends, its locks, its holds on orphans and its ephemeral files are removed.
+//! Every request renews its session. The time since the last request is measured in cluster time. Only an `EndSession`
+//! of the leader ends an idle session, and apply checks it again: a session whose client has returned in the meantime
+//! continues. When a session ends, its locks, its holds on orphans and its ephemeral files are removed.
 
 use crate::fs::state::records::Session;
 use crate::fs::state::{Entry, State};
@@ -31,7 +31,8 @@ impl State {
         Ok(Reply::Session(id))
     }
 
-    /// Record that the session is active, and delete replies that its client no longer needs. Returns the updated session.
+    /// Record that the session is active, and delete replies that its client no longer needs. Returns the updated
+    /// session.
     pub(super) fn renew_session(&mut self, entry: &Entry, request: &Request) -> Result<Session, Refusal> {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
         session.last_seen = entry.now;
@@ -84,14 +85,16 @@ impl State {
     fn end_session(&mut self, entry: &Entry, id: SessionId) {
         self.delete_replies(id, Sequence(u64::MAX));
         self.replies.remove(&(id, Sequence(u64::MAX)));
-        // Before the ephemeral files, so that the session does not become a holder of the orphans that their removal leaves.
+        // Before the ephemeral files, so that the session does not become a holder of the orphans that their removal
+        // leaves.
         self.remove_session(id);
         self.locks.end_session(id);
         self.end_ephemerals(entry, id);
         self.release_all_holds(id);
     }
 
-    /// The session ends and expiries that a leader should propose at cluster time `now`. Within each kind, the oldest first.
+    /// The session ends and expiries that a leader should propose at cluster time `now`. Within each kind, the oldest
+    /// first.
     pub fn due(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
         let idle =
             self.derived.sessions_by_last_seen.iter().take_while(move |(seen, _)| session_deadline(*seen) <= now);

@@ -1,5 +1,5 @@
-//! Stored extended attributes. Attributes with the prefix of keelfs are virtual and never stored (see `virtuals`). Access control
-//! lists are stored here, but set by a command of their own (see `acl`).
+//! Stored extended attributes. Attributes with the prefix of keelfs are virtual and never stored (see `virtuals`).
+//! Access control lists are stored here, but set by a command of their own (see `acl`).
 
 use crate::fs::state::{Entry, State};
 use crate::fs::{AclKind, Ino, Outcome, Refusal, Reply, XattrMode, syntax};
@@ -56,8 +56,8 @@ impl State {
         }
     }
 
-    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. If it fails, programs that copy a file
-    /// copy none of its attributes. `total` is the length of all names and values.
+    /// Whether the list of names, with this new one, is short enough for `listxattr(2)`. If it fails, programs that
+    /// copy a file copy none of its attributes. `total` is the length of all names and values.
     fn list_fits(&self, ino: Ino, name: &[u8], total: usize) -> bool {
         let listed = |name: &[u8]| name.len().saturating_add(1);
         // A name has at least one byte, so the NUL at most doubles its length. This avoids counting for most inodes.
@@ -66,7 +66,8 @@ impl State {
         is_short || all() <= XATTR_LIST_BYTES_MAX
     }
 
-    /// Set an attribute, or remove it with `None`, without checking limits. The caller updates the change index of the inode.
+    /// Set an attribute, or remove it with `None`, without checking limits. The caller updates the change index of the
+    /// inode.
     pub(super) fn put_xattr(&mut self, ino: Ino, name: &[u8], value: Option<&[u8]>) {
         let total = self.xattr_bytes_after(ino, name, value);
         let key = (ino, Bytes::copy_from_slice(name));

@@ -1,8 +1,9 @@
 //! Commands: every change that can be made to the state, as plain data.
 //!
-//! A command that removes or replaces a name can name the inode that its proposer saw there. If the name refers to another
-//! inode when the command is applied, the command is refused with [`Refusal::Raced`](crate::fs::Refusal::Raced).
-//! The data bytes of a command (its *body*) are stored beside it; the command holds only their length.
+//! A command that removes or replaces a name can name the inode that its proposer saw there. If the name refers to
+//! another inode when the command is applied, the command is refused with
+//! [`Refusal::Raced`](crate::fs::Refusal::Raced). The data bytes of a command (its *body*) are stored beside it; the
+//! command holds only their length.
 
 use super::types::{ClusterTime, Credentials, FORMAT_MIN, Ino, LogIndex, Name, Sequence, SessionId, Timestamp};
 use bytes::Bytes;
@@ -15,8 +16,8 @@ pub struct Request {
     /// [`Command::EndSession`], [`Command::Tick`], [`Command::Node`]. All others need a session.
     pub session: SessionId,
     pub sequence: Sequence,
-    /// The client has a reply to every request with a lower sequence number, or has abandoned it. Apply deletes the replies to
-    /// these requests and no longer executes them.
+    /// The client has a reply to every request with a lower sequence number, or has abandoned it. Apply deletes the
+    /// replies to these requests and no longer executes them.
     pub first_outstanding: Sequence,
     pub credentials: Credentials,
     pub command: Command,
@@ -48,14 +49,14 @@ pub enum Command {
     },
     /// End the session of this request. Its locks, orphans and ephemeral files are deleted.
     CloseSession,
-    /// Proposed by the leader: end a session whose last request is older than the time to live. Has no effect if the session
-    /// was active after `last_seen`.
+    /// Proposed by the leader: end a session whose last request is older than the time to live. Has no effect if the
+    /// session was active after `last_seen`.
     EndSession {
         session: SessionId,
         last_seen: ClusterTime,
     },
-    /// Proposed by the leader: remove all names of an inode whose deadline has passed. Has no effect if the deadline was
-    /// changed.
+    /// Proposed by the leader: remove all names of an inode whose deadline has passed. Has no effect if the deadline
+    /// was changed.
     Expire {
         ino: Ino,
         deadline: ClusterTime,
@@ -114,8 +115,8 @@ pub enum Command {
         expiry: ExpiryChange,
         length: u32,
     },
-    /// Create a file or replace its whole content, by name. Used by `write` and `cas` of the CLI and by the cs733 protocol.
-    /// No umask applies.
+    /// Create a file or replace its whole content, by name. Used by `write` and `cas` of the CLI and by the cs733
+    /// protocol. No umask applies.
     Put {
         parent: Ino,
         name: Name,
@@ -154,8 +155,8 @@ pub enum Command {
         ino: Ino,
         name: Bytes,
     },
-    /// Set an access control list, in the kernel's format; `None` removes it. An access list also sets the mode, and clears the
-    /// setgid bit unless `keep_setgid` is set.
+    /// Set an access control list, in the kernel's format; `None` removes it. An access list also sets the mode, and
+    /// clears the setgid bit unless `keep_setgid` is set.
     SetAcl {
         ino: Ino,
         kind: AclKind,
@@ -184,8 +185,9 @@ pub enum Command {
     },
 
     // --- locks
-    /// Acquire, convert or (with `LockMode::Unlock`) release a lock on a range. If `wait` is set and another lock conflicts, the
-    /// request is queued: the reply is `Waiting`, and [`Query::LockStanding`](crate::fs::Query::LockStanding) shows the grant.
+    /// Acquire, convert or (with `LockMode::Unlock`) release a lock on a range. If `wait` is set and another lock
+    /// conflicts, the request is queued: the reply is `Waiting`, and
+    /// [`Query::LockStanding`](crate::fs::Query::LockStanding) shows the grant.
     Lock {
         ino: Ino,
         owner: LockOwner,
@@ -211,8 +213,8 @@ pub enum Command {
     Node(NodeCommand),
 
     // --- since format 3
-    /// Create a regular file without a name, for `O_TMPFILE`. It is deleted with the session of this request or when the session
-    /// closes it, unless it was given a name. The umask applies as with `Make`.
+    /// Create a regular file without a name, for `O_TMPFILE`. It is deleted with the session of this request or when
+    /// the session closes it, unless it was given a name. The umask applies as with `Make`.
     MakeNameless {
         parent: Ino,
         mode: u32,
@@ -231,8 +233,9 @@ pub enum Command {
         ino: Ino,
         quota: Quota,
     },
-    /// Exchange the entries and the attributes of a directory with those of the subdirectory `inner`, which keeps its name. So a
-    /// new tree replaces that of the root, which cannot be renamed, and the directory stays the same for everybody who uses it.
+    /// Exchange the entries and the attributes of a directory with those of the subdirectory `inner`, which keeps its
+    /// name. So a new tree replaces that of the root, which cannot be renamed, and the directory stays the same for
+    /// everybody who uses it.
     ExchangeEntries {
         directory: Ino,
         name: Name,
@@ -240,7 +243,8 @@ pub enum Command {
     },
 
     // --- since format 6
-    /// As `Write`, but what lies after the end of the file is left out. For pages of a mapping, which must not undo a truncation.
+    /// As `Write`, but what lies after the end of the file is left out. For pages of a mapping, which must not undo a
+    /// truncation.
     Overwrite {
         ino: Ino,
         offset: u64,
@@ -367,8 +371,8 @@ impl Command {
         }
     }
 
-    /// Whether the command can add data, inodes or attributes. Leaders refuse such commands while disks are full. Commands that
-    /// only change, remove or unlock, and those that keep sessions alive, remain possible.
+    /// Whether the command can add data, inodes or attributes. Leaders refuse such commands while disks are full.
+    /// Commands that only change, remove or unlock, and those that keep sessions alive, remain possible.
     pub fn grows(&self) -> bool {
         match self {
             Command::Make { .. } | Command::Link { .. } | Command::CopyRange { .. } | Command::SetXattr { .. } => true,
@@ -450,7 +454,8 @@ pub enum ExpiryChange {
     After {
         ns: u64,
     },
-    /// Seconds since 1970. Converted to cluster time when the entry is applied, by the clock of the leader that proposed it.
+    /// Seconds since 1970. Converted to cluster time when the entry is applied, by the clock of the leader that
+    /// proposed it.
     At {
         unix_seconds: i64,
     },

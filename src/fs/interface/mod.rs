@@ -1,4 +1,5 @@
-//! The interface of the state machine, as plain data: basic types, commands, replies, queries, and the syntax of virtual attributes.
+//! The interface of the state machine, as plain data: basic types, commands, replies, queries, and the syntax of
+//! virtual attributes.
 
 pub mod command;
 pub mod query;

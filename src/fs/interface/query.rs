@@ -19,8 +19,8 @@ pub enum Query {
     Parent { ino: Ino },
     /// → [`Answer::Bytes`]
     ReadLink { ino: Ino },
-    /// At most `limit` entries whose cookie is above `after`, in cookie order. An entry keeps its cookie as long as it exists;
-    /// entries that are added during a listing get higher ones. → [`Answer::Directory`]
+    /// At most `limit` entries whose cookie is above `after`, in cookie order. An entry keeps its cookie as long as it
+    /// exists; entries that are added during a listing get higher ones. → [`Answer::Directory`]
     ReadDirectory { ino: Ino, after: u64, limit: u32 },
     /// An attribute, stored or virtual (`user.keelfs.*`), as `getfattr` shows it. → [`Answer::Bytes`]
     Xattr { ino: Ino, name: Bytes },
@@ -40,8 +40,8 @@ pub enum Query {
     // --- not known to nodes of the first releases
     /// At most `limit` sessions above `after`, in order. → [`Answer::Sessions`]
     Sessions { after: SessionId, limit: u32 },
-    /// The locks on `under` and on everything below it, held and waited for, on inodes above `after`. The answer ends with the
-    /// inode that reaches `limit` locks, and contains all locks of that inode. → [`Answer::Locks`]
+    /// The locks on `under` and on everything below it, held and waited for, on inodes above `after`. The answer ends
+    /// with the inode that reaches `limit` locks, and contains all locks of that inode. → [`Answer::Locks`]
     Locks { under: Ino, after: Ino, limit: u32 },
     /// The totals for `statfs(2)`, and what quotas leave at this inode. → [`Answer::Space`]
     Space { ino: Ino },
@@ -53,8 +53,8 @@ pub enum Query {
 }
 
 impl Query {
-    /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the number of
-    /// extents, sessions, locks or quotas.
+    /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the
+    /// number of extents, sessions, locks or quotas.
     pub fn may_take_long(&self) -> bool {
         match self {
             Query::Resolve { path } => path.len() > PATH_BYTES_MAX,
@@ -121,7 +121,8 @@ pub enum Answer {
 /// What a copy of an inode needs, beside its attributes and its content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Details {
-    /// All attributes with their values, as they can be set on the copy: the stored ones, its expiry and its default expiry.
+    /// All attributes with their values, as they can be set on the copy: the stored ones, its expiry and its default
+    /// expiry.
     pub xattrs: Vec<(Bytes, Bytes)>,
     /// Of a directory: all that is below it counts as changed by this entry, because the directory was moved.
     pub moved: LogIndex,
@@ -134,7 +135,8 @@ pub struct DirectoryEntry {
     pub attributes: Attributes,
 }
 
-/// Where the bytes of a range of a file are stored. The pieces are in order and cover the range up to the end of the file.
+/// Where the bytes of a range of a file are stored. The pieces are in order and cover the range up to the end of the
+/// file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Content {
     pub version: LogIndex,
@@ -201,7 +203,8 @@ pub struct SessionEntry {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockedFile {
     pub ino: Ino,
-    /// Some of its paths: those within the directory that was asked for. None if the file has no name, or only very long paths.
+    /// Some of its paths: those within the directory that was asked for. None if the file has no name, or only very
+    /// long paths.
     pub paths: Vec<Bytes>,
     /// The number of all its names.
     pub names: u32,

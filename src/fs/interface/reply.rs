@@ -1,5 +1,5 @@
-//! Results of commands. Replies and refusals are both replicated: all replicas return the same, and a request that is retried
-//! gets the result of its first execution.
+//! Results of commands. Replies and refusals are both replicated: all replicas return the same, and a request that is
+//! retried gets the result of its first execution.
 
 use super::types::{Attributes, LogIndex, SessionId};
 use serde::{Deserialize, Serialize};
@@ -48,7 +48,8 @@ pub enum Refusal {
     TooManyLinks,
     #[error("the file would be too large")]
     FileTooLarge,
-    /// Never returned by apply, because disks differ between replicas. A leader returns it without proposing the command.
+    /// Never returned by apply, because disks differ between replicas. A leader returns it without proposing the
+    /// command.
     #[error("no space left")]
     NoSpace,
     #[error("invalid argument")]
@@ -75,7 +76,8 @@ pub enum Refusal {
     /// The name no longer refers to the inode that the proposer saw. Look it up again and submit a new request.
     #[error("the name now refers to another inode")]
     Raced,
-    /// The session is unknown or has ended. The command was not executed now; an earlier copy of the request may have been.
+    /// The session is unknown or has ended. The command was not executed now; an earlier copy of the request may have
+    /// been.
     #[error("the session has ended")]
     SessionEnded,
     /// The sequence number is below the session's `first_outstanding`. The command was not executed now.

@@ -1,14 +1,17 @@
-//! Virtual attributes of `user.keelfs.*`: their names, and the commands that they become. `values` has the syntax of their values.
+//! Virtual attributes of `user.keelfs.*`: their names, and the commands that they become. `values` has the syntax of
+//! their values.
 //!
-//! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call, so users type these values. Each attribute
-//! becomes one command. A name without the prefix is a stored attribute.
+//! Shell scripts use `setfattr` and `getfattr` for everything that has no POSIX call, so users type these values. Each
+//! attribute becomes one command. A name without the prefix is a stored attribute.
 //!
-//! Deliberately absent: clocks. A `ttl` remains a duration and `expires` a wall time until apply converts them to cluster time.
+//! Deliberately absent: clocks. A `ttl` remains a duration and `expires` a wall time until apply converts them to
+//! cluster time.
 //!
 //! Decisions:
-//! * `0` as `ttl`, `default-ttl` or `expires` clears the value, so that a script that means "never" does not delete its file.
-//!   Cost: no file can expire at the epoch. `0` in a quota means that there is no limit, as for all quota tools.
-//! * `cas` without `ttl=` keeps the deadline of the file: a lease that is renewed by compare-and-swap must not become permanent.
+//! * `0` as `ttl`, `default-ttl` or `expires` clears the value, so that a script that means "never" does not delete its
+//!   file. Cost: no file can expire at the epoch. `0` in a quota means that there is no limit, as for all quota tools.
+//! * `cas` without `ttl=` keeps the deadline of the file: a lease that is renewed by compare-and-swap must not become
+//!   permanent.
 //! * The flags `XATTR_CREATE` and `XATTR_REPLACE` are ignored for virtual attributes.
 
 pub use super::values::{
@@ -84,9 +87,9 @@ pub fn virtual_name(name: &[u8]) -> Option<&[u8]> {
     name.strip_prefix(b"user.keelfs.").or_else(|| name.strip_prefix(b"keelfs."))
 }
 
-/// The command for setting an attribute, and its body: `Replace` for `cas`, `SetExpiry` for `ttl`, `SetXattr` for a name without
-/// the prefix, and so on. Fails with `Invalid` for unknown names with the prefix and for malformed values, `NotPermitted` for
-/// read-only attributes, and `XattrTooLarge` for values longer than [`XATTR_VALUE_BYTES_MAX`].
+/// The command for setting an attribute, and its body: `Replace` for `cas`, `SetExpiry` for `ttl`, `SetXattr` for a
+/// name without the prefix, and so on. Fails with `Invalid` for unknown names with the prefix and for malformed values,
+/// `NotPermitted` for read-only attributes, and `XattrTooLarge` for values longer than [`XATTR_VALUE_BYTES_MAX`].
 pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Result<(Command, Bytes), Refusal> {
     if value.len() > XATTR_VALUE_BYTES_MAX {
         return Err(Refusal::XattrTooLarge);
@@ -115,8 +118,8 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
     Ok((command, Bytes::new()))
 }
 
-/// The command for removing an attribute. Fails with `NotPermitted` for attributes that cannot be cleared, and with `Invalid` for
-/// unknown names with the prefix.
+/// The command for removing an attribute. Fails with `NotPermitted` for attributes that cannot be cleared, and with
+/// `Invalid` for unknown names with the prefix.
 pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
     let Some(short) = virtual_name(name) else {
         return Ok(Command::RemoveXattr { ino, name: Bytes::copy_from_slice(name) });

@@ -5,8 +5,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::fmt;
 use std::sync::Arc;
 
-/// The newest state format that this build supports. The format determines the items of an export and the rules by which
-/// entries are applied.
+/// The newest state format that this build supports. The format determines the items of an export and the rules by
+/// which entries are applied.
 pub const FORMAT: u32 = 6;
 /// The format of a new state, and the oldest that this build supports.
 pub(in crate::fs) const FORMAT_MIN: u32 = 2;
@@ -34,8 +34,8 @@ pub struct SessionId(pub u64);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Sequence(pub u64);
 
-/// Monotonic cluster time in nanoseconds. Only comparable with other cluster times. Only a leader advances it, so it stands
-/// still while there is no leader.
+/// Monotonic cluster time in nanoseconds. Only comparable with other cluster times. Only a leader advances it, so it
+/// stands still while there is no leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterTime(pub u64);
 
@@ -46,8 +46,8 @@ pub struct Timestamp {
     pub nanos: u32,
 }
 
-/// Index and times of a log entry. The leader sets the times when it proposes the entry. Apply adjusts both, so that cluster
-/// time never falls and wall time strictly rises from entry to entry.
+/// Index and times of a log entry. The leader sets the times when it proposes the entry. Apply adjusts both, so that
+/// cluster time never falls and wall time strictly rises from entry to entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub index: LogIndex,
@@ -126,8 +126,8 @@ impl fmt::Debug for Name {
     }
 }
 
-/// The caller's user and group, as reported by the kernel of its machine. That kernel checks access (`default_permissions`);
-/// apply uses the credentials for the owner of new inodes and to clear setuid and setgid bits.
+/// The caller's user and group, as reported by the kernel of its machine. That kernel checks access
+/// (`default_permissions`); apply uses the credentials for the owner of new inodes and to clear setuid and setgid bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
     pub uid: u32,
@@ -165,8 +165,8 @@ pub struct Attributes {
     pub mtime: Timestamp,
     pub ctime: Timestamp,
     pub btime: Timestamp,
-    /// Index of the entry that last changed the content (of a directory: its entries), or of the rename that replaced another
-    /// inode with this one.
+    /// Index of the entry that last changed the content (of a directory: its entries), or of the rename that replaced
+    /// another inode with this one.
     pub version: LogIndex,
     /// Index of the entry that last changed anything.
     pub change: LogIndex,

@@ -1,8 +1,9 @@
 //! Durations, sizes, times and quotas, as users type them.
 //!
 //! Decisions:
-//! * Every usual spelling that has one meaning is accepted: any letter case, white space, any order. Nothing is guessed, because a
-//!   wrong guess could delete a file: a time without a zone is refused, and so is a number that is no likely Unix time.
+//! * Every usual spelling that has one meaning is accepted: any letter case, white space, any order. Nothing is
+//!   guessed, because a wrong guess could delete a file: a time without a zone is refused, and so is a number that is
+//!   no likely Unix time.
 //! * Durations and sizes have the same syntax everywhere, also on the command line and in mount options.
 
 use crate::fs::interface::command::{ExpiryChange, Quota};
@@ -10,13 +11,14 @@ use crate::fs::interface::reply::Refusal;
 use std::time::UNIX_EPOCH;
 
 const SECOND_NS: u64 = 1_000_000_000;
-/// Numbers that can be meant as a Unix time: the years 2001 to 5138. Others are durations, years, dates, or milliseconds.
+/// Numbers that can be meant as a Unix time: the years 2001 to 5138. Others are durations, years, dates, or
+/// milliseconds.
 const UNIX_TIMES: std::ops::Range<u64> = 1_000_000_000..100_000_000_000;
 /// The last second of the year 9999, which scripts use for "never".
 const UNIX_TIME_LAST: u64 = 253_402_300_799;
 
-/// Parse a duration to nanoseconds, rounded up; at most 584 years. Examples: `30` (seconds), `500ms`, `5m`, `2h`, `7d`, `2w`,
-/// `1.5h`, `1h30m`. The units are those of the crate `humantime`, whose own parser panics if the sum overflows.
+/// Parse a duration to nanoseconds, rounded up; at most 584 years. Examples: `30` (seconds), `500ms`, `5m`, `2h`, `7d`,
+/// `2w`, `1.5h`, `1h30m`. The units are those of the crate `humantime`, whose own parser panics if the sum overflows.
 pub fn parse_duration_ns(text: &[u8]) -> Result<u64, Refusal> {
     let text = text.trim_ascii();
     if let Some(seconds) = quantity(text, SECOND_NS) {
@@ -102,8 +104,8 @@ pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     })
 }
 
-/// Parse the value of `user.keelfs.expires`: Unix seconds, a date (it begins at 00:00 UTC), or a date and a time with its zone.
-/// Fractions of a second are rounded up, so that nothing expires early.
+/// Parse the value of `user.keelfs.expires`: Unix seconds, a date (it begins at 00:00 UTC), or a date and a time with
+/// its zone. Fractions of a second are rounded up, so that nothing expires early.
 pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
     let text = text.trim_ascii();
     let unix_seconds = match parse_decimal(text.strip_prefix(b"@").unwrap_or(text)) {
@@ -180,7 +182,8 @@ pub fn parse_date(text: &[u8]) -> Option<i64> {
     parse_utc(&[text.trim_ascii(), b"T00:00:00"].concat())
 }
 
-/// Parse a date and a time with its zone, as `date -Is`, `date --rfc-3339=ns` and `date '+%F %T %Z'` print them, to Unix seconds.
+/// Parse a date and a time with its zone, as `date -Is`, `date --rfc-3339=ns` and `date '+%F %T %Z'` print them, to
+/// Unix seconds.
 fn parse_time(text: &[u8]) -> Option<i64> {
     let (date, rest) = text.split_at_checked("2027-12-25".len())?;
     let rest = rest.strip_prefix(b"T").or_else(|| rest.strip_prefix(b"t")).or_else(|| rest.strip_prefix(b" "))?;
@@ -196,7 +199,8 @@ fn parse_utc(text: &[u8]) -> Option<i64> {
     i64::try_from(since.as_secs()).ok()?.checked_add(i64::from(since.subsec_nanos() > 0))
 }
 
-/// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones have several meanings.
+/// Parse `Z`, `UTC`, `GMT`, `+01`, `+0130` or `+01:30` to seconds east of UTC. Other names of zones have several
+/// meanings.
 fn parse_zone(zone: &[u8]) -> Option<i64> {
     let (sign, hours, minutes) = match *zone.to_ascii_uppercase() {
         [b'Z'] | [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => return Some(0),

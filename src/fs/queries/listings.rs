@@ -1,7 +1,8 @@
 //! Lists for people: which clients are connected, and which locks they hold or wait for.
 //!
-//! Each answer is bounded in size and in work, whatever the tree looks like: a client asks for the next one where the last one
-//! ended. Answers of different states may be combined, so a lock that moves meanwhile may appear twice or not at all.
+//! Each answer is bounded in size and in work, whatever the tree looks like: a client asks for the next one where the
+//! last one ended. Answers of different states may be combined, so a lock that moves meanwhile may appear twice or not
+//! at all.
 
 use crate::fs::state::State;
 use crate::fs::state::locks::InodeLocks;

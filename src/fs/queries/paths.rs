@@ -6,8 +6,8 @@ use crate::limits::PATH_BYTES_MAX;
 use std::collections::BTreeSet;
 
 impl State {
-    /// Paths of at most `count` files with data in the body of this entry. A file with several names is listed once; a file
-    /// without a name as `<inode N>`. O(n) in extents.
+    /// Paths of at most `count` files with data in the body of this entry. A file with several names is listed once; a
+    /// file without a name as `<inode N>`. O(n) in extents.
     pub fn files_of_body(&self, index: LogIndex, count: usize) -> Vec<Vec<u8>> {
         let inodes = self.extents.iter().filter(|(_, extent)| extent.index == index).map(|((ino, _), _)| *ino);
         let inodes: BTreeSet<Ino> = inodes.collect();

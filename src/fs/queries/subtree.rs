@@ -1,18 +1,20 @@
 //! A directory as the whole tree, for clients that may use nothing else.
 //!
-//! Such a client knows the directory as [`Ino::ROOT`], and its own root is all that it can name: every inode in a command or
-//! query must lie within the directory, in the state that is asked. All matches are exhaustive, so a new command or query needs
-//! a decision here.
+//! Such a client knows the directory as [`Ino::ROOT`], and its own root is all that it can name: every inode in a
+//! command or query must lie within the directory, in the state that is asked. All matches are exhaustive, so a new
+//! command or query needs a decision here.
 //!
 //! Decisions:
 //!
-//! * The directory is what its path refers to at the time of each request. If it is renamed, the client finds nothing until the
-//!   path exists again.
+//! * The directory is what its path refers to at the time of each request. If it is renamed, the client finds nothing
+//!   until the path exists again.
 //! * An inode with several names lies within the directory if one of them does. The others are not counted as links.
-//! * An inode without a name lies within the directory if the client has used it before ([`Orphans`]), and its last name was there.
-//!   If that is not known, the client must have seen its present content: it may have been moved out, and then written to.
+//! * An inode without a name lies within the directory if the client has used it before ([`Orphans`]), and its last
+//!   name was there. If that is not known, the client must have seen its present content: it may have been moved out,
+//!   and then written to.
 //! * Quotas do not judge the steps of a restore. But with such a client, they end at twice the quota.
-//! * Numbers of inodes and versions are those of the whole tree, so they show how much happens elsewhere, and nothing else.
+//! * Numbers of inodes and versions are those of the whole tree, so they show how much happens elsewhere, and nothing
+//!   else.
 //! * Whoever opens, creates or locks something remains unknown, also within the directory: sessions name machines.
 
 use crate::fs::state::State;
@@ -39,7 +41,8 @@ pub struct Subtree<'a> {
     above: Vec<Object>,
     orphans: Orphans<'a>,
     branch: Branch<'a>,
-    /// How many names lie within the directory, of each file with several that was shown. A listing may show one file many times.
+    /// How many names lie within the directory, of each file with several that was shown. A listing may show one file
+    /// many times.
     links: RefCell<BTreeMap<Ino, u32>>,
 }
 
@@ -77,8 +80,8 @@ impl State {
         Ok(Subtree { state: self, root, above, orphans, branch, links: RefCell::default() })
     }
 
-    /// The command of a client that may use only the directory at this path, as the cluster is to execute it. Fails if it names
-    /// something outside.
+    /// The command of a client that may use only the directory at this path, as the cluster is to execute it. Fails if
+    /// it names something outside.
     pub fn admit(&self, command: &Command, path: &[u8], orphans: Orphans) -> Dependent<Result<Command, Refusal>> {
         match (self.subtree(path, orphans), command) {
             // These need no place. They can end only what their own session has.
@@ -302,8 +305,8 @@ impl Subtree<'_> {
     }
 }
 
-/// Whether a client that may only read can send this request. It needs a session, and may keep others from changing what it
-/// reads.
+/// Whether a client that may only read can send this request. It needs a session, and may keep others from changing
+/// what it reads.
 pub fn only_reads(request: &Request) -> bool {
     match &request.command {
         Command::OpenSession { .. }

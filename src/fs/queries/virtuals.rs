@@ -1,7 +1,7 @@
 //! Virtual attributes: `user.keelfs.*` and the alias `keelfs.*`, computed when they are read.
 //!
-//! They are not listed, so that programs that copy attributes neither copy a version nor execute a `cas`. Remaining times are
-//! measured from the last applied entry, because this module has no clock.
+//! They are not listed, so that programs that copy attributes neither copy a version nor execute a `cas`. Remaining
+//! times are measured from the last applied entry, because this module has no clock.
 
 use crate::fs::commands::rename::MOVES_FORMAT;
 use crate::fs::state::State;
@@ -61,8 +61,8 @@ impl State {
         Ok(Details { xattrs: stored.chain(settable).collect(), moved })
     }
 
-    /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending or the inode
-    /// is a directory with entries.
+    /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending or
+    /// the inode is a directory with entries.
     fn seconds_left(&self, inode: &Inode) -> Option<u64> {
         Some(syntax::seconds_rounded_up(inode.deadline?.0.saturating_sub(self.cluster.0)).max(1))
     }

@@ -1,8 +1,8 @@
 //! Indexes that are computed from the replicated maps, for fast lookups.
 //!
-//! Commands rely on them, so an error in an index is as serious as an error in the data (I10). They are neither hashed nor
-//! exported. Import computes them anew, and `check` compares them with newly computed ones. Every change of a replicated item is
-//! applied to the indexes as well, with the functions below.
+//! Commands rely on them, so an error in an index is as serious as an error in the data (I10). They are neither hashed
+//! nor exported. Import computes them anew, and `check` compares them with newly computed ones. Every change of a
+//! replicated item is applied to the indexes as well, with the functions below.
 
 use super::inode::Inode;
 use super::records::{Dentry, Extent, Session};
@@ -32,8 +32,8 @@ pub(in crate::fs) struct Derived {
     pub(in crate::fs) sessions_by_last_seen: OrdSet<(ClusterTime, SessionId)>,
     /// Bytes covered by all extents.
     pub(in crate::fs) allocated: u64,
-    /// Exists only while there are quotas, because it costs every change of a file or name about 10 µs, and every directory 60
-    /// bytes of memory. So the first quota counts the whole tree once.
+    /// Exists only while there are quotas, because it costs every change of a file or name about 10 µs, and every
+    /// directory 60 bytes of memory. So the first quota counts the whole tree once.
     pub(in crate::fs) totals: Option<Totals>,
 }
 
@@ -115,8 +115,8 @@ impl Derived {
         std::iter::successors(first(directory), move |parent| first(Ino(parent.0.checked_add(1)?)))
     }
 
-    /// All directories above the names of an inode, each with the number of these names below it. A directory is visited once,
-    /// and not once for each name.
+    /// All directories above the names of an inode, each with the number of these names below it. A directory is
+    /// visited once, and not once for each name.
     pub(in crate::fs) fn names_below(&self, ino: Ino) -> BTreeMap<Ino, u64> {
         let mut names = BTreeMap::<Ino, u64>::new();
         // Each directory with its parent, which comes earlier in this list.

@@ -4,11 +4,12 @@
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?, End
 //! ```
 //!
-//! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on demand.
-//! Derived indexes are not exported. The header contains the fields of the state that are not in maps, and the expected hash.
+//! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
+//! demand. Derived indexes are not exported. The header contains the fields of the state that are not in maps, and the
+//! expected hash.
 //!
-//! I15 An export has a format that this build supports, starts with its header and finishes with `End`. The imported state has
-//!     the hash that the header names.
+//! I15 An export has a format that this build supports, starts with its header and finishes with `End`. The imported
+//!     state has the hash that the header names.
 
 use super::State;
 use super::inode::Inode;

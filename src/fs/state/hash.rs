@@ -1,11 +1,12 @@
 //! Canonical bytes of any value of the state, and their hash.
 //!
-//! Replicas with different builds compare hashes, so the hashed bytes must not depend on the compiler, the word size or the
-//! version of an encoder. Every number is little-endian and of full width, every sequence and string is preceded by its length
-//! (64 bits), every enum variant by its position (32 bits). No field can be omitted, because the type's own `Serialize` visits
-//! them.
+//! Replicas with different builds compare hashes, so the hashed bytes must not depend on the compiler, the word size or
+//! the version of an encoder. Every number is little-endian and of full width, every sequence and string is preceded by
+//! its length (64 bits), every enum variant by its position (32 bits). No field can be omitted, because the type's own
+//! `Serialize` visits them.
 //!
-//! Decision: the hash does not use the bytes of `codec`, because it must survive a change of the codec. Cost: this serializer.
+//! Decision: the hash does not use the bytes of `codec`, because it must survive a change of the codec. Cost: this
+//! serializer.
 
 use serde::ser::{self, Serialize};
 

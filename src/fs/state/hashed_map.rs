@@ -1,8 +1,8 @@
 //! A persistent ordered map that maintains a hash of its contents.
 //!
-//! The hash is the wrapping sum of the hashes of the items. It does not depend on the order of changes, and an insertion or
-//! removal hashes one or two items. This is incremental multiset hashing by addition (Bellare and Micciancio 1997), without the
-//! protection against an adversary: it has to detect errors of replicas, not attacks.
+//! The hash is the wrapping sum of the hashes of the items. It does not depend on the order of changes, and an
+//! insertion or removal hashes one or two items. This is incremental multiset hashing by addition (Bellare and
+//! Micciancio 1997), without the protection against an adversary: it has to detect errors of replicas, not attacks.
 //!
 //! A clone shares all data with its original. Changes of one do not affect the other.
 

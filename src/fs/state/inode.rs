@@ -39,8 +39,8 @@ pub struct Inode {
     pub(in crate::fs) deadline: Option<ClusterTime>,
     /// The inode is removed when this session ends.
     pub(in crate::fs) ephemeral: Option<SessionId>,
-    /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next rename:
-    /// the version of the file that it replaces; 0: the new name is free.
+    /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next
+    /// rename: the version of the file that it replaces; 0: the new name is free.
     pub(in crate::fs) replace_if: Option<LogIndex>,
 }
 
@@ -99,9 +99,9 @@ impl Inode {
         self.replace_if.filter(|_| !self.is_directory())
     }
 
-    /// Of a directory: the last entry that gave it another name or other entries as a whole. All that is below it counts as
-    /// changed by that entry, although the inodes there were not. Of the root, it is at least the entry since which this is
-    /// recorded (format 5).
+    /// Of a directory: the last entry that gave it another name or other entries as a whole. All that is below it
+    /// counts as changed by that entry, although the inodes there were not. Of the root, it is at least the entry since
+    /// which this is recorded (format 5).
     pub(in crate::fs) fn moved(&self) -> LogIndex {
         self.replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }
@@ -165,9 +165,9 @@ impl Inode {
         if self.is_linked() && self.entries() == 0 { self.deadline } else { None }
     }
 
-    /// Clear setuid and setgid bits after a change of the content or the owner. Setgid is cleared if the group may execute the
-    /// file, or if `who` could not have set the bit (Linux, fs/attr.c, `setattr_should_drop_sgid`). Supplementary groups are not
-    /// known here, so membership in one does not keep the bit.
+    /// Clear setuid and setgid bits after a change of the content or the owner. Setgid is cleared if the group may
+    /// execute the file, or if `who` could not have set the bit (Linux, fs/attr.c, `setattr_should_drop_sgid`).
+    /// Supplementary groups are not known here, so membership in one does not keep the bit.
     pub(in crate::fs) fn drop_privileges(&mut self, who: Credentials) {
         self.mode &= !SETUID;
         if self.mode & GROUP_EXECUTE != 0 || (who.uid != 0 && who.gid != self.gid) {

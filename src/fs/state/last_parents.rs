@@ -1,7 +1,8 @@
-//! The directory in which each orphan had its last name. It tells whether a client with a limited key may still read the orphan.
+//! The directory in which each orphan had its last name. It tells whether a client with a limited key may still read
+//! the orphan.
 //!
-//! This is neither hashed nor exported, and no command depends on it. So a state that was loaded from a snapshot knows only the
-//! places of later orphans.
+//! This is neither hashed nor exported, and no command depends on it. So a state that was loaded from a snapshot knows
+//! only the places of later orphans.
 
 use crate::fs::Ino;
 use imbl::OrdMap;

@@ -1,12 +1,12 @@
 //! The whole file system at one log index: the data, its invariants, and the functions that change a single item.
 //!
-//! All maps are persistent, so a clone of the state is a snapshot: it copies a few references, and later changes do not affect
-//! it. The other files of this module change inodes, dentries, extents and sessions only through `put_*`, `remove_*` and
-//! `update_*` below, which also update the derived indexes. Each map maintains its own hash.
+//! All maps are persistent, so a clone of the state is a snapshot: it copies a few references, and later changes do not
+//! affect it. The other files of this module change inodes, dentries, extents and sessions only through `put_*`,
+//! `remove_*` and `update_*` below, which also update the derived indexes. Each map maintains its own hash.
 //!
-//! Decision: maps over the whole tree (dentries by directory and name, extents by file and offset) instead of maps in each
-//! inode. With a million small files, the latter would mean a million nearly empty tree nodes of half a kilobyte each; and an
-//! export is a plain iteration. Cost: a lookup compares pairs, and its depth is that of the whole tree.
+//! Decision: maps over the whole tree (dentries by directory and name, extents by file and offset) instead of maps in
+//! each inode. With a million small files, the latter would mean a million nearly empty tree nodes of half a kilobyte
+//! each; and an export is a plain iteration. Cost: a lookup compares pairs, and its depth is that of the whole tree.
 
 pub mod derived;
 pub mod export;
@@ -37,13 +37,16 @@ use totals::{Counted, Total, Totals};
 /// The whole file system at one log index. Cloning copies a few references (persistent maps).
 ///
 /// I1  Every dentry is in an existing directory and refers to an existing inode.
-/// I2  The `nlink` of a file is the number of its dentries. A directory with a name has exactly one dentry (the root none), and
-///     its `nlink` is two plus the number of its subdirectories. A directory without a name has `nlink` 0 and no dentry.
+/// I2  The `nlink` of a file is the number of its dentries. A directory with a name has exactly one dentry (the root
+///     none), and its `nlink` is two plus the number of its subdirectories. A directory without a name has `nlink` 0
+///     and no dentry.
 /// I3  The root can be reached from every directory that has a name, by following parents.
 /// I4  Every inode number is below `next_ino`, which only rises. The root exists.
 /// I5  A directory counts its entries. Their cookies are unique and below the directory's next cookie.
-/// I6  Extents belong to files, are not empty, do not overlap, and end within the file. A file counts the bytes they cover.
-/// I7  An inode without a name is an orphan. It counts the sessions that hold it; these exist, and there is at least one.
+/// I6  Extents belong to files, are not empty, do not overlap, and end within the file. A file counts the bytes they
+///     cover.
+/// I7  An inode without a name is an orphan. It counts the sessions that hold it; these exist, and there is at least
+///     one.
 /// I8  Kept replies belong to existing sessions, are not below `first_outstanding`, and are counted and bounded.
 /// I9  `version` ≤ `change` ≤ the applied index, for each inode.
 /// I10 The derived indexes equal those computed from the replicated maps (see `derived`).
@@ -52,21 +55,21 @@ use totals::{Counted, Total, Totals};
 /// I13 Locks are on existing inodes, belong to existing sessions, and satisfy L1 to L8 (see `locks`).
 /// I14 The session of an ephemeral inode exists. The root neither expires nor is ephemeral.
 /// I15 Rules for exported states (see `export`).
-/// I16 A stored access control list is valid and in canonical form. An access list is not equivalent to a mode, and agrees with
-///     the mode of its inode. A default list belongs to a directory.
+/// I16 A stored access control list is valid and in canonical form. An access list is not equivalent to a mode, and
+///     agrees with the mode of its inode. A default list belongs to a directory.
 /// I17 Every allocated node id is below `next_node`, which only rises.
 /// I18 No two regular files have the same version.
 /// I19 Quotas belong to existing directories, and limit something.
 #[derive(Clone)]
 pub struct State {
-    /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that came with
-    /// format N apply only if `format >= N`, so that nodes with different builds get equal results.
+    /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that
+    /// came with format N apply only if `format >= N`, so that nodes with different builds get equal results.
     pub(super) format: u32,
     pub(super) applied: LogIndex,
     pub(super) cluster: ClusterTime,
     pub(super) wall: Timestamp,
-    /// The wall clock of the leader that proposed the last entry, unadjusted. Only queries use it; it is neither hashed nor
-    /// exported.
+    /// The wall clock of the leader that proposed the last entry, unadjusted. Only queries use it; it is neither hashed
+    /// nor exported.
     pub(super) clock: Timestamp,
     pub(super) next_ino: u64,
     pub(super) next_node: u64,
@@ -158,7 +161,8 @@ impl State {
         }
     }
 
-    /// The format whose rules apply. If it is above [`FORMAT`](super::FORMAT), this build must not apply further entries.
+    /// The format whose rules apply. If it is above [`FORMAT`](super::FORMAT), this build must not apply further
+    /// entries.
     pub fn format(&self) -> u32 {
         self.format
     }

@@ -26,7 +26,8 @@ impl Extent {
         start.saturating_add(u64::from(self.length))
     }
 
-    /// The part of an extent at `start` that is within `from..to`, with the start of that part. `None` if there is none.
+    /// The part of an extent at `start` that is within `from..to`, with the start of that part. `None` if there is
+    /// none.
     pub(in crate::fs) fn clip(&self, start: u64, from: u64, to: u64) -> Option<(u64, Extent)> {
         let (first, last) = (start.max(from), self.end(start).min(to));
         let length = u32::try_from(last.checked_sub(first)?).ok().filter(|length| *length > 0)?;

@@ -1,15 +1,15 @@
 //! How much is below each directory: the basis of quotas.
 //!
-//! Each name counts, so a file with three names counts three times. The total of a directory is then the sum of its entries and
-//! of the totals of its subdirectories, and a directory that is moved takes its total along. The cost of a change depends on the
-//! depth of the tree, and not on its size.
+//! Each name counts, so a file with three names counts three times. The total of a directory is then the sum of its
+//! entries and of the totals of its subdirectories, and a directory that is moved takes its total along. The cost of a
+//! change depends on the depth of the tree, and not on its size.
 
 use crate::fs::Ino;
 use imbl::OrdMap;
 use std::collections::BTreeMap;
 
-/// A number of names, and the bytes of data behind them; holes do not count. The numbers wrap around, so that a sum that was added
-/// can always be subtracted again.
+/// A number of names, and the bytes of data behind them; holes do not count. The numbers wrap around, so that a sum
+/// that was added can always be subtracted again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::fs) struct Total {
     pub(in crate::fs) files: u64,

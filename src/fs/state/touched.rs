@@ -1,11 +1,11 @@
 //! What a command changes, and what an answer depends on.
 //!
-//! Whoever keeps an answer uses this to know which log entries make it outdated: those that touch something on which the answer
-//! depends. A command may touch more than it changes, but never less.
+//! Whoever keeps an answer uses this to know which log entries make it outdated: those that touch something on which
+//! the answer depends. A command may touch more than it changes, but never less.
 //!
-//! An answer about an inode also depends on the inode's names. So a command that knows only a name, such as `Put`, touches that
-//! name, and the number of the inode behind it need not be known. Whatever touches a name also touches its directory. So for a
-//! file with many names, the directories stand for most of them.
+//! An answer about an inode also depends on the inode's names. So a command that knows only a name, such as `Put`,
+//! touches that name, and the number of the inode behind it need not be known. Whatever touches a name also touches its
+//! directory. So for a file with many names, the directories stand for most of them.
 
 use super::State;
 use crate::fs::syntax::{self, Virtual};
@@ -106,7 +106,8 @@ impl State {
         [Object::Inode(ino)].into_iter().chain(names)
     }
 
-    /// What an answer of this state depends on. `None`: on the time, on too much, or on an inode that this state does not have.
+    /// What an answer of this state depends on. `None`: on the time, on too much, or on an inode that this state does
+    /// not have.
     pub fn dependencies(&self, query: &Query, answer: &Result<Answer, Refusal>) -> Option<Vec<Object>> {
         let mut found = Vec::new();
         match (query, answer) {
@@ -162,7 +163,8 @@ pub(in crate::fs) fn at_most(limit: usize, mut objects: impl Iterator<Item = Obj
     objects.next().is_none().then_some(found)
 }
 
-/// Whether this answer about an extended attribute may change although its inode is not touched: with the time, or with a lock.
+/// Whether this answer about an extended attribute may change although its inode is not touched: with the time, or with
+/// a lock.
 fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
     match syntax::virtual_name(name).map(Virtual::named) {
         None | Some(Some(Virtual::Version)) => false,

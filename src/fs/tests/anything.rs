@@ -1,5 +1,5 @@
-//! Arbitrary requests, valid and invalid, on a small tree. Nothing panics, all invariants hold, replicas stay equal, refusals
-//! change nothing, and the state survives export and import.
+//! Arbitrary requests, valid and invalid, on a small tree. Nothing panics, all invariants hold, replicas stay equal,
+//! refusals change nothing, and the state survives export and import.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,7 +1,8 @@
 //! The formats of logs, snapshots and hashes: later builds must read the same values from the same bytes.
 //!
-//! The fixtures were written when the formats were introduced. A new variant adds a line; existing lines never change. If one
-//! differs, replicas with different builds would disagree. That requires a new format and a migration, not a new fixture.
+//! The fixtures were written when the formats were introduced. A new variant adds a line; existing lines never change.
+//! If one differs, replicas with different builds would disagree. That requires a new format and a migration, not a new
+//! fixture.
 
 use super::*;
 

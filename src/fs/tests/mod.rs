@@ -1,5 +1,5 @@
-//! Tests of single rules of the state machine. In addition, `anything` applies arbitrary commands, and `bytes` checks extents
-//! against plain byte vectors.
+//! Tests of single rules of the state machine. In addition, `anything` applies arbitrary commands, and `bytes` checks
+//! extents against plain byte vectors.
 
 #![allow(
     clippy::unwrap_used,

@@ -1,5 +1,5 @@
-//! Trees with many names of one file, and deep ones. The work of a request may grow with each of these sizes, but not with their
-//! product. Work is counted in links that were followed.
+//! Trees with many names of one file, and deep ones. The work of a request may grow with each of these sizes, but not
+//! with their product. Work is counted in links that were followed.
 
 use super::*;
 use crate::fs::state::derived::STEPS;

@@ -4,8 +4,8 @@ use super::*;
 
 const TEAM: &[u8] = b"/teams/a";
 
-/// The tree: /teams/a/{sub/deep, own, shared} is the client's directory. /teams/b/{secret, shared} lies outside; `shared` is
-/// one file.
+/// The tree: /teams/a/{sub/deep, own, shared} is the client's directory. /teams/b/{secret, shared} lies outside;
+/// `shared` is one file.
 struct Teams {
     fs: TestFs,
     a: Ino,

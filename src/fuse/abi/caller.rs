@@ -1,10 +1,10 @@
 //! A caller's supplementary groups and capabilities, which a FUSE request does not contain.
 //!
-//! They are read from `/proc/<tid>` while the caller waits for the reply. A caller in a pid namespace that this process cannot
-//! see counts as having no supplementary groups and no capabilities.
+//! They are read from `/proc/<tid>` while the caller waits for the reply. A caller in a pid namespace that this process
+//! cannot see counts as having no supplementary groups and no capabilities.
 //!
-//! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose owner
-//! and group are mapped there. So root in a container may change the files of the container's users.
+//! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose
+//! owner and group are mapped there. So root in a container may change the files of the container's users.
 
 use crate::fs::{Attributes, Credentials, FileKind};
 
@@ -32,8 +32,8 @@ pub fn status(tid: u32) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Whether the mode, the access list or a capability grants the caller the permission bits `wanted`. A caller whose groups and
-/// capabilities are unknown is admitted: the kernel knows them, and has admitted it.
+/// Whether the mode, the access list or a capability grants the caller the permission bits `wanted`. A caller whose
+/// groups and capabilities are unknown is admitted: the kernel knows them, and has admitted it.
 pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, list: Option<&[u8]>, wanted: u32) -> bool {
     // Reading the groups takes as long as the rest of a request, and mostly they do not matter.
     if list.is_none() && [false, true].iter().all(|is_in| file.grants(None, credentials.uid, |_| *is_in, wanted)) {
@@ -55,8 +55,8 @@ pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) ->
         })
 }
 
-/// Whether a capability lets the caller do what only the owner of this file may: `inode_owner_or_capable` in the kernel, which
-/// does not require that the group is mapped.
+/// Whether a capability lets the caller do what only the owner of this file may: `inode_owner_or_capable` in the
+/// kernel, which does not require that the group is mapped.
 pub fn may_act_as_owner(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps_owner(file))
 }
@@ -76,9 +76,9 @@ pub fn may_change_owner(tid: u32, credentials: Credentials, file: &Attributes) -
     has(tid, CAP_CHOWN, credentials, |namespace| namespace.maps(file))
 }
 
-/// Whether the caller administers this machine, and so may read `trusted.*` attributes and change quotas. The kernel refuses
-/// this to root without the capability `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace. Where the
-/// capabilities are unknown ([`Thread::uses_other_credentials`]), root counts as having it.
+/// Whether the caller administers this machine, and so may read `trusted.*` attributes and change quotas. The kernel
+/// refuses this to root without the capability `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace.
+/// Where the capabilities are unknown ([`Thread::uses_other_credentials`]), root counts as having it.
 pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
     match Thread::with_credentials(tid, credentials) {
         Some(thread) => thread.capabilities & CAP_SYS_ADMIN != 0 && is_in_our_namespace(tid),
@@ -118,8 +118,8 @@ impl Thread {
         Some(Thread { uid, groups, capabilities: u64::from_str_radix(value("CapEff:")?, 16).ok()? })
     }
 
-    /// Whether the request carries the credentials of another user than the thread's. overlayfs sends those of the user who
-    /// mounted it. That user's capabilities are unknown; only root is assumed to have them.
+    /// Whether the request carries the credentials of another user than the thread's. overlayfs sends those of the user
+    /// who mounted it. That user's capabilities are unknown; only root is assumed to have them.
     fn uses_other_credentials(&self, credentials: Credentials) -> bool {
         self.uid != credentials.uid
     }
@@ -171,8 +171,8 @@ fn is_in_our_namespace(tid: u32) -> bool {
     link("self").is_some_and(|ours| link(&tid.to_string()) == Some(ours))
 }
 
-/// `uid_map` of user_namespaces(7): the first id inside, the first id outside, and the length of each range. "Outside" is the
-/// namespace of the process that reads the map, which is this one.
+/// `uid_map` of user_namespaces(7): the first id inside, the first id outside, and the length of each range. "Outside"
+/// is the namespace of the process that reads the map, which is this one.
 struct IdMap(Vec<[u32; 3]>);
 
 impl IdMap {
@@ -245,7 +245,8 @@ mod tests {
         }
         assert!(!may(thread(100, !CAP_FOWNER), root, file(105, 205)), "another capability");
         assert!(namespace().is_some_and(|inside| inside.maps_owner(&file(105, 0)) && !inside.maps(&file(105, 0))));
-        // An unprivileged thread that uses the credentials of the namespace's root, as through overlayfs; then of another user.
+        // An unprivileged thread that uses the credentials of the namespace's root, as through overlayfs; then of
+        // another user.
         assert!(may(thread(105, 0), root, file(107, 207)));
         assert!(!may(thread(105, 0), root, file(0, 0)));
         assert!(!may(thread(105, 0), Credentials { uid: 106, gid: 200 }, file(107, 207)));

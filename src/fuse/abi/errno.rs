@@ -1,8 +1,9 @@
 //! The error numbers of refusals and failures.
 //!
-//! Decision: a deleted inode is `ESTALE`, not `ENOENT`. The kernel sends separate requests to look up a name and to open the
-//! inode. If another node replaces the file in between, `ESTALE` makes the kernel resolve the path again, so a file that is
-//! replaced atomically is never reported as missing. If the name was deleted, the second lookup returns `ENOENT`.
+//! Decision: a deleted inode is `ESTALE`, not `ENOENT`. The kernel sends separate requests to look up a name and to
+//! open the inode. If another node replaces the file in between, `ESTALE` makes the kernel resolve the path again, so a
+//! file that is replaced atomically is never reported as missing. If the name was deleted, the second lookup returns
+//! `ENOENT`.
 //!
 //! The matches have no wildcard, so a new refusal does not compile until it has a number.
 

@@ -1,16 +1,17 @@
 //! Waiting for the cluster, in such a way that the caller can still be killed.
 //!
-//! fuser replies to `FUSE_INTERRUPT` with `ENOSYS`. After that the kernel reports no more signals, and a process cannot end until
-//! its pending request gets a reply. So each request ends at its deadline, and after a second of waiting the mount checks
-//! `/proc/<tid>/status` regularly for a pending SIGKILL. (The kernel turns every fatal signal without a core dump, such as that
-//! of Ctrl-C, into a SIGKILL for each thread.) A wait for a lock has no deadline, and ends on any signal that the caller does not
-//! block. For a caller in a pid namespace that this process cannot see, it ends at the deadline.
+//! fuser replies to `FUSE_INTERRUPT` with `ENOSYS`. After that the kernel reports no more signals, and a process cannot
+//! end until its pending request gets a reply. So each request ends at its deadline, and after a second of waiting the
+//! mount checks `/proc/<tid>/status` regularly for a pending SIGKILL. (The kernel turns every fatal signal without a
+//! core dump, such as that of Ctrl-C, into a SIGKILL for each thread.) A wait for a lock has no deadline, and ends on
+//! any signal that the caller does not block. For a caller in a pid namespace that this process cannot see, it ends at
+//! the deadline.
 //!
-//! The kernel delivers a signal for a whole process to one of its threads, and only the request of that thread may fail with
-//! `EINTR`. The kernel turns `EINTR` into its internal code 512, which restarts the system call; a thread without a signal would
-//! return that number to its program. The kernel does not report which thread it chose, but it prefers the main one
-//! (linux/kernel/signal.c, `complete_signal`). So another thread counts as chosen only if the main thread blocks the signal or
-//! has ended.
+//! The kernel delivers a signal for a whole process to one of its threads, and only the request of that thread may fail
+//! with `EINTR`. The kernel turns `EINTR` into its internal code 512, which restarts the system call; a thread without
+//! a signal would return that number to its program. The kernel does not report which thread it chose, but it prefers
+//! the main one (linux/kernel/signal.c, `complete_signal`). So another thread counts as chosen only if the main thread
+//! blocks the signal or has ended.
 //!
 //! A thread that no longer exists does not count as killed, because requests of asynchronous IO can outlive it.
 
@@ -27,7 +28,8 @@ const GRACE: Duration = Duration::from_secs(5);
 
 const SIGNAL_KILL: u64 = 1 << (libc::SIGKILL - 1);
 
-/// Run `work` to its end. It is abandoned with `EINTR` if the caller is killed, and with `ETIMEDOUT` if it exceeds the deadline.
+/// Run `work` to its end. It is abandoned with `EINTR` if the caller is killed, and with `ETIMEDOUT` if it exceeds the
+/// deadline.
 pub async fn bounded<T>(tid: u32, deadline: Instant, work: impl Future<Output = Result<T, Errno>>) -> Result<T, Errno> {
     match tokio::time::timeout_at((deadline + GRACE).into(), unless_killed(tid, work)).await {
         Ok(outcome) => outcome,

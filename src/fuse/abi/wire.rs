@@ -1,13 +1,14 @@
-//! Reads two fields of the kernel's protocol that fuser 0.19 does not provide: the type of a request, and whether a lock request is
-//! `flock` or `fcntl`.
+//! Reads two fields of the kernel's protocol that fuser 0.19 does not provide: the type of a request, and whether a
+//! lock request is `flock` or `fcntl`.
 //!
-//! Both locks arrive as SETLK; the flag `FUSE_LK_FLOCK` in `fuse_lk_in.lk_flags` (linux/fuse.h) distinguishes them. They must be kept
-//! apart: otherwise a program that takes both on one file would wait for itself. No other field distinguishes them: a flock has
-//! the range of an fcntl lock on the whole file, and the owner number of an open file description lock.
+//! Both locks arrive as SETLK; the flag `FUSE_LK_FLOCK` in `fuse_lk_in.lk_flags` (linux/fuse.h) distinguishes them.
+//! They must be kept apart: otherwise a program that takes both on one file would wait for itself. No other field
+//! distinguishes them: a flock has the range of an fcntl lock on the whole file, and the owner number of an open file
+//! description lock.
 //!
-//! fuser's `Request` is the header at the start of the buffer that the kernel filled, so the arguments follow it. They are used
-//! only if the length in the header covers them and they match the values that fuser provides. Otherwise the lock is refused. For
-//! this, fuser is pinned to an exact version.
+//! fuser's `Request` is the header at the start of the buffer that the kernel filled, so the arguments follow it. They
+//! are used only if the length in the header covers them and they match the values that fuser provides. Otherwise the
+//! lock is refused. For this, fuser is pinned to an exact version.
 
 use fuser::Request;
 
@@ -86,8 +87,8 @@ fn lock_arguments(request: &Request) -> Option<LockArguments> {
     if !known {
         return None;
     }
-    // SAFETY: fuser parses a request in place, in the buffer that it read from /dev/fuse, and rejects it unless the buffer holds
-    // `length` bytes from the header on. The length is that of a lock request, so the arguments follow in the same allocation,
-    // which fuser does not modify before the handler returns.
+    // SAFETY: fuser parses a request in place, in the buffer that it read from /dev/fuse, and rejects it unless the
+    // buffer holds `length` bytes from the header on. The length is that of a lock request, so the arguments follow in
+    // the same allocation, which fuser does not modify before the handler returns.
     Some(unsafe { start.add(HEADER_BYTES).cast::<LockArguments>().read_unaligned() })
 }

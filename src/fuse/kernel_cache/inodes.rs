@@ -1,5 +1,5 @@
-//! What the kernel has of each inode, as far as the mount can tell. [`coherence`](crate::fuse::operations::coherence) explains why that matters,
-//! and acts on it.
+//! What the kernel has of each inode, as far as the mount can tell. [`coherence`](crate::fuse::operations::coherence)
+//! explains why that matters, and acts on it.
 
 use crate::fs::{Attributes, FileKind, Ino, LogIndex};
 use crate::fuse::mount::root::Root;
@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 pub const PROCESS_TIME: Duration = Duration::from_millis(20);
 /// The same, where a mistake would leave old pages.
 const LATE_TIME: Duration = Duration::from_secs(1);
-/// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier replies.
+/// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier
+/// replies.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
 const PAGE_BYTES: u64 = 4096;
 
@@ -99,7 +100,8 @@ impl KernelInodes {
         Arc::new(KernelInodes { root, inodes: Mutex::default() })
     }
 
-    /// Record attributes that the kernel is about to get. It must already know the inode, or a lookup of it must be counted.
+    /// Record attributes that the kernel is about to get. It must already know the inode, or a lookup of it must be
+    /// counted.
     pub fn learn<T>(&self, found: &Attributes, then: impl FnOnce(&mut KernelInode) -> T) -> T {
         let mut inodes = self.inodes.lock();
         let inode = inodes.entry(found.ino).or_insert_with(|| Box::new(KernelInode::new(found)));
@@ -146,8 +148,8 @@ impl KernelInode {
         }
     }
 
-    /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel dropped its
-    /// access lists before the request, which it does not always do for a lookup.
+    /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel
+    /// dropped its access lists before the request, which it does not always do for a lookup.
     pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, asker: Asker) -> bool {
         if *replied != self.newest {
             return false;
@@ -207,8 +209,8 @@ impl KernelInode {
         is_needed.then_some(Update { drop_from, extend_to: Some(size) })
     }
 
-    /// The notification that must precede the reply to a change, after which the kernel takes the file to have at least this size.
-    /// The page at the former end has zeros in place of what others have appended since.
+    /// The notification that must precede the reply to a change, after which the kernel takes the file to have at least
+    /// this size. The page at the former end has zeros in place of what others have appended since.
     pub fn update_before_growth(&self, size: u64) -> Option<Update> {
         let end = self.accepted.size;
         let is_needed = self.has_pages() && size > end && !end.is_multiple_of(PAGE_BYTES);
@@ -235,8 +237,8 @@ impl KernelInode {
         self.accepted = Accepted::of(replied);
     }
 
-    /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the time after
-    /// which it will accept the reply to the asker's next request.
+    /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the
+    /// time after which it will accept the reply to the asker's next request.
     pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
         self.replies.add(asker.tid, Instant::now() + LATE_TIME);
         let new = Accepted::of(&self.newest);
@@ -271,7 +273,8 @@ impl Unprocessed {
         self.until = self.until.max(Some(processed));
     }
 
-    /// `None`: all replies were processed when the asker's request arrived. A thread that asks has processed its own ones.
+    /// `None`: all replies were processed when the asker's request arrived. A thread that asks has processed its own
+    /// ones.
     pub fn until(&self, asker: Asker) -> Option<Instant> {
         self.until.filter(|until| *until > asker.arrived && (asker.tid == 0 || asker.tid != self.tid))
     }

@@ -34,8 +34,8 @@ impl Notifier {
         self.invalidate(ino, u64::MAX) != Err(Errno::NOENT)
     }
 
-    /// Drop the attributes of a file, and its pages from this offset on. Blocks until the pages that are being read have arrived,
-    /// and the dirty ones are written back.
+    /// Drop the attributes of a file, and its pages from this offset on. Blocks until the pages that are being read
+    /// have arrived, and the dirty ones are written back.
     pub fn drop_pages(&self, ino: Ino, offset: u64) {
         // An error means that the kernel has forgotten the file, or that the mount has ended.
         let _ = self.invalidate(ino, offset);
@@ -48,8 +48,8 @@ impl Notifier {
 
     /// Tell the kernel that a file has at least this size. May block until a page that is being read has arrived.
     ///
-    /// The notification claims to store bytes that end there, from an address that cannot be read. The kernel raises the size,
-    /// locks the first page, and fails without changing it.
+    /// The notification claims to store bytes that end there, from an address that cannot be read. The kernel raises
+    /// the size, locks the first page, and fails without changing it.
     pub fn extend(&self, ino: Ino, size: u64) {
         let length = size.min(STORE_BYTES_MAX) as usize;
         // `struct fuse_notify_store_out`: the inode, the offset, the length, and padding.
@@ -64,7 +64,8 @@ impl Notifier {
         unsafe { libc::writev(self.device.as_raw_fd(), parts.as_ptr(), 2) };
     }
 
-    /// Drop those names of these inodes that no process uses. The kernel sends `forget` for an inode that has no names left.
+    /// Drop those names of these inodes that no process uses. The kernel sends `forget` for an inode that has no names
+    /// left.
     pub fn prune(&self, inodes: &[Ino]) {
         for inodes in inodes.chunks(INODES_MAX) {
             let mut body = [inodes.len() as u32, 0, 0, 0].map(u32::to_ne_bytes).concat();

@@ -4,8 +4,8 @@ use std::fs;
 
 /// The oldest Linux that allows shared mappings of files that are opened for direct IO.
 const MAPS_SINCE: (u32, u32) = (6, 6);
-/// Sysctls of Linux 6.15 and later: if a request takes longer than this number of seconds, the kernel ends the whole mount. 0
-/// means no limit.
+/// Sysctls of Linux 6.15 and later: if a request takes longer than this number of seconds, the kernel ends the whole
+/// mount. 0 means no limit.
 const REQUEST_TIMEOUTS: [&str; 2] = ["default_request_timeout", "max_request_timeout"];
 
 /// One message for each problem, with its solution.

@@ -1,11 +1,12 @@
 //! Mounting and unmounting.
 //!
-//! keelfs mounts itself and passes the open device to fuser, because the `mnt` module of fuser 0.19 cannot set the file system
-//! type `fuse.keelfs` when it mounts as root. Root uses `mount(2)`. Other users need the setuid program `fusermount3`.
+//! keelfs mounts itself and passes the open device to fuser, because the `mnt` module of fuser 0.19 cannot set the file
+//! system type `fuse.keelfs` when it mounts as root. Root uses `mount(2)`. Other users need the setuid program
+//! `fusermount3`.
 //!
-//! The kernel's table ([`table`]) shows which mounts are keelfs mounts, by the type `fuse.keelfs`. If the process of such
-//! a mount was killed, every access fails with ENOTCONN. This dead mount is removed before a new one is made. Mounts of other
-//! file systems are never removed.
+//! The kernel's table ([`table`]) shows which mounts are keelfs mounts, by the type `fuse.keelfs`. If the process of
+//! such a mount was killed, every access fails with ENOTCONN. This dead mount is removed before a new one is made.
+//! Mounts of other file systems are never removed.
 
 pub mod kernel;
 pub mod namespace;
@@ -39,7 +40,8 @@ const PROBE_TIME: Duration = Duration::from_secs(5);
 /// Limit of dead mounts that are removed from one path.
 const STALE_MAX: usize = 16;
 
-/// Why a mount or unmount failed, and what to do about it. The message does not contain the mount point; callers add it.
+/// Why a mount or unmount failed, and what to do about it. The message does not contain the mount point; callers add
+/// it.
 #[derive(Debug, thiserror::Error)]
 pub enum MountError {
     #[error("{why}; use an existing directory, or create it (mkdir -p {path})")]
@@ -85,8 +87,8 @@ fn no_directory(path: &Path, why: &dyn std::fmt::Display) -> MountError {
     MountError::NoDirectory { path: path.display().to_string(), why: why.to_string() }
 }
 
-/// Prepare the path for a mount. Dead keelfs mounts there are removed. A live keelfs mount is an error, and so is a dead mount of
-/// another file system. A live mount of another file system counts as an ordinary directory.
+/// Prepare the path for a mount. Dead keelfs mounts there are removed. A live keelfs mount is an error, and so is a
+/// dead mount of another file system. A live mount of another file system counts as an ordinary directory.
 pub fn clear(path: &Path) -> Result<(), MountError> {
     let shown = || path.display().to_string();
     for _ in 0..STALE_MAX {
@@ -118,7 +120,8 @@ pub fn clear(path: &Path) -> Result<(), MountError> {
     }
 }
 
-/// Check that the mount here responds. This uses a thread of its own, because a broken file system may block it permanently.
+/// Check that the mount here responds. This uses a thread of its own, because a broken file system may block it
+/// permanently.
 fn probe(path: &Path) -> Result<(), Error> {
     let (path, (sender, receiver)) = (path.to_owned(), mpsc::sync_channel(1));
     std::thread::spawn(move || {
@@ -214,7 +217,8 @@ fn open_device() -> Result<File, MountError> {
     })
 }
 
-/// `fusermount3` mounts, and returns the device over the socket that `_FUSE_COMMFD` names. Here this is its standard input.
+/// `fusermount3` mounts, and returns the device over the socket that `_FUSE_COMMFD` names. Here this is its standard
+/// input.
 fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountError> {
     let (ours, theirs) = UnixStream::pair().map_err(|error| refused(&error))?;
     if options.devices || options.setuid {

@@ -8,13 +8,14 @@ use std::path::PathBuf;
 /// The mount namespace in which to mount.
 #[derive(Debug, Default)]
 pub struct Namespace {
-    /// `None`: the namespace of this process. Drop it as soon as the mount is made: an open descriptor keeps the namespace, with
-    /// all its mounts, alive.
+    /// `None`: the namespace of this process. Drop it as soon as the mount is made: an open descriptor keeps the
+    /// namespace, with all its mounts, alive.
     other: Option<File>,
 }
 
 impl Namespace {
-    /// `name` is the argument of `-N` of mount(8): the path of a namespace file, or the id of a process in the namespace.
+    /// `name` is the argument of `-N` of mount(8): the path of a namespace file, or the id of a process in the
+    /// namespace.
     pub fn named(name: Option<&str>) -> Result<Namespace> {
         let Some(name) = name else { return Ok(Namespace::default()) };
         let path = match name.parse::<u32>() {
@@ -33,8 +34,8 @@ impl Namespace {
     pub fn run<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T> {
         let Some(other) = &self.other else { return Ok(work()) };
         let enter = || {
-            // A thread may enter another mount namespace only if it does not share its working directory with other threads.
-            // SAFETY: this affects only the current thread, which ends after `work`.
+            // A thread may enter another mount namespace only if it does not share its working directory with other
+            // threads. SAFETY: this affects only the current thread, which ends after `work`.
             if unsafe { libc::unshare(libc::CLONE_FS) } != 0 {
                 return Err(Error::last_os_error());
             }

@@ -1,8 +1,8 @@
 //! Mount options: the argument of `-o`, as in fstab and mount(8).
 //!
-//! A line of fstab that was copied from another file system works. So every option of mount(8), ext4, NFS and libfuse is known.
-//! It is applied, or it asks for the existing behaviour, or it has no effect, which is logged once. Any other option is probably
-//! misspelt, and is refused.
+//! A line of fstab that was copied from another file system works. So every option of mount(8), ext4, NFS and libfuse
+//! is known. It is applied, or it asks for the existing behaviour, or it has no effect, which is logged once. Any other
+//! option is probably misspelt, and is refused.
 
 use crate::fs::syntax;
 use crate::limits::BODY_BYTES_MAX;
@@ -25,11 +25,13 @@ const RETRY_UNIT: Duration = Duration::from_secs(60);
 pub struct MountOptions {
     /// The source of the mount, which is the first column of `df`.
     pub source: String,
-    /// Users other than the mounting one may use the mount. For users other than root, `/etc/fuse.conf` must permit this option.
+    /// Users other than the mounting one may use the mount. For users other than root, `/etc/fuse.conf` must permit
+    /// this option.
     pub allow_other: bool,
     pub read_only: bool,
-    /// Device nodes can be opened. This and `setuid` are off by default, because root of every node can write to the tree, and
-    /// only root can set them. The options have their own names, because mount(8) does not pass on `dev` and `suid`.
+    /// Device nodes can be opened. This and `setuid` are off by default, because root of every node can write to the
+    /// tree, and only root can set them. The options have their own names, because mount(8) does not pass on `dev` and
+    /// `suid`.
     pub devices: bool,
     /// Setuid and setgid bits and file capabilities have an effect when a program is executed.
     pub setuid: bool,
@@ -41,8 +43,8 @@ pub struct MountOptions {
     pub labels: Vec<String>,
     /// How long an operation may wait for the cluster.
     pub timeout: Duration,
-    /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale. [`Freshness::Confirmed`] asks a
-    /// majority each time.
+    /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
+    /// [`Freshness::Confirmed`] asks a majority each time.
     pub freshness: Freshness,
     /// How much memory the mount uses to keep answers, in bytes.
     pub memory_bytes: u64,
@@ -239,7 +241,8 @@ pub fn split(text: &str) -> Vec<String> {
 }
 
 impl MountOptions {
-    /// Apply options. `nosuid` and `nodev` override `allow_suid` and `allow_dev` in any order, because mount(8) may change it.
+    /// Apply options. `nosuid` and `nodev` override `allow_suid` and `allow_dev` in any order, because mount(8) may
+    /// change it.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
         options.sort_by_key(|option| !option.starts_with("allow_"));
@@ -273,7 +276,8 @@ impl MountOptions {
         match option {
             "ro" | "rw" => self.read_only = option == "ro",
             "allow_other" => self.allow_other = true,
-            // With `allow_root`, only root may use the mount besides the mounting user. For a mount by root this is the same.
+            // With `allow_root`, only root may use the mount besides the mounting user. For a mount by root this is the
+            // same.
             "noallow_other" | "allow_root" => self.allow_other = false,
             "allow_dev" | "nodev" => self.devices = option == "allow_dev",
             "allow_suid" | "nosuid" => self.setuid = option == "allow_suid",

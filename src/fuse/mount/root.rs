@@ -1,10 +1,11 @@
 //! The directory of the tree that is the root of a mount.
 //!
-//! A mount of a subdirectory follows its path: a restore, or `rm -r` and `mkdir`, put another directory there, and the mount would
-//! otherwise stay with a deleted one for ever. While the path leads nowhere, the mount keeps the directory that it has.
+//! A mount of a subdirectory follows its path: a restore, or `rm -r` and `mkdir`, put another directory there, and the
+//! mount would otherwise stay with a deleted one for ever. While the path leads nowhere, the mount keeps the directory
+//! that it has.
 //!
-//! The kernel never caches the attributes of such a root. So it asks for them before each path that begins there, and the mount
-//! looks up its own path then.
+//! The kernel never caches the attributes of such a root. So it asks for them before each path that begins there, and
+//! the mount looks up its own path then.
 
 use crate::fs::{Ino, Name};
 use fuser::INodeNo;

@@ -73,14 +73,14 @@ pub fn mounts() -> Vec<MountEntry> {
     text.split(|byte| *byte == b'\n').filter_map(MountEntry::parse).collect()
 }
 
-/// The mount at exactly this path, which must be absolute and without symbolic links. The mount point of an automounter does not
-/// count, because the real mount goes on top of it.
+/// The mount at exactly this path, which must be absolute and without symbolic links. The mount point of an automounter
+/// does not count, because the real mount goes on top of it.
 pub fn mounted_at(path: &Path) -> Option<MountEntry> {
     uppermost(&mounts(), path).filter(|entry| !entry.is_automount_point()).cloned()
 }
 
-/// Whether an automounter waits for a mount here. Then every process that opens the directory blocks until the mount exists,
-/// including the one that mounts.
+/// Whether an automounter waits for a mount here. Then every process that opens the directory blocks until the mount
+/// exists, including the one that mounts.
 pub fn is_automounted(path: &Path) -> bool {
     uppermost(&mounts(), path).is_some_and(MountEntry::is_automount_point)
 }

@@ -114,7 +114,8 @@ impl Call {
         reply.map_err(|failure| of_failure(&failure, Kind::Change))
     }
 
-    /// As [`Call::submit_with`], but only in this session: the holder of a lock must not write after it has lost the lock.
+    /// As [`Call::submit_with`], but only in this session: the holder of a lock must not write after it has lost the
+    /// lock.
     pub async fn submit_within(&self, session: SessionId, command: Command, body: Bytes) -> Result<Reply, Errno> {
         let reply = self.volume().submit_within(session, self.credentials, command, body, self.deadline).await;
         reply.map_err(|failure| of_failure(&failure, Kind::Change))

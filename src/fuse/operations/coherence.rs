@@ -1,9 +1,10 @@
 //! Keeps the kernel's copy of an inode current.
 //!
-//! `stat` returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and `copy_file_range`
-//! use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since the request began: a write,
-//! an unlink, a notification, or another reply, even an older one. docs/kernel.md has the facts with their sources, and
-//! `tests/kernel/model.rs` searches a model of them. So the mount does not rely on replies alone:
+//! `stat` returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and
+//! `copy_file_range` use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since
+//! the request began: a write, an unlink, a notification, or another reply, even an older one. docs/kernel.md has the
+//! facts with their sources, and `tests/kernel/model.rs` searches a model of them. So the mount does not rely on
+//! replies alone:
 //!
 //! | what has changed | how the kernel learns it |
 //! |---|---|
@@ -12,11 +13,11 @@
 //! | mode, owner, links, a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
 //! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
 //!
-//! The last two rows rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed its reply. So the
-//! mount [checks permissions again](super::permissions) where they have changed.
+//! The last two rows rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed its
+//! reply. So the mount [checks permissions again](super::permissions) where they have changed.
 //!
-//! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs until
-//! `umount -f`. So they are sent when no page is being read, if possible.
+//! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs
+//! until `umount -f`. So they are sent when no page is being read, if possible.
 
 use super::call::Call;
 use crate::fs::{Attributes, FileKind, Ino};
@@ -27,7 +28,8 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 /// How long reads into pages are awaited before a notification is sent nevertheless.
 const PAGE_READS_TIME: Duration = Duration::from_millis(100);
-/// How long a truncation waits for a notification that raises the size. One that takes longer has done so, and waits for a page.
+/// How long a truncation waits for a notification that raises the size. One that takes longer has done so, and waits
+/// for a page.
 const EXTEND_TIME: Duration = Duration::from_millis(200);
 const EXTEND_POLL: Duration = Duration::from_millis(1);
 /// How long a reply or a notification gives way to protected replies.
@@ -62,7 +64,8 @@ impl Call {
         newest
     }
 
-    /// Prepare the kernel for the reply to a change of a file, after which it takes the file to have at least this size.
+    /// Prepare the kernel for the reply to a change of a file, after which it takes the file to have at least this
+    /// size.
     pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
         self.give_way(ino).await;
         let Some(turn) = self.turn(ino).await else { return };
@@ -75,7 +78,8 @@ impl Call {
         self.notify(ino, update.flatten(), turn).await;
     }
 
-    /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns those to reply with.
+    /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns those to reply
+    /// with.
     pub async fn after_set_attributes(&self, changed: Attributes, is_truncation: bool) -> Attributes {
         let inodes = &self.mounted.inodes;
         let (newest, end) = (inodes.learn(&changed, |inode| inode.newest), Instant::now() + EXTEND_TIME);
@@ -132,7 +136,8 @@ impl Call {
         }
     }
 
-    /// The notification is already recorded as sent, so it has a task of its own: this one ends if its caller is killed.
+    /// The notification is already recorded as sent, so it has a task of its own: this one ends if its caller is
+    /// killed.
     async fn notify(&self, ino: Ino, update: Option<Update>, turn: Turn) {
         let Some(Update { drop_from, extend_to }) = update else { return };
         let (overlay, mounted, asker) = (self.mounted.overlay.clone(), self.mounted.clone(), self.asker());

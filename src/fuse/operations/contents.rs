@@ -1,8 +1,9 @@
 //! File contents: read, write, allocate, seek, copy.
 //!
-//! A completed write is durable on a majority, so `fsync` has nothing to do. A write with `O_APPEND` becomes an `Append` command,
-//! whose offset is determined when it is applied: the offset that the kernel sends is only the size that this mount last saw.
-//! Pages of a shared mapping are never appended, whatever handle the kernel writes them back with.
+//! A completed write is durable on a majority, so `fsync` has nothing to do. A write with `O_APPEND` becomes an
+//! `Append` command, whose offset is determined when it is applied: the offset that the kernel sends is only the size
+//! that this mount last saw. Pages of a shared mapping are never appended, whatever handle the kernel writes them back
+//! with.
 
 use super::call::{Call, typed};
 use crate::fs::{
@@ -25,16 +26,16 @@ pub const READS_PAGES: u64 = 1 << 63;
 const COPY_BYTES_MAX: u64 = !4095u32 as u64;
 /// Allocations of at least this size are checked against the free space.
 const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
-/// How long `statfs(2)` waits for a majority. This is longer than a read takes. It is short because `df` is often used to examine
-/// a cluster that has failed.
+/// How long `statfs(2)` waits for a majority. This is longer than a read takes. It is short because `df` is often used
+/// to examine a cluster that has failed.
 const STATFS_TIME: Duration = Duration::from_secs(2);
 /// How much later than others a read of pages after the end of the file is answered.
 const AFTER_END_TIME: Duration = Duration::from_millis(20);
-/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in flight, so
-/// that other requests can proceed.
+/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in
+/// flight, so that other requests can proceed.
 pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
-/// How long one try to write pages back may take. It needs an end: after a request with an unknown outcome, the client does not take
-/// it for an answer that a node does not know the command.
+/// How long one try to write pages back may take. It needs an end: after a request with an unknown outcome, the client
+/// does not take it for an answer that a node does not know the command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
 /// The pause before pages are sent again after a failure.
 const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
@@ -97,8 +98,8 @@ impl Call {
         if let Some(page_read) = page_read {
             page_read.completed(offset, u64::from(length), &bytes, head.version);
             if bytes.is_empty() {
-                // The kernel takes `offset` for the end of the file, and then ignores the answer that contains the real end, unless
-                // that comes first.
+                // The kernel takes `offset` for the end of the file, and then ignores the answer that contains the real
+                // end, unless that comes first.
                 tokio::time::sleep(AFTER_END_TIME).await;
             }
         }
@@ -149,15 +150,17 @@ impl Call {
         Ok(length)
     }
 
-    /// Write back pages of a mapping, with retries until it succeeds. The kernel sends them with any handle of the file, so the
-    /// handle does not matter.
+    /// Write back pages of a mapping, with retries until it succeeds. The kernel sends them with any handle of the
+    /// file, so the handle does not matter.
     async fn write_back(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
-        // Acquired only after the turn has come. Otherwise pages that wait for their turn could block those that they wait for.
+        // Acquired only after the turn has come. Otherwise pages that wait for their turn could block those that they
+        // wait for.
         let permit = self.mounted.write_back.acquire_many(pages.len() as u32).await;
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
             match self.overwrite(at, &pages).await {
-                // The pages may have been written, but writing them again is harmless: the mapping still shows these bytes.
+                // The pages may have been written, but writing them again is harmless: the mapping still shows these
+                // bytes.
                 Err(Failure::NoMajority | Failure::Unknown) if !self.is_past_deadline() => {
                     tokio::time::sleep(WRITE_BACK_PAUSE).await;
                 }
@@ -166,8 +169,8 @@ impl Call {
         }
     }
 
-    /// A store never extends a file. But the kernel cuts pages at the size that it knows, and another mount may have truncated the
-    /// file since.
+    /// A store never extends a file. But the kernel cuts pages at the size that it knows, and another mount may have
+    /// truncated the file since.
     async fn overwrite(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), Failure> {
         let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
         let submit = |command, body| self.volume().submit(self.credentials, command, body, deadline);
@@ -294,7 +297,8 @@ impl Call {
         Ok((self.volume().capacity(self.deadline).await.map_err(query_error)?, space))
     }
 
-    /// Without a majority, the answer is that of the nearest state, so that `df` still works on a cluster that has failed.
+    /// Without a majority, the answer is that of the nearest state, so that `df` still works on a cluster that has
+    /// failed.
     async fn usage<T: Within<Answer>>(&self, Ask { query, .. }: Ask<T>) -> Result<T, Failure> {
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
         ask::typed(match self.volume().query(query.clone(), soon).await {

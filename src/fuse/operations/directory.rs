@@ -1,9 +1,9 @@
 //! Directory listings, in pages. A listing can resume at any offset.
 //!
-//! The offset of an entry is its cookie plus two; 1 is `.` and 2 is `..`. The cookie of an entry does not change when other
-//! entries do, so a listing can continue after a restart of a node. As POSIX allows, a listing may contain or miss entries that
-//! are added or removed while it runs. It ends at the last entry that existed when it began: a renamed entry moves to the end, so
-//! a program that renames each listed entry would otherwise never finish.
+//! The offset of an entry is its cookie plus two; 1 is `.` and 2 is `..`. The cookie of an entry does not change when
+//! other entries do, so a listing can continue after a restart of a node. As POSIX allows, a listing may contain or
+//! miss entries that are added or removed while it runs. It ends at the last entry that existed when it began: a
+//! renamed entry moves to the end, so a program that renames each listed entry would otherwise never finish.
 
 use super::call::{Call, typed};
 use crate::fs::{Attributes, DirectoryEntry, Ino};
@@ -55,7 +55,8 @@ impl Call {
         Ok(())
     }
 
-    /// Read the page after this one into the cache, while the program works on the reply. Without a lease, nothing is cached.
+    /// Read the page after this one into the cache, while the program works on the reply. Without a lease, nothing is
+    /// cached.
     fn read_ahead(&self, ino: Ino, page: u64, turn: OwnedMutexGuard<()>) {
         if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
             && self.cached_page(ino, next).is_none()
@@ -109,8 +110,8 @@ fn next_page(page: &[DirectoryEntry]) -> Option<u64> {
     page.get(PAGE_ENTRIES as usize - 1).map(|last| last.cookie)
 }
 
-/// The page with which a listing continues after the cookie `listed`. A reply usually ends within a page. Its rest is used if it
-/// is still cached: otherwise the node would send most entries several times.
+/// The page with which a listing continues after the cookie `listed`. A reply usually ends within a page. Its rest is
+/// used if it is still cached: otherwise the node would send most entries several times.
 fn resume(mut page: u64, listed: u64, cached: impl Fn(u64) -> Option<Vec<DirectoryEntry>>) -> u64 {
     while page < listed
         && let Some(entries) = cached(page)
@@ -128,8 +129,8 @@ fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
     &page[..page.partition_point(|entry| entry.cookie < listing_end)]
 }
 
-/// Add the entries of a page after the cookie `listed`. Returns the next page, or `None` if the reply is full or the listing
-/// complete.
+/// Add the entries of a page after the cookie `listed`. Returns the next page, or `None` if the reply is full or the
+/// listing complete.
 fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
     let mut entries = page.iter().filter(|entry| entry.cookie > listed);
     let fits = entries.all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
@@ -172,8 +173,8 @@ mod tests {
         DirectoryEntry { name, cookie, attributes: Attributes { ino: Ino(cookie + 100), ..attributes() } }
     }
 
-    /// List as the kernel does: each request starts at the last offset that was returned. Returns the names, and the number of
-    /// different pages.
+    /// List as the kernel does: each request starts at the last offset that was returned. Returns the names, and the
+    /// number of different pages.
     fn list(directory: &[DirectoryEntry], capacity: usize, caches: bool) -> (Vec<Vec<u8>>, usize) {
         let page = |after: u64| -> Vec<_> {
             directory.iter().filter(|entry| entry.cookie > after).take(PAGE_ENTRIES as usize).cloned().collect()

@@ -1,14 +1,15 @@
 //! Asks the kernel to forget unused inodes that have lost their names, or if it knows too many.
 //!
-//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::fuse::state::handles)), and the kernel keeps
-//! cached inodes until it needs the memory. So whenever the cluster asks about such inodes, the mount asks the kernel to drop
-//! them (`FUSE_NOTIFY_PRUNE`, since Linux 6.18). The kernel keeps those in use and sends `forget` for the others.
+//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::fuse::state::handles)),
+//! and the kernel keeps cached inodes until it needs the memory. So whenever the cluster asks about such inodes, the
+//! mount asks the kernel to drop them (`FUSE_NOTIFY_PRUNE`, since Linux 6.18). The kernel keeps those in use and sends
+//! `forget` for the others.
 //!
-//! A prune does not block, but it does not drop a directory in which the kernel still has a cached name, even of a file that does
-//! not exist. So these names are dropped first, with `FUSE_NOTIFY_INVAL_ENTRY`. That notification waits for the lock of the
-//! directory, whose holder may be waiting for a reply of this process. If this process is killed then, both hang permanently. So
-//! the notification is sent only for removed directories, which hardly any process uses, and is no replacement for
-//! `FUSE_NOTIFY_PRUNE` on older kernels.
+//! A prune does not block, but it does not drop a directory in which the kernel still has a cached name, even of a file
+//! that does not exist. So these names are dropped first, with `FUSE_NOTIFY_INVAL_ENTRY`. That notification waits for
+//! the lock of the directory, whose holder may be waiting for a reply of this process. If this process is killed then,
+//! both hang permanently. So the notification is sent only for removed directories, which hardly any process uses, and
+//! is no replacement for `FUSE_NOTIFY_PRUNE` on older kernels.
 //!
 //! Each inode that the kernel knows takes memory of this process too. Above a limit, all unused ones are pruned.
 

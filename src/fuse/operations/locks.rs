@@ -1,22 +1,22 @@
 //! Locks: `flock`, `fcntl` and open file description locks. The cluster keeps them all.
 //!
-//! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release` names the
-//! flock owner; nothing names the owner of open file description locks. So the mount records which owner took locks through which
-//! handle ([`lock_table`](crate::fuse::state::lock_table)), and releases the remaining ones with the handle. Closing an inode without locks
-//! needs no log entry.
+//! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release`
+//! names the flock owner; nothing names the owner of open file description locks. So the mount records which owner took
+//! locks through which handle ([`lock_table`](crate::fuse::state::lock_table)), and releases the remaining ones with
+//! the handle. Closing an inode without locks needs no log entry.
 //!
-//! The reply to a close does not wait until the locks are released, because that needs a majority. The release continues in the
-//! background until it succeeds, and a new lock request on the same inode waits for it. So a program that locks right after a
-//! close does not conflict with the lock of the closed file.
+//! The reply to a close does not wait until the locks are released, because that needs a majority. The release
+//! continues in the background until it succeeds, and a new lock request on the same inode waits for it. So a program
+//! that locks right after a close does not conflict with the lock of the closed file.
 //!
-//! A wait for a lock has no deadline, except for callers whose signals this process cannot see. It ends with the grant or with a
-//! signal to the caller. If both happen at once, the caller may keep the lock, as POSIX allows. If the caller is killed, the lock
-//! that its request may have got is released.
+//! A wait for a lock has no deadline, except for callers whose signals this process cannot see. It ends with the grant
+//! or with a signal to the caller. If both happen at once, the caller may keep the lock, as POSIX allows. If the caller
+//! is killed, the lock that its request may have got is released.
 //!
 //! On some files, the locks of one mount exclude all other mounts ([`claims`]).
 //!
-//! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again, so that a
-//! program cannot continue as if it still held the lock.
+//! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
+//! so that a program cannot continue as if it still held the lock.
 
 use super::call::{Call, Mounted};
 use crate::fs::{
@@ -68,8 +68,8 @@ impl LockRequest {
 }
 
 impl Call {
-    /// `fcntl(F_GETLK)`: the first conflicting lock. For a lock of another mount, the process id is 0, because the process may be
-    /// on another machine.
+    /// `fcntl(F_GETLK)`: the first conflicting lock. For a lock of another mount, the process id is 0, because the
+    /// process may be on another machine.
     pub async fn test_lock(
         &self,
         ino: Ino,
@@ -136,7 +136,8 @@ impl Call {
         }
     }
 
-    /// Wait until no release on the inode is in progress. Requests that do not wait for a lock wait here until the deadline.
+    /// Wait until no release on the inode is in progress. Requests that do not wait for a lock wait here until the
+    /// deadline.
     async fn wait_for_releases(&self, request: LockRequest) -> Result<(), Errno> {
         loop {
             let until = if request.wait { Instant::now() + SIGNAL_INTERVAL } else { self.deadline };
@@ -195,8 +196,9 @@ impl Call {
         }
     }
 
-    /// The state of a waiting request; `None`: no answer in time. If the nearest state still shows it as waiting, no linearizable
-    /// query is needed. But only a linearizable query can confirm the grant, because a stale state may show an older lock.
+    /// The state of a waiting request; `None`: no answer in time. If the nearest state still shows it as waiting, no
+    /// linearizable query is needed. But only a linearizable query can confirm the grant, because a stale state may
+    /// show an older lock.
     async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
         let LockRequest { ino, owner, range, .. } = request;
         let query = ask::lock_status(ino, session, owner, range).query;
@@ -221,9 +223,9 @@ impl Call {
         }
     }
 
-    /// The wait has ended and its owner holds the range. But the wait may have been cancelled for another thread of the owner,
-    /// which held the range before, perhaps in another mode. So request the lock again without waiting. On a conflict this
-    /// returns `otherwise`.
+    /// The wait has ended and its owner holds the range. But the wait may have been cancelled for another thread of the
+    /// owner, which held the range before, perhaps in another mode. So request the lock again without waiting. On a
+    /// conflict this returns `otherwise`.
     async fn confirm(&self, request: LockRequest, session: SessionId, otherwise: Outcome) -> Result<Outcome, Failure> {
         match self.submit_briefly(LockRequest { wait: false, ..request }.command(), session).await {
             Ok(_) => Ok(Outcome::Held),
@@ -233,7 +235,8 @@ impl Call {
         }
     }
 
-    /// Submit a command about a wait that the cluster already has. Even if the command fails, the lock may still be granted.
+    /// Submit a command about a wait that the cluster already has. Even if the command fails, the lock may still be
+    /// granted.
     async fn submit_briefly(&self, command: Command, session: SessionId) -> Result<Reply, Failure> {
         let deadline = Instant::now() + SIGNAL_INTERVAL * 5;
         let reply = self.volume().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
@@ -260,8 +263,8 @@ enum Outcome {
     Retry,
 }
 
-/// A lock command in flight. It runs to its end even if the caller is killed and the request dropped. Then this releases the lock
-/// that it got.
+/// A lock command in flight. It runs to its end even if the caller is killed and the request dropped. Then this
+/// releases the lock that it got.
 struct Attempt {
     mounted: Arc<Mounted>,
     request: LockRequest,
@@ -285,8 +288,8 @@ impl Attempt {
         Attempt { mounted, request, requester, task: Some(task), ended: false }
     }
 
-    /// Record the outcome in the lock table. If the outcome of a waiting request is unknown, nothing is recorded: another attempt
-    /// follows, and dropping this one undoes it first.
+    /// Record the outcome in the lock table. If the outcome of a waiting request is unknown, nothing is recorded:
+    /// another attempt follows, and dropping this one undoes it first.
     fn end(&mut self, outcome: &Result<Outcome, Failure>) {
         let holds = match outcome {
             Ok(Outcome::Held) => true,
@@ -342,8 +345,8 @@ impl Mounted {
         })
     }
 
-    /// Claim an inode for a counted request, so that programs of other mounts cannot lock it. Refused while they hold locks on
-    /// it.
+    /// Claim an inode for a counted request, so that programs of other mounts cannot lock it. Refused while they hold
+    /// locks on it.
     async fn claim(&self, ino: Ino, session: SessionId, deadline: Instant) -> Result<(), Failure> {
         if self.locks.claim_session(ino) == Some(session) {
             return Ok(());
@@ -378,8 +381,8 @@ impl Mounted {
         self.locks.abandoned_ended(request.ino, requester);
     }
 
-    /// Submit a command until the cluster replies. Only for commands that may be executed more than once. `None`: the inode or
-    /// the session does not exist any more, and neither do the locks; or this process is stopping.
+    /// Submit a command until the cluster replies. Only for commands that may be executed more than once. `None`: the
+    /// inode or the session does not exist any more, and neither do the locks; or this process is stopping.
     async fn submit_until_done(&self, command: Command) -> Option<Reply> {
         loop {
             let deadline = Instant::now() + ATTEMPT_TIME;

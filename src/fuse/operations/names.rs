@@ -1,9 +1,10 @@
 //! Names: lookup, create, remove, rename, link.
 //!
-//! A command that removes or replaces a name contains the inode that was seen at the name. So a retry cannot remove a newer file
-//! of the same name. The inode comes from the nearest state, which may be stale. If it was wrong, the cluster refuses the command
-//! as `Raced`; only then the name is looked up linearizably and the command sent again. A name that the nearest state does not
-//! have is looked up linearizably at once, because another mount may just have created it.
+//! A command that removes or replaces a name contains the inode that was seen at the name. So a retry cannot remove a
+//! newer file of the same name. The inode comes from the nearest state, which may be stale. If it was wrong, the
+//! cluster refuses the command as `Raced`; only then the name is looked up linearizably and the command sent again. A
+//! name that the nearest state does not have is looked up linearizably at once, because another mount may just have
+//! created it.
 
 use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
@@ -50,7 +51,8 @@ pub struct Created {
 }
 
 impl Call {
-    /// Requests for `.` and `..` come only from NFS export and `open_by_handle_at(2)`. In paths the kernel resolves them.
+    /// Requests for `.` and `..` come only from NFS export and `open_by_handle_at(2)`. In paths the kernel resolves
+    /// them.
     pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
         let (query, found) = match name.as_encoded_bytes() {
             b"." => (None, self.by_number(parent).await?),
@@ -80,8 +82,8 @@ impl Call {
         Ok(answer)
     }
 
-    /// Count a lookup of this inode. The volume opens the session that this needs in the background, so a lookup does not wait
-    /// for it.
+    /// Count a lookup of this inode. The volume opens the session that this needs in the background, so a lookup does
+    /// not wait for it.
     async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.mounted.handles.count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
@@ -196,9 +198,9 @@ impl Call {
         }
     }
 
-    /// The name did not exist when the kernel looked it up, but exists now. The kernel does not check permissions on the file
-    /// that `create` returns. So the file is opened only if the caller owns it and its mode permits the open. Otherwise `ESTALE`
-    /// makes the kernel look up the name again and check the permissions itself.
+    /// The name did not exist when the kernel looked it up, but exists now. The kernel does not check permissions on
+    /// the file that `create` returns. So the file is opened only if the caller owns it and its mode permits the open.
+    /// Otherwise `ESTALE` makes the kernel look up the name again and check the permissions itself.
     async fn open_existing(&self, location: &Location, flags: i32) -> Result<Created, Errno> {
         let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
         let found: Attributes = self.query(query).await.and_then(typed).map_err(|_| Errno::ESTALE)?;
@@ -223,8 +225,8 @@ impl Call {
     /// Count an open, then check that the inode exists.
     async fn open(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let open = self.count_open(ino).await?;
-        // A file that has lost its name since the kernel looked it up can still be opened. The kernel resolves a path at most
-        // twice, so otherwise an open of a file that others keep replacing could fail with ESTALE.
+        // A file that has lost its name since the kernel looked it up can still be opened. The kernel resolves a path
+        // at most twice, so otherwise an open of a file that others keep replacing could fail with ESTALE.
         let attributes = match flags & libc::O_TRUNC {
             0 => self.attributes(ino).await?,
             _ => {
@@ -236,8 +238,8 @@ impl Call {
     }
 
     async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {
-        // With stale reads allowed, files can be opened without a majority and so without a session. The cluster does not ask
-        // such a mount about orphans.
+        // With stale reads allowed, files can be opened without a majority and so without a session. The cluster does
+        // not ask such a mount about orphans.
         if self.mounted.freshness != Freshness::Nearest {
             let session = self.volume().session(self.deadline).await;
             session.map_err(|failure| of_failure(&failure, Kind::Query))?;
@@ -262,8 +264,8 @@ impl Call {
         typed(answer).ok()
     }
 
-    /// What a rename expects at its target. `None`: nothing is checked here, because the state machine refuses `NoReplace`
-    /// itself. `Some(None)`: the name must not exist.
+    /// What a rename expects at its target. `None`: nothing is checked here, because the state machine refuses
+    /// `NoReplace` itself. `Some(None)`: the name must not exist.
     async fn find_replaced(
         &self,
         to: &Location,

@@ -1,7 +1,7 @@
 //! Permission checks that the kernel does not make, or makes with outdated attributes.
 //!
-//! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last accepted,
-//! and another mount may have changed them since.
+//! The kernel checks most permissions itself (mount option `default_permissions`). It uses the attributes that it last
+//! accepted, and another mount may have changed them since.
 
 use super::call::{Call, typed};
 use crate::fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
@@ -17,8 +17,8 @@ pub const NOBODY: u32 = u32::MAX;
 const OPENS_TO_EXECUTE: i32 = 0x20;
 
 impl Call {
-    /// The caller gets these attributes. If they are those of a directory with new permissions, its next lookup there is checked
-    /// again. Other lookups are not: overlayfs repeats them as a user who may have no access to the layer.
+    /// The caller gets these attributes. If they are those of a directory with new permissions, its next lookup there
+    /// is checked again. Other lookups are not: overlayfs repeats them as a user who may have no access to the layer.
     pub fn note_doubt(&self, inode: &Attributes) {
         if self.credentials.uid != 0
             && inode.kind == FileKind::Directory
@@ -33,8 +33,8 @@ impl Call {
         if doubt.is_some() { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
     }
 
-    /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply that said so
-    /// ([`coherence`](super::coherence)).
+    /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply
+    /// that said so ([`coherence`](super::coherence)).
     pub async fn check_new_permissions(&self, ino: Ino, wanted: u32) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -52,8 +52,9 @@ impl Call {
         }
     }
 
-    /// Let the write clear setuid and setgid bits, or keep them. The kernel decides this by the capability `CAP_FSETID`; the
-    /// state machine lets root alone keep the bits. So a root without the capability writes as [`NOBODY`].
+    /// Let the write clear setuid and setgid bits, or keep them. The kernel decides this by the capability
+    /// `CAP_FSETID`; the state machine lets root alone keep the bits. So a root without the capability writes as
+    /// [`NOBODY`].
     pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
         if !keeps_setuid && self.credentials.uid == 0 {
             self.credentials.uid = NOBODY;
@@ -67,8 +68,9 @@ impl Call {
         self.into_writer(keeps_setuid)
     }
 
-    /// Check a change of mode, owner or times. For an open descriptor, the kernel compares the caller with the owner that the
-    /// file had when its attributes were last read. Without this check, a former owner could still open the file to others.
+    /// Check a change of mode, owner or times. For an open descriptor, the kernel compares the caller with the owner
+    /// that the file had when its attributes were last read. Without this check, a former owner could still open the
+    /// file to others.
     pub async fn check_set_attributes(&self, ino: Ino, changes: &AttributeChanges) -> Result<(), Errno> {
         let AttributeChanges { mode, uid, gid, size: _, atime, mtime } = changes;
         let owner = uid.is_some() || gid.is_some();
@@ -91,9 +93,10 @@ impl Call {
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
-    /// Check a change of an attribute by its alias `keelfs.*`. The kernel restricts `user.*` on symbolic links, whose mode lets
-    /// everybody write, and in sticky directories, but it does not know the alias. There only the owner may change it. Otherwise
-    /// every user could let the links of others expire, or set a time to live for new files in `/tmp`.
+    /// Check a change of an attribute by its alias `keelfs.*`. The kernel restricts `user.*` on symbolic links, whose
+    /// mode lets everybody write, and in sticky directories, but it does not know the alias. There only the owner may
+    /// change it. Otherwise every user could let the links of others expire, or set a time to live for new files in
+    /// `/tmp`.
     pub async fn check_alias_change(&self, ino: Ino) -> Result<(), Errno> {
         if self.credentials.uid == 0 {
             return Ok(());
@@ -107,7 +110,8 @@ impl Call {
         if is_open_to_all { self.check_owner(&attributes) } else { Ok(()) }
     }
 
-    /// The state machine lets only root change a quota. As on other file systems, root in a container needs `CAP_SYS_ADMIN` too.
+    /// The state machine lets only root change a quota. As on other file systems, root in a container needs
+    /// `CAP_SYS_ADMIN` too.
     pub fn check_quota_change(&self, command: &Command) -> Result<(), Errno> {
         match command {
             Command::SetQuota { .. } if !caller::is_administrator(self.tid, self.credentials) => Err(Errno::EPERM),
@@ -115,9 +119,10 @@ impl Call {
         }
     }
 
-    /// Check that the caller may remove this file from a sticky directory. The kernel has checked the file that it saw at the
-    /// name; another mount may have replaced it since. `ESTALE` makes the kernel look up the name and check again, but only once.
-    /// So the nearest state is enough to permit the removal, and a refusal is confirmed with a linearizable query.
+    /// Check that the caller may remove this file from a sticky directory. The kernel has checked the file that it saw
+    /// at the name; another mount may have replaced it since. `ESTALE` makes the kernel look up the name and check
+    /// again, but only once. So the nearest state is enough to permit the removal, and a refusal is confirmed with a
+    /// linearizable query.
     pub async fn check_remove(&self, directory: Ino, file: &Attributes) -> Result<(), Errno> {
         let uid = self.credentials.uid;
         if uid == 0 || uid == file.uid {

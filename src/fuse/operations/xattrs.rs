@@ -1,14 +1,14 @@
 //! Extended attributes and the targets of symbolic links.
 //!
-//! `user.*`, `trusted.*` and `security.*` are stored; `user.keelfs.*` (alias `keelfs.*`) are computed. Other names are refused
-//! with `EOPNOTSUPP`, because a stored `system.*` attribute would have no effect.
+//! `user.*`, `trusted.*` and `security.*` are stored; `user.keelfs.*` (alias `keelfs.*`) are computed. Other names are
+//! refused with `EOPNOTSUPP`, because a stored `system.*` attribute would have no effect.
 //!
-//! The kernel checks who may set `security.*` before it sends the request: this needs `CAP_SYS_ADMIN`, and `CAP_SETFCAP` for
-//! file capabilities. On a machine with a security module (SELinux, IMA), the module may refuse its own names. Elsewhere these
-//! attributes are plain data, as on a local disk.
+//! The kernel checks who may set `security.*` before it sends the request: this needs `CAP_SYS_ADMIN`, and
+//! `CAP_SETFCAP` for file capabilities. On a machine with a security module (SELinux, IMA), the module may refuse its
+//! own names. Elsewhere these attributes are plain data, as on a local disk.
 //!
-//! `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether they are
-//! valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
+//! `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether
+//! they are valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
 
 use super::call::Call;
 use crate::fs::syntax;
@@ -74,8 +74,8 @@ impl Call {
         self.submit(command).await.map(drop)
     }
 
-    /// A new access list clears the setgid bit, unless the caller is in the file's group or has the capability. The kernel
-    /// would send its decision only with SETXATTR_EXT, which fuser does not support.
+    /// A new access list clears the setgid bit, unless the caller is in the file's group or has the capability. The
+    /// kernel would send its decision only with SETXATTR_EXT, which fuser does not support.
     async fn set_acl(&self, ino: Ino, kind: AclKind, value: Bytes) -> Result<(), Errno> {
         let attributes = self.attributes(ino).await?;
         self.check_owner(&attributes)?;
@@ -98,12 +98,13 @@ impl Call {
         self.ask(ask::xattr(ino, full_name(name))).await
     }
 
-    /// All names, each followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read it,
-    /// because programs that copy files fail if they cannot read a listed attribute.
+    /// All names, each followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read
+    /// it, because programs that copy files fail if they cannot read a listed attribute.
     pub async fn xattr_names(&self, ino: Ino) -> Result<Bytes, Errno> {
         let names = self.ask(ask::list_xattrs(ino)).await?;
         let public = without_trusted(&names);
-        // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each file.
+        // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each
+        // file.
         Ok(if public == names || caller::is_administrator(self.tid, self.credentials) { names } else { public })
     }
 

@@ -1,6 +1,8 @@
-//! Counts what a mount does, for monitoring: requests of the kernel by type, and those that failed because of the cluster.
+//! Counts what a mount does, for monitoring: requests of the kernel by type, and those that failed because of the
+//! cluster.
 //!
-//! Absent: requests that the kernel answers by itself, and those that the mount answers without any work, as `fsync` and `release`.
+//! Absent: requests that the kernel answers by itself, and those that the mount answers without any work, as `fsync`
+//! and `release`.
 
 use crate::fuse::abi::wire;
 use crate::telemetry::timings::{Histogram, Timings};
@@ -68,7 +70,8 @@ const RENAME: u32 = 12;
 /// A rename with flags.
 const RENAME2: u32 = 45;
 
-/// Errors that show a problem of the cluster: without a majority, queries fail with the first one and changes with the second.
+/// Errors that show a problem of the cluster: without a majority, queries fail with the first one and changes with the
+/// second.
 const FAILURES: [(Errno, &str); 3] = [(Errno::ETIMEDOUT, "ETIMEDOUT"), (Errno::EROFS, "EROFS"), (Errno::EIO, "EIO")];
 
 pub struct Activity {

@@ -1,14 +1,16 @@
 //! Files that only one mount at a time may lock: the indexes of SQLite's write-ahead logs.
 //!
-//! Processes share such an index as mapped memory, and mappings are not coherent between mounts. If two mounts used one database
-//! in WAL mode, each would have its own index and overwrite what the other has committed. So while programs of a mount hold
-//! `fcntl` locks on an index, the mount itself holds a lock on it, the *claim*, which excludes the programs of all other mounts.
+//! Processes share such an index as mapped memory, and mappings are not coherent between mounts. If two mounts used one
+//! database in WAL mode, each would have its own index and overwrite what the other has committed. So while programs of
+//! a mount hold `fcntl` locks on an index, the mount itself holds a lock on it, the *claim*, which excludes the
+//! programs of all other mounts.
 //!
-//! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use. The locks of the mount's own
-//! programs are stored at greater offsets. So the exclusion also works with mounts of earlier releases, which have no claims.
+//! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use. The locks of the
+//! mount's own programs are stored at greater offsets. So the exclusion also works with mounts of earlier releases,
+//! which have no claims.
 //!
-//! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which it does
-//! right before an open.
+//! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
+//! it does right before an open.
 
 use crate::fs::{Ino, LockMode, LockOwner, LockRange};
 use parking_lot::Mutex;

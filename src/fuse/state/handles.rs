@@ -1,14 +1,15 @@
 //! What the kernel of one mount refers to: the inodes that it knows, and the open files and directories.
 //!
-//! These references need no log entries. The volume only counts them, so that its session can answer when the cluster asks
-//! whether an inode that has lost its last name is still in use. An open must be counted before the inode is read, and a session
-//! must exist, because the cluster asks only sessions.
+//! These references need no log entries. The volume only counts them, so that its session can answer when the cluster
+//! asks whether an inode that has lost its last name is still in use. An open must be counted before the inode is read,
+//! and a session must exist, because the cluster asks only sessions.
 //!
-//! The kernel knows an inode from the reply that returns it until it sends `forget`. In between, the inode may be in use without
-//! being open: as a working directory, through an `O_PATH` descriptor, or in a bind mount. But the kernel also knows inodes that
-//! it has merely cached, and keeps them until it needs the memory. So the mount asks the kernel to forget unused inodes
-//! ([`forget`](crate::fuse::operations::forget)). Kernels before Linux 6.18 do not support that, and forget by themselves only inodes whose last
-//! name was removed through this mount. There, only such inodes count as in use without being open.
+//! The kernel knows an inode from the reply that returns it until it sends `forget`. In between, the inode may be in
+//! use without being open: as a working directory, through an `O_PATH` descriptor, or in a bind mount. But the kernel
+//! also knows inodes that it has merely cached, and keeps them until it needs the memory. So the mount asks the kernel
+//! to forget unused inodes ([`forget`](crate::fuse::operations::forget)). Kernels before Linux 6.18 do not support
+//! that, and forget by themselves only inodes whose last name was removed through this mount. There, only such inodes
+//! count as in use without being open.
 
 use super::overlay::Overlay;
 use crate::fs::Ino;
@@ -51,12 +52,14 @@ pub struct Cursor {
     pub ahead: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// Limit of names that are recorded for one directory. The kernel may keep a directory with more until it needs the memory.
+/// Limit of names that are recorded for one directory. The kernel may keep a directory with more until it needs the
+/// memory.
 const NAMES_MAX: usize = 10_000;
 /// The kernel may know one inode for so many bytes of the mount option `memory`.
 const BYTES_PER_INODE: u64 = 2048;
 
-/// The names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it knows the directory.
+/// The names that were returned to the kernel, existing or not. As long as the kernel knows one of them, it knows the
+/// directory.
 #[derive(Default)]
 struct Names {
     by_directory: HashMap<Ino, HashSet<Box<[u8]>>>,
@@ -111,8 +114,8 @@ impl Handles {
         self.held.lock().keys().copied().collect()
     }
 
-    /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has lost its
-    /// names, and this session has already reported that it does not use it.
+    /// Count an open. Dropping the guard takes the count back, unless it has become a handle. `None`: the inode has
+    /// lost its names, and this session has already reported that it does not use it.
     pub fn open(self: &Arc<Self>, ino: Ino) -> Option<OpenGuard> {
         self.change(ino, |held| held.opens += 1).then(|| OpenGuard { handles: Some(self.clone()), ino })
     }
@@ -132,8 +135,8 @@ impl Handles {
         self.change(ino, |held| held.is_nameless = false);
     }
 
-    /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply was sent.
-    /// `None` as in [`Handles::open`].
+    /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply
+    /// was sent. `None` as in [`Handles::open`].
     pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
         self.change(ino, |held| held.lookups += 1).then(|| LookupGuard { handles: Some(self.clone()), ino })
     }
@@ -183,8 +186,8 @@ impl Handles {
         self.change(ino, |held| held.opens = held.opens.saturating_sub(1));
     }
 
-    /// `false`: the change would make the inode count as in use, but the session has already reported that it does not use it.
-    /// Then nothing has changed.
+    /// `false`: the change would make the inode count as in use, but the session has already reported that it does not
+    /// use it. Then nothing has changed.
     fn change(&self, ino: Ino, change: impl FnOnce(&mut Held)) -> bool {
         let mut all = self.held.lock();
         let before = all.get(&ino).copied().unwrap_or_default();

@@ -1,8 +1,8 @@
 //! The locks of this mount: which owner holds or requests locks on which inode, and through which handle.
 //!
-//! A request is counted from before it is sent until its outcome is known. So under one mutex, a close can decide which locks
-//! must be released. A refused request leaves no trace: its handle is as if it had never requested a lock. A lock whose outcome
-//! is unknown counts as held.
+//! A request is counted from before it is sent until its outcome is known. So under one mutex, a close can decide which
+//! locks must be released. A refused request leaves no trace: its handle is as if it had never requested a lock. A lock
+//! whose outcome is unknown counts as held.
 
 use super::claims::{CLAIMANT, Indexes};
 use crate::fs::{Ino, LockOwner, LockRange, SessionId};
@@ -73,8 +73,8 @@ pub enum Begin {
     Releasing,
     /// It may not be sent through this handle, because the session in which the handle held locks has ended.
     Lapsed,
-    /// The kernel has reused the owner number of an open file that was closed. The locks of the closed file must be released
-    /// first. That release counts as in progress until [`LockTable::release_ended`].
+    /// The kernel has reused the owner number of an open file that was closed. The locks of the closed file must be
+    /// released first. That release counts as in progress until [`LockTable::release_ended`].
     Reused,
 }
 
@@ -117,8 +117,9 @@ impl LockTable {
     }
 
     /// Whether the lock that an abandoned request got must be released. If so, the request stays counted until
-    /// [`LockTable::abandoned_ended`]. If the owner has other locks or requests on the inode that are not abandoned, this lock
-    /// cannot be distinguished from them. Then it counts as held, and is released when the owner closes the file.
+    /// [`LockTable::abandoned_ended`]. If the owner has other locks or requests on the inode that are not abandoned,
+    /// this lock cannot be distinguished from them. Then it counts as held, and is released when the owner closes the
+    /// file.
     pub fn must_release(&self, ino: Ino, requester: Requester, range: LockRange) -> bool {
         let mut state = self.state.lock();
         let mut own = state.entries.get(&ino).into_iter().flatten().filter(|e| e.requester.owner == requester.owner);
@@ -159,15 +160,15 @@ impl LockTable {
         state.remove_idle(ino);
     }
 
-    /// A process has closed a descriptor of the inode. This ends all its fcntl locks on the inode, whichever descriptor they were
-    /// taken through. Returns the owners to release.
+    /// A process has closed a descriptor of the inode. This ends all its fcntl locks on the inode, whichever descriptor
+    /// they were taken through. Returns the owners to release.
     pub fn flushed(&self, ino: Ino, owner: u64) -> Vec<LockOwner> {
         self.take_owners(ino, |requester| requester.owner == LockOwner::Posix(owner), |_| false)
     }
 
-    /// The last descriptor of a handle was closed. This ends all locks that were taken through it. The kernel reports the close
-    /// late, and may have given the owner number to another open file by then. So an owner that uses the inode through another
-    /// handle is kept, and released with that handle. Returns the owners to release.
+    /// The last descriptor of a handle was closed. This ends all locks that were taken through it. The kernel reports
+    /// the close late, and may have given the owner number to another open file by then. So an owner that uses the
+    /// inode through another handle is kept, and released with that handle. Returns the owners to release.
     pub fn released(&self, ino: Ino, handle: u64) -> Vec<LockOwner> {
         self.take_owners(ino, |requester| requester.handle == handle, |requester| requester.handle != handle)
     }
@@ -179,9 +180,9 @@ impl LockTable {
         inodes.into_iter().flat_map(owners).collect()
     }
 
-    /// Remove the grants of the `chosen` requesters. Returns their owners without duplicates, except those that `users` hold or
-    /// request locks for. If no program needs the claim any more, the claimant is among them. The release of the returned owners
-    /// counts as in progress. Pending requests stay counted, because they may be granted later.
+    /// Remove the grants of the `chosen` requesters. Returns their owners without duplicates, except those that `users`
+    /// hold or request locks for. If no program needs the claim any more, the claimant is among them. The release of
+    /// the returned owners counts as in progress. Pending requests stay counted, because they may be granted later.
     fn take_owners(
         &self,
         ino: Ino,
@@ -220,7 +221,8 @@ impl LockTable {
         self.state.lock().claims.insert(ino, session);
     }
 
-    /// Remove the claim if no program of this mount needs it any more. Returns its owner, whose release counts as in progress.
+    /// Remove the claim if no program of this mount needs it any more. Returns its owner, whose release counts as in
+    /// progress.
     pub fn take_unused_claim(&self, ino: Ino) -> Option<LockOwner> {
         let mut state = self.state.lock();
         let owner = state.take_unused_claim(ino)?;
@@ -259,8 +261,9 @@ impl LockTable {
         }
     }
 
-    /// The number of lock waits that this mount has cancelled or is about to cancel. A cancel ends every wait of an owner for a
-    /// range, including those of its other threads. If this number has not changed, no wait was cancelled on behalf of another.
+    /// The number of lock waits that this mount has cancelled or is about to cancel. A cancel ends every wait of an
+    /// owner for a range, including those of its other threads. If this number has not changed, no wait was cancelled
+    /// on behalf of another.
     pub fn cancels(&self) -> u64 {
         self.cancels.load(Ordering::SeqCst)
     }
@@ -400,7 +403,8 @@ mod tests {
         assert_eq!(table.released(INO, 4), [process]);
     }
 
-    /// The kernel identifies the owner by a number of the open file. It may reuse the number before it reports the close.
+    /// The kernel identifies the owner by a number of the open file. It may reuse the number before it reports the
+    /// close.
     #[test]
     fn a_late_release_keeps_the_locks_of_a_file_that_reuses_the_owner_number() {
         let table = LockTable::default();

@@ -1,29 +1,33 @@
 //! Prevents `write(2)` and stores through a mapping of the same file from undoing each other, on one mount.
 //!
-//! Files are open for direct IO, so the kernel writes around its page cache (`fuse_direct_io` in fs/fuse/file.c): it cleans and
-//! drops the cached pages of the range, sends the write, and drops the pages again. If a mapping dirties a page in between, the
-//! kernel writes back the whole page, with bytes that are older than the write. Such a request looks like any other write-back.
-//! So:
+//! Files are open for direct IO, so the kernel writes around its page cache (`fuse_direct_io` in fs/fuse/file.c): it
+//! cleans and drops the cached pages of the range, sends the write, and drops the pages again. If a mapping dirties a
+//! page in between, the kernel writes back the whole page, with bytes that are older than the write. Such a request
+//! looks like any other write-back. So:
 //!
-//! * A write and a page that overlap are sent one after the other, in the order of arrival. They are never in flight together.
-//! * Each read into a page returns the version of the file. Until the kernel has read the page again after a write, the page is
-//!   older than the write. So if the page is written back, the overlapping bytes of the write replace those of the page.
+//! * A write and a page that overlap are sent one after the other, in the order of arrival. They are never in flight
+//!   together.
+//! * Each read into a page returns the version of the file. Until the kernel has read the page again after a write, the
+//!   page is older than the write. So if the page is written back, the overlapping bytes of the write replace those of
+//!   the page.
 //!
-//! The offset of an append is known only after it has completed. Until then it counts as overlapping every page of the file.
+//! The offset of an append is known only after it has completed. Until then it counts as overlapping every page of the
+//! file.
 //!
-//! The kernel zeroes the part of a page after the end of the file when it writes the page back, and when it learns a new file
-//! size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c, `fuse_change_attributes_i` in fs/fuse/inode.c). If its file size
-//! is outdated at that moment, it zeroes bytes of an append that the page has already read. So if a page ends in zeros that begin
-//! where a remembered write extended the file, that write and the following ones replace the zeros, unless a page read since then
-//! returned other bytes there. Cost: if a program stores exactly these zeros through a mapping within seconds, they may be lost.
+//! The kernel zeroes the part of a page after the end of the file when it writes the page back, and when it learns a
+//! new file size (`iomap_writeback_handle_eof` in fs/iomap/buffered-io.c, `fuse_change_attributes_i` in
+//! fs/fuse/inode.c). If its file size is outdated at that moment, it zeroes bytes of an append that the page has
+//! already read. So if a page ends in zeros that begin where a remembered write extended the file, that write and the
+//! following ones replace the zeros, unless a page read since then returned other bytes there. Cost: if a program
+//! stores exactly these zeros through a mapping within seconds, they may be lost.
 //!
-//! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of the file
-//! since it was opened here, which is rare.
+//! The remembered writes are limited in bytes and in time. Nothing is remembered unless the kernel has cached pages of
+//! the file since it was opened here, which is rare.
 //!
-//! Absent on purpose: asking the kernel to drop the pages after each write. Linux 6.18, and stable kernels since late 2025, do that
-//! themselves. On older kernels, a page that is read at the very moment of a write may keep the old bytes until the next request
-//! for the file's attributes. (Asynchronous `O_DIRECT` makes no difference: without FUSE_ASYNC_DIO, which is not requested, the
-//! kernel waits for the reply.)
+//! Absent on purpose: asking the kernel to drop the pages after each write. Linux 6.18, and stable kernels since late
+//! 2025, do that themselves. On older kernels, a page that is read at the very moment of a write may keep the old bytes
+//! until the next request for the file's attributes. (Asynchronous `O_DIRECT` makes no difference: without
+//! FUSE_ASYNC_DIO, which is not requested, the kernel waits for the reply.)
 
 use crate::fs::{Ino, LogIndex};
 use bytes::{Bytes, BytesMut};
@@ -37,12 +41,12 @@ use tokio::sync::Notify;
 /// Limit of the remembered writes of one mount, in bytes. Each write counts with its data and [`WRITE_OVERHEAD_BYTES`].
 const REMEMBERED_BYTES_MAX: usize = 16 << 20;
 const WRITE_OVERHEAD_BYTES: usize = 256;
-/// How long a write is remembered after its reply. The kernel drops the pages as soon as it processes the reply, but that may be
-/// delayed. While a page of the file is being read, the write is remembered longer.
+/// How long a write is remembered after its reply. The kernel drops the pages as soon as it processes the reply, but
+/// that may be delayed. While a page of the file is being read, the write is remembered longer.
 const REMEMBERED_TIME: Duration = Duration::from_secs(5);
 const PAGE_BYTES: u64 = 4096;
-/// If the file ended in zeros, the zeroed part of a page seems to begin before the former end of the file. This is how many bytes
-/// before are accepted.
+/// If the file ended in zeros, the zeroed part of a page seems to begin before the former end of the file. This is how
+/// many bytes before are accepted.
 const ZEROS_BEFORE_END_MAX: u64 = 64;
 
 /// The writes and write-backs of one mount that are in flight, and the recently completed writes.
@@ -154,7 +158,8 @@ impl Overlay {
         state.forget_replaced(ino);
     }
 
-    /// The last handle was closed. A mapping keeps its handle open, so no page is dirty, and the next open drops the clean ones.
+    /// The last handle was closed. A mapping keeps its handle open, so no page is dirty, and the next open drops the
+    /// clean ones.
     pub fn closed(&self, ino: Ino) {
         let mut state = self.state.lock();
         let Some(inode) = state.inodes.get_mut(&ino) else { return };
@@ -186,8 +191,8 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// Wait until it may be sent: until every earlier request that overlaps it and is of the other kind has ended. Requests wait
-    /// only for earlier ones, so there is no deadlock.
+    /// Wait until it may be sent: until every earlier request that overlaps it and is of the other kind has ended.
+    /// Requests wait only for earlier ones, so there is no deadlock.
     pub async fn wait_turn(&self) {
         loop {
             let ended = self.overlay.ended.notified();
@@ -226,8 +231,8 @@ impl Ticket {
         pages.freeze()
     }
 
-    /// The write has completed at this offset, in this version, in which the file has this size. Must be called before the reply
-    /// is sent, and within a runtime.
+    /// The write has completed at this offset, in this version, in which the file has this size. Must be called before
+    /// the reply is sent, and within a runtime.
     pub fn completed(self, offset: u64, version: LogIndex, size: u64, data: Bytes) {
         let mut state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
@@ -269,8 +274,8 @@ pub struct PageRead {
 }
 
 impl PageRead {
-    /// The read of `length` bytes returned these bytes of this version; the rest is after the end of the file. So the pages
-    /// contain all writes up to this version.
+    /// The read of `length` bytes returned these bytes of this version; the rest is after the end of the file. So the
+    /// pages contain all writes up to this version.
     pub fn completed(self, offset: u64, length: u64, bytes: &[u8], version: LogIndex) {
         // The kernel caches only pages that were read completely.
         let (from, to) = (offset.next_multiple_of(PAGE_BYTES), offset.saturating_add(length) / PAGE_BYTES * PAGE_BYTES);
@@ -297,8 +302,8 @@ impl Drop for PageRead {
 }
 
 impl Inode {
-    /// The ranges of these pages that the kernel may have zeroed: the zeros at the end of each page, from a former end of the
-    /// file on.
+    /// The ranges of these pages that the kernel may have zeroed: the zeros at the end of each page, from a former end
+    /// of the file on.
     fn zeroed(&self, offset: u64, pages: &[u8]) -> Vec<Range<u64>> {
         let zeroed = |(number, page): (usize, &[u8])| {
             let from = offset + number as u64 * PAGE_BYTES;
@@ -332,8 +337,8 @@ impl Completed {
         self.data.len() + WRITE_OVERHEAD_BYTES
     }
 
-    /// A page read returned these bytes from `offset` on. If they differ from the write, it has been replaced or cleared since,
-    /// perhaps by another mount.
+    /// A page read returned these bytes from `offset` on. If they differ from the write, it has been replaced or
+    /// cleared since, perhaps by another mount.
     fn compare(&mut self, pages: &Range<u64>, offset: u64, bytes: &[u8]) {
         let overlap = intersection(&(self.offset..self.offset + self.data.len() as u64), pages);
         if overlap.is_empty() {
@@ -345,8 +350,8 @@ impl Completed {
         }
     }
 
-    /// The offsets and bytes of the write that pages of this range lack: those that the pages have not read, and those that the
-    /// kernel may have zeroed.
+    /// The offsets and bytes of the write that pages of this range lack: those that the pages have not read, and those
+    /// that the kernel may have zeroed.
     fn newer_parts(&self, range: &Range<u64>, zeroed: &[Range<u64>]) -> impl Iterator<Item = (u64, &[u8])> {
         let unread = self.unread.iter().map(|part| intersection(part, range));
         let lost = self.current.iter().flat_map(|part| zeroed.iter().map(|zeroed| intersection(part, zeroed)));

@@ -1,8 +1,8 @@
-//! Programs such as `git status` and `make` look up many names of a directory without listing it. One page of the listing answers
-//! hundreds of these lookups, so the mount reads it ahead.
+//! Programs such as `git status` and `make` look up many names of a directory without listing it. One page of the
+//! listing answers hundreds of these lookups, so the mount reads it ahead.
 //!
-//! A full page takes about as long as [`MISSES_PER_PAGE`] lookups. So reading ahead in vain at most doubles the time of many
-//! lookups.
+//! A full page takes about as long as [`MISSES_PER_PAGE`] lookups. So reading ahead in vain at most doubles the time of
+//! many lookups.
 
 use crate::fs::Ino;
 use crate::fuse::kernel_cache::expiring::Expiring;

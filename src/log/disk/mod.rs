@@ -4,8 +4,8 @@
 //! [`simulated::SimulatedDisk`] is one in memory that can lose power. The traits promise no more than POSIX: a write
 //! is durable after `sync_data` of its file, a name after `sync_dir`; until then, any part of them may survive a crash.
 //!
-//! Deliberately absent: retries of a failed sync. After the first failure the kernel marks the pages clean, and a second
-//! sync succeeds without writing them. So after an error, the log is not written any more.
+//! Deliberately absent: retries of a failed sync. After the first failure the kernel marks the pages clean, and a
+//! second sync succeeds without writing them. So after an error, the log is not written any more.
 
 pub mod lock;
 pub mod read_only;

@@ -1,8 +1,8 @@
 //! A read-only view of a directory of the host: writes stay in memory.
 //!
-//! Opening a log repairs it: it removes a torn tail, and rewrites what is not proven durable. A tool that only inspects the
-//! log of a stopped node opens it on this disk. It sees what the node would see, and no byte on the disk changes. Cost: each
-//! file that opening writes to, usually only the last segment, is kept in memory.
+//! Opening a log repairs it: it removes a torn tail, and rewrites what is not proven durable. A tool that only inspects
+//! the log of a stopped node opens it on this disk. It sees what the node would see, and no byte on the disk changes.
+//! Cost: each file that opening writes to, usually only the last segment, is kept in memory.
 
 use super::{Disk, DiskFile};
 use parking_lot::Mutex;
@@ -202,7 +202,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let log = Log::open_on(Arc::new(RealDisk::open(directory.path()).unwrap()), pumped()).unwrap();
         log.append((0..10).map(entry).collect(), Box::new(|_| ()));
-        // Written, but not proven durable by a later record. The log stays open, because closing it would write that record.
+        // Written, but not proven durable by a later record. The log stays open, because closing it would write that
+        // record.
         assert!(log.pump());
         let is_segment = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "seg");
         let segment = content(directory.path()).into_keys().find(is_segment).expect("a segment");

@@ -1,5 +1,5 @@
-//! Damage for tests: flipped bits in the files of a real directory. No other byte is written, because the node may be writing
-//! to the same file. Simulated disks have [`flip_bit`](super::simulated::SimulatedDisk::flip_bit) instead.
+//! Damage for tests: flipped bits in the files of a real directory. No other byte is written, because the node may be
+//! writing to the same file. Simulated disks have [`flip_bit`](super::simulated::SimulatedDisk::flip_bit) instead.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

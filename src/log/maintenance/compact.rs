@@ -1,15 +1,17 @@
 //! Compaction: rewrites the live bodies of segments that are mostly dead, so that these segments can be removed.
 //!
-//! The space of a large dead body is released in place, by a hole. Small dead bodies keep their blocks as long as anything in
-//! their segment is live. Compaction reads and verifies the live bodies of such a segment and queues them as imports, like
-//! bodies from a peer. From then on the index has their new position. The segment is removed when they are durable there.
+//! The space of a large dead body is released in place, by a hole. Small dead bodies keep their blocks as long as
+//! anything in their segment is live. Compaction reads and verifies the live bodies of such a segment and queues them
+//! as imports, like bodies from a peer. From then on the index has their new position. The segment is removed when they
+//! are durable there.
 //!
-//! One call writes a bounded number of bytes, and queues only some of them at a time, so that appends are not delayed much. It
-//! starts with the segments that have the fewest live bytes, because they free the most space per written byte (Rosenblum and
-//! Ousterhout, "The Design and Implementation of a Log-Structured File System", section 3.5, discusses the trade-off).
+//! One call writes a bounded number of bytes, and queues only some of them at a time, so that appends are not delayed
+//! much. It starts with the segments that have the fewest live bytes, because they free the most space per written byte
+//! (Rosenblum and Ousterhout, "The Design and Implementation of a Log-Structured File System", section 3.5, discusses
+//! the trade-off).
 //!
-//! If the disk is nearly full, segments with fewer dead bytes are compacted too, because users who delete files wait for the
-//! space. Then one freed byte may cost seven written ones.
+//! If the disk is nearly full, segments with fewer dead bytes are compacted too, because users who delete files wait
+//! for the space. Then one freed byte may cost seven written ones.
 //!
 //! A body that does not verify stays in place for the scrub to repair, and so does its segment.
 
@@ -36,7 +38,8 @@ const GAIN_PARTS: u64 = 256;
 const NEARLY_FULL_SEGMENTS: u64 = 2;
 /// On a nearly full disk, a segment is also compacted if this fraction of it is dead, however much is live.
 const GAIN_PARTS_WHEN_NEARLY_FULL: u64 = 8;
-/// In that case, at least so many bytes must be dead: the unused end of a segment, where the next record did not fit, is no gain.
+/// In that case, at least so many bytes must be dead: the unused end of a segment, where the next record did not fit,
+/// is no gain.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
 
 /// A live body that is to be rewritten.
@@ -77,7 +80,8 @@ impl Log {
         Ok(false)
     }
 
-    /// Rewrite all live bodies of a segment; they are durable on return. Adds their bytes to `written`, also before an error.
+    /// Rewrite all live bodies of a segment; they are durable on return. Adds their bytes to `written`, also before an
+    /// error.
     fn move_live_bodies(&self, segment: &Arc<Segment>, written: &mut u64) -> Result<(), StorageError> {
         let mut rows = readable_rows(segment)?.into_iter().peekable();
         while rows.peek().is_some() {
@@ -112,8 +116,9 @@ fn queue_moved(memory: &mut Memory, body: Moving) {
 }
 
 impl Shared {
-    /// Whether so many bytes can be written without using up the last segment. The compacted segment is removed afterwards, but
-    /// because of its holes that may free less than a whole one. So the last segment is begun only if most of it stays free.
+    /// Whether so many bytes can be written without using up the last segment. The compacted segment is removed
+    /// afterwards, but because of its holes that may free less than a whole one. So the last segment is begun only if
+    /// most of it stays free.
     fn has_space_for(&self, bytes: u64) -> bool {
         let (space, bytes) = (self.free_space(), bytes + bytes / 4);
         let segment = self.options.segment_bytes;
@@ -131,7 +136,8 @@ impl Shared {
             let memory = self.memory.lock();
             let mut older_end = 0;
             let segments = memory.segments.range(..below).filter_map(|(at, segment)| {
-                // A segment that truncates entries of older segments is removed after them. Until then, compaction frees nothing.
+                // A segment that truncates entries of older segments is removed after them. Until then, compaction
+                // frees nothing.
                 let is_removable = !segment.bounds.truncates_below(older_end);
                 older_end = older_end.max(segment.bounds.entries_end());
                 let live = memory.index.live_in(*at).filter(|_| is_removable)?;

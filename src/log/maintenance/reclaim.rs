@@ -1,8 +1,8 @@
 //! Frees the disk space of dead data: removes segments that are no longer needed, and punches holes for dead bodies.
 //!
 //! The work runs in the thread of the caller. It starts with a barrier in the queue of the writer, because a purge or a
-//! truncation that is not durable yet may be undone by a crash, and then the bodies are live again. The lock is held only for
-//! a limited number of bodies at a time.
+//! truncation that is not durable yet may be undone by a crash, and then the bodies are live again. The lock is held
+//! only for a limited number of bodies at a time.
 //!
 //! Holes are not recorded: if a large body does not verify and reads as zeros, it was reclaimed.
 
@@ -27,10 +27,10 @@ struct Cutoff {
 }
 
 impl Log {
-    /// Free the space of everything up to the purge point that is not live: remove whole segments, punch holes for dead bodies,
-    /// and compact segments that are mostly dead. `is_live` must hold for a state at or after the purge point, and for every
-    /// snapshot that is kept. Waits until everything that is queued is durable; appends continue in the meantime. Returns
-    /// whether there is more to compact than one call does.
+    /// Free the space of everything up to the purge point that is not live: remove whole segments, punch holes for dead
+    /// bodies, and compact segments that are mostly dead. `is_live` must hold for a state at or after the purge point,
+    /// and for every snapshot that is kept. Waits until everything that is queued is durable; appends continue in the
+    /// meantime. Returns whether there is more to compact than one call does.
     pub fn reclaim(&self, is_live: &dyn Fn(u64) -> bool) -> Result<bool, StorageError> {
         let _one_at_a_time = self.runner.reclaims.lock();
         let mut cutoff = None;
@@ -72,8 +72,8 @@ impl Shared {
         removed.and(punched)
     }
 
-    /// Remove dead bodies from the index and return their positions. Bodies that other threads add to `index.dead` in the meantime
-    /// are not included, because the truncation or import that replaced them may not be durable yet.
+    /// Remove dead bodies from the index and return their positions. Bodies that other threads add to `index.dead` in
+    /// the meantime are not included, because the truncation or import that replaced them may not be durable yet.
     fn drop_dead_bodies(&self, cutoff: &Cutoff, is_live: &dyn Fn(u64) -> bool) -> Vec<Position> {
         let (mut from, mut dropped) = (0, Vec::new());
         loop {
@@ -91,7 +91,8 @@ impl Shared {
         }
     }
 
-    /// Punch a hole for each large dead body. Bodies that fail, or that lie in the active segment, are kept for the next call.
+    /// Punch a hole for each large dead body. Bodies that fail, or that lie in the active segment, are kept for the
+    /// next call.
     fn punch_holes(&self, dead: Vec<Position>, active: u32) -> Result<(), StorageError> {
         let (mut later, mut result) = (Vec::new(), Ok(()));
         for position in dead {

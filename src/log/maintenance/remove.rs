@@ -1,8 +1,8 @@
 //! Removes segments that are no longer needed, or keeps their files as spares.
 //!
-//! A segment with a truncation is removed only after the older segments with the truncated entries. Otherwise a crash could
-//! leave these entries and their bodies without the record that removes them. Everything else that a removed segment recorded
-//! is repeated at the start of the next one.
+//! A segment with a truncation is removed only after the older segments with the truncated entries. Otherwise a crash
+//! could leave these entries and their bodies without the record that removes them. Everything else that a removed
+//! segment recorded is repeated at the start of the next one.
 
 use std::sync::Arc;
 
@@ -38,7 +38,8 @@ impl Shared {
     fn detach_segments(&self, below: u32) -> Vec<Arc<Segment>> {
         let mut memory = self.memory.lock();
         if !memory.imports.is_empty() {
-            // The index already has the new position of a body that is being moved, but the body is not durable there yet.
+            // The index already has the new position of a body that is being moved, but the body is not durable there
+            // yet.
             return Vec::new();
         }
         let candidates: Vec<Arc<Segment>> =
@@ -58,15 +59,15 @@ impl Shared {
         detached
     }
 
-    /// Keep the file as a spare if one is wanted and nobody reads the file, or else remove it. After an error the file still has
-    /// its name.
+    /// Keep the file as a spare if one is wanted and nobody reads the file, or else remove it. After an error the file
+    /// still has its name.
     fn retire(&self, segment: &Arc<Segment>, name: &str) -> std::io::Result<()> {
         let is_reusable = Arc::strong_count(segment) == 1
             && segment.header.bytes == self.options.segment_bytes
             && self.memory.lock().spares.len() < self.spares_wanted();
         let spare = spare_name(segment.header.sequence);
-        // All blocks of a spare are allocated, so its holes are filled. The slack is not used for the rename, because removing
-        // the file frees space too.
+        // All blocks of a spare are allocated, so its holes are filled. The slack is not used for the rename, because
+        // removing the file frees space too.
         let is_renamed = is_reusable
             && allocate(&*segment.file, segment.header.bytes).is_ok()
             && self.disk.rename(name, &spare).is_ok();
@@ -78,8 +79,8 @@ impl Shared {
             Ok(()) => self.memory.lock().spares.push(spare),
             Err(error) => {
                 tracing::error!("cannot keep {} as a spare: {error}", segment.path);
-                // The old name may come back in a crash, which is harmless as long as the content is unchanged. If the removal
-                // fails, the next start finds the spare.
+                // The old name may come back in a crash, which is harmless as long as the content is unchanged. If the
+                // removal fails, the next start finds the spare.
                 let _ = self.disk.remove(&spare);
             }
         }

@@ -1,8 +1,8 @@
 //! Finds damage and replaces it with intact copies.
 //!
-//! A damaged record is never changed. An intact copy comes from a peer and is appended: a body as an Import, an entry that is
-//! still in the Raft log as a Repair. A copy is accepted only if it matches what this node still knows: the id of the entry,
-//! its lengths, and the checksums in the head of the damaged record if that head is intact.
+//! A damaged record is never changed. An intact copy comes from a peer and is appended: a body as an Import, an entry
+//! that is still in the Raft log as a Repair. A copy is accepted only if it matches what this node still knows: the id
+//! of the entry, its lengths, and the checksums in the head of the damaged record if that head is intact.
 
 use std::sync::Arc;
 
@@ -31,25 +31,28 @@ impl Log {
         self.shared.memory.lock().index.next_stored(from)
     }
 
-    /// Read all stored records of entry `index` from the disk, bypassing the page cache, and verify them. Returns their size in
-    /// bytes; records that are not written yet do not count. Damage that an intact copy replaces is not an error.
+    /// Read all stored records of entry `index` from the disk, bypassing the page cache, and verify them. Returns their
+    /// size in bytes; records that are not written yet do not count. Damage that an intact copy replaces is not an
+    /// error.
     pub fn verify(&self, index: u64) -> Result<u64, StorageError> {
         self.verify_with_read_ahead(index, &mut ReadAhead::default())
     }
 
-    /// Like [`verify`](Self::verify), for callers that verify many entries in order. `ahead` is their read-ahead buffer.
+    /// Like [`verify`](Self::verify), for callers that verify many entries in order. `ahead` is their read-ahead
+    /// buffer.
     pub fn verify_with_read_ahead(&self, index: u64, ahead: &mut ReadAhead) -> Result<u64, StorageError> {
         self.shared.verify(index, ahead)
     }
 
-    /// Whether these bytes can be the body of entry `index`: the length matches, and so do the checksums if they are readable.
+    /// Whether these bytes can be the body of entry `index`: the length matches, and so do the checksums if they are
+    /// readable.
     pub fn accepts_body(&self, index: u64, body: &Bytes) -> Result<bool, StorageError> {
         let stored = self.shared.stored(index)?;
         Ok(stored.last().is_none_or(|stored| stored.accepts(index, None, body)))
     }
 
-    /// Whether this can be the entry with its index in the Raft log: id and lengths match, and so do the checksums if they are
-    /// readable.
+    /// Whether this can be the entry with its index in the Raft log: id and lengths match, and so do the checksums if
+    /// they are readable.
     pub fn accepts_entry(&self, entry: &Entry) -> Result<bool, StorageError> {
         let (Some(id), Body::Bytes(body)) = (self.entry_id(entry.id.index), &entry.body) else { return Ok(false) };
         let stored = self.shared.stored(id.index)?;
@@ -59,8 +62,8 @@ impl Log {
         }))
     }
 
-    /// Replace a damaged entry of the Raft log with an intact copy, which is readable at once and durable when `done` is called.
-    /// Ignored if the entry is no longer in the log.
+    /// Replace a damaged entry of the Raft log with an intact copy, which is readable at once and durable when `done`
+    /// is called. Ignored if the entry is no longer in the log.
     pub fn repair_entry(&self, entry: Entry, done: Done) {
         self.shared.submit(done, |memory| {
             let index = entry.id.index;

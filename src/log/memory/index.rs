@@ -1,7 +1,8 @@
 //! The position of every entry and every body.
 //!
-//! An entry of the Raft log takes 40 bytes of memory; below the purge point, only entries with a body take any. A body that
-//! was imported from a peer is kept apart from the entry with that index, because a later truncation may remove the entry.
+//! An entry of the Raft log takes 40 bytes of memory; below the purge point, only entries with a body take any. A body
+//! that was imported from a peer is kept apart from the entry with that index, because a later truncation may remove
+//! the entry.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -193,8 +194,8 @@ impl Index {
         }
     }
 
-    /// The first segment that holds an entry of the log; `None` if no entry is written yet. O(n), because the repaired copy of
-    /// an entry is stored behind the entries that follow it.
+    /// The first segment that holds an entry of the log; `None` if no entry is written yet. O(n), because the repaired
+    /// copy of an entry is stored behind the entries that follow it.
     pub fn first_segment(&self) -> Option<u32> {
         self.slots.iter().map(|slot| slot.position.segment).filter(|segment| *segment != 0).min()
     }

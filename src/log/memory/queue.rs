@@ -100,7 +100,8 @@ pub struct Memory {
     pub segments: BTreeMap<u32, Arc<Segment>>,
     /// Sequence number of the active segment, to which the writer appends.
     pub active: u32,
-    /// The segment in which the current batch began. The index learns the positions of its records when all of them are durable.
+    /// The segment in which the current batch began. The index learns the positions of its records when all of them are
+    /// durable.
     pub batch_segment: u32,
     /// Free bytes of the active segment.
     pub active_free_bytes: u64,

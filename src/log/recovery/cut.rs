@@ -15,8 +15,8 @@ const WRITE_BYTES: u64 = 1 << 20;
 /// Number of copies of torn writes that are kept.
 const TORN_COPIES_MAX: usize = 4;
 
-/// Cut off the log at `at`. Keeps a copy, then overwrites the rest with zeros, so that later recoveries do not find its records
-/// again. Punching a hole would release the blocks, and on a full disk another program could take them.
+/// Cut off the log at `at`. Keeps a copy, then overwrites the rest with zeros, so that later recoveries do not find its
+/// records again. Punching a hole would release the blocks, and on a full disk another program could take them.
 pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Result<(), StorageError> {
     let end = scan.used_end.max(at + HEADER_BYTES as u64).min(segment.header.bytes);
     let name = format!("torn-{}-{at}", segment.header.sequence);
@@ -30,15 +30,17 @@ pub fn cut(disk: &dyn Disk, segment: &Segment, scan: &mut Scan, at: u64) -> Resu
     Ok(())
 }
 
-/// Overwrite the Seal record of the last segment with zeros, because the log continues in its place. Otherwise, if a crash lost
-/// only the first sector of the next write, the Seal would be valid again and hide the rest of that write from recovery.
+/// Overwrite the Seal record of the last segment with zeros, because the log continues in its place. Otherwise, if a
+/// crash lost only the first sector of the next write, the Seal would be valid again and hide the rest of that write
+/// from recovery.
 pub fn remove_seal(segment: &Segment, scan: &mut Scan) -> Result<(), StorageError> {
     write_zeros(segment, scan.end, scan.used_end)?;
     scan.sealed = false;
     Ok(())
 }
 
-/// Write zeros to the unreadable pieces from `end` on. Whole pieces, because a partial write would have to read the rest.
+/// Write zeros to the unreadable pieces from `end` on. Whole pieces, because a partial write would have to read the
+/// rest.
 pub fn zero_unreadable(segment: &Segment, scan: &Scan, end: u64) -> Result<(), StorageError> {
     for at in scan.unreadable.range(end..) {
         tracing::warn!(file = segment.path, offset = at, "the disk cannot read here; no acknowledged data is lost");
@@ -72,8 +74,8 @@ fn write_zeros(segment: &Segment, from: u64, to: u64) -> Result<(), StorageError
     segment.file.sync_data().map_err(|e| segment.io("sync", e))
 }
 
-/// Keep a copy of a torn write for inspection, and remove the oldest copies. On a full disk no copy is kept, because its bytes
-/// were never acknowledged and the node must still start.
+/// Keep a copy of a torn write for inspection, and remove the oldest copies. On a full disk no copy is kept, because
+/// its bytes were never acknowledged and the node must still start.
 fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageError> {
     let copied = retry_when_full(&|| delete_spare_of(disk), || {
         let copy = disk.create(name)?;

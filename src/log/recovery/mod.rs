@@ -1,26 +1,26 @@
 //! Recovery: opens a log, also after a crash, and separates torn writes from corruption.
 //!
-//! All segments but the last were completely durable before the next one got its name. Their Seal records list what they hold,
-//! so recovery does not read their bodies. In the last segment it reads the headers of all records. They also prove up to which
-//! position the segment was durable.
+//! All segments but the last were completely durable before the next one got its name. Their Seal records list what
+//! they hold, so recovery does not read their bodies. In the last segment it reads the headers of all records. They
+//! also prove up to which position the segment was durable.
 //!
-//! * After that position, a record that does not verify is a torn write, which was never acknowledged. Recovery cuts it off,
-//!   keeps a copy, and logs a warning.
-//! * Before it, damage is corruption of acknowledged data, and nothing is cut off. Missing entries must be covered by a valid
-//!   metadata snapshot, or other nodes must supply them. In both cases, no vote, truncation or purge may be lost with them, and
-//!   a later entry must show how many are missing. At the end of the log there is no later entry: there, other nodes must have
-//!   committed entries that fill the damaged range exactly.
+//! * After that position, a record that does not verify is a torn write, which was never acknowledged. Recovery cuts it
+//!   off, keeps a copy, and logs a warning.
+//! * Before it, damage is corruption of acknowledged data, and nothing is cut off. Missing entries must be covered by a
+//!   valid metadata snapshot, or other nodes must supply them. In both cases, no vote, truncation or purge may be lost
+//!   with them, and a later entry must show how many are missing. At the end of the log there is no later entry: there,
+//!   other nodes must have committed entries that fill the damaged range exactly.
 //!
-//! Data that the disk cannot read counts as damaged. There is one difference: if the log ends in an unreadable part, nothing is
-//! cut off and the node does not start. That part may have held the last acknowledged records together with the records that
-//! proved them durable, and after a power failure of all nodes no other copy may exist.
+//! Data that the disk cannot read counts as damaged. There is one difference: if the log ends in an unreadable part,
+//! nothing is cut off and the node does not start. That part may have held the last acknowledged records together with
+//! the records that proved them durable, and after a power failure of all nodes no other copy may exist.
 //!
-//! Decision: everything that is not proven durable is written again and synced before the log is used. If a sync failed, the
-//! records are still in the page cache, readable but marked clean. After a restart without a power failure, another sync would
-//! succeed without writing them. Cost: the last batch is written twice.
+//! Decision: everything that is not proven durable is written again and synced before the log is used. If a sync
+//! failed, the records are still in the page cache, readable but marked clean. After a restart without a power failure,
+//! another sync would succeed without writing them. Cost: the last batch is written twice.
 //!
-//! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records to
-//! separate crashes from corruption.
+//! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST '18, which uses later records
+//! to separate crashes from corruption.
 
 mod controls;
 mod cut;
@@ -50,7 +50,8 @@ use tail::open_tail;
 
 /// Open the log on `disk`, or create it.
 pub fn recover(disk: &dyn Disk, options: &Options, fetch: &FetchEntries) -> Result<(Memory, Tail), StorageError> {
-    // The previous process may have ended between a rename and its sync. Files that are used from now on must keep their names.
+    // The previous process may have ended between a rename and its sync. Files that are used from now on must keep
+    // their names.
     disk.sync_dir().map_err(|e| disk.io_error("sync the directory of", "", e))?;
     let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
     remove_unfinished(disk, &names)?;
@@ -142,8 +143,8 @@ fn open_segment(disk: &dyn Disk, sequence: u32) -> Result<Arc<Segment>, StorageE
     }
 }
 
-/// The rows of a sealed segment, from its Seal record. If that is damaged, the rows come from the headers; then the header of the
-/// Seal record or the trailer must show that no record after the last one is missing.
+/// The rows of a sealed segment, from its Seal record. If that is damaged, the rows come from the headers; then the
+/// header of the Seal record or the trailer must show that no record after the last one is missing.
 fn sealed_rows(segment: &Arc<Segment>, replay: &mut Replay) -> Result<Vec<Row>, StorageError> {
     if let Some(rows) = read_seal(segment)? {
         return Ok(rows);

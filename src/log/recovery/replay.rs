@@ -33,7 +33,8 @@ pub struct Replay {
 }
 
 impl Replay {
-    /// Remember the damage of the first `count` gaps of a segment. An error if a control record was lost in one of them.
+    /// Remember the damage of the first `count` gaps of a segment. An error if a control record was lost in one of
+    /// them.
     pub fn note_gaps(&mut self, segment: &Segment, scan: &Scan, count: usize) -> Result<(), StorageError> {
         for gap in &scan.gaps[..count] {
             let before = gap.records_before.checked_sub(1).map_or(0, |i| scan.records[i].header.controls);
@@ -107,8 +108,8 @@ impl Replay {
         self.entries.insert(entry.id.index, Located { id: entry.id, position: Position::unwritten(entry) });
     }
 
-    /// The fetched entries in this range. None if an entry beside the range differs from the one here, because then the two logs
-    /// may differ in the range too.
+    /// The fetched entries in this range. None if an entry beside the range differs from the one here, because then the
+    /// two logs may differ in the range too.
     fn matching(&self, range: &Range<u64>, fetched: Vec<Entry>) -> Vec<Entry> {
         let differs = |entry: &Entry| self.entries.get(&entry.id.index).is_some_and(|known| known.id != entry.id);
         if fetched.iter().any(differs) {
@@ -136,7 +137,8 @@ impl Replay {
         missing
     }
 
-    /// Build the index. If entries are missing, the purge point moves up to the snapshot that covers them, and is returned too.
+    /// Build the index. If entries are missing, the purge point moves up to the snapshot that covers them, and is
+    /// returned too.
     pub fn into_index(
         self,
         disk: &dyn Disk,

@@ -47,7 +47,8 @@ pub fn open_tail(
         None if scan.sealed => remove_seal(&segment, &mut scan)?,
         None => {}
     }
-    // If the data directory was copied, the file may have holes where nothing was written yet. They must not fail later writes.
+    // If the data directory was copied, the file may have holes where nothing was written yet. They must not fail later
+    // writes.
     retry_when_full(&|| delete_spare_of(disk), || allocate(&*segment.file, segment.header.bytes))
         .map_err(|e| segment.io("allocate", e))?;
     rewrite(&segment, proven, scan.end)?;
@@ -64,8 +65,8 @@ pub fn open_tail(
     Ok((Tail { segment, end: scan.end, marked: marked.max(state.position.end()), controls, rows, recorded }, fetched))
 }
 
-/// Fetch the entries of corrupt gaps that no entry follows. A later entry would show how many are missing. Without one, this
-/// log cannot tell whether acknowledged entries were lost, so other nodes must have them.
+/// Fetch the entries of corrupt gaps that no entry follows. A later entry would show how many are missing. Without one,
+/// this log cannot tell whether acknowledged entries were lost, so other nodes must have them.
 fn fetch_lost_end(
     segment: &Segment,
     scan: &Scan,
@@ -90,8 +91,8 @@ fn fetch_lost_end(
     Ok(fetched)
 }
 
-/// Fetch the entries of a gap at the end of the log. `None` if other nodes have no committed entries that fill the gap exactly.
-/// If this log held different entries with the same length, they were never committed, so nothing is lost.
+/// Fetch the entries of a gap at the end of the log. `None` if other nodes have no committed entries that fill the gap
+/// exactly. If this log held different entries with the same length, they were never committed, so nothing is lost.
 fn fetch_gap(
     segment: &Segment,
     scan: &Scan,
@@ -123,8 +124,8 @@ fn fetch_gap(
     Ok((at == end).then_some(entries))
 }
 
-/// Whether a gap was a single import or repair of an earlier entry. Its damaged header counts as proof if four fields agree: the
-/// kind, the index, and the two lengths, which must fill the gap exactly.
+/// Whether a gap was a single import or repair of an earlier entry. Its damaged header counts as proof if four fields
+/// agree: the kind, the index, and the two lengths, which must fill the gap exactly.
 fn was_copy(segment: &Segment, scan: &Scan, gap: &Gap) -> Result<bool, StorageError> {
     let head = segment.read_around(gap.at, gap.at + HEADER_BYTES as u64, &mut BTreeSet::new())?;
     let position = Position {
@@ -152,8 +153,9 @@ fn first_torn(segment: &Segment, scan: &Scan, proven: u64, corrupt_gaps: usize) 
     Ok(gap)
 }
 
-/// An error if the log ends in a part that the disk cannot read, because that part may have held acknowledged records. Also if
-/// the cut would be within an unreadable piece, because the records before it in the same piece could not be kept.
+/// An error if the log ends in a part that the disk cannot read, because that part may have held acknowledged records.
+/// Also if the cut would be within an unreadable piece, because the records before it in the same piece could not be
+/// kept.
 fn check_end_is_readable(segment: &Segment, scan: &Scan, torn: Option<u64>) -> Result<(), StorageError> {
     let is_within_unreadable = |at: &u64| !at.is_multiple_of(PIECE_BYTES) && scan.is_unreadable(*at);
     let unreadable_end = Some(scan.end).filter(|end| scan.is_unreadable(*end));

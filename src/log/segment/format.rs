@@ -20,14 +20,14 @@
 //!                                                           command │ zeros │ body │ zeros to 64
 //! ```
 //!
-//! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of 4 KiB,
-//! so that a hole can be punched in its place. As in SQLite's WAL, a random salt makes old records invalid: each new segment
-//! has another one, so neither the previous content of a recycled file nor record bytes that a user stored in a file ever
-//! have a valid checksum.
+//! Records start at multiples of 64 bytes and never cross segments. A body of 64 KiB or more starts at a multiple of
+//! 4 KiB, so that a hole can be punched in its place. As in SQLite's WAL, a random salt makes old records invalid: each
+//! new segment has another one, so neither the previous content of a recycled file nor record bytes that a user stored
+//! in a file ever have a valid checksum.
 //!
 //! Decision: `durable` is a position, not an index. It separates torn writes from corruption for all kinds of records,
-//! also for votes, and also if the damaged header no longer shows its index. With the number of control records, recovery
-//! proves that a damaged range held no vote, truncation or purge.
+//! also for votes, and also if the damaged header no longer shows its index. With the number of control records,
+//! recovery proves that a damaged range held no vote, truncation or purge.
 
 use crate::limits::BODY_CHECKSUM_BYTES;
 use crate::log::entry::{Body, Entry, EntryId};
@@ -69,8 +69,8 @@ pub enum Kind {
     Truncate = 5,
     /// Removes the entries up to the given one from the Raft log.
     Purge = 6,
-    /// The first record of every segment: the current vote, commit, last entry and purge point, so that older segments can be
-    /// removed.
+    /// The first record of every segment: the current vote, commit, last entry and purge point, so that older segments
+    /// can be removed.
     State = 7,
     /// The last record of a full segment: a row for each entry, import, truncation and repair.
     Seal = 8,
@@ -307,7 +307,8 @@ fn checked_id(kind: Kind, id: EntryId) -> Option<EntryId> {
     (id.index <= INDEX_MAX || keeps_nothing).then_some(id)
 }
 
-/// The first block that does not match the checksum table. `blocks` holds 16 KiB blocks of a body, from block `first` on.
+/// The first block that does not match the checksum table. `blocks` holds 16 KiB blocks of a body, from block `first`
+/// on.
 pub fn corrupt_block(head: &[u8], first: usize, blocks: &[u8]) -> Option<usize> {
     let table = &head[HEADER_BYTES..];
     (blocks.chunks(BODY_CHECKSUM_BYTES).enumerate())
@@ -316,8 +317,8 @@ pub fn corrupt_block(head: &[u8], first: usize, blocks: &[u8]) -> Option<usize> 
         .map(|(i, _)| i)
 }
 
-/// One row of a Seal record: 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command │ 32 4 body │ 36 1 kind │ 37 3 zero.
-/// The id of a truncation is the last entry that it keeps, with index `u64::MAX` if it keeps none.
+/// One row of a Seal record: 0 8 index │ 8 8 term │ 16 8 node │ 24 4 offset │ 28 4 command │ 32 4 body │ 36 1 kind │ 37
+/// 3 zero. The id of a truncation is the last entry that it keeps, with index `u64::MAX` if it keeps none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row {
     pub kind: Kind,
@@ -355,8 +356,8 @@ impl Row {
     }
 }
 
-/// The state that the first record of every segment repeats. Encoded as three optional ids (1 + 24 bytes each), a byte that
-/// is 1 if there is a vote, and the vote.
+/// The state that the first record of every segment repeats. Encoded as three optional ids (1 + 24 bytes each), a byte
+/// that is 1 if there is a vote, and the vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecordedState {
     pub purged: Option<EntryId>,

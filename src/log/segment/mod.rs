@@ -20,7 +20,8 @@ use format::{
     decode_record,
 };
 
-/// Unreadable parts of a file are located in pieces of this size and alignment, the smallest unit that the kernel reads.
+/// Unreadable parts of a file are located in pieces of this size and alignment, the smallest unit that the kernel
+/// reads.
 pub const PIECE_BYTES: u64 = 4 << 10;
 /// Bytes that a scrub reads at a time.
 const AHEAD_BYTES: u64 = 256 << 10;
@@ -75,8 +76,8 @@ impl ReadAhead {
     }
 }
 
-/// Which indexes the entries and truncations of a segment concern. A segment is removed only after the older segments whose
-/// entries it truncates.
+/// Which indexes the entries and truncations of a segment concern. A segment is removed only after the older segments
+/// whose entries it truncates.
 pub struct IndexBounds {
     /// One more than the highest index of an entry.
     entries_end: AtomicU64,
@@ -149,7 +150,8 @@ impl Segment {
         }
     }
 
-    /// Like [`read`](Self::read), with zeros for the pieces that the disk cannot read. Their offsets are added to `unreadable`.
+    /// Like [`read`](Self::read), with zeros for the pieces that the disk cannot read. Their offsets are added to
+    /// `unreadable`.
     pub fn read_around(&self, from: u64, to: u64, unreadable: &mut BTreeSet<u64>) -> Result<Vec<u8>, StorageError> {
         match self.read(from, to) {
             Err(StorageError::Io { source, .. }) if is_unreadable(&source) => {}
@@ -173,8 +175,8 @@ impl Segment {
         Ok(buffer)
     }
 
-    /// The command of the record at `position`, and its body if `with_body` is set (else empty). Verifies both, and that the record
-    /// has this kind and id.
+    /// The command of the record at `position`, and its body if `with_body` is set (else empty). Verifies both, and
+    /// that the record has this kind and id.
     pub fn read_record(
         &self,
         position: &Position,
@@ -298,8 +300,8 @@ impl Segment {
         }
     }
 
-    /// Read the whole record from the disk, bypassing the page cache, and verify all its checksums. The read-ahead buffer may be
-    /// older than the record, so damage is reported only if a second read finds it too.
+    /// Read the whole record from the disk, bypassing the page cache, and verify all its checksums. The read-ahead
+    /// buffer may be older than the record, so damage is reported only if a second read finds it too.
     pub fn verify(
         &self,
         position: &Position,

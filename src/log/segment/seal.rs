@@ -7,7 +7,8 @@ use super::format::{HEADER_BYTES, Kind, ROW_BYTES, Row};
 use super::scan::{Record, Scan, command, record_at, scan};
 use crate::log::error::StorageError;
 
-/// The rows of a sealed segment that are readable: from its Seal record, or if that is damaged, from its intact headers.
+/// The rows of a sealed segment that are readable: from its Seal record, or if that is damaged, from its intact
+/// headers.
 pub fn readable_rows(segment: &Segment) -> Result<Vec<Row>, StorageError> {
     match read_seal(segment)? {
         Some(rows) => Ok(rows),

@@ -6,9 +6,9 @@
 //! end:        0 4 0xffffffff │ 4 4 CRC32C of 8..20 │ 8 8 items without the meta │ 16 4 CRC32C of all before the end
 //! ```
 //!
-//! A snapshot is written under a temporary name, synced and renamed, and the directory is synced; only then are older ones
-//! removed. A snapshot is opened only after its whole file was verified, so it is read twice, the second time usually from the
-//! page cache.
+//! A snapshot is written under a temporary name, synced and renamed, and the directory is synced; only then are older
+//! ones removed. A snapshot is opened only after its whole file was verified, so it is read twice, the second time
+//! usually from the page cache.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -245,7 +245,8 @@ fn open_verified(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageE
     SnapshotReader::open(disk, name)
 }
 
-/// Streams the items of a snapshot file. The checksum of each item is verified, and that of the whole file before the end.
+/// Streams the items of a snapshot file. The checksum of each item is verified, and that of the whole file before the
+/// end.
 pub struct SnapshotReader {
     pub last: EntryId,
     pub meta: Bytes,

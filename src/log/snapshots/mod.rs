@@ -1,7 +1,7 @@
 //! The snapshots of a log: writing, receiving, opening and verifying them.
 //!
-//! Only one snapshot is written or placed at a time. The id of the newest one is kept under a separate lock, because Raft
-//! reads it while it applies entries.
+//! Only one snapshot is written or placed at a time. The id of the newest one is kept under a separate lock, because
+//! Raft reads it while it applies entries.
 
 pub mod file;
 
@@ -16,8 +16,8 @@ use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
 impl Log {
-    /// Write a metadata snapshot: `meta`, then the items, each at most 8 MiB of opaque bytes. The items are streamed to one
-    /// checksummed file, which is synced and renamed into place; then older snapshots are removed.
+    /// Write a metadata snapshot: `meta`, then the items, each at most 8 MiB of opaque bytes. The items are streamed to
+    /// one checksummed file, which is synced and renamed into place; then older snapshots are removed.
     pub fn write_snapshot(
         &self,
         last: EntryId,
@@ -28,8 +28,8 @@ impl Log {
         self.publish(self.stage(file::own_name(last), last, &meta, items)?)
     }
 
-    /// Like [`write_snapshot`](Self::write_snapshot), but without the rename: for a snapshot from another node, so that a full
-    /// disk is noticed before anything depends on the snapshot. The caller must stage only one at a time.
+    /// Like [`write_snapshot`](Self::write_snapshot), but without the rename: for a snapshot from another node, so that
+    /// a full disk is noticed before anything depends on the snapshot. The caller must stage only one at a time.
     pub fn stage_snapshot(
         &self,
         last: EntryId,
@@ -81,8 +81,9 @@ impl Log {
         self.shared.disk.open(names.iter().rfind(|name| file::is_snapshot(name))?).ok()
     }
 
-    /// The id of the newest snapshot, usually from memory, without waiting for one that is being written or read. Reads the file,
-    /// like [`open_snapshot`](Self::open_snapshot), if none was opened or written yet, or if it was found damaged.
+    /// The id of the newest snapshot, usually from memory, without waiting for one that is being written or read. Reads
+    /// the file, like [`open_snapshot`](Self::open_snapshot), if none was opened or written yet, or if it was found
+    /// damaged.
     pub fn newest_snapshot(&self) -> Result<Option<SnapshotId>, StorageError> {
         let known = self.runner.newest.lock().clone();
         match known {
@@ -91,8 +92,8 @@ impl Log {
         }
     }
 
-    /// Open the newest valid snapshot. Damaged ones are skipped; that is an error only if the log was purged beyond the snapshot
-    /// that was found.
+    /// Open the newest valid snapshot. Damaged ones are skipped; that is an error only if the log was purged beyond the
+    /// snapshot that was found.
     pub fn open_snapshot(&self) -> Result<Option<SnapshotReader>, StorageError> {
         let _not_while_written = self.runner.snapshots.lock();
         let opened = file::open_newest(&*self.shared.disk);
@@ -111,8 +112,8 @@ impl Log {
         }
     }
 
-    /// The highest index up to which this directory holds everything: the last entry of the log or of the newest snapshot. The
-    /// snapshot may be ahead of the log if the process ended before it recorded the purge.
+    /// The highest index up to which this directory holds everything: the last entry of the log or of the newest
+    /// snapshot. The snapshot may be ahead of the log if the process ended before it recorded the purge.
     pub fn reach(&self) -> u64 {
         let snapshot = self.newest_snapshot().ok().flatten().map(|snapshot| snapshot.last.index);
         self.state().last.map(|id| id.index).max(snapshot).unwrap_or(0)
@@ -129,7 +130,8 @@ impl Log {
         Err(StorageError::Damaged { file: self.shared.disk.path_of(""), offset: 0, index: purged, what })
     }
 
-    /// Read the newest snapshot file completely, bypassing the page cache, and verify it. Returns its size; 0 without a snapshot.
+    /// Read the newest snapshot file completely, bypassing the page cache, and verify it. Returns its size; 0 without a
+    /// snapshot.
     pub fn verify_snapshot(&self) -> Result<u64, StorageError> {
         let newest = {
             let _not_while_written = self.runner.snapshots.lock();

@@ -28,8 +28,8 @@ fn op() -> impl Strategy<Value = Op> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), max_shrink_iters: 2000, ..ProptestConfig::default() })]
 
-    /// Whenever the power fails and whatever survives, the log holds everything that was acknowledged, in order, and nothing that
-    /// was not requested.
+    /// Whenever the power fails and whatever survives, the log holds everything that was acknowledged, in order, and
+    /// nothing that was not requested.
     #[test]
     fn nothing_acknowledged_is_lost(
         ops in prop::collection::vec(op(), 1..60),

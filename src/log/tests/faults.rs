@@ -47,7 +47,8 @@ fn after_a_failed_sync_nothing_is_acknowledged_or_retried() {
         assert_eq!(disk.counters().writes, counters.writes, "no write after the failure");
         assert_eq!(disk.counters().syncs, counters.syncs, "no sync after the failure");
 
-        // The page cache still shows the lost batch. The data that the next process serves must survive a power failure.
+        // The page cache still shows the lost batch. The data that the next process serves must survive a power
+        // failure.
         let disk = disk.kill();
         let log = open(&disk, 2).unwrap();
         let held = log.entries(0, 9, usize::MAX, true).unwrap();
@@ -126,7 +127,8 @@ fn a_flipped_bit_is_never_served_and_never_cut() {
     for (i, name) in names.iter().enumerate() {
         let bytes = disk.content(name).unwrap();
         let end = bytes.len() - bytes.iter().rev().take_while(|byte| **byte == 0).count();
-        // Every byte near the start and the end, where headers and Seal records are, and samples of the bodies between them.
+        // Every byte near the start and the end, where headers and Seal records are, and samples of the bodies between
+        // them.
         let offsets = (0..1500).chain((1500..end).step_by(601)).chain(end.saturating_sub(400)..end);
         for offset in offsets {
             let disk = disk.copy();
@@ -307,7 +309,8 @@ fn a_damaged_snapshot_is_an_error_only_if_the_log_was_purged() {
     }
 }
 
-/// Raft reads the id of the newest snapshot while it applies entries, repeatedly if a peer that needs it cannot be reached.
+/// Raft reads the id of the newest snapshot while it applies entries, repeatedly if a peer that needs it cannot be
+/// reached.
 #[test]
 fn the_id_of_the_newest_snapshot_is_in_memory_until_its_file_is_found_damaged() {
     let (disk, entries) = written();
@@ -383,8 +386,8 @@ fn records_that_were_cut_off_never_come_back() {
     assert_eq!(log.state().last, Some(entry(2, 1, 20, 100).id));
 }
 
-/// If there is a Seal but no next segment, the log continues in place of the Seal. If a crash then loses a part of the next
-/// batch, the Seal must not hide the rest of that batch from recovery.
+/// If there is a Seal but no next segment, the log continues in place of the Seal. If a crash then loses a part of the
+/// next batch, the Seal must not hide the rest of that batch from recovery.
 #[test]
 fn torn_writes_over_a_seal_never_come_back() {
     let lost = [entry(1, 4, 20, 300), entry(1, 5, 20, 600)];
@@ -440,8 +443,8 @@ fn a_truncated_body_never_comes_back() {
     }
 }
 
-/// Like the previous test, but one reclaim removes the older segment, the next one removes the segment with the truncation, and
-/// the power fails before either is durable.
+/// Like the previous test, but one reclaim removes the older segment, the next one removes the segment with the
+/// truncation, and the power fails before either is durable.
 #[test]
 fn a_truncated_body_never_comes_back_after_two_reclaims() {
     let disk = SimulatedDisk::new();
@@ -465,8 +468,8 @@ fn a_truncated_body_never_comes_back_after_two_reclaims() {
     }
 }
 
-/// A node with a slow disk is killed between its snapshot and the purge. It holds what the snapshot covers, and must not be
-/// mistaken for an old copy of itself.
+/// A node with a slow disk is killed between its snapshot and the purge. It holds what the snapshot covers, and must
+/// not be mistaken for an old copy of itself.
 #[test]
 fn the_reach_of_a_log_includes_its_snapshot() {
     let disk = SimulatedDisk::new();

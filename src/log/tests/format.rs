@@ -1,6 +1,7 @@
 //! The bytes on the disk do not change by accident: this build writes exactly the committed files, and reads them.
 //!
-//! After a deliberate change of the format, with a new version number, `KEELFS_WRITE_FIXTURES=1` writes the files again.
+//! After a deliberate change of the format, with a new version number, `KEELFS_WRITE_FIXTURES=1` writes the files
+//! again.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -78,7 +78,8 @@ pub fn purge(log: &Log, upto: EntryId) {
     result.recv().unwrap().unwrap();
 }
 
-/// A vote and twelve entries in three segments. The last segment is not sealed; a mark proves that all entries are durable.
+/// A vote and twelve entries in three segments. The last segment is not sealed; a mark proves that all entries are
+/// durable.
 pub fn written() -> (SimulatedDisk, Vec<Entry>) {
     let disk = SimulatedDisk::new();
     let log = open(&disk, 1).unwrap();

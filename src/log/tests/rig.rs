@@ -1,7 +1,8 @@
 //! A log on a simulated disk, and a model of its content.
 //!
-//! The model keeps a state for each record that the log was asked to write. After a crash, the log must equal one of these
-//! states, and at least the last acknowledged one: no acknowledged record is lost, none is partly there, and none is reordered.
+//! The model keeps a state for each record that the log was asked to write. After a crash, the log must equal one of
+//! these states, and at least the last acknowledged one: no acknowledged record is lost, none is partly there, and none
+//! is reordered.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,8 +40,8 @@ impl State {
         self.entries.get(&index).map(|e| e.id).or(self.purged.filter(|purged| purged.index == index))
     }
 
-    /// Whether the imported bodies match the entries up to this index. If not, these entries were never committed, and Raft would
-    /// not purge them.
+    /// Whether the imported bodies match the entries up to this index. If not, these entries were never committed, and
+    /// Raft would not purge them.
     fn matches_imports_up_to(&self, index: u64) -> bool {
         self.entries
             .range(..=index)
@@ -339,7 +340,8 @@ impl Rig {
         }
     }
 
-    /// Check that the open log equals one of the states since the last acknowledged one. The model continues with that state.
+    /// Check that the open log equals one of the states since the last acknowledged one. The model continues with that
+    /// state.
     pub fn verify(&mut self) {
         let acknowledged = self.acknowledged();
         let held = self.read_all();

@@ -82,7 +82,8 @@ fn the_segment_of_a_repaired_body_is_compacted() {
     assert!(segments(&disk) <= 2, "{:?}", disk.list());
 }
 
-/// Two segments cannot be emptied, and hold more live bytes than one call moves. That must not ask for another call at once.
+/// Two segments cannot be emptied, and hold more live bytes than one call moves. That must not ask for another call at
+/// once.
 #[test]
 fn bodies_that_cannot_be_moved_do_not_ask_for_another_round() {
     const LARGE_SEGMENT_BYTES: u64 = 36 << 20;
@@ -225,7 +226,8 @@ fn holes_are_punched_also_if_a_segment_cannot_be_removed() {
     let disk = SimulatedDisk::new();
     let log = open(&disk, 1).unwrap();
     append(&log, &[entry(1, 0, 9, 100)]).unwrap();
-    // Three entries per segment. The first entry truncates the log, so its segment is removed only after a sync of the directory.
+    // Three entries per segment. The first entry truncates the log, so its segment is removed only after a sync of the
+    // directory.
     let entries: Vec<_> = (0..8).map(|i| entry(2, i, 9, 66_000)).collect();
     entries.iter().for_each(|entry| append(&log, std::slice::from_ref(entry)).unwrap());
     purge(&log, entries[7].id);
@@ -258,7 +260,8 @@ fn a_truncation_keeps_its_segment_only_as_long_as_the_truncated_entries() {
     assert_eq!(segments(&disk), 2, "{:?}", disk.list());
 }
 
-/// Deleting every fourth file on a full disk frees space, although no segment is mostly dead. On other disks it can wait.
+/// Deleting every fourth file on a full disk frees space, although no segment is mostly dead. On other disks it can
+/// wait.
 #[test]
 fn a_full_disk_compacts_segments_with_few_dead_bodies() {
     const LARGE_SEGMENT_BYTES: u64 = 16 << 20;
@@ -439,8 +442,8 @@ fn few_copies_of_torn_writes_are_kept_and_none_on_a_full_disk() {
     }
 }
 
-/// A disk that stops the log between the two halves of a batch: after a sync of the directory for a new segment, the next sync of
-/// a file waits.
+/// A disk that stops the log between the two halves of a batch: after a sync of the directory for a new segment, the
+/// next sync of a file waits.
 #[derive(Clone)]
 struct HalfwayDisk {
     disk: SimulatedDisk,
@@ -549,8 +552,8 @@ fn a_new_segment_waits_for_a_spare_in_progress() {
     making.join().unwrap().unwrap();
 }
 
-/// The log is empty, as after the install of a snapshot, and the next batch crosses the end of a segment. Its first half is
-/// durable before the index has its positions.
+/// The log is empty, as after the install of a snapshot, and the next batch crosses the end of a segment. Its first
+/// half is durable before the index has its positions.
 #[test]
 fn a_reclaim_keeps_a_segment_with_half_of_a_batch() {
     let disk = SimulatedDisk::new();

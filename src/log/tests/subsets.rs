@@ -1,8 +1,8 @@
 //! Exhaustive power failures: after every step of random sequences, with every subset of the unsynced changes.
 //!
-//! In `crash`, the time of the failure and the surviving changes are random; here only the sequence is. If there are too many
-//! subsets, these are tested: nothing, everything, every prefix, every single piece lost, every single piece kept, and some
-//! random ones.
+//! In `crash`, the time of the failure and the surviving changes are random; here only the sequence is. If there are
+//! too many subsets, these are tested: nothing, everything, every prefix, every single piece lost, every single piece
+//! kept, and some random ones.
 
 use proptest::prelude::*;
 

@@ -1,4 +1,5 @@
-//! Parts of a disk that cannot be read. They count as damage, and a restart does not fail because of them if it need not.
+//! Parts of a disk that cannot be read. They count as damage, and a restart does not fail because of them if it need
+//! not.
 
 use bytes::Bytes;
 
@@ -58,8 +59,8 @@ fn an_unreadable_header_before_unacknowledged_records_is_cut() {
     assert_eq!(indexes(&open(&disk.crash(Survival::Nothing), 3).unwrap()), [0, 1, 2, 3, 4]);
 }
 
-/// Each block of each segment, one at a time. Nothing that is proven durable is cut off, peers supply what they have, and a log
-/// that does not open reports damage, not an error that a retry could solve.
+/// Each block of each segment, one at a time. Nothing that is proven durable is cut off, peers supply what they have,
+/// and a log that does not open reports damage, not an error that a retry could solve.
 #[test]
 fn an_unreadable_block_counts_as_damage_everywhere() {
     let (original, entries) = written();
@@ -96,8 +97,8 @@ fn an_unreadable_block_counts_as_damage_everywhere() {
             assert_eq!(log.unwrap().entries(12, 99, usize::MAX, true).unwrap(), next);
         }
     }
-    // The log cannot open without the head of a segment. It also cannot tell how much is lost before an unreadable Seal, or with
-    // the head of the last entry, or which records were acknowledged where the log ends.
+    // The log cannot open without the head of a segment. It also cannot tell how much is lost before an unreadable
+    // Seal, or with the head of the last entry, or which records were acknowledged where the log ends.
     let ends = original.content(&last).unwrap().iter().rposition(|byte| *byte != 0).unwrap() as u64 / BLOCK_BYTES
         * BLOCK_BYTES;
     assert!(refused.contains(&(last, ends)) && refused.iter().filter(|(_, at)| *at > 0).count() <= 3, "{refused:?}");

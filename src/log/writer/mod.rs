@@ -62,8 +62,8 @@ impl Writer {
         Writer { shared, segment, end, synced: end, marked, controls, rows, recorded, staged: Staged::default() }
     }
 
-    /// Work until the log is closed or fails. A panic, for example of a callback, fails the log like a failed write, so that no
-    /// caller waits forever.
+    /// Work until the log is closed or fails. A panic, for example of a callback, fails the log like a failed write, so
+    /// that no caller waits forever.
     pub fn run(mut self) {
         let ended = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| self.serve()));
         if ended.is_err() {
@@ -254,8 +254,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Record how far the log is durable. Not synced, because recovery does not depend on it: it only proves that damage before
-    /// this point is corruption and not a torn write.
+    /// Record how far the log is durable. Not synced, because recovery does not depend on it: it only proves that
+    /// damage before this point is corruption and not a torn write.
     fn write_mark(&mut self, committed: Option<EntryId>) -> Result<(), StorageError> {
         if self.is_unmarked() || committed != self.recorded.committed {
             self.put_mark(committed)?;

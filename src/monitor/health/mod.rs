@@ -1,4 +1,5 @@
-//! The state of a cluster, and what it means for its operator. `keelfs status`, `keelfs top` and the status page show it.
+//! The state of a cluster, and what it means for its operator. `keelfs status`, `keelfs top` and the status page show
+//! it.
 //!
 //! | file | contents |
 //! |---|---|
@@ -8,8 +9,8 @@
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
 //!
-//! Every asker gets the state of all nodes from the nodes themselves. So it does not matter which node serves the page, and the
-//! answer is right also while the nodes disagree.
+//! Every asker gets the state of all nodes from the nodes themselves. So it does not matter which node serves the page,
+//! and the answer is right also while the nodes disagree.
 
 mod problem;
 mod problems;

@@ -1,6 +1,7 @@
 //! What needs attention, and what to do about it. `docs/recovery.md` says more about each case.
 //!
-//! A problem that the cluster solves by itself, or that can wait, is a notice: with notices alone the cluster is healthy.
+//! A problem that the cluster solves by itself, or that can wait, is a notice: with notices alone the cluster is
+//! healthy.
 
 use super::problem::{Problem, Severity};
 use super::report::{NodeReport, leader};

@@ -5,10 +5,11 @@
 //! | `text` | the format |
 //! | `node`, `mount`, `process` | what is reported |
 //!
-//! Counting happens where the work is done ([`crate::telemetry::timings`]). All other values are read when somebody asks.
+//! Counting happens where the work is done ([`crate::telemetry::timings`]). All other values are read when somebody
+//! asks.
 //!
-//! Decision: no label has more values than there are types of requests or members. Paths, users and clients are in the log or in
-//! `keelfs status`. Prometheus would keep a series for each of them.
+//! Decision: no label has more values than there are types of requests or members. Paths, users and clients are in the
+//! log or in `keelfs status`. Prometheus would keep a series for each of them.
 
 mod mount;
 mod node;

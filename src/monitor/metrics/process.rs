@@ -29,7 +29,8 @@ fn elapsed(clock: ClockId) -> Duration {
 /// The start of this process, since 1970.
 fn started() -> Duration {
     let stat = read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name of the program may contain spaces, and ends with the last bracket. `starttime` is the 20th field after it.
+    // The name of the program may contain spaces, and ends with the last bracket. `starttime` is the 20th field after
+    // it.
     let ticks = stat.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(19)?.parse().ok()).unwrap_or(0);
     let age = elapsed(ClockId::Boottime).saturating_sub(TICK.saturating_mul(ticks));
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age)

@@ -1,4 +1,5 @@
-//! Who uses the tree: mounts and other clients, their locks, and quotas. A path is shown only if every user could list it.
+//! Who uses the tree: mounts and other clients, their locks, and quotas. A path is shown only if every user could list
+//! it.
 
 use super::files::{Denied, is_listed_for_all};
 use super::json::{encoded, json};

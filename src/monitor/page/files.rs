@@ -1,13 +1,15 @@
 //! The tree, read-only, as far as every user of the cluster may read it.
 //!
-//! Whoever asks is nobody in particular: neither the owner of a file, nor a member of its group, nor named in its access list. The
-//! permissions of all others are the last three bits of the mode; an access list has the same ones. As the kernel does, this
-//! asks for `x` on each directory of the path, and for `r` on what is read. Symbolic links are shown and not followed.
+//! Whoever asks is nobody in particular: neither the owner of a file, nor a member of its group, nor named in its
+//! access list. The permissions of all others are the last three bits of the mode; an access list has the same ones. As
+//! the kernel does, this asks for `x` on each directory of the path, and for `r` on what is read. Symbolic links are
+//! shown and not followed.
 //!
-//! A path in a URL is percent-encoded, byte by byte, because names need not be UTF-8. The script of the page never encodes a name
-//! itself: it uses the `path` of each entry.
+//! A path in a URL is percent-encoded, byte by byte, because names need not be UTF-8. The script of the page never
+//! encodes a name itself: it uses the `path` of each entry.
 //!
-//! Files are only ever downloads. No browser renders them, because a page in the tree could otherwise act as the status page.
+//! Files are only ever downloads. No browser renders them, because a page in the tree could otherwise act as the status
+//! page.
 
 use super::json::{encoded, json};
 use crate::client::{Client, Error, ErrorKind, Reader, TreePath};

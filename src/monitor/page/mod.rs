@@ -7,11 +7,11 @@
 //! | `/clients` | mounts, locks and quotas, as JSON |
 //! | `/list/PATH`, `/download/PATH` | the tree; see [`files`] |
 //!
-//! The document needs nothing else, so it continues to work when the node does not, and says so. Its script asks every two
-//! seconds.
+//! The document needs nothing else, so it continues to work when the node does not, and says so. Its script asks every
+//! two seconds.
 //!
-//! Names of files are chosen by users, and may contain markup. The script only ever sets text. If it did not, the policy
-//! (`Content-Security-Policy`) would still let the browser run no other script, and load nothing from elsewhere.
+//! Names of files are chosen by users, and may contain markup. The script only ever sets text. If it did not, the
+//! policy (`Content-Security-Policy`) would still let the browser run no other script, and load nothing from elsewhere.
 
 mod clients;
 mod files;

@@ -136,8 +136,8 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
     write_new(directory, &files)
 }
 
-/// Add keys to the list of revoked ones in an authority's directory. Each is named by its directory or its certificate. Returns the
-/// path of the list and how many keys it contains. On an error, the list is not changed.
+/// Add keys to the list of revoked ones in an authority's directory. Each is named by its directory or its certificate.
+/// Returns the path of the list and how many keys it contains. On an error, the list is not changed.
 pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, usize)> {
     let authority = Authority::open(authority_directory)?;
     let mut revoked = authority.revoked()?;

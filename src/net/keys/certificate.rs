@@ -1,7 +1,7 @@
 //! What a certificate says about its holder.
 //!
-//! Decision: the certificate of a limited client names neither of the roles that earlier releases know, so their nodes refuse
-//! it. The limit is a URI, such as `keelfs:read:/team-a`, which other programs can show.
+//! Decision: the certificate of a limited client names neither of the roles that earlier releases know, so their nodes
+//! refuse it. The limit is a URI, such as `keelfs:read:/team-a`, which other programs can show.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use rustls::pki_types::{CertificateDer, ServerName};

@@ -98,8 +98,8 @@ pub(super) fn certificates(file: &str, text: &[u8]) -> Result<Vec<CertificateDer
     }
 }
 
-/// The text of a file in UTF-8, without the byte order marks, carriage returns, blank lines and indentation that editors and
-/// copying add.
+/// The text of a file in UTF-8, without the byte order marks, carriage returns, blank lines and indentation that
+/// editors and copying add.
 fn normalized(file: &[u8]) -> String {
     let utf16 = |number: fn([u8; 2]) -> u16| {
         let numbers = file.chunks_exact(2).map(|pair| number([pair[0], pair[1]]));

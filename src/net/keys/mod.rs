@@ -1,8 +1,8 @@
 //! Keys: how a process proves that it belongs to a cluster, and as what.
 //!
-//! Each cluster has its own certificate authority, and every certificate that it has signed belongs to this cluster, until the
-//! authority revokes it. A certificate names a role, and for some clients a limit. It names no address, because nodes move, and
-//! no node id, because the cluster assigns it later.
+//! Each cluster has its own certificate authority, and every certificate that it has signed belongs to this cluster,
+//! until the authority revokes it. A certificate names a role, and for some clients a limit. It names no address,
+//! because nodes move, and no node id, because the cluster assigns it later.
 //!
 //! ```text
 //! ca.pem       certificate of the trusted authority; several while the authority is being replaced
@@ -12,8 +12,8 @@
 //! ca-key.pem   private key of the authority, in a directory of its own; signs new certificates, and no node needs it
 //! ```
 //!
-//! The administrator copies `revoked.pem` to the machines. Cost: a machine accepts a revoked key until it has the new list.
-//! Deliberately absent: a service that publishes the list, because each connection would depend on it.
+//! The administrator copies `revoked.pem` to the machines. Cost: a machine accepts a revoked key until it has the new
+//! list. Deliberately absent: a service that publishes the list, because each connection would depend on it.
 
 mod authority;
 mod certificate;
@@ -69,7 +69,8 @@ struct Inner {
     server_config: Arc<ServerConfig>,
 }
 
-/// Which keys a process accepts, to compare it with others. The hashes have 48 bits, so that a metric holds them exactly.
+/// Which keys a process accepts, to compare it with others. The hashes have 48 bits, so that a metric holds them
+/// exactly.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Summary {
     pub authorities: u64,
@@ -96,8 +97,8 @@ impl fmt::Debug for Keys {
 }
 
 impl Keys {
-    /// Read the keys in a directory. Fails if other processes would not accept the certificate, or if other users could have read
-    /// the key.
+    /// Read the keys in a directory. Fails if other processes would not accept the certificate, or if other users could
+    /// have read the key.
     pub fn load(directory: &Path) -> Result<Keys> {
         let keys = Keys::read(directory)?;
         if keys.are_revoked() {
@@ -113,8 +114,8 @@ impl Keys {
         Ok(Keys { directory: directory.into(), ..keys })
     }
 
-    /// Read the same directory again. All clones then use the new keys for new connections, and connections that they would not
-    /// accept end. On an error, the previous keys stay in use.
+    /// Read the same directory again. All clones then use the new keys for new connections, and connections that they
+    /// would not accept end. On an error, the previous keys stay in use.
     pub fn reload(&self) -> Result<()> {
         self.try_reload().inspect_err(|_| self.inner.send_modify(|inner| inner.summary.reload_failed = true))
     }
@@ -222,7 +223,8 @@ impl Peer {
         self.keys.inner.borrow().revoked.contains(&self.holder)
     }
 
-    /// Resolves, with the reason, when a handshake would no longer accept the other end: after a reload, or when its key expires.
+    /// Resolves, with the reason, when a handshake would no longer accept the other end: after a reload, or when its
+    /// key expires.
     pub(super) async fn refused(&self) -> String {
         let mut changes = self.keys.inner.subscribe();
         loop {
@@ -298,8 +300,8 @@ pub async fn reload_or_explain(keys: Option<Keys>) -> Option<String> {
     Some(why)
 }
 
-/// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same authority. Sessions are
-/// not resumed, so each connection proves both ends again.
+/// For outgoing connections: TLS 1.3, with a client certificate; the server must be a node of the same authority.
+/// Sessions are not resumed, so each connection proves both ends again.
 fn client_config(
     provider: Arc<CryptoProvider>,
     roots: Arc<RootCertStore>,

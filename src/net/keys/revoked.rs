@@ -1,10 +1,10 @@
 //! `revoked.pem`: the keys that an authority has revoked.
 //!
-//! The file holds a certificate revocation list (RFC 5280), or several lists of different authorities, like `ca.pem`. Each list is
-//! checked once, when it is read.
+//! The file holds a certificate revocation list (RFC 5280), or several lists of different authorities, like `ca.pem`.
+//! Each list is checked once, when it is read.
 //!
-//! Deliberately absent: the revocation check of rustls. It finds the list of an authority by the authority's name, and all of ours
-//! have the same. It would refuse all keys of one authority while `ca.pem` names two.
+//! Deliberately absent: the revocation check of rustls. It finds the list of an authority by the authority's name, and
+//! all of ours have the same. It would refuse all keys of one authority while `ca.pem` names two.
 //!
 //! Lists do not expire. A machine that gets no new list for a long time keeps working with the old one.
 
@@ -66,7 +66,8 @@ fn entries(list: &[u8]) -> Result<BTreeMap<Serial, UnixTime>> {
     entries.or_else(|why| bad(format!("{REVOKED} cannot be used: {why}")))
 }
 
-/// Whether one of these authorities has signed a revocation list: a sequence of the signed part, the algorithm, and the signature.
+/// Whether one of these authorities has signed a revocation list: a sequence of the signed part, the algorithm, and the
+/// signature.
 fn is_signed(list: &[u8], authorities: &[CertificateDer]) -> bool {
     let parts = yasna::parse_der(list, |reader| {
         reader.read_sequence(|parts| {

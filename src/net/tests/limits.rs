@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const RESPONSE_BYTES: usize = 1 << 20;
 const CALLS: usize = 64;
 
-/// Returns 1 MiB for each message; the first byte of the message's header sets the size that the server expects, in halves of
-/// that. Counts the responses in memory.
+/// Returns 1 MiB for each message; the first byte of the message's header sets the size that the server expects, in
+/// halves of that. Counts the responses in memory.
 #[derive(Clone, Default)]
 struct LargeResponses {
     live: Arc<AtomicUsize>,

@@ -13,8 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::sync::CancellationToken;
 
-/// Returns each message, except that kind 9 first waits for as many milliseconds as the first byte of its header says, kind 10
-/// is refused, kind 11 gets a header that is one byte too long for a frame, and kind 12 gets no response.
+/// Returns each message, except that kind 9 first waits for as many milliseconds as the first byte of its header says,
+/// kind 10 is refused, kind 11 gets a header that is one byte too long for a frame, and kind 12 gets no response.
 struct Echo;
 
 impl Handler for Echo {

@@ -21,8 +21,8 @@ pub fn is_full(error: &io::Error) -> bool {
     storage_error(error).is_some_and(StorageError::is_full)
 }
 
-/// Run a call that may wait for the disk. On a runtime with one thread it runs at once, on that thread: such a runtime is a
-/// simulation. Its disk does not wait, and only its seed may determine the order of events.
+/// Run a call that may wait for the disk. On a runtime with one thread it runs at once, on that thread: such a runtime
+/// is a simulation. Its disk does not wait, and only its seed may determine the order of events.
 pub async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
@@ -30,8 +30,8 @@ pub async fn blocking<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + 
     }
 }
 
-/// As [`blocking`] at low priority, for long work that no request waits for. It runs on a thread of its own, whose IO priority
-/// follows from its niceness.
+/// As [`blocking`] at low priority, for long work that no request waits for. It runs on a thread of its own, whose IO
+/// priority follows from its niceness.
 pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<T> + Send + 'static) -> io::Result<T> {
     if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
         return call();
@@ -41,7 +41,8 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
     let handed_over = call.clone();
     let thread = std::thread::Builder::new().name("background".into()).spawn(move || {
         let Some(call) = handed_over.lock().take() else { return };
-        // On Linux this sets the priority of the calling thread only. If it fails, other threads are slowed down for a while.
+        // On Linux this sets the priority of the calling thread only. If it fails, other threads are slowed down for a
+        // while.
         let _ = rustix::process::setpriority_process(None, BACKGROUND_NICE);
         // The caller may have been cancelled.
         let _ = done.send(call());
@@ -53,8 +54,8 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
     }
 }
 
-/// Run a computation that may take long, on this thread. Meanwhile another thread takes over the other tasks, so that heartbeats
-/// are sent and answered. Futures of the same task wait.
+/// Run a computation that may take long, on this thread. Meanwhile another thread takes over the other tasks, so that
+/// heartbeats are sent and answered. Futures of the same task wait.
 pub fn compute<T>(call: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),

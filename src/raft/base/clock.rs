@@ -1,17 +1,17 @@
 //! Cluster time: a monotonic clock in nanoseconds that only leaders advance. (LogCabin calls it ClusterClock.)
 //!
-//! A leader stamps each entry with the time of the last entry that it has stamped or applied, plus the time that has passed on
-//! its own monotonic clock since then. Cluster time stands still while there is no leader. A new leader continues from the last
-//! entry that it has applied. After a longer time without a leader, it first adds the time that a majority of the clocks confirms
-//! (`members::downtime`). So cluster time may fall behind real time, but is never ahead of it by more than the drift between two
-//! clocks: files expire late, never early. The state machine also never lets the time fall, because entries may enter the log in
-//! another order than they were stamped.
+//! A leader stamps each entry with the time of the last entry that it has stamped or applied, plus the time that has
+//! passed on its own monotonic clock since then. Cluster time stands still while there is no leader. A new leader
+//! continues from the last entry that it has applied. After a longer time without a leader, it first adds the time that
+//! a majority of the clocks confirms (`members::downtime`). So cluster time may fall behind real time, but is never
+//! ahead of it by more than the drift between two clocks: files expire late, never early. The state machine also never
+//! lets the time fall, because entries may enter the log in another order than they were stamped.
 //!
-//! If a leader loses its majority and later regains it, cluster time has advanced although no client could send anything. Code
-//! that measures the silence of clients must take this into account (`node::expiry`).
+//! If a leader loses its majority and later regains it, cluster time has advanced although no client could send
+//! anything. Code that measures the silence of clients must take this into account (`node::expiry`).
 //!
-//! Decision: the monotonic clock is `CLOCK_MONOTONIC`, which also advances while a process is stopped (SIGSTOP). A leader that is
-//! continued counts that time. If another leader was elected meanwhile, its stamps are never committed.
+//! Decision: the monotonic clock is `CLOCK_MONOTONIC`, which also advances while a process is stopped (SIGSTOP). A
+//! leader that is continued counts that time. If another leader was elected meanwhile, its stamps are never committed.
 
 use crate::fs::{ClusterTime, Timestamp};
 use parking_lot::Mutex;
@@ -42,8 +42,8 @@ impl Clock {
         self.leading.lock().is_some_and(|leading| leading.term == term)
     }
 
-    /// The stamp of a proposal in `term`, at `now`. `applied` is the cluster time of the last entry applied here. Stamps never
-    /// fall within a term.
+    /// The stamp of a proposal in `term`, at `now`. `applied` is the cluster time of the last entry applied here.
+    /// Stamps never fall within a term.
     pub fn stamp(&self, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
         let mut leading = self.leading.lock();
         let time = reading(*leading, term, applied, now);

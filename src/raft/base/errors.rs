@@ -1,7 +1,7 @@
 //! Why a request had no result, and why a replica has failed.
 //!
-//! openraft passes errors on as text, but the message for the operator and the exit code depend on the error itself. So each
-//! storage error is reported to [`Endings`] before openraft gets it. Only the first report counts.
+//! openraft passes errors on as text, but the message for the operator and the exit code depend on the error itself. So
+//! each storage error is reported to [`Endings`] before openraft gets it. Only the first report counts.
 
 use crate::log::StorageError;
 use crate::net::NodeId;

@@ -6,8 +6,8 @@
 //! snapshot meta:  format (1 byte) · bincode of StoredMeta
 //! ```
 //!
-//! The body of a command is separate: raw bytes in the log and on the wire. openraft's own serialization is not used, so that a
-//! new version of it changes no format. `tests/fixtures` contains one value of each format.
+//! The body of a command is separate: raw bytes in the log and on the wire. openraft's own serialization is not used,
+//! so that a new version of it changes no format. `tests/fixtures` contains one value of each format.
 
 use crate::codec::{self, CodecError};
 use crate::fs::{ClusterTime, Request, Timestamp};
@@ -198,7 +198,8 @@ mod tests {
     use super::*;
     use crate::fs::{Command, Credentials, Ino, Sequence, SessionId};
 
-    /// Bytes of these formats are on disks, so they may never change their meaning. Each line is a name and bytes in hex.
+    /// Bytes of these formats are on disks, so they may never change their meaning. Each line is a name and bytes in
+    /// hex.
     const FIXTURE: &str = include_str!("../../../tests/fixtures/raft-formats.txt");
 
     fn stamped() -> Arc<Stamped> {

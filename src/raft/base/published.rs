@@ -1,7 +1,7 @@
 //! The newest state, for all readers. It is replaced after each batch of applied entries, and reading it never waits.
 //!
-//! Order: first the state is replaced, then the applied index is announced, then the proposers get their replies. So after an
-//! index was announced, or a reply received, readers find a state at that index or a later one.
+//! Order: first the state is replaced, then the applied index is announced, then the proposers get their replies. So
+//! after an index was announced, or a reply received, readers find a state at that index or a later one.
 
 use crate::fs::{ClusterTime, LogIndex, State};
 use arc_swap::ArcSwap;

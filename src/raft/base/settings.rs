@@ -12,10 +12,10 @@ const CORE_QUEUE_MAX: u64 = 8192;
 
 /// Raft's timing. Defaults: heartbeat 200 ms, election 500 to 900 ms.
 ///
-/// A follower starts an election after a lease of `election_max` without a heartbeat, plus a random time between `election_min`
-/// and `election_max` (openraft, `Leased::is_expired`). With the defaults this is 1.4 to 1.8 s after the last heartbeat, and the
-/// first of four followers starts after about 1.5 s. A slow disk does not prolong this time: a follower registers a heartbeat
-/// before it writes, and a leader sends heartbeats while it writes.
+/// A follower starts an election after a lease of `election_max` without a heartbeat, plus a random time between
+/// `election_min` and `election_max` (openraft, `Leased::is_expired`). With the defaults this is 1.4 to 1.8 s after the
+/// last heartbeat, and the first of four followers starts after about 1.5 s. A slow disk does not prolong this time: a
+/// follower registers a heartbeat before it writes, and a leader sends heartbeats while it writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub heartbeat: Duration,
@@ -70,8 +70,8 @@ pub(in crate::raft) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
         enable_pre_vote: Some(true),
         // Not before others have looked at this process: see `members::admission`.
         enable_elect: false,
-        // Followers compare log ids only. A leader that resumed its term after a restart could give the id of an entry that
-        // it had lost with its unflushed tail to another entry, and followers would keep the first one silently.
+        // Followers compare log ids only. A leader that resumed its term after a restart could give the id of an entry
+        // that it had lost with its unflushed tail to another entry, and followers would keep the first one silently.
         enable_leader_restore: Some(bugs::is_enabled(Bug::RestoredLeader)),
         allow_log_reversion: Some(false),
         // Snapshots and purges are for the housekeeping.

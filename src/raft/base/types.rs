@@ -1,7 +1,7 @@
 //! openraft's type parameters, and conversions between its types and those of the log.
 //!
-//! Both identify an entry by `(term, node, index)`: openraft by its `LogId`, the log and the wire by [`EntryId`]. So no format
-//! depends on how openraft serializes its types.
+//! Both identify an entry by `(term, node, index)`: openraft by its `LogId`, the log and the wire by [`EntryId`]. So no
+//! format depends on how openraft serializes its types.
 
 use crate::fs::{ClusterTime, Outcome, Request, Timestamp};
 use crate::log::{Body, EntryId};
@@ -52,8 +52,8 @@ impl Reports {
 
     /// The newest report. Before Raft runs, it contains nothing.
     ///
-    /// This is a copy, because openraft stops while somebody borrows its report, and stops forever if the borrower then reads the
-    /// report a second time.
+    /// This is a copy, because openraft stops while somebody borrows its report, and stops forever if the borrower then
+    /// reads the report a second time.
     pub fn now(&self) -> RaftMetrics<Types> {
         self.read(Clone::clone)
     }

@@ -1,10 +1,11 @@
 //! States that this node keeps for clients that read a whole tree as of one log entry: backups.
 //!
-//! A state consists of persistent maps, so keeping one costs only what changes meanwhile. The log keeps the bodies to which it
-//! refers ([`crate::raft::storage::housekeeping`]).
+//! A state consists of persistent maps, so keeping one costs only what changes meanwhile. The log keeps the bodies to
+//! which it refers ([`crate::raft::storage::housekeeping`]).
 //!
-//! A client may disappear without a word. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`], their number is
-//! limited, and all of them end when a full disk needs the space of what they protect. The client then starts again.
+//! A client may disappear without a word. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`], their
+//! number is limited, and all of them end when a full disk needs the space of what they protect. The client then starts
+//! again.
 
 use super::published::Published;
 use crate::fs::{LogIndex, State};
@@ -32,7 +33,8 @@ impl Views {
         Views { published, kept: Mutex::default() }
     }
 
-    /// Keep the newest state for a client, with the data to which it refers. Returns its index. `None`: too many are kept.
+    /// Keep the newest state for a client, with the data to which it refers. Returns its index. `None`: too many are
+    /// kept.
     pub fn keep(&self) -> Option<LogIndex> {
         let mut kept = self.kept.lock();
         // Under the lock: whoever reclaims space finds either this view, or a state that is not newer.

@@ -28,11 +28,13 @@ impl Awake {
     }
 }
 
-/// The time that this machine has slept since it booted. If the process is interrupted in between, the result is too small.
+/// The time that this machine has slept since it booted. If the process is interrupted in between, the result is too
+/// small.
 fn slept() -> Duration {
     let since_boot = |clock| {
         let mut time = libc::timespec::default();
-        // SAFETY: the pointer is valid. The C library is asked, as for `Instant`, so that the simulation can replace the clocks.
+        // SAFETY: the pointer is valid. The C library is asked, as for `Instant`, so that the simulation can replace
+        // the clocks.
         unsafe { libc::clock_gettime(clock, &mut time) };
         Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
     };

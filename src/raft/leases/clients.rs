@@ -1,7 +1,7 @@
 //! The clients that keep answers of this node: mounts.
 //!
-//! A client with a lease may keep what it was told. So it hears of every entry that touches something before that entry counts as
-//! heard. It is told about all of them, whatever it keeps: then the node need not remember what that is.
+//! A client with a lease may keep what it was told. So it hears of every entry that touches something before that entry
+//! counts as heard. It is told about all of them, whatever it keeps: then the node need not remember what that is.
 
 use crate::fs::Object;
 use crate::limits::OBJECTS_MAX;
@@ -56,7 +56,8 @@ impl Clients {
         self.leases.values().map(|lease| lease.until).max()
     }
 
-    /// Entries up to here are known to all clients with a lease; `None`: there is nothing that one of them does not know.
+    /// Entries up to here are known to all clients with a lease; `None`: there is nothing that one of them does not
+    /// know.
     pub fn heard(&self, now: Instant) -> Option<u64> {
         let leases = self.leases.values().filter(|lease| lease.until > now);
         leases.filter_map(|lease| self.after(lease.dropped).next().map(|(index, _)| index.saturating_sub(1))).min()
@@ -78,8 +79,9 @@ impl Clients {
         lease.is_some_and(|lease| self.after(lease.dropped).next().is_none())
     }
 
-    /// Give the client a lease, or extend the one that it has, and tell it what to drop. `received`: the last entry that this node
-    /// has received. The answers that a new client gets contain what they depend on of all entries up to there.
+    /// Give the client a lease, or extend the one that it has, and tell it what to drop. `received`: the last entry
+    /// that this node has received. The answers that a new client gets contain what they depend on of all entries up to
+    /// there.
     pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {

@@ -6,8 +6,8 @@ use crate::net::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// A node that has not heard a committed entry for so long gets no longer lease. Otherwise a network that loses messages in one
-/// direction would delay every change.
+/// A node that has not heard a committed entry for so long gets no longer lease. Otherwise a network that loses
+/// messages in one direction would delay every change.
 const HEARING_TIME: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
@@ -24,8 +24,9 @@ struct Holder {
 }
 
 impl Holders {
-    /// The holder has heard entries up to `heard`. Give it a lease, or extend the one that it has, unless entries wait for it.
-    /// Returns its end. A new holder answers nothing before it has applied all entries up to `last`, so it need not hear them.
+    /// The holder has heard entries up to `heard`. Give it a lease, or extend the one that it has, unless entries wait
+    /// for it. Returns its end. A new holder answers nothing before it has applied all entries up to `last`, so it need
+    /// not hear them.
     pub fn renew(&mut self, holder: (NodeId, u64), heard: u64, last: u64, until: Instant, now: Instant) -> Instant {
         self.holders.retain(|_, holder| holder.until > now);
         let holder = self.holders.entry(holder).or_insert(Holder { heard: last, until, late_since: None });

@@ -1,6 +1,7 @@
 //! Leases: nodes and mounts answer reads by themselves, and every answer is still linearizable.
 //!
-//! One invariant carries everything: *a change becomes visible only after everyone who may answer from memory has heard of it.*
+//! One invariant carries everything: *a change becomes visible only after everyone who may answer from memory has heard
+//! of it.*
 //!
 //! | rule | |
 //! |---|---|
@@ -163,8 +164,8 @@ impl Leases {
         self.changed.send_replace(());
     }
 
-    /// Compute the states that entries wait for ([`touches`]). A task of its own, because entries arrive in the task that also
-    /// sends heartbeats.
+    /// Compute the states that entries wait for ([`touches`]). A task of its own, because entries arrive in the task
+    /// that also sends heartbeats.
     pub async fn look_ahead(&self) -> Infallible {
         loop {
             self.waiting.notified().await;
@@ -183,16 +184,17 @@ impl Leases {
 
     // --- the leader
 
-    /// How far a leader may show committed entries to anybody, itself included. On other nodes, it is all that the leader has shown
-    /// them.
+    /// How far a leader may show committed entries to anybody, itself included. On other nodes, it is all that the
+    /// leader has shown them.
     pub fn announce(&self, committed: u64) -> u64 {
         self.state.lock().announce(committed, Instant::now())
     }
 
     /// The same for the commit index in a message to a follower.
     ///
-    /// Only leases of the leader's own term can hold entries back, and they begin after its first entry. If a broken clock has
-    /// kept an earlier lease alive, the follower gets no index: with the wrong term, it would delete a good entry.
+    /// Only leases of the leader's own term can hold entries back, and they begin after its first entry. If a broken
+    /// clock has kept an earlier lease alive, the follower gets no index: with the wrong term, it would delete a good
+    /// entry.
     pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut state = self.state.lock();
@@ -280,8 +282,8 @@ impl Leases {
 
     // --- a node with readers
 
-    /// Answer from this node's state. `answer` returns also what the answer depends on, or `None` if that is unknown. `None`: this
-    /// node cannot answer by itself.
+    /// Answer from this node's state. `answer` returns also what the answer depends on, or `None` if that is unknown.
+    /// `None`: this node cannot answer by itself.
     pub async fn answer<T>(
         &self,
         deadline: Instant,
@@ -327,8 +329,8 @@ impl Leases {
         state.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since))
     }
 
-    /// Whether clients may keep an answer from a state at `applied`: not if entries are missing there, which nobody can have seen
-    /// yet. `Err`: the state is too old for an answer before this entry is applied.
+    /// Whether clients may keep an answer from a state at `applied`: not if entries are missing there, which nobody can
+    /// have seen yet. `Err`: the state is too old for an answer before this entry is applied.
     fn may_keep(&self, applied: u64, dependencies: &[Object], leads: bool) -> Result<bool, u64> {
         let state = self.state.lock();
         match state.touches.missing(applied, dependencies) {
@@ -345,9 +347,9 @@ impl Leases {
         }
     }
 
-    /// A client has dropped what entries up to `dropped` touch; `None`: it keeps nothing, and wants no lease. Returns what it is to
-    /// drop next, as soon as there is something or its lease is to be renewed, and for how long from the beginning of this call it
-    /// may keep answers.
+    /// A client has dropped what entries up to `dropped` touch; `None`: it keeps nothing, and wants no lease. Returns
+    /// what it is to drop next, as soon as there is something or its lease is to be renewed, and for how long from the
+    /// beginning of this call it may keep answers.
     pub async fn renew_lease(&self, client: u64, dropped: Option<u64>) -> (Invalidation, Duration) {
         let (arrived, none) = (Instant::now(), (Invalidation { through: 0, objects: None }, Duration::ZERO));
         match dropped {
@@ -386,7 +388,8 @@ impl Leases {
         leading.or_else(|| self.state.lock().lease.map(|lease| lease.until)).filter(|end| *end > Instant::now())
     }
 
-    /// This node is about to stop: its clients drop what they keep. Returns when they have, or when their leases have ended.
+    /// This node is about to stop: its clients drop what they keep. Returns when they have, or when their leases have
+    /// ended.
     pub async fn end_clients(&self) {
         self.state.lock().is_stopping = true;
         self.changed.send_replace(());

@@ -1,5 +1,5 @@
-//! The messages of leases: a node with readers asks the leader for a lease and reports what it has heard; a leader tells the
-//! others that entries are committed, if it has withheld that so far.
+//! The messages of leases: a node with readers asks the leader for a lease and reports what it has heard; a leader
+//! tells the others that entries are committed, if it has withheld that so far.
 
 use super::{IDLE_TIME, LEASE, Lease, Leases, RENEW_AFTER};
 use crate::net::{NodeId, Purpose};

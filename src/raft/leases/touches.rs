@@ -1,8 +1,9 @@
 //! The entries that this node has received and not applied yet, and what they touch.
 //!
-//! What an expiry, the end of a session or an exchange touches depends on the state before it. The entries before it are applied
-//! only when everyone has heard them, so to wait for that state would take one round trip for each such entry. Instead the node
-//! applies them to a copy of its state, which no reader sees ([`Preview`]). Cost: these entries are applied twice.
+//! What an expiry, the end of a session or an exchange touches depends on the state before it. The entries before it
+//! are applied only when everyone has heard them, so to wait for that state would take one round trip for each such
+//! entry. Instead the node applies them to a copy of its state, which no reader sees ([`Preview`]). Cost: these entries
+//! are applied twice.
 
 use crate::fs::{LogIndex, Object, Stamp, State};
 use crate::limits::OBJECTS_MAX;
@@ -19,10 +20,11 @@ const PREVIEW_ENTRIES_MAX: usize = 256;
 pub struct Touches {
     /// The last entry in this node's log.
     pub received: Option<EntryId>,
-    /// From this entry on, all entries in the log are of the same term. Exact only for a leader, who begins its term with an entry.
+    /// From this entry on, all entries in the log are of the same term. Exact only for a leader, who begins its term
+    /// with an entry.
     pub term_began: u64,
-    /// Entries of which it is not known yet what they touch: the first one depends on the state before it. The others wait
-    /// behind it, because entries are heard in order.
+    /// Entries of which it is not known yet what they touch: the first one depends on the state before it. The others
+    /// wait behind it, because entries are heard in order.
     unexamined: VecDeque<Received>,
     /// The entries before these, oldest first, with what they touch.
     pending: VecDeque<(Received, Vec<Object>)>,
@@ -67,8 +69,8 @@ impl Preview {
 }
 
 impl Touches {
-    /// The log already contains these entries at the start. A lease begins with everything that the leader has by then, so they
-    /// need no examination.
+    /// The log already contains these entries at the start. A lease begins with everything that the leader has by then,
+    /// so they need no examination.
     pub fn after(received: Option<EntryId>) -> Touches {
         Touches { received, ..Touches::default() }
     }
@@ -96,7 +98,8 @@ impl Touches {
         }
     }
 
-    /// Find out what entries touch, as far as the known states allow it. Returns those that touch something; `None`: anything.
+    /// Find out what entries touch, as far as the known states allow it. Returns those that touch something; `None`:
+    /// anything.
     pub fn examine(&mut self, published: &Arc<State>) -> Vec<(u64, Option<Vec<Object>>)> {
         let (state, mut found) = (self.newest(published).clone(), Vec::new());
         while let Some(entry) = self.unexamined.front().cloned() {
@@ -131,7 +134,8 @@ impl Touches {
         !self.unexamined.is_empty()
     }
 
-    /// The next step towards that state. `None`: no entry waits, or only for entries from before the start of this node.
+    /// The next step towards that state. `None`: no entry waits, or only for entries from before the start of this
+    /// node.
     pub fn preview(&self, published: &Arc<State>) -> Option<Preview> {
         self.is_waiting().then_some(())?;
         let state = self.newest(published);
@@ -141,8 +145,8 @@ impl Touches {
         Some(Preview { state: State::clone(state), entries: entries.collect() })
     }
 
-    /// Use the state of a preview that was applied, unless its entries have been applied or truncated meanwhile. Logs that have one
-    /// entry in common have the same entries before it, so the last one decides.
+    /// Use the state of a preview that was applied, unless its entries have been applied or truncated meanwhile. Logs
+    /// that have one entry in common have the same entries before it, so the last one decides.
     pub fn advance(&mut self, Preview { state, entries }: Preview) {
         let is_pending = |id: EntryId| self.position(id.index).is_some_and(|at| self.pending[at].0.id == id);
         if entries.last().is_some_and(|last| is_pending(last.id)) {
@@ -192,8 +196,8 @@ impl Touches {
         self.apply(last.index);
     }
 
-    /// The last entry that may touch one of these objects, and is missing in a state at `applied`. `Err`: that state is too old
-    /// to tell.
+    /// The last entry that may touch one of these objects, and is missing in a state at `applied`. `Err`: that state is
+    /// too old to tell.
     pub fn missing(&self, applied: u64, objects: &[Object]) -> Result<Option<u64>, ()> {
         if applied < self.applied {
             return Err(());

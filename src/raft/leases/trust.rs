@@ -1,18 +1,20 @@
 //! When a leader is trusted, and when a node may vote.
 //!
-//! A voter that has heard its leader elects nobody else for one *voter lease*. So after a round of messages to which a majority
-//! has responded, no other leader can be elected for that time: the leader is *trusted*, and may answer reads and give leases
-//! without asking anybody. The time counts from when the round was sent.
+//! A voter that has heard its leader elects nobody else for one *voter lease*. So after a round of messages to which a
+//! majority has responded, no other leader can be elected for that time: the leader is *trusted*, and may answer reads
+//! and give leases without asking anybody. The time counts from when the round was sent.
 //!
 //! openraft keeps the voter lease of a follower. It forgets four things that this module remembers:
 //!
-//! * A leader that steps down is still bound by its own promises. It neither votes nor campaigns before they have ended.
+//! * A leader that steps down is still bound by its own promises. It neither votes nor campaigns before they have
+//!   ended.
 //! * A restarted voter does not know when it last heard a leader. It waits for one voter lease.
-//! * A successor's request for votes may ignore the voter leases, because the leader has asked for it. Such a request can arrive
-//!   late, and would depose a newer leader. It counts only if this voter knows that its current leader has handed over.
-//! * The only voter elects itself at once, without a request that anybody could refuse (`handle_tick_election`). But it may just
-//!   have become the only one, or have restarted. So a node's vote for itself waits like its vote for any other. Cost: when the
-//!   only node is replaced, changes wait for one voter lease.
+//! * A successor's request for votes may ignore the voter leases, because the leader has asked for it. Such a request
+//!   can arrive late, and would depose a newer leader. It counts only if this voter knows that its current leader has
+//!   handed over.
+//! * The only voter elects itself at once, without a request that anybody could refuse (`handle_tick_election`). But it
+//!   may just have become the only one, or have restarted. So a node's vote for itself waits like its vote for any
+//!   other. Cost: when the only node is replaced, changes wait for one voter lease.
 
 use super::awake::Awake;
 use crate::bugs::{self, Bug};
@@ -59,8 +61,8 @@ impl Trust {
         Trust { voter_lease, reports, promised, awake: Awake::new() }
     }
 
-    /// Whether this node leads, is trusted, and has applied an entry of its own, and so everything that earlier leaders have
-    /// shown. The caller may rely on the result until its end: this node remembers it.
+    /// Whether this node leads, is trusted, and has applied an entry of its own, and so everything that earlier leaders
+    /// have shown. The caller may rely on the result until its end: this node remembers it.
     pub fn leading(&self) -> Option<Leading> {
         let (id, sent) = self.reports.read(last_round)?;
         let until = sent + self.voter_lease.mul_f64(1.0 - MARGIN);
@@ -89,7 +91,8 @@ impl Trust {
         silent_until.is_none_or(|until| Instant::now() >= until)
     }
 
-    /// A request of this leader has arrived. Must be called before openraft responds, because a response extends the trust.
+    /// A request of this leader has arrived. Must be called before openraft responds, because a response extends the
+    /// trust.
     pub fn hear(&self, leader: LeaderId) {
         // openraft rejects an earlier leader, whose requests must not delay elections.
         if leader >= self.reports.read(|report| report.vote.leader_id) {
@@ -131,7 +134,8 @@ impl Trust {
     }
 }
 
-/// If this node leads and has applied an entry of its own: when it sent the last round that a majority has acknowledged.
+/// If this node leads and has applied an entry of its own: when it sent the last round that a majority has
+/// acknowledged.
 fn last_round(report: &RaftMetrics<Types>) -> Option<(LeaderId, Instant)> {
     let id = report.vote.leader_id;
     let leads = report.running_state.is_ok() && report.state.is_leader() && report.vote.committed;

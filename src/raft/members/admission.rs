@@ -1,19 +1,20 @@
 //! Admission: the other members check a new process before it may vote.
 //!
-//! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It must never
-//! vote or acknowledge again under its node id. The replicated state contains what reveals such a node
-//! ([`crate::fs::RejectionReason`]). Each node checks this for every node that connects to it, and for every node that it connects
-//! to.
+//! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It
+//! must never vote or acknowledge again under its node id. The replicated state contains what reveals such a node
+//! ([`crate::fs::RejectionReason`]). Each node checks this for every node that connects to it, and for every node that
+//! it connects to.
 //!
-//! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. A single member
-//! may lag behind and not know what reveals the process. This costs hardly any availability, because an election needs a majority
-//! anyway. The process accepts entries from a leader before that: what it acknowledges now is on its disk.
+//! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. A
+//! single member may lag behind and not know what reveals the process. This costs hardly any availability, because an
+//! election needs a majority anyway. The process accepts entries from a leader before that: what it acknowledges now is
+//! on its disk.
 //!
-//! Which majority? The members may have changed while the node was down, and the members that it knows may no longer exist. So
-//! both sides of an introduction send the membership that they know, and a majority of the newest one is enough, or one of its
-//! own. The node may know two memberships of its own, because the last one in its log may never have been committed. Either is
-//! enough. A node that is the only voter, as far as it knows, first waits for a short time: if there are other members by now,
-//! they connect to it regularly.
+//! Which majority? The members may have changed while the node was down, and the members that it knows may no longer
+//! exist. So both sides of an introduction send the membership that they know, and a majority of the newest one is
+//! enough, or one of its own. The node may know two memberships of its own, because the last one in its log may never
+//! have been committed. Either is enough. A node that is the only voter, as far as it knows, first waits for a short
+//! time: if there are other members by now, they connect to it regularly.
 
 use super::voters::Voters;
 use crate::codec::CodecError;
@@ -38,8 +39,8 @@ use tokio::sync::SetOnce;
 pub const NOT_ADMITTED: &str = "this node has just started, and a majority has not admitted it yet";
 /// How often a process introduces itself to the members that have not admitted it yet.
 const ASK_EVERY: Duration = Duration::from_millis(200);
-/// How often an admitted process introduces itself to one of the members. A node that was removed while it was down learns it
-/// this way, because no member connects to it any more.
+/// How often an admitted process introduces itself to one of the members. A node that was removed while it was down
+/// learns it this way, because no member connects to it any more.
 const CALL_EVERY: Duration = Duration::from_secs(1);
 /// How long the only known voter waits for other members. A lost SYN is sent again after 1 s.
 const LISTEN_TIME: Duration = Duration::from_millis(1200);
@@ -52,8 +53,8 @@ pub struct AdmissionControl {
     pub reports: Reports,
     /// Empty until the state is loaded. Until then every process is admitted.
     pub published: OnceLock<Arc<Published>>,
-    /// The incarnation and the run of each node's latest process that this node, as the leader, has compared with the former
-    /// process.
+    /// The incarnation and the run of each node's latest process that this node, as the leader, has compared with the
+    /// former process.
     compared: Mutex<BTreeMap<NodeId, (u64, u64)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
@@ -92,8 +93,8 @@ impl AdmissionControl {
         self.admitted.wait().await;
     }
 
-    /// The replicated state shows some seconds late how far a node's log reaches. The leader knows it at once. A process is
-    /// compared only when it first appears, because its log grows later.
+    /// The replicated state shows some seconds late how far a node's log reaches. The leader knows it at once. A
+    /// process is compared only when it first appears, because its log grows later.
     fn compare(&self, node: NodeId, start: &Start) -> Result<(), RejectionReason> {
         let (mut compared, run) = (self.compared.lock(), (start.incarnation, start.run));
         // A process that is still opening its log does not know how far it reaches. It connects again later.
@@ -111,8 +112,8 @@ impl AdmissionControl {
         Ok(())
     }
 
-    /// While this node leads: the last committed entry that another node is known to have. This is right even for a node that no
-    /// longer leads and does not know it yet, because committed entries are never removed.
+    /// While this node leads: the last committed entry that another node is known to have. This is right even for a
+    /// node that no longer leads and does not know it yet, because committed entries are never removed.
     fn acknowledged_by(&self, node: NodeId) -> u64 {
         let report = self.reports.now();
         let committed = report.cluster_committed.map_or(0, |id| id.index);
@@ -121,10 +122,11 @@ impl AdmissionControl {
         matched.map_or(0, |id| id.index.min(committed))
     }
 
-    /// Introduce this process to all members at once, again and again, until enough have admitted it. `false`: it is rejected.
+    /// Introduce this process to all members at once, again and again, until enough have admitted it. `false`: it is
+    /// rejected.
     ///
-    /// Calls that are still in progress are dropped on return. This is necessary: a call that is no longer polled keeps its place
-    /// in the queue of its connection, and blocks all later ones.
+    /// Calls that are still in progress are dropped on return. This is necessary: a call that is no longer polled keeps
+    /// its place in the queue of its connection, and blocks all later ones.
     pub async fn be_admitted(&self, peers: &Peers, own: NodeId) -> bool {
         let (begun, mut calls, mut called) = (Instant::now(), FuturesUnordered::new(), BTreeSet::from([own]));
         self.admitted_by.lock().insert(own);
@@ -224,8 +226,8 @@ struct Known {
     voters: Voters,
 }
 
-/// A majority of any known membership is enough. A membership in which this process is the only voter counts late, and only if it
-/// is the newest.
+/// A majority of any known membership is enough. A membership in which this process is the only voter counts late, and
+/// only if it is the newest.
 fn is_admitted(known: &[Known], own: NodeId, admitted_by: &BTreeSet<NodeId>, waited: Duration) -> bool {
     let newest = known.iter().map(|known| known.entry).max().flatten();
     known.iter().any(|Known { entry, voters }| {

@@ -1,8 +1,8 @@
 //! How much space the disks of the members have, and what that means for commands.
 //!
-//! Each response to an append tells the leader how many bytes its sender can still write, and up to which entry that is counted.
-//! The leader subtracts the later entries of its log, and the commands in flight. It decides before it proposes a command that
-//! makes the tree grow ([`crate::fs::Command::grows`]):
+//! Each response to an append tells the leader how many bytes its sender can still write, and up to which entry that is
+//! counted. The leader subtracts the later entries of its log, and the commands in flight. It decides before it
+//! proposes a command that makes the tree grow ([`crate::fs::Command::grows`]):
 //!
 //! | its own disk | a majority has space | then |
 //! |---|---|---|
@@ -11,14 +11,17 @@
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! All other commands are always proposed, and use the reserve ([`crate::log::FreeSpace`]). Above all these are deletions, so that a
-//! full cluster can be emptied. If a leader's reserve is used up too, it proposes nothing until there is space or another node
-//! leads. A follower without space accepts entries until only the last segment of its reserve is left. Then it reports this
-//! instead of accepting them. It continues to vote, and catches up when it has space again.
+//! All other commands are always proposed, and use the reserve ([`crate::log::FreeSpace`]). Above all these are
+//! deletions, so that a full cluster can be emptied. If a leader's reserve is used up too, it proposes nothing until
+//! there is space or another node leads. A follower without space accepts entries until only the last segment of its
+//! reserve is left. Then it reports this instead of accepting them. It continues to vote, and catches up when it has
+//! space again.
 //!
-//! The state machine never refuses a command for lack of space: it must return the same on all replicas, and their disks differ.
+//! The state machine never refuses a command for lack of space: it must return the same on all replicas, and their
+//! disks differ.
 //!
-//! Cost: when little space is left, a command may be refused too early, by the size of the commands in flight (64 MiB at most).
+//! Cost: when little space is left, a command may be refused too early, by the size of the commands in flight (64 MiB
+//! at most).
 
 use super::voters::Voters;
 use crate::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX};
@@ -102,7 +105,8 @@ impl Disks {
         }
     }
 
-    /// For the leader. The last written entry is read first, so that entries written meanwhile are counted twice, not missed.
+    /// For the leader. The last written entry is read first, so that entries written meanwhile are counted twice, not
+    /// missed.
     pub fn report(&self) -> DiskReport {
         let durable = self.log.state().durable.map_or(0, |id| id.index);
         DiskReport { free: self.free_space().free, durable }
@@ -116,8 +120,8 @@ impl Disks {
         self.free_space().free < FULL_BYTES
     }
 
-    /// Whether this node, as the leader, must not append any more, with so many bytes in flight. The rest is for votes, and for
-    /// the few entries that Raft itself creates.
+    /// Whether this node, as the leader, must not append any more, with so many bytes in flight. The rest is for votes,
+    /// and for the few entries that Raft itself creates.
     pub fn is_exhausted(&self, in_flight: u64) -> bool {
         self.free_space().all < VOTES_BYTES + in_flight
     }
@@ -126,9 +130,9 @@ impl Disks {
         self.free_space().free < NEAR_BYTES
     }
 
-    /// Accept so many bytes of entries, as a follower, if there is space for them and for those that are accepted and not written
-    /// yet. Entries without bodies free space, so they may use nearly all of the reserve. A heartbeat has no bytes and needs no
-    /// space. Keep the result until the entries are durable.
+    /// Accept so many bytes of entries, as a follower, if there is space for them and for those that are accepted and
+    /// not written yet. Entries without bodies free space, so they may use nearly all of the reserve. A heartbeat has
+    /// no bytes and needs no space. Keep the result until the entries are durable.
     pub fn accept(self: &Arc<Disks>, bytes: u64, with_bodies: bool) -> Option<Accepted> {
         let before = self.accepted.fetch_add(bytes, Ordering::AcqRel);
         let accepted = Accepted { disks: self.clone(), bytes };
@@ -148,8 +152,8 @@ impl Disks {
             || self.known.lock().refused.is_some_and(|at| at.elapsed() < LAGGING_TIME)
     }
 
-    /// Decide about a command that makes the tree grow, with so many bytes in flight. For the leader. A new leader assumes that
-    /// disks without a report have space.
+    /// Decide about a command that makes the tree grow, with so many bytes in flight. For the leader. A new leader
+    /// assumes that disks without a report have space.
     pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
         let is_new = self.known.lock().deciding.get_or_insert_with(Instant::now).elapsed() < SILENT_AFTER;
         decide(voters, self.own, |node| match self.free_at(node, in_flight) {
@@ -160,8 +164,8 @@ impl Disks {
         })
     }
 
-    /// Note that this leader should transfer leadership. `true`: this may still succeed, and proposers should look for the new
-    /// leader. `false`: no other node has taken over for some time, so the cluster counts as full.
+    /// Note that this leader should transfer leadership. `true`: this may still succeed, and proposers should look for
+    /// the new leader. `false`: no other node has taken over for some time, so the cluster counts as full.
     pub fn begin_transfer(&self) -> bool {
         let mut known = self.known.lock();
         let since = &mut known.transferring;

@@ -1,15 +1,15 @@
 //! Downtime: how much time has passed while no cluster ran.
 //!
-//! Only leaders advance cluster time (`raft::clock`). Without one it stands still, and files that should have expired during
-//! a power failure would expire late by its whole length. So each node records the last cluster time that it has seen, with
-//! the time of its own wall clock. Before a leader stamps its first entry, it asks the voters what cluster time would be now,
-//! unless it has seen a stamp itself a moment ago. It continues from the latest time that a majority confirms. Nothing expires
-//! early as long as fewer than a majority of the clocks are wrong.
+//! Only leaders advance cluster time (`raft::clock`). Without one it stands still, and files that should have expired
+//! during a power failure would expire late by its whole length. So each node records the last cluster time that it has
+//! seen, with the time of its own wall clock. Before a leader stamps its first entry, it asks the voters what cluster
+//! time would be now, unless it has seen a stamp itself a moment ago. It continues from the latest time that a majority
+//! confirms. Nothing expires early as long as fewer than a majority of the clocks are wrong.
 //!
 //! A record is valid for one term only. Within a term cluster time passes like real time. Between two terms it may have
-//! stood still, and what was set in the later one would expire early by as much. So the leader names the term of the last
-//! stamp that it has applied, and nodes that have seen no stamp of that term do not answer. Cost: if all nodes stop within a
-//! second after an election, the downtime is not counted.
+//! stood still, and what was set in the later one would expire early by as much. So the leader names the term of the
+//! last stamp that it has applied, and nodes that have seen no stamp of that term do not answer. Cost: if all nodes
+//! stop within a second after an election, the downtime is not counted.
 //!
 //! Nodes of an older version refuse the question, which counts as no answer.
 
@@ -107,8 +107,8 @@ impl Downtime {
         }
     }
 
-    /// Look at the last stamp, if it is of the current term. Returns what to record, and whether durably: after a change of
-    /// the wall clock, the previous record of this term would be wrong.
+    /// Look at the last stamp, if it is of the current term. Returns what to record, and whether durably: after a
+    /// change of the wall clock, the previous record of this term would be wrong.
     fn look(&self, term: u64) -> Option<(Noted, bool)> {
         let stamp = self.published.stamped().filter(|stamp| stamp.term == term && stamp.index > self.old)?;
         *self.seen.lock() = Some(Seen { term, cluster: stamp.cluster, at: At::Here(stamp.at) });

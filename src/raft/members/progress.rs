@@ -27,8 +27,8 @@ pub fn lag(report: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
     Some(report.last_log_index.unwrap_or(0).saturating_sub(matched.index))
 }
 
-/// The voter that should lead after this node: one of the `able` ones that has responded within this time, and of these the one
-/// with the smallest lag.
+/// The voter that should lead after this node: one of the `able` ones that has responded within this time, and of these
+/// the one with the smallest lag.
 pub fn successor(report: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     let (voters, responding) = (Voters::of(&report.membership_config).all(), responding(report, within));
     let candidates = voters.intersection(&responding).filter(|node| **node != report.id && able(**node));

@@ -31,7 +31,8 @@ impl Voters {
         self.0.iter().all(|voters| voters.iter().filter(|node| condition(**node)).count() > voters.len() / 2)
     }
 
-    /// The greatest value that a majority reaches. Voters without a value do not count. `None`: no majority has a value.
+    /// The greatest value that a majority reaches. Voters without a value do not count. `None`: no majority has a
+    /// value.
     pub fn reached<T: Ord>(&self, value: impl Fn(NodeId) -> Option<T>) -> Option<T> {
         let by_one_set = |voters: &BTreeSet<NodeId>| {
             let mut values: Vec<T> = voters.iter().filter_map(|node| value(*node)).collect();

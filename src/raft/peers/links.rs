@@ -1,7 +1,7 @@
 //! Connections to the other nodes: one for each node and purpose, opened when first needed and then kept.
 //!
-//! The address of a node comes from the membership. Before the first membership is known, it comes from the configuration. Either
-//! may be a name, which is resolved again and again.
+//! The address of a node comes from the membership. Before the first membership is known, it comes from the
+//! configuration. Either may be a name, which is resolved again and again.
 
 use super::messages;
 use crate::net::{AdmissionCheck, Identity, Link, NodeAddress, NodeId, Purpose, Resolver};
@@ -57,8 +57,8 @@ impl Peers {
         members.filter_map(|(node, member)| Some((*node, self.address(*node, &member.address)?))).collect()
     }
 
-    /// The address of a node, by its entry in the membership. `None`: it is not an address, or its name has not been resolved
-    /// yet.
+    /// The address of a node, by its entry in the membership. `None`: it is not an address, or its name has not been
+    /// resolved yet.
     pub fn address(&self, node: NodeId, in_membership: &str) -> Option<SocketAddr> {
         let address = in_membership.parse().ok();
         self.resolver.address(address.as_ref().or_else(|| self.configured.get(&node))?)

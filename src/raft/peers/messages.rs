@@ -1,7 +1,7 @@
 //! The messages between nodes: kinds 1 to 63.
 //!
-//! A header is a format byte and bincode. The body of AppendEntries contains the bodies of its entries in order. The body of
-//! SnapshotItems contains the items, each after its length (u32, little endian).
+//! A header is a format byte and bincode. The body of AppendEntries contains the bodies of its entries in order. The
+//! body of SnapshotItems contains the items, each after its length (u32, little endian).
 
 use crate::codec::CodecError;
 use crate::limits::FRAME_BODY_BYTES_MAX;
@@ -30,17 +30,21 @@ pub const SNAPSHOT_END: u8 = 7;
 pub const SNAPSHOT_PROGRESS: u8 = 8;
 /// The indexes of entries. The response has a [`FetchedBody`] for each, in order, and fewer if the frame is full.
 pub const FETCH_BODIES: u8 = 9;
-/// A range of indexes. The response has the applied ones of these entries ([`pack`]), the first of them if the frame is full.
+/// A range of indexes. The response has the applied ones of these entries ([`pack`]), the first of them if the frame is
+/// full.
 pub const FETCH_ENTRIES: u8 = 10;
 /// The index of an entry. The response is the state's hash after it; `None`: not applied yet, or no longer kept.
 pub const HASH_AT: u8 = 11;
-/// The next items of the receiver's state, by sequence number; 0 starts again. The response is [`FetchedState`] and the items.
+/// The next items of the receiver's state, by sequence number; 0 starts again. The response is [`FetchedState`] and the
+/// items.
 pub const FETCH_STATE: u8 = 12;
-/// The membership that the sender knows. The response contains that of the receiver. The handshake has exchanged the rest.
+/// The membership that the sender knows. The response contains that of the receiver. The handshake has exchanged the
+/// rest.
 pub const INTRODUCE: u8 = 13;
 /// The newest format of the state that the sender reads. The response contains that of the receiver.
 pub const FORMAT_READ: u8 = 14;
-/// A term. The response is the cluster time now, if it has advanced since the last stamp, which is of this term; `None`: unknown.
+/// A term. The response is the cluster time now, if it has advanced since the last stamp, which is of this term;
+/// `None`: unknown.
 pub const TIME_PASSED: u8 = 15;
 /// [`LeaseRequest`], from a node with readers to the leader. The response is [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
@@ -75,8 +79,8 @@ pub struct PackedEntry {
     body_length: u32,
 }
 
-/// The response to an append, with the space on the follower's disk. Not only responses to heartbeats contain it: openraft gives
-/// heartbeats up while a slow disk writes entries, and a disk without a report may count as full.
+/// The response to an append, with the space on the follower's disk. Not only responses to heartbeats contain it:
+/// openraft gives heartbeats up while a slow disk writes entries, and a disk without a report may count as full.
 #[derive(Serialize, Deserialize)]
 pub struct Appended {
     pub answer: AppendAnswer,

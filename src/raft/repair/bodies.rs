@@ -1,9 +1,9 @@
 //! Bodies of entries, from one node to another.
 //!
-//! A body is identified by the index of its entry, which is the same on all nodes, so any node that has the body can send it. The
-//! checksums of the sender's log have been verified. A sender that no longer has a body says whether it is *dead at index X*: no
-//! file refers to it in the committed state at X. A receiver that applies up to X before it answers linearizable reads does not
-//! need it.
+//! A body is identified by the index of its entry, which is the same on all nodes, so any node that has the body can
+//! send it. The checksums of the sender's log have been verified. A sender that no longer has a body says whether it is
+//! *dead at index X*: no file refers to it in the committed state at X. A receiver that applies up to X before it
+//! answers linearizable reads does not need it.
 
 use crate::fs::{LogIndex, State};
 use crate::limits::BODY_BYTES_MAX;
@@ -81,7 +81,8 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
     }
 }
 
-/// The next missing bodies to which `state` refers, at most [`ASKED_MAX`]. At `uncertain` indexes, only those of peers count.
+/// The next missing bodies to which `state` refers, at most [`ASKED_MAX`]. At `uncertain` indexes, only those of peers
+/// count.
 pub async fn missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> io::Result<Vec<u64>> {
     let (state, log) = (state.clone(), log.clone());
     blocking(move || {
@@ -103,10 +104,10 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetch every body to which `state` refers and that is missing here. At the `uncertain` indexes, which are all above the
-    /// purge point, the log's own bodies do not count: these entries may never have been committed. Peers send only bodies of
-    /// entries that they have applied ([`serve`]). `fetched` gets the number of bodies so far. Returns the
-    /// dead ones.
+    /// Fetch every body to which `state` refers and that is missing here. At the `uncertain` indexes, which are all
+    /// above the purge point, the log's own bodies do not count: these entries may never have been committed. Peers
+    /// send only bodies of entries that they have applied ([`serve`]). `fetched` gets the number of bodies so far.
+    /// Returns the dead ones.
     pub async fn fetch_missing(
         &self,
         state: &State,
@@ -221,8 +222,8 @@ pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
     if fetcher.fetch(vec![index.0]).await?.is_empty() { Ok(()) } else { Err(unneeded()) }
 }
 
-/// Repair a body, unless it is being repaired, or could not be repaired recently. `recent`: such bodies, and until when they are
-/// not tried again.
+/// Repair a body, unless it is being repaired, or could not be repaired recently. `recent`: such bodies, and until when
+/// they are not tried again.
 pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, index: LogIndex, damage: &str) {
     {
         let (mut recent, now) = (recent.lock(), Instant::now());

@@ -1,12 +1,12 @@
 //! Comparison of the replicas' states.
 //!
-//! Every few hundred entries, or every few seconds if there are fewer, a node asks the voters for the hash of their state at the
-//! index that it has just applied. If a majority of the voters has another hash than this node, this node is wrong. It fences
-//! itself: it serves nothing more, leaves Raft and ends. If the hashes differ and no majority agrees, the operator is informed
-//! and no node is fenced: two of five nodes that agree may both be wrong.
+//! Every few hundred entries, or every few seconds if there are fewer, a node asks the voters for the hash of their
+//! state at the index that it has just applied. If a majority of the voters has another hash than this node, this node
+//! is wrong. It fences itself: it serves nothing more, leaves Raft and ends. If the hashes differ and no majority
+//! agrees, the operator is informed and no node is fenced: two of five nodes that agree may both be wrong.
 //!
-//! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So with more
-//! than 2000 entries per second, a difference is noticed after more entries, but not later.
+//! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So
+//! with more than 2000 entries per second, a difference is noticed after more entries, but not later.
 
 use crate::fs::LogIndex;
 use crate::net::NodeId;

@@ -7,12 +7,12 @@
 //!                                 │ install: openraft truncates the log; the file is renamed; the state is replaced
 //! ```
 //!
-//! This order makes it safe against crashes. Until the rename, the disk contains the old log and the old snapshot, a file that
-//! the next start removes, and some bodies without references, which are reclaimed. After the rename, everything to which the new
-//! state refers is durable.
+//! This order makes it safe against crashes. Until the rename, the disk contains the old log and the old snapshot, a
+//! file that the next start removes, and some bodies without references, which are reclaimed. After the rename,
+//! everything to which the new state refers is durable.
 //!
-//! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted transfer starts
-//! again, but most of the bodies have arrived by then.
+//! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
+//! transfer starts again, but most of the bodies have arrived by then.
 
 use super::bodies::Fetcher;
 use crate::fs::{Importer, State};
@@ -135,7 +135,8 @@ fn given_up() -> io::Error {
     io::Error::other("this snapshot transfer was given up; start again")
 }
 
-/// This node's vote after a message of this leader, by the rules of Raft. The leader treats the response as that of a follower.
+/// This node's vote after a message of this leader, by the rules of Raft. The leader treats the response as that of a
+/// follower.
 async fn accept(raft: &Raft, leader: Vote) -> io::Result<Vote> {
     let heartbeat = AppendRequest { vote: leader, prev_log_id: None, entries: Vec::new(), leader_commit: None };
     match raft.append_entries(heartbeat).await.map_err(io_error)? {
@@ -162,8 +163,8 @@ async fn install(
     let log = parts.log.clone();
     let fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
     let fetched = |bodies_fetched| drop(report.send_replace(Progress::Working { bodies_fetched }));
-    // Without an end: entries that a leader appends meanwhile may be truncated again, and their bodies with them. Fetched bodies
-    // remain.
+    // Without an end: entries that a leader appends meanwhile may be truncated again, and their bodies with them.
+    // Fetched bodies remain.
     let uncertain = parts.published.applied().0 + 1..u64::MAX;
     let dead = fetcher.fetch_missing(&state, uncertain, fetched).await?;
     let (free, needed) = log.space_for_snapshot();

@@ -1,12 +1,12 @@
 //! The scrub reads and verifies everything that is stored, before it is needed.
 //!
-//! A pass covers the log, the bodies to which files refer, and the newest snapshot, in this order. It reads from the disk, not
-//! from the page cache. Damaged or missing data is repaired at once with the copies of peers: entries and bodies are appended
-//! again, a snapshot is built from the state in memory. The rate is limited, so that the disk has little additional work. A pass
-//! that was requested runs at full speed, and may only look.
+//! A pass covers the log, the bodies to which files refer, and the newest snapshot, in this order. It reads from the
+//! disk, not from the page cache. Damaged or missing data is repaired at once with the copies of peers: entries and
+//! bodies are appended again, a snapshot is built from the state in memory. The rate is limited, so that the disk has
+//! little additional work. A pass that was requested runs at full speed, and may only look.
 //!
-//! Deliberately absent: the headers and trailers of segment files. The next start reads them. It does not need both, and refuses
-//! without either. Nothing else is lost, because every entry is on a majority of the nodes.
+//! Deliberately absent: the headers and trailers of segment files. The next start reads them. It does not need both,
+//! and refuses without either. Nothing else is lost, because every entry is on a majority of the nodes.
 
 use super::bodies::{fetch_body, missing};
 use crate::fs::LogIndex;
@@ -81,8 +81,8 @@ impl ScrubHandle {
         self.status.lock().clone()
     }
 
-    /// Request a pass. Returns its number, which [`ScrubStatus::demand_done`] reaches when the pass is done. `None`: too many are
-    /// waiting.
+    /// Request a pass. Returns its number, which [`ScrubStatus::demand_done`] reaches when the pass is done. `None`:
+    /// too many are waiting.
     pub fn demand(&self, repair: bool) -> Option<u64> {
         let mut demanded = self.demanded.lock();
         let number = *demanded + 1;
@@ -154,8 +154,8 @@ impl Pass<'_> {
         index >= purged || self.parts.published.root().refers_to(LogIndex(index))
     }
 
-    /// Get an intact copy from another node: of the entry if it is in the log, otherwise of the body. If no other node has the
-    /// entry any more, purge it: then only a body to which a file refers must be intact.
+    /// Get an intact copy from another node: of the entry if it is in the log, otherwise of the body. If no other node
+    /// has the entry any more, purge it: then only a body to which a file refers must be intact.
     async fn repair(&self, index: u64, damage: &StorageError) -> bool {
         if entries::repair(self.parts, index, damage, Duration::ZERO).await.is_ok() && self.is_intact(index).await {
             return true;
@@ -263,7 +263,8 @@ impl Pass<'_> {
         }
     }
 
-    /// Repair a damaged entry or body if wanted, and note it. Returns whether it was repaired; `None`: it is not needed any more.
+    /// Repair a damaged entry or body if wanted, and note it. Returns whether it was repaired; `None`: it is not needed
+    /// any more.
     async fn found(&self, index: u64, damage: StorageError) -> Option<bool> {
         let repaired = self.repair && self.repair(index, &damage).await;
         if !repaired && !self.is_needed(index) {

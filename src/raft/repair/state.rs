@@ -1,8 +1,9 @@
 //! The whole state from a peer, if this node's snapshot is damaged and its log does not reach back to the first entry.
 //!
-//! It is fetched before Raft starts, and the peer streams its current state. What a peer has applied is committed, so it may
-//! replace anything here. The vote and the later entries of the log remain. The order is the same as in [`super::install`]: the
-//! bodies, then the snapshot file, then the purge of contradicting entries. A crash leaves the damaged snapshot or the new one.
+//! It is fetched before Raft starts, and the peer streams its current state. What a peer has applied is committed, so
+//! it may replace anything here. The vote and the later entries of the log remain. The order is the same as in
+//! [`super::install`]: the bodies, then the snapshot file, then the purge of contradicting entries. A crash leaves the
+//! damaged snapshot or the new one.
 
 use super::bodies::Fetcher;
 use crate::fs::{Importer, State};

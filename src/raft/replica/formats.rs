@@ -1,11 +1,12 @@
 //! The format version of the state, which all members must be able to read.
 //!
-//! A cluster is upgraded one node at a time while it is used. Until the last node runs the new release, all of them must compute
-//! the same state. So new rules belong to a format version of the state. The version rises by a log entry, once every member,
-//! learners included, has reported that it reads it. Releases before this request refuse it, which counts as the oldest version.
-//! Cost: a member that is down delays new features, and nothing else.
+//! A cluster is upgraded one node at a time while it is used. Until the last node runs the new release, all of them
+//! must compute the same state. So new rules belong to a format version of the state. The version rises by a log entry,
+//! once every member, learners included, has reported that it reads it. Releases before this request refuse it, which
+//! counts as the oldest version. Cost: a member that is down delays new features, and nothing else.
 //!
-//! A new cluster has the newest format before its first session. It does not wait for founding members that have never started.
+//! A new cluster has the newest format before its first session. It does not wait for founding members that have never
+//! started.
 
 use super::Replica;
 use crate::fs::{FORMAT, NodeCommand};

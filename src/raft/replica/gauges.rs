@@ -16,7 +16,8 @@ pub struct Gauges {
     /// How long the log's disk took to sync.
     pub syncs: Histogram,
     pub leases: LeaseHolders,
-    /// On the leader: how long ago each other member has responded. One that never has responded to this leader is missing.
+    /// On the leader: how long ago each other member has responded. One that never has responded to this leader is
+    /// missing.
     pub silences: Vec<(NodeId, Duration)>,
 }
 

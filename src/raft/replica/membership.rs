@@ -1,7 +1,7 @@
 //! How a leader changes the membership. The rules are in [`crate::raft::members::changes`].
 //!
-//! Decision: before a leader is removed, it transfers leadership. Cost: one more change of leaders. openraft can also remove its
-//! own leader, but this has been less reliable (its issues 2091 and 2098).
+//! Decision: before a leader is removed, it transfers leadership. Cost: one more change of leaders. openraft can also
+//! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
 
 use super::Replica;
 use crate::fs::{Command, NodeCommand, Outcome, Reply, Request};
@@ -72,7 +72,8 @@ impl Replica {
         let member = Member { address: address.to_string(), name, becomes };
         let until = Instant::now() + OTHER_CHANGE_TIME;
         loop {
-            // Another change may have been made meanwhile, or be in progress. The number that was allocated should not be lost.
+            // Another change may have been made meanwhile, or be in progress. The number that was allocated should not
+            // be lost.
             let view = self.view(self.silence_max);
             let added = match view.may_add(&address, becomes) {
                 Ok(()) => self.change(&view, ChangeMembers::AddNodes(BTreeMap::from([(node, member.clone())]))).await,
@@ -85,7 +86,8 @@ impl Replica {
         }
     }
 
-    /// Nodes of earlier releases cannot resolve names. A new cluster takes a moment to find out that it has none of them.
+    /// Nodes of earlier releases cannot resolve names. A new cluster takes a moment to find out that it has none of
+    /// them.
     async fn storable(&self, address: NodeAddress) -> Result<NodeAddress, MemberError> {
         if matches!(address, NodeAddress::At(_)) {
             return Ok(address);

@@ -115,8 +115,8 @@ pub struct Inner {
 impl Replica {
     /// Found a cluster: once, on one node with an empty log.
     ///
-    /// A node that founds a cluster alone leads it at once. If its disk was lost and the cluster has other members, these can
-    /// report it before. Then this fails, or the process is rejected.
+    /// A node that founds a cluster alone leads it at once. If its disk was lost and the cluster has other members,
+    /// these can report it before. Then this fails, or the process is rejected.
     pub async fn initialize(&self, members: BTreeMap<NodeId, impl ToString>) -> anyhow::Result<()> {
         if members.keys().all(|node| *node == self.parts.own) {
             let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;
@@ -129,11 +129,11 @@ impl Replica {
         self.raft.initialize(nodes).await.context("cannot initialize the cluster")
     }
 
-    /// Leader only: stamp a request and propose it. Returns after this replica has applied it. If the future is dropped, the
-    /// outcome is unknown.
+    /// Leader only: stamp a request and propose it. Returns after this replica has applied it. If the future is
+    /// dropped, the outcome is unknown.
     ///
-    /// A request that is too large is refused as `Invalid`. A request that makes the tree grow is refused as `NoSpace` if too
-    /// many disks are full ([`super::members::disks`]). Refused requests are not proposed.
+    /// A request that is too large is refused as `Invalid`. A request that makes the tree grow is refused as `NoSpace`
+    /// if too many disks are full ([`super::members::disks`]). Refused requests are not proposed.
     pub async fn propose(&self, request: Request, body: Bytes) -> Result<Outcome, TryError> {
         self.leading()?;
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
@@ -164,8 +164,8 @@ impl Replica {
                 Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
             }
         }
-        // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an unlock, are
-        // served as soon as there is space, or by another leader.
+        // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an
+        // unlock, are served as soon as there is space, or by another leader.
         if self.parts.disks.is_exhausted(self.in_flight()) {
             let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_space(*node);
             if self.parts.voters().all().iter().any(is_other) {
@@ -176,13 +176,14 @@ impl Replica {
         self.begin_time(leader).await?;
         let proposal = self.stamp(leader, request, &encoded, body);
         let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
-        // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller is
-        // cancelled.
+        // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
+        // is cancelled.
         let written = tokio::spawn(write(self.clone(), leader, proposal, permit));
         written.await.unwrap_or(Err(TryError::Unknown))
     }
 
-    /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is applied.
+    /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is
+    /// applied.
     pub async fn read_index(&self) -> Result<LogIndex, TryError> {
         self.going_on()?;
         match self.parts.leases.read_index() {
@@ -193,11 +194,12 @@ impl Replica {
 
     /// The same, after a majority has confirmed that this node leads.
     ///
-    /// openraft combines these calls. A read starts a round of heartbeats and waits until a majority has responded to them, or to
-    /// anything that was sent after the read began (`core/raft_core.rs`, `handle_get_linearizer`). Rounds to a peer that has not
-    /// responded yet are merged, and one majority serves all reads before it. In a new term, the index is at least that of the
-    /// leader's own blank entry (`ReadLogId::new`), so nothing is read before all entries of earlier terms are applied. This also
-    /// prevents a restarted process from answering too early: no leader resumes its term, and a follower asks the leader.
+    /// openraft combines these calls. A read starts a round of heartbeats and waits until a majority has responded to
+    /// them, or to anything that was sent after the read began (`core/raft_core.rs`, `handle_get_linearizer`). Rounds
+    /// to a peer that has not responded yet are merged, and one majority serves all reads before it. In a new term, the
+    /// index is at least that of the leader's own blank entry (`ReadLogId::new`), so nothing is read before all entries
+    /// of earlier terms are applied. This also prevents a restarted process from answering too early: no leader resumes
+    /// its term, and a follower asks the leader.
     pub async fn confirmed_index(&self) -> Result<LogIndex, TryError> {
         self.going_on()?;
         let linearizer = unless_stopped(&self.parts.stop, self.raft.get_read_linearizer(ReadPolicy::ReadIndex)).await;
@@ -244,8 +246,8 @@ impl Replica {
         self.leader.clone()
     }
 
-    /// Whether a working leader is within reach of this node: it has received a message of one within this time, or it leads, and
-    /// a majority has responded to it. A leader with a slow disk continues to send and respond.
+    /// Whether a working leader is within reach of this node: it has received a message of one within this time, or it
+    /// leads, and a majority has responded to it. A leader with a slow disk continues to send and respond.
     pub fn hears_leader(&self, within: Duration) -> bool {
         let metrics = self.parts.reports.now();
         if !metrics.state.is_leader() {
@@ -309,8 +311,8 @@ impl Replica {
         read.await.unwrap_or_else(|source| Err(StorageError::Io { operation: "read", file: "log".into(), source }))
     }
 
-    /// Replace a damaged body with the copy of a peer, in a task of its own. Does nothing if the body is being repaired, or could not
-    /// be repaired recently.
+    /// Replace a damaged body with the copy of a peer, in a task of its own. Does nothing if the body is being
+    /// repaired, or could not be repaired recently.
     pub fn repair_body(&self, index: LogIndex, damage: &StorageError) {
         let (replica, damage) = (self.clone(), damage.to_string());
         tokio::spawn(async move { repair_body(&replica.parts, &replica.repairing, index, &damage).await });
@@ -322,8 +324,8 @@ impl Replica {
         self.scrub.demand(repair)
     }
 
-    /// The bytes that can be written: a majority's disks have space for them, as far as this node knows. Only a leader knows more
-    /// than its own disk.
+    /// The bytes that can be written: a majority's disks have space for them, as far as this node knows. Only a leader
+    /// knows more than its own disk.
     pub fn writable_bytes(&self) -> u64 {
         match self.leading() {
             Ok(_) => self.parts.disks.writable(&self.parts.voters()),

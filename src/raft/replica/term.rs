@@ -43,7 +43,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Wait until the leader's own first entry is applied. Then all entries that earlier leaders have stamped are applied too.
+    /// Wait until the leader's own first entry is applied. Then all entries that earlier leaders have stamped are
+    /// applied too.
     async fn apply_own_entry(&self, leader: LeaderId) -> Result<(), TryError> {
         let mut metrics = self.raft.metrics();
         loop {

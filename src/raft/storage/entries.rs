@@ -1,8 +1,8 @@
 //! Entries of the log, from peers that have applied them.
 //!
-//! An entry that a peer has applied is committed, so there is only one entry with its index, and it may replace any damaged one.
-//! It is accepted only if its id is the one that is known here, or, if none is known, if it fits its neighbours.
-//! [`crate::raft::repair::bodies`] fetches bodies alone, also those of purged entries.
+//! An entry that a peer has applied is committed, so there is only one entry with its index, and it may replace any
+//! damaged one. It is accepted only if its id is the one that is known here, or, if none is known, if it fits its
+//! neighbours. [`crate::raft::repair::bodies`] fetches bodies alone, also those of purged entries.
 
 use crate::limits::APPEND_BYTES_MAX;
 use crate::log::{Entry, EntryId, Log, StorageError};
@@ -42,8 +42,9 @@ pub fn serve(log: &Log, published: &Published, Range { start, end }: Range<u64>)
     messages::message(FETCH_ENTRIES, &entries, bodies).map_err(io_error)
 }
 
-/// Fetch the entries of this range from the peer that has most of them, before the log is open. The membership is in the log, so
-/// `members` comes from the node's notes. This blocks, and must be called within a runtime, on a thread that may block.
+/// Fetch the entries of this range from the peer that has most of them, before the log is open. The membership is in
+/// the log, so `members` comes from the node's notes. This blocks, and must be called within a runtime, on a thread
+/// that may block.
 pub fn supply<P: Into<NodeAddress> + Clone>(
     own: &Identity,
     members: &BTreeMap<NodeId, P>,
@@ -97,8 +98,8 @@ async fn fetch(peers: &Peers, node: NodeId, address: SocketAddr, range: Range<u6
     }
 }
 
-/// Replace a damaged entry with an intact copy. Peers that do not have one are asked again for this time. The error is the damage,
-/// with the reason why it remains.
+/// Replace a damaged entry with an intact copy. Peers that do not have one are asked again for this time. The error is
+/// the damage, with the reason why it remains.
 pub async fn repair(parts: &Parts, index: u64, damage: &StorageError, patience: Duration) -> Result<(), StorageError> {
     let deadline = Instant::now() + patience;
     loop {
@@ -140,9 +141,10 @@ async fn replace(log: &Log, entry: Entry) -> io::Result<bool> {
     durable(|done| log.repair_entry(entry, done)).await.map(|()| true)
 }
 
-/// The entries that the newest snapshot covers are kept for peers that lag a little. Purge them if one of them is damaged, or if the
-/// log does not contain the last one: after a crash between the install of a peer's snapshot and the purge, the log contains
-/// entries that were never committed. Bodies to which files refer remain, and are repaired when they are read.
+/// The entries that the newest snapshot covers are kept for peers that lag a little. Purge them if one of them is
+/// damaged, or if the log does not contain the last one: after a crash between the install of a peer's snapshot and the
+/// purge, the log contains entries that were never committed. Bodies to which files refer remain, and are repaired when
+/// they are read.
 pub async fn purge_bad(log: &Log, snapshot: EntryId) -> io::Result<()> {
     let is_ahead = log.state().last_purged.is_some_and(|purged| purged.index >= snapshot.index);
     let why = if is_ahead || log.entry_id(snapshot.index) == Some(snapshot) {

@@ -1,14 +1,16 @@
 //! Housekeeping of one replica: snapshots, purging, reclaiming.
 //!
-//! A snapshot is due after a number of bytes of log, because a restart replays the entries after it. If the state is large, the
-//! nodes write their snapshots one after the other ([`super::turns`]). The entries that a snapshot covers are purged from the
-//! log, except for the last ones, so that a follower that was down for a short time can catch up with entries. Purging removes
-//! only the headers. Bodies remain until no file refers to them; then their space is reclaimed. A backup protects the bodies of the
-//! state that it reads ([`crate::raft::base::views`]), unless the disk is full.
+//! A snapshot is due after a number of bytes of log, because a restart replays the entries after it. If the state is
+//! large, the nodes write their snapshots one after the other ([`super::turns`]). The entries that a snapshot covers
+//! are purged from the log, except for the last ones, so that a follower that was down for a short time can catch up
+//! with entries. Purging removes only the headers. Bodies remain until no file refers to them; then their space is
+//! reclaimed. A backup protects the bodies of the state that it reads ([`crate::raft::base::views`]), unless the disk
+//! is full.
 //!
-//! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In alpha.37 a purge waits for the
-//! snapshot that covers it (`Condition::Snapshot`), replies for purged entries are dropped first, and a triggered purge never
-//! passes the snapshot, which is never ahead of apply. The entries that are kept here increase that distance.
+//! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In alpha.37 a purge waits
+//! for the snapshot that covers it (`Condition::Snapshot`), replies for purged entries are dropped first, and a
+//! triggered purge never passes the snapshot, which is never ahead of apply. The entries that are kept here increase
+//! that distance.
 
 use super::machine::Raft;
 use super::turns::Turns;
@@ -99,10 +101,11 @@ impl Housekeeping {
         futures_util::join!(looks, self.keep_reserve(), return_memory());
     }
 
-    /// Fill the reserve up as soon as a part of it was used. This runs beside everything else, because reclaiming takes long, and
-    /// the disk may become full meanwhile.
+    /// Fill the reserve up as soon as a part of it was used. This runs beside everything else, because reclaiming takes
+    /// long, and the disk may become full meanwhile.
     ///
-    /// The check runs on this thread, because frequent calls in the pool of blocking threads would keep idle threads alive.
+    /// The check runs on this thread, because frequent calls in the pool of blocking threads would keep idle threads
+    /// alive.
     async fn keep_reserve(&self) {
         let mut applied = self.parts.published.watch();
         loop {
@@ -173,8 +176,8 @@ impl Housekeeping {
         }
     }
 
-    /// While space is short, snapshots are due sooner, so that deleted data can be reclaimed. But there must be space for them,
-    /// and they must not be most of what is written.
+    /// While space is short, snapshots are due sooner, so that deleted data can be reclaimed. But there must be space
+    /// for them, and they must not be most of what is written.
     fn snapshot_is_due(&self, snapshot: u64, done: &mut Done) -> bool {
         let since = self.parts.log.bytes_since(snapshot);
         if !done.short {
@@ -207,8 +210,8 @@ impl Housekeeping {
         }
     }
 
-    /// The last entry that may be purged. Some entries before the snapshot and the last applied one are kept: fewer if they are
-    /// large, and only a few while space is short.
+    /// The last entry that may be purged. Some entries before the snapshot and the last applied one are kept: fewer if
+    /// they are large, and only a few while space is short.
     fn purge_point(&self, snapshot: u64, short: bool) -> u64 {
         let end = snapshot.min(self.parts.published.applied().0);
         if short {
@@ -235,8 +238,8 @@ impl Housekeeping {
         has_work && reclaimed.at.elapsed() >= pause
     }
 
-    /// Reclaim the space of bodies without references. Not while a snapshot is being installed: the published state does not
-    /// refer to its bodies yet.
+    /// Reclaim the space of bodies without references. Not while a snapshot is being installed: the published state
+    /// does not refer to its bodies yet.
     async fn reclaim(&self, done: &mut Done) {
         let Ok(space) = self.parts.space.clone().try_lock_owned() else { return };
         let (log, state) = (self.parts.log.clone(), self.parts.published.root());

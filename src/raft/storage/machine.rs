@@ -1,12 +1,13 @@
 //! openraft's state machine over [`State`]: apply entries in order, publish the state, reply.
 //!
-//! The state is only in memory. Durable are the log, and from time to time a snapshot of the whole state at one index. A start
-//! loads the newest snapshot and replays the later entries, without their bodies.
+//! The state is only in memory. Durable are the log, and from time to time a snapshot of the whole state at one index.
+//! A start loads the newest snapshot and replays the later entries, without their bodies.
 //!
-//! Decision: a batch is published before its proposers get their replies, so a client that has a reply finds its effect in the
-//! published state. Cost: the first entry of a batch waits for the last one, some microseconds for each.
+//! Decision: a batch is published before its proposers get their replies, so a client that has a reply finds its effect
+//! in the published state. Cost: the first entry of a batch waits for the last one, some microseconds for each.
 //!
-//! A committed entry waits here until everyone who answers from memory has heard of it ([`leases`](crate::raft::leases)).
+//! A committed entry waits here until everyone who answers from memory has heard of it
+//! ([`leases`](crate::raft::leases)).
 
 use super::snapshot::{self, Received, SnapshotData};
 use crate::fs::{FORMAT, LogIndex, Stamp, State};
@@ -111,8 +112,9 @@ impl Machine {
         Some((StoredMeta::new(&self.meta)?, self.state.clone()))
     }
 
-    /// Record durably that all applied entries are committed. A state of a peer refers to the bodies of entries that are applied
-    /// here. The log will remove what contradicts that state, and after a power failure it may know a smaller committed index.
+    /// Record durably that all applied entries are committed. A state of a peer refers to the bodies of entries that
+    /// are applied here. The log will remove what contradicts that state, and after a power failure it may know a
+    /// smaller committed index.
     async fn note_applied(&self) -> io::Result<()> {
         let Some(last) = self.meta.last_log_id.map(entry_id) else { return Ok(()) };
         if self.parts.log.committed().is_none_or(|committed| committed.index < last.index) {
@@ -154,11 +156,13 @@ impl RaftStateMachine<Types> for Machine {
         Builder { meta, state: self.state.clone(), parts: self.parts.clone() }
     }
 
-    /// By now openraft has removed the entries that contradict the snapshot, and the bodies are durable. One rename makes the
-    /// file the newest snapshot, and only then the state changes. So a crash leaves either the old or the new state.
+    /// By now openraft has removed the entries that contradict the snapshot, and the bodies are durable. One rename
+    /// makes the file the newest snapshot, and only then the state changes. So a crash leaves either the old or the new
+    /// state.
     ///
-    /// In between, the log purges the entries that the snapshot covers. openraft would purge them later, and some of them may
-    /// never have been committed: a reader of the new state would use their bodies instead of the committed ones.
+    /// In between, the log purges the entries that the snapshot covers. openraft would purge them later, and some of
+    /// them may never have been committed: a reader of the new state would use their bodies instead of the committed
+    /// ones.
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> io::Result<()> {
         let log = self.parts.log.clone();
         let (state, space) = match data {

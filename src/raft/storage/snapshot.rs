@@ -1,7 +1,7 @@
 //! Snapshots: the whole metadata at one log index, as bounded items in one file.
 //!
-//! A snapshot does not contain the bodies of entries. It refers to them by log index, which is the same on all nodes. A node that
-//! installs the snapshot of another one fetches the bodies that it lacks.
+//! A snapshot does not contain the bodies of entries. It refers to them by log index, which is the same on all nodes. A
+//! node that installs the snapshot of another one fetches the bodies that it lacks.
 
 use crate::codec;
 use crate::fs::{Importer, Item, LogIndex, State};
@@ -36,8 +36,8 @@ pub struct Received {
     pub space: OwnedMutexGuard<()>,
 }
 
-/// Check again that this node has every body to which a state refers, after openraft has removed entries that contradict the state.
-/// `dead`: the exceptions.
+/// Check again that this node has every body to which a state refers, after openraft has removed entries that
+/// contradict the state. `dead`: the exceptions.
 pub fn check_bodies(log: &Log, state: &State, dead: &BTreeSet<u64>) -> io::Result<()> {
     match state.live_bodies(LogIndex(0)).find(|index| !dead.contains(&index.0) && !log.has_body(index.0)) {
         None => Ok(()),

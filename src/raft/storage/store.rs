@@ -9,9 +9,9 @@
 //! | `try_get_log_entries` | only the start: replay in steps of 64, the last memberships, log ids (`storage/helper.rs`) | no |
 //! | `leader_bounded_stream` | none | default |
 //!
-//! Order: the log has one writer, so votes, appends, truncations and purges become durable in the order of these calls. Votes and
-//! truncations are durable before their call returns. Purges are not awaited: if a crash undoes one, the log contains entries
-//! that a snapshot covers, which does no harm, and openraft's core would stand still while it waits.
+//! Order: the log has one writer, so votes, appends, truncations and purges become durable in the order of these calls.
+//! Votes and truncations are durable before their call returns. Purges are not awaited: if a crash undoes one, the log
+//! contains entries that a snapshot covers, which does no harm, and openraft's core would stand still while it waits.
 
 use super::entries;
 use super::tail::{Tail, weight};
@@ -154,8 +154,8 @@ impl RaftLogReader<Types> for Store {
         Ok(entries)
     }
 
-    /// Reads piece by piece, because the whole log may be committed and not applied. A missing entry is an error; it is never
-    /// skipped.
+    /// Reads piece by piece, because the whole log may be committed and not applied. A missing entry is an error; it is
+    /// never skipped.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<Entry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -213,7 +213,8 @@ impl RaftLogStorage<Types> for Store {
         Ok(())
     }
 
-    /// The log returns at most the last durable entry. openraft replays up to here, and fails to start if an entry is missing.
+    /// The log returns at most the last durable entry. openraft replays up to here, and fails to start if an entry is
+    /// missing.
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
         Ok(self.parts.log.committed().map(log_id))
     }

@@ -1,8 +1,8 @@
 //! The last entries of the log, decoded, in memory.
 //!
-//! An entry is read several times right after it was appended: once to apply it, and once for each peer. From here, this costs a
-//! few reference counts instead of a disk read, a checksum and a decoding each time. Clones share bodies and requests with
-//! openraft and the log's writer.
+//! An entry is read several times right after it was appended: once to apply it, and once for each peer. From here,
+//! this costs a few reference counts instead of a disk read, a checksum and a decoding each time. Clones share bodies
+//! and requests with openraft and the log's writer.
 
 use crate::raft::base::types::{Entry, body_length};
 use openraft::EntryPayload;
@@ -39,7 +39,8 @@ impl Tail {
         }
     }
 
-    /// Entries from `from` up to `to` (exclusive): as many as `bytes_max` allows, but at least one. `None`: `from` is not here.
+    /// Entries from `from` up to `to` (exclusive): as many as `bytes_max` allows, but at least one. `None`: `from` is
+    /// not here.
     pub fn get(&self, from: u64, to: u64, bytes_max: usize) -> Option<Vec<Entry>> {
         let first = self.entries.front()?.log_id.index;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;

@@ -1,8 +1,8 @@
 //! Staggered snapshots: all nodes have the same log, so a snapshot is due on all of them at the same entry.
 //!
-//! To write a large one, each node waits for its turn. Turns follow from cluster time, which is the same on all nodes, so they
-//! need no messages. The leader goes last. A turn is as long as a snapshot takes on a busy machine. Cost: a restart may have
-//! to replay the entries of one round of turns more.
+//! To write a large one, each node waits for its turn. Turns follow from cluster time, which is the same on all nodes,
+//! so they need no messages. The leader goes last. A turn is as long as a snapshot takes on a busy machine. Cost: a
+//! restart may have to replay the entries of one round of turns more.
 
 use crate::fs::ClusterTime;
 use std::time::Duration;

@@ -387,7 +387,8 @@ async fn all_nodes_stop_and_start_again_without_loss() {
     }
 }
 
-/// openraft reports its metrics under a lock. If a thread reads them while it still holds the previous ones, both may stop forever.
+/// openraft reports its metrics under a lock. If a thread reads them while it still holds the previous ones, both may
+/// stop forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_names_the_leader_while_entries_arrive() {
     let mut cluster = Cluster::start(3).await;
@@ -438,7 +439,8 @@ async fn without_a_majority_reads_fail_and_no_other_leader_is_named() {
     assert!(alone.hash_at(*alone.applied().borrow()).is_some());
 }
 
-/// Propose the same request to one replica after the other until there is an outcome. On a slow machine the leader may change.
+/// Propose the same request to one replica after the other until there is an outcome. On a slow machine the leader may
+/// change.
 async fn persist(replicas: Vec<Replica>, request: Request, body: Bytes) -> Outcome {
     let deadline = Instant::now() + PATIENCE;
     for replica in replicas.iter().cycle() {
@@ -487,7 +489,8 @@ async fn concurrent_proposals_are_each_executed_once() {
     cluster.agree().await;
 }
 
-/// Send the first `steps` messages of a snapshot to a replica, as its leader would. If all are sent, wait for the result.
+/// Send the first `steps` messages of a snapshot to a replica, as its leader would. If all are sent, wait for the
+/// result.
 async fn send_snapshot(to: &Replica, from: NodeId, snapshot: (StoredMeta, Vec<Bytes>), steps: usize) -> Progress {
     let caller = Caller {
         address: ([127, 0, 0, 1], 1).into(),

@@ -277,8 +277,8 @@ async fn a_scrub_repairs_all_missing_bodies_and_lists_the_first() {
     assert_eq!(cluster.scrub(2, false).await.damaged, 0);
 }
 
-/// Three nodes. Node 2 cannot start without its snapshot, because the log before it is purged. Also returns the content of a
-/// file, and the log entry that wrote it.
+/// Three nodes. Node 2 cannot start without its snapshot, because the log before it is purged. Also returns the content
+/// of a file, and the log entry that wrote it.
 async fn with_snapshot() -> (Cluster, Bytes, LogIndex) {
     let mut cluster = Cluster::start(3).await;
     let kept = noise(1, 100_000);

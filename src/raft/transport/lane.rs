@@ -1,11 +1,12 @@
 //! One leader's AppendEntries requests, on their way into openraft, in order.
 //!
-//! A leader sends the next request before it has the response to the last one. If one request overtook another here, its response
-//! would be a conflict at an index that the leader later learns to match. openraft would treat this follower as one that has lost
-//! its log. So all requests pass one queue into `Raft::stream_append`, which keeps their order.
+//! A leader sends the next request before it has the response to the last one. If one request overtook another here,
+//! its response would be a conflict at an index that the leader later learns to match. openraft would treat this
+//! follower as one that has lost its log. So all requests pass one queue into `Raft::stream_append`, which keeps their
+//! order.
 //!
-//! A conflict or a higher vote ends a session. openraft refuses the later requests of that session, and the leader repeats them.
-//! Requests that still wait in the queue begin the next session, and cause the same conflict there.
+//! A conflict or a higher vote ends a session. openraft refuses the later requests of that session, and the leader
+//! repeats them. Requests that still wait in the queue begin the next session, and cause the same conflict there.
 
 use crate::net::Message;
 use crate::raft::base::errors::unless_stopped;

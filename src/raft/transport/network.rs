@@ -1,17 +1,18 @@
 //! The requests that Raft sends.
 //!
-//! Each peer has three connections: for votes, heartbeats and transfers of leadership; for entries; for snapshots. So large
-//! messages delay neither a heartbeat (an AppendEntries without entries, on the control connection) nor an election.
+//! Each peer has three connections: for votes, heartbeats and transfers of leadership; for entries; for snapshots. So
+//! large messages delay neither a heartbeat (an AppendEntries without entries, on the control connection) nor an
+//! election.
 //!
 //! Decision about time: openraft allows one heartbeat interval for each AppendEntries, and the response comes after the
 //! follower's fsync. With entries of a megabyte on a slow disk, busy followers would fail again and again. So they get
-//! [`APPEND_TIME`]. The connection notices a dead peer earlier, and whether a leader remains leader depends on heartbeats and on
-//! the responses that do arrive. For heartbeats, votes and transfers, openraft keeps its limit itself, by dropping the call. A
-//! follower responds to a heartbeat only when the entries that it has accepted are durable. So a disk that is slower than an
-//! interval fails heartbeats; responses to appends count for the same lease.
+//! [`APPEND_TIME`]. The connection notices a dead peer earlier, and whether a leader remains leader depends on
+//! heartbeats and on the responses that do arrive. For heartbeats, votes and transfers, openraft keeps its limit
+//! itself, by dropping the call. A follower responds to a heartbeat only when the entries that it has accepted are
+//! durable. So a disk that is slower than an interval fails heartbeats; responses to appends count for the same lease.
 //!
-//! Decision about elections: a failed transfer of a message is never a response. A peer that could not be asked has granted
-//! nothing.
+//! Decision about elections: a failed transfer of a message is never a response. A peer that could not be asked has
+//! granted nothing.
 //!
 //! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::raft::leases)).
 
@@ -71,7 +72,8 @@ impl From<RPCError<Types>> for Ended {
     }
 }
 
-/// A snapshot that cannot be read does not end this node. openraft requests it again, and a damaged one is then replaced.
+/// A snapshot that cannot be read does not end this node. openraft requests it again, and a damaged one is then
+/// replaced.
 impl From<io::Error> for Ended {
     fn from(error: io::Error) -> Ended {
         tracing::warn!("cannot send the newest snapshot: {error}");
@@ -128,8 +130,8 @@ fn unreachable(why: impl ToString) -> RPCError<Types> {
 }
 
 impl Connection {
-    /// The connection to the node's current address. openraft keeps this client when a node gets another address, and a name may
-    /// get one at any time.
+    /// The connection to the node's current address. openraft keeps this client when a node gets another address, and a
+    /// name may get one at any time.
     fn link(&self, purpose: Purpose) -> Rpc<Link> {
         let (peers, membership) = (&self.parts.peers, self.parts.reports.now().membership_config);
         let at = membership.get_node(&self.node).map_or(&self.at, |member| &member.address);
@@ -150,7 +152,8 @@ impl Connection {
         response.map(|(answer, _)| answer).map_err(rpc_error)
     }
 
-    /// Send one request on this connection. Returns the future of its response, which also reports the state of the peer's disk.
+    /// Send one request on this connection. Returns the future of its response, which also reports the state of the
+    /// peer's disk.
     async fn append(
         &self,
         link: &Link,
@@ -179,11 +182,11 @@ fn last_of(request: &AppendRequest) -> Option<LogId> {
 
 /// The requests of a pipeline without a response: the last entry of each, oldest first.
 ///
-/// openraft notes when each request of a stream was sent. It takes a response up to entry X as the response to all requests so
-/// far that end at X or before (`replication/inflight_append_queue.rs`). A request without entries may follow one that ends at X,
-/// and ends at X too. Then the response to the first one would count for the time of the second one, which the follower may not
-/// have received, and a lease that depends on it could outlast a new election. So such a response is left out. The next one says
-/// the same, for the right time.
+/// openraft notes when each request of a stream was sent. It takes a response up to entry X as the response to all
+/// requests so far that end at X or before (`replication/inflight_append_queue.rs`). A request without entries may
+/// follow one that ends at X, and ends at X too. Then the response to the first one would count for the time of the
+/// second one, which the follower may not have received, and a lease that depends on it could outlast a new election.
+/// So such a response is left out. The next one says the same, for the right time.
 #[derive(Clone, Default)]
 struct Unanswered(Arc<Mutex<VecDeque<Option<LogId>>>>);
 
@@ -207,8 +210,8 @@ fn append_result(response: AppendResponse, previous: Option<LogId>, last: Option
     Ok(response.into_stream_result(previous, last))
 }
 
-/// Send requests in order, wait for several responses at once, and pass them on in order, up to the first one that ends the
-/// stream.
+/// Send requests in order, wait for several responses at once, and pass them on in order, up to the first one that ends
+/// the stream.
 fn pipeline<'s, Sent, Answer>(
     input: impl Stream<Item = AppendRequest> + Send + 's,
     send: impl Fn(AppendRequest) -> Sent + Send + 's,
@@ -277,8 +280,8 @@ impl RaftNetworkV2<Types> for Connection {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<Types>> {
-        // Each transfer passes here, also the one that openraft starts when the leader is removed. Our own transfers have ended
-        // the leases already, because openraft accepts no changes once a transfer has begun.
+        // Each transfer passes here, also the one that openraft starts when the leader is removed. Our own transfers
+        // have ended the leases already, because openraft accepts no changes once a transfer has begun.
         if self.parts.leases.trust.leader() != Some(request.from_leader().leader_id) {
             return Err(unreachable("the term of this transfer is over"));
         }
@@ -326,8 +329,8 @@ impl Connection {
 
     async fn send_snapshot(&self, vote: Vote) -> Result<Infallible, Ended> {
         let none = || io::Error::other("there is no snapshot to send");
-        // First ask whether the receiver needs it. Opening a snapshot reads all of it, which may take longer than the receiver
-        // waits.
+        // First ask whether the receiver needs it. Opening a snapshot reads all of it, which may take longer than the
+        // receiver waits.
         let log = self.parts.log.clone();
         self.begin(vote, blocking(move || snapshot::newest(&log)).await?.ok_or_else(none)?).await?;
         let log = self.parts.log.clone();

@@ -1,8 +1,8 @@
 //! Answers that a client keeps while it has a lease of a node. (`raft::leases` has the rules.)
 //!
-//! An answer is valid as long as the lease lasts and nothing was touched on which it depends since it was *asked for*. So an entry
-//! that overtakes an answer makes it outdated at once. Outdated answers are not searched for: they are found when they are next
-//! used, or replaced when the memory is needed.
+//! An answer is valid as long as the lease lasts and nothing was touched on which it depends since it was *asked for*.
+//! So an entry that overtakes an answer makes it outdated at once. Outdated answers are not searched for: they are
+//! found when they are next used, or replaced when the memory is needed.
 //!
 //! Never kept: the result of this client's own changes. The client hears of its changes like everybody else.
 
@@ -30,8 +30,8 @@ const ENTRY_BYTES: usize = size_of::<DirectoryEntry>() + 64;
 const OBJECT_BYTES: usize = size_of::<Object>() + 32;
 /// About how many bytes a kept answer needs beside its variable parts.
 const ANSWER_BYTES: usize = 400;
-/// The part of a full cache that is reserved for answers in frequent use. The rest must hold new answers until their first use:
-/// `find` lists a whole directory before it looks at the first file.
+/// The part of a full cache that is reserved for answers in frequent use. The rest must hold new answers until their
+/// first use: `find` lists a whole directory before it looks at the first file.
 const HOT_PART: f64 = 0.5;
 /// The kernel rounds times up.
 const KERNEL_MARGIN: Duration = Duration::from_millis(20);
@@ -163,8 +163,8 @@ impl Cache {
 
     // --- the lease
 
-    /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers. `is_new`: the
-    /// lease begins with it.
+    /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers.
+    /// `is_new`: the lease begins with it.
     pub(in crate::volume) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) {
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - MARGIN);
         let mut lease = self.lease.write();

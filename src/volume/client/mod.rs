@@ -1,9 +1,9 @@
 //! The way from a front end into the cluster.
 //!
-//! A client sends each request to one node at a time: the node of its own process, through memory, or one of several nodes,
-//! through a connection. [`Client::call`] is the only place that retries. A repeated command keeps its session and sequence
-//! number, so it is executed once, however often it arrives. When time runs out, the client knows whether a try may have
-//! been executed: only then is the outcome unknown.
+//! A client sends each request to one node at a time: the node of its own process, through memory, or one of several
+//! nodes, through a connection. [`Client::call`] is the only place that retries. A repeated command keeps its session
+//! and sequence number, so it is executed once, however often it arrives. When time runs out, the client knows whether
+//! a try may have been executed: only then is the outcome unknown.
 //!
 //! A client asks for the members from time to time, so that a mount survives the nodes that it was started with.
 
@@ -145,7 +145,8 @@ impl Client {
         GetStatus::from_response(response).map(|status| *status).map_err(|e| refused(e.to_string()))
     }
 
-    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer, or runs an earlier release.
+    /// The wall clock of the node at this address, as the time since 1970. `None`: it does not answer, or runs an
+    /// earlier release.
     pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
         let (nanos, _) = self.ask_at(address, |_| GetClock {}, deadline).await?;
         Some(Duration::from_nanos(nanos))
@@ -167,7 +168,8 @@ impl Client {
         Some(*self.ask_member(node, address, GetRoster {}, deadline).await?)
     }
 
-    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer, or runs an earlier release.
+    /// The metrics of this member, in the text format of Prometheus. `None`: it does not answer, or runs an earlier
+    /// release.
     pub async fn metrics_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<String> {
         self.ask_member(node, address, GetMetrics {}, deadline).await
     }
@@ -187,8 +189,8 @@ impl Client {
         Some(self.try_at(&target, request, &Bytes::new(), deadline).boxed().await.ok()?.0)
     }
 
-    /// The state's hash right after an entry, at the first node that answers, once it has applied the entry. `None`: not
-    /// applied in time, or no longer known there.
+    /// The state's hash right after an entry, at the first node that answers, once it has applied the entry. `None`:
+    /// not applied in time, or no longer known there.
     pub async fn hash_at(&self, index: LogIndex, deadline: Instant) -> Result<Option<u128>, Failure> {
         self.ask(|wait_ms| GetHash { index, wait_ms }, deadline).await
     }
@@ -198,14 +200,14 @@ impl Client {
         Ok(unchanged(self.call(None, Repeat::No, |_| CheckState {}, &Bytes::new(), deadline).await)?.response)
     }
 
-    /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too many are
-    /// waiting.
+    /// Have the node in use read and verify everything that it stores. Returns the number of that pass; `None`: too
+    /// many are waiting.
     pub async fn scrub(&self, repair: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
         self.ask(|_| StartScrub { repair }, deadline).await
     }
 
-    /// The addresses of the members, as the first node that answers knows them. Names are resolved here: a node may have another
-    /// address for its own name than its clients have.
+    /// The addresses of the members, as the first node that answers knows them. Names are resolved here: a node may
+    /// have another address for its own name than its clients have.
     pub async fn members(&self, deadline: Instant) -> Result<BTreeMap<NodeId, SocketAddr>, Failure> {
         let nodes = self.roster(deadline).await?.nodes.into_iter();
         let named = nodes.filter_map(|(node, entry)| Some((node, entry.member.address.parse().ok()?)));
@@ -221,8 +223,8 @@ impl Client {
         Ok(*self.ask(|_| GetRoster {}, deadline).await?)
     }
 
-    /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not answer, or
-    /// runs an earlier release, which does not know this request.
+    /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not
+    /// answer, or runs an earlier release, which does not know this request.
     pub async fn reaches(
         &self,
         address: &NodeAddress,
@@ -336,7 +338,8 @@ impl Client {
         unchanged(self.call(only, Repeat::Yes, request, &Bytes::new(), deadline).await)
     }
 
-    /// Send a request until a node answers it, or the time is up. `request` gets the milliseconds that the node may take.
+    /// Send a request until a node answers it, or the time is up. `request` gets the milliseconds that the node may
+    /// take.
     async fn call<C: Call>(
         &self,
         only: Option<&Route>,

@@ -1,8 +1,8 @@
 //! Which node a client asks.
 //!
-//! The first address is the preferred one, usually the node on the client's own machine. When it fails, the client uses the
-//! next address. It returns to the preferred node some seconds later, after that node has answered a query of its own: a node
-//! that hangs with its connections open would otherwise cost each request the time of a try.
+//! The first address is the preferred one, usually the node on the client's own machine. When it fails, the client uses
+//! the next address. It returns to the preferred node some seconds later, after that node has answered a query of its
+//! own: a node that hangs with its connections open would otherwise cost each request the time of a try.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -80,9 +80,9 @@ impl Nodes {
     }
 }
 
-/// The given addresses of members, then the other members, then the given addresses that belong to no member (any more). If no
-/// given address belongs to a member, the client reaches the nodes through other addresses than they use among themselves. Then
-/// the given ones come first.
+/// The given addresses of members, then the other members, then the given addresses that belong to no member (any
+/// more). If no given address belongs to a member, the client reaches the nodes through other addresses than they use
+/// among themselves. Then the given ones come first.
 fn in_order(given: &[SocketAddr], members: &BTreeSet<SocketAddr>) -> Vec<SocketAddr> {
     let (current, former): (Vec<_>, Vec<_>) = given.iter().partition(|address| members.contains(address));
     let learned = members.iter().filter(|address| !given.contains(address));

@@ -1,7 +1,7 @@
 //! The tree as of one log entry, while others continue to change it.
 //!
-//! One node keeps that state for the client ([`crate::volume::protocol::KeepView`]), so only this node can answer. It ends the view when it
-//! restarts, when the client is silent for too long, or when a full disk needs the space.
+//! One node keeps that state for the client ([`crate::volume::protocol::KeepView`]), so only this node can answer. It
+//! ends the view when it restarts, when the client is silent for too long, or when a full disk needs the space.
 
 use super::{Answered, Client, Route};
 use crate::fs::{Answer, Ino, LogIndex, Query, Refusal};

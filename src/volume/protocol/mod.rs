@@ -1,8 +1,8 @@
 //! Requests and responses between a node and its clients, and between nodes.
 //!
-//! Each request has a type of its own, and [`Call`] ties it to the type of its response. Both are encoded as the header of a
-//! message, data bytes are the message's body. A deadline travels as the milliseconds that are left, because clocks differ.
-//! Message kinds below 64 belong to `raft`.
+//! Each request has a type of its own, and [`Call`] ties it to the type of its response. Both are encoded as the header
+//! of a message, data bytes are the message's body. A deadline travels as the milliseconds that are left, because
+//! clocks differ. Message kinds below 64 belong to `raft`.
 //!
 //! Nodes and clients of different releases work together: the order of requests, responses and their fields is fixed.
 
@@ -164,7 +164,8 @@ requests! {
     RunQuery { query: Query, freshness: Freshness, wait_ms: u32 } -> Answer(Result<Answer, Refusal>);
     /// The bytes are the body of the response.
     ReadFile { range: FileRange, freshness: Freshness, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
-    /// From node to node: a part of an entry's body that the sender's disk has lost. The bytes are the body of the response.
+    /// From node to node: a part of an entry's body that the sender's disk has lost. The bytes are the body of the
+    /// response.
     FetchBody { part: BodyPart } -> Body(());
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
     /// From a node to the leader: the bytes that a majority's disks have space for.
@@ -182,8 +183,8 @@ requests! {
     ChangeMembers { change: MemberChange, wait_ms: u32 } -> MembersChanged(Result<MemberChanged, String>);
     /// Test every invariant of the node's state. Returns the first one that does not hold.
     CheckState {} -> Checked(Option<String>);
-    /// Read and verify all that the node stores. Returns the number of the pass; `None`: too many are waiting. The node's
-    /// status shows the progress and the result.
+    /// Read and verify all that the node stores. Returns the number of the pass; `None`: too many are waiting. The
+    /// node's status shows the progress and the result.
     StartScrub { repair: bool } -> Scrubbing(Option<u64>);
     /// Whether a program at this address answers with this word. `Err`: it does not, and why.
     TestAddress { node_address: NodeAddress, token: Uuid } -> Reached(Result<(), String>);
@@ -283,8 +284,8 @@ pub(super) enum Submitted {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Executed {
     pub(super) outcome: Outcome,
-    /// An earlier try may have been executed too. A refusal that comes before the log then does not mean that nothing was
-    /// changed.
+    /// An earlier try may have been executed too. A refusal that comes before the log then does not mean that nothing
+    /// was changed.
     pub(super) uncertain: bool,
 }
 
@@ -313,8 +314,8 @@ impl Call for Submit {
 }
 
 impl Executed {
-    /// Clients of earlier releases cannot decode a new refusal, and would send the command again and again. They get the older
-    /// refusal that is most like it. Newer clients find the exact one in the body of the response.
+    /// Clients of earlier releases cannot decode a new refusal, and would send the command again and again. They get
+    /// the older refusal that is most like it. Newer clients find the exact one in the body of the response.
     pub(super) fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {
         match outcome {
             Err(Refusal::QuotaExceeded) => {
@@ -402,8 +403,8 @@ impl Request {
 }
 
 impl Response {
-    /// A response that cannot be encoded becomes a refusal with the reason. One that is too large becomes a failure, because
-    /// it would be too large at every node.
+    /// A response that cannot be encoded becomes a refusal with the reason. One that is too large becomes a failure,
+    /// because it would be too large at every node.
     pub(super) fn message(&self, body: Bytes) -> Message {
         match codec::encode("response", self) {
             Ok(header) if header.len() > FRAME_HEADER_BYTES_MAX => {

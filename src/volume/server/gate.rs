@@ -1,7 +1,7 @@
 //! Coalesces the confirmations of linearizable reads: one round serves every read that was waiting when it started.
 //!
-//! A read that arrives during a round must wait for the next one: a write may have completed after that round started, and
-//! the round's index may be older than the write. (etcd issue 20418 shows the result of breaking this rule.)
+//! A read that arrives during a round must wait for the next one: a write may have completed after that round started,
+//! and the round's index may be older than the write. (etcd issue 20418 shows the result of breaking this rule.)
 //!
 //! Cost: under load, a read waits for half a round on average before its own begins.
 

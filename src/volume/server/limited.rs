@@ -1,21 +1,21 @@
 //! Answers for clients whose keys are limited to a directory, or to reading.
 //!
-//! [`Subtree`](crate::fs::Subtree) shows such a client the directory as the whole tree. This file decides about all other
-//! requests: the match is exhaustive, and what is not clearly harmless is refused.
+//! [`Subtree`](crate::fs::Subtree) shows such a client the directory as the whole tree. This file decides about all
+//! other requests: the match is exhaustive, and what is not clearly harmless is refused.
 //!
 //! Decisions:
 //!
-//! * A request is checked against a linearizable state, then it is executed. A file that somebody moves out of the directory in
-//!   between may still be changed.
-//! * No leases. A client with a lease hears of every change in the whole tree, and each change waits for it. Cost: mounts with
-//!   a limited key ask a node for each read.
-//! * Each check follows the names of a file up to the directory, however many and however deep they are. So it is a long
-//!   computation ([`compute`]).
+//! * A request is checked against a linearizable state, then it is executed. A file that somebody moves out of the
+//!   directory in between may still be changed.
+//! * No leases. A client with a lease hears of every change in the whole tree, and each change waits for it. Cost:
+//!   mounts with a limited key ask a node for each read.
+//! * Each check follows the names of a file up to the directory, however many and however deep they are. So it is a
+//!   long computation ([`compute`]).
 //! * A session belongs to the key that has opened it. Its label shows which one, so all nodes know.
-//! * A deleted file that is still open has no place in the tree. The node remembers which files a key has used, and which
-//!   content it has seen. Cost: the mount loses such a file when it changes to another node.
-//! * A key reads and ends only the views that it has kept. Limited keys together get half of the views, so that they cannot
-//!   prevent the backup of the whole tree.
+//! * A deleted file that is still open has no place in the tree. The node remembers which files a key has used, and
+//!   which content it has seen. Cost: the mount loses such a file when it changes to another node.
+//! * A key reads and ends only the views that it has kept. Limited keys together get half of the views, so that they
+//!   cannot prevent the backup of the whole tree.
 
 use super::{Server, respond};
 use crate::fs::{
@@ -181,8 +181,8 @@ impl View<'_> {
         Ok(answer)
     }
 
-    /// The file must lie within the directory before and after it is read: somebody may move it out and write secrets to it
-    /// meanwhile.
+    /// The file must lie within the directory before and after it is read: somebody may move it out and write secrets
+    /// to it meanwhile.
     async fn read(&self, read: ReadFile) -> (Response, Bytes) {
         let refused = |result| (respond::<ReadFile>(result), Bytes::new());
         let attributes = Query::Attributes { ino: read.range.ino };

@@ -2,8 +2,8 @@
 //!
 //! A node tries each request once. It reports a failure at once, and the client decides whether and where to try again.
 //!
-//! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body whose
-//! length is not the command's, sizes beyond the limits.
+//! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body
+//! whose length is not the command's, sizes beyond the limits.
 
 pub mod gate;
 pub mod leader;
@@ -28,8 +28,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout_at};
 
-/// A node that has not heard of a leader for so long reports this to its clients, which then try another node. It is longer
-/// than an election.
+/// A node that has not heard of a leader for so long reports this to its clients, which then try another node. It is
+/// longer than an election.
 const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 /// A request waits at least so long for a leader. Otherwise clients would ask all nodes in turn without a pause.
 const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
@@ -154,7 +154,8 @@ impl Server {
                 return self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await);
             }
             Request::FetchBody(FetchBody { part }) => {
-                // An entry that is not applied here may not be committed. Its body may then differ from the committed one.
+                // An entry that is not applied here may not be committed. Its body may then differ from the committed
+                // one.
                 if part.length > BODY_BYTES_MAX as u32 || replica.state().applied() < part.index {
                     return (respond::<FetchBody>(Err(TryError::NoMajority)), Bytes::new());
                 }
@@ -265,8 +266,8 @@ impl Server {
         self.unless_leaderless(freshness, look).await
     }
 
-    /// How long a client waits for an answer from this node's state. The time is short while the node lags behind, so that the
-    /// client asks another one.
+    /// How long a client waits for an answer from this node's state. The time is short while the node lags behind, so
+    /// that the client asks another one.
     fn patience(&self, deadline: Instant) -> Instant {
         if self.inner.replica.lags_behind() { deadline.min(Instant::now() + LAGGING_TIME) } else { deadline }
     }
@@ -288,8 +289,8 @@ impl Server {
         }
     }
 
-    /// Resolves when this node has not heard of a leader for some time. The leader may be alive and within reach of another
-    /// node that this node's clients can reach.
+    /// Resolves when this node has not heard of a leader for some time. The leader may be alive and within reach of
+    /// another node that this node's clients can reach.
     async fn is_leaderless(&self) {
         sleep(LEADER_TIME_MIN).await;
         while self.inner.replica.hears_leader(LEADERLESS_TIME) {

@@ -1,8 +1,9 @@
 //! Queries and reads from the state of this node.
 //!
-//! A node with a lease answers from its own state ([`Replica::leases`]). Otherwise, a linearizable read gets a log index from the
-//! leader ([`super::gate`] combines these requests), waits until this node has applied it, and uses the published state. The bytes
-//! of files come from this node's log. If its disk has lost some, they come from another node.
+//! A node with a lease answers from its own state ([`Replica::leases`]). Otherwise, a linearizable read gets a log
+//! index from the leader ([`super::gate`] combines these requests), waits until this node has applied it, and uses the
+//! published state. The bytes of files come from this node's log. If its disk has lost some, they come from another
+//! node.
 
 use super::gate::ReadGate;
 use super::leader::LeaderPath;
@@ -253,8 +254,8 @@ impl Reader {
         Err(TryError::Unreadable { why: damage.to_string() })
     }
 
-    /// The free bytes are those that can be written before the cluster is full: a majority's disks have space for them, beside
-    /// their reserves. The leader knows them. If it does not answer, this node's own disk counts.
+    /// The free bytes are those that can be written before the cluster is full: a majority's disks have space for them,
+    /// beside their reserves. The leader knows them. If it does not answer, this node's own disk counts.
     pub(in crate::volume) async fn capacity(&self, deadline: Instant) -> Capacity {
         let free_bytes = match self.leader.writable_bytes(deadline).await {
             Some(bytes) => bytes,

@@ -10,8 +10,9 @@ use std::sync::Weak;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
-/// How often the task checks whether the cluster asks this session about orphans. It then answers for all of them without a
-/// pause: each takes memory and disk space until it is answered for, and many files may be deleted in a second.
+/// How often the task checks whether the cluster asks this session about orphans. It then answers for all of them
+/// without a pause: each takes memory and disk space until it is answered for, and many files may be deleted in a
+/// second.
 pub(in crate::volume) const TICK: Duration = Duration::from_secs(1);
 /// The time between two signs of life.
 const ALIVE_EVERY: Duration = Duration::from_secs(5);

@@ -1,11 +1,12 @@
 //! The client's side of a session: the sequence numbers of its requests.
 //!
 //! `first_outstanding` is the lowest number that is neither settled nor given up. Each request contains it, so that the
-//! cluster can delete the replies below it. A number is given up when its caller stops waiting. As soon as all lower numbers
-//! are done too, the cluster refuses a late copy of that request (`GivenUp`). A command that an older one could undo waits for
-//! that moment ([`Session::pass_unknown`]).
+//! cluster can delete the replies below it. A number is given up when its caller stops waiting. As soon as all lower
+//! numbers are done too, the cluster refuses a late copy of that request (`GivenUp`). A command that an older one could
+//! undo waits for that moment ([`Session::pass_unknown`]).
 //!
-//! The distance from `first_outstanding` to the newest number is bounded, because the cluster keeps all replies in between.
+//! The distance from `first_outstanding` to the newest number is bounded, because the cluster keeps all replies in
+//! between.
 
 pub mod current;
 pub mod keepalive;

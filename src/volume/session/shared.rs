@@ -103,8 +103,8 @@ impl Shared {
     }
 }
 
-/// Whether an earlier command of the same program would undo this one if it were executed later. For example, an unlock whose
-/// caller has given up would release a lock that the program has acquired since.
+/// Whether an earlier command of the same program would undo this one if it were executed later. For example, an unlock
+/// whose caller has given up would release a lock that the program has acquired since.
 fn is_about_locks(command: &Command) -> bool {
     matches!(command, Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. })
 }

@@ -1,5 +1,5 @@
-//! Volumes over real connections to nodes with the real state machine and without Raft: responses are lost, requests are
-//! delayed, and sessions end.
+//! Volumes over real connections to nodes with the real state machine and without Raft: responses are lost, requests
+//! are delayed, and sessions end.
 
 use super::*;
 use crate::fs::{

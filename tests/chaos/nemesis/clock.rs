@@ -1,5 +1,5 @@
-//! The leader's wall clock jumps an hour ahead and an hour back, several times. Nothing may expire early, no election may happen,
-//! and the times of files may not go back.
+//! The leader's wall clock jumps an hour ahead and an hour back, several times. Nothing may expire early, no election
+//! may happen, and the times of files may not go back.
 
 use super::{Context, Episode};
 use crate::host;

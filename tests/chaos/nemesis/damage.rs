@@ -19,8 +19,8 @@ const FOUND: [&str; 3] = ["damage", "repaired", "torn"];
 /// How long a follower keeps writing while the leader does not receive its responses.
 const UNHEARD: Duration = Duration::from_millis(300);
 
-/// Kill a follower and wait until the others are well ahead. The end of its log can then be damaged without losing entries that a
-/// majority does not have, or, under load, that the node had acknowledged.
+/// Kill a follower and wait until the others are well ahead. The end of its log can then be damaged without losing
+/// entries that a majority does not have, or, under load, that the node had acknowledged.
 fn kill_and_go_ahead(context: &mut Context) -> Result<u64, String> {
     let (leader, _) = context.cluster.wait_for_leader()?;
     let node = context.nodes_but(&[leader], 1)[0];
@@ -40,8 +40,8 @@ fn kill_and_go_ahead(context: &mut Context) -> Result<u64, String> {
     }
 }
 
-/// Cut a log in the middle of its last record, as if the power had failed during the write. If the leader knows that the node had
-/// acknowledged this record, the node is rejected and replaced, as its message says.
+/// Cut a log in the middle of its last record, as if the power had failed during the write. If the leader knows that
+/// the node had acknowledged this record, the node is rejected and replaced, as its message says.
 pub fn torn(context: &mut Context) -> Episode {
     let (before, numbers) = (members(context)?, (1..=NODES).map(|place| number_at(context, place)).collect::<Vec<_>>());
     let node = kill_and_go_ahead(context)?;
@@ -80,8 +80,8 @@ fn kept_copies(log: &Path) -> usize {
     names.filter(|name| name.to_string_lossy().starts_with("torn-")).count()
 }
 
-/// Where to flip a bit: anywhere in the log, possibly in data that is no longer needed; or, if that had no effect, in the header
-/// of a record in the last segment, which every start reads.
+/// Where to flip a bit: anywhere in the log, possibly in data that is no longer needed; or, if that had no effect, in
+/// the header of a record in the last segment, which every start reads.
 enum Aim {
     Anywhere,
     Header,
@@ -92,8 +92,8 @@ const HEADER_BYTES: u64 = 64;
 /// Only entries have records of this size; marks, votes and purges are smaller.
 const ENTRY_BYTES: u64 = 512;
 
-/// Flip a bit of a stopped node's log. The node must repair it, or refuse to start and report where it is; then the bit is
-/// flipped back. The clients check that no wrong data is served.
+/// Flip a bit of a stopped node's log. The node must repair it, or refuse to start and report where it is; then the bit
+/// is flipped back. The clients check that no wrong data is served.
 pub fn flip(context: &mut Context) -> Episode {
     Ok(flip_one(context, Aim::Anywhere)? || flip_one(context, Aim::Header)?)
 }
@@ -140,8 +140,8 @@ fn flip_one(context: &mut Context, aim: Aim) -> Episode {
         (false, false) => "did not find it",
     };
     if !found {
-        // The bit was in data that is no longer needed: a mark, padding, or an old body. Flip it back, because the checks at the
-        // end read the whole log.
+        // The bit was in data that is no longer needed: a mark, padding, or an old body. Flip it back, because the
+        // checks at the end read the whole log.
         turn()?;
     }
     context.note(format!("node {node}: flipped a bit at {at} in one of {} segments; the node {came}", all.len()));

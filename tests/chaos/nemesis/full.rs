@@ -18,8 +18,8 @@ pub fn followers(context: &mut Context) -> Episode {
     fill(context, &two)
 }
 
-/// Fill these disks and write more than a segment holds; the other nodes must accept it. True if all these nodes reported a full
-/// disk and none of them leads.
+/// Fill these disks and write more than a segment holds; the other nodes must accept it. True if all these nodes
+/// reported a full disk and none of them leads.
 fn fill(context: &mut Context, nodes: &[u64]) -> Episode {
     nodes.iter().try_for_each(|node| context.cluster.node(*node).disk.fill())?;
     let writer = context.nodes_but(nodes, 1)[0];
@@ -37,8 +37,8 @@ fn fill(context: &mut Context, nodes: &[u64]) -> Episode {
     Ok(nodes.iter().all(|node| full.contains(node)) && leader.is_none_or(|(leader, _)| !nodes.contains(&leader)))
 }
 
-/// Fill three of five disks. Writes must fail without any effect, deletes must succeed, and everything must work again when there
-/// is space.
+/// Fill three of five disks. Writes must fail without any effect, deletes must succeed, and everything must work again
+/// when there is space.
 pub fn majority(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
     let mut three = context.nodes_but(&[leader], 2);

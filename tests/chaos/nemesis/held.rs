@@ -1,7 +1,7 @@
 //! A lock and an ephemeral file of a mount that is paused or cut off for longer than its session lives.
 //!
-//! The lock is held by a process, so that a call that hangs does not stop the harness. The process reads commands: `write` writes
-//! the generation of its lock through the descriptor that holds it, `read` prints the content.
+//! The lock is held by a process, so that a call that hangs does not stop the harness. The process reads commands:
+//! `write` writes the generation of its lock through the descriptor that holds it, `read` prints the content.
 
 use super::Context;
 use crate::client::THIS_PROGRAM;
@@ -41,8 +41,8 @@ impl HeldLock {
         Ok(HeldLock { name, old, since: Instant::now() })
     }
 
-    /// Wait until another mount gets the lock, which must not happen before the session has ended. The ephemeral file must be
-    /// deleted then.
+    /// Wait until another mount gets the lock, which must not happen before the session has ended. The ephemeral file
+    /// must be deleted then.
     pub fn moves_to(self, context: &mut Context, node: u64) -> Result<LostLock, String> {
         let mount = context.cluster.node(node).mount.clone();
         let ephemeral = mount.join(ephemeral(&self.name)).display().to_string();

@@ -1,5 +1,5 @@
-//! Changes of the membership while clients work: a lost machine is replaced, the leader is removed and its machine joins again.
-//! Node ids are never reused.
+//! Changes of the membership while clients work: a lost machine is replaced, the leader is removed and its machine
+//! joins again. Node ids are never reused.
 
 use super::{Context, Episode};
 use crate::cluster::{EXTRA_NODE, NODES, PATIENCE, wait};

@@ -1,7 +1,7 @@
 //! The faults.
 //!
-//! An episode injects one fault and ends it again. It returns whether the fault really happened, and fails if the cluster does
-//! not recover by itself.
+//! An episode injects one fault and ends it again. It returns whether the fault really happened, and fails if the
+//! cluster does not recover by itself.
 
 mod clock;
 mod damage;

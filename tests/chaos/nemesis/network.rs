@@ -56,8 +56,8 @@ pub fn cut_leader_minority(context: &mut Context) -> Episode {
     })
 }
 
-/// The leader can send but not receive. Its heartbeats keep the others from electing a new leader until its connections break,
-/// because nothing is acknowledged.
+/// The leader can send but not receive. Its heartbeats keep the others from electing a new leader until its connections
+/// break, because nothing is acknowledged.
 pub fn one_way(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
     hold(context, &pairs(|_, to| to == leader), |context| {

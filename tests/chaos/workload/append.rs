@@ -1,6 +1,6 @@
-//! Appends from five mounts to one file, and reads of it. Every acknowledged record must be in the file once, an unknown one at
-//! most once. Records must not be interleaved, and must be in the order of real time. Every read must see a prefix of the final
-//! file with everything that had been acknowledged.
+//! Appends from five mounts to one file, and reads of it. Every acknowledged record must be in the file once, an
+//! unknown one at most once. Records must not be interleaved, and must be in the order of real time. Every read must
+//! see a prefix of the final file with everything that had been acknowledged.
 
 use super::{EPOCHS, out_of_order};
 use crate::client::Worker;

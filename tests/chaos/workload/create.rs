@@ -1,5 +1,5 @@
-//! Five mounts create the same names with O_EXCL; only one may succeed for each. Listings must contain every name that existed
-//! before.
+//! Five mounts create the same names with O_EXCL; only one may succeed for each. Listings must contain every name that
+//! existed before.
 
 use super::EPOCHS;
 use crate::client::Worker;

@@ -1,7 +1,7 @@
 //! Files that expire: never before their time, never seen again afterwards, and all deleted at the end.
 //!
-//! Some expire at a time of the wall clock. The leader reads its clock when the expiry is set, so these are not used while clocks
-//! are wrong. As soon as the clocks are right again, such expiries must be exact.
+//! Some expire at a time of the wall clock. The leader reads its clock when the expiry is set, so these are not used
+//! while clocks are wrong. As soon as the clocks are right again, such expiries must be exact.
 
 use crate::client::{Clocks, Worker};
 use crate::common::random::Choose;
@@ -135,7 +135,8 @@ pub fn check(history: &History, final_tree: &FinalTree) -> Vec<String> {
 }
 
 fn check_one(file: &str, ops: &[&Op], final_tree: &FinalTree) -> Option<String> {
-    // All renewals of a file use the same kind of time, so one with an unknown outcome can only have delayed the expiry.
+    // All renewals of a file use the same kind of time, so one with an unknown outcome can only have delayed the
+    // expiry.
     let mut earliest: Nanos = 0;
     let mut missing: Option<&Op> = None;
     for op in ops {

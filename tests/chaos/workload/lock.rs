@@ -1,5 +1,5 @@
-//! Locks with fencing: a lock never has two holders, and its generation rises with every grant. A holder proves that it still
-//! holds the lock by a write through the locked descriptor; such a write fails if its session has ended.
+//! Locks with fencing: a lock never has two holders, and its generation rises with every grant. A holder proves that it
+//! still holds the lock by a write through the locked descriptor; such a write fails if its session has ended.
 
 use super::out_of_order;
 use crate::client::Worker;
@@ -34,7 +34,8 @@ pub fn run(worker: &mut Worker) {
     }
 }
 
-/// Try to lock the file, or wait for the lock. If that succeeds, hold it for a while and write at the end. Closing releases it.
+/// Try to lock the file, or wait for the lock. If that succeeds, hold it for a while and write at the end. Closing
+/// releases it.
 fn hold(worker: &mut Worker, file: &str, open: &File) {
     let waits = worker.rng.percent(30);
     let locked = worker.call(Call::Lock { file: file.into() }, || match lock(file, open, waits) {

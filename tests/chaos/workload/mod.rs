@@ -67,7 +67,8 @@ pub fn unexpected(op: &Op, also: &[&str]) -> Option<String> {
     (!foreseen).then(|| format!("{}: client {}: {:?} failed with {name}", op.workload, op.client, op.call))
 }
 
-/// Operations in the order in which they took effect: returns a pair where the later one had ended before the earlier one began.
+/// Operations in the order in which they took effect: returns a pair where the later one had ended before the earlier
+/// one began.
 pub fn out_of_order<'a>(in_order: impl IntoIterator<Item = &'a Op>) -> Option<(&'a Op, &'a Op)> {
     let mut latest: Option<&Op> = None;
     for op in in_order {

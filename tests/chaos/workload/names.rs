@@ -1,5 +1,5 @@
-//! Changes of names that no other client uses. If one were executed twice, mkdir would fail with EEXIST and unlink with ENOENT.
-//! Any error except a timeout is a violation, which the harness checks for all workloads.
+//! Changes of names that no other client uses. If one were executed twice, mkdir would fail with EEXIST and unlink with
+//! ENOENT. Any error except a timeout is a violation, which the harness checks for all workloads.
 
 use crate::client::Worker;
 use crate::history::{Answer, Call, Outcome};

@@ -1,5 +1,5 @@
-//! Registers: files of sixteen digits that five mounts read, overwrite and compare-and-swap. The history of each file must be
-//! linearizable; the checker does not use the log.
+//! Registers: files of sixteen digits that five mounts read, overwrite and compare-and-swap. The history of each file
+//! must be linearizable; the checker does not use the log.
 
 use super::EPOCHS;
 use crate::client::Worker;

@@ -1,8 +1,8 @@
-//! Tokens that are moved between directories by rename. Each is always in exactly one place: the history of its moves and lookups
-//! must be linearizable, and at the end it must be in one directory.
+//! Tokens that are moved between directories by rename. Each is always in exactly one place: the history of its moves
+//! and lookups must be linearizable, and at the end it must be in one directory.
 //!
-//! The renames use NOREPLACE. With plain renames, two mounts that make the same move at the same time may both succeed. Holds
-//! [A8].
+//! The renames use NOREPLACE. With plain renames, two mounts that make the same move at the same time may both succeed.
+//! Holds [A8].
 
 use super::EPOCHS;
 use crate::client::Worker;

@@ -1,5 +1,5 @@
-//! Random changes in a tree, compared with a model. Each client uses its own directories and knows what they must contain. After
-//! a change with an unknown outcome both results are possible, and the directory is not used any more.
+//! Random changes in a tree, compared with a model. Each client uses its own directories and knows what they must
+//! contain. After a change with an unknown outcome both results are possible, and the directory is not used any more.
 
 use crate::client::Worker;
 use crate::common::random::Choose;

@@ -1,5 +1,5 @@
-//! Warm caches: a client changes a file of its own, and after each change reads it through all five mounts. These reads must show
-//! the change, and they fill the caches for the next one.
+//! Warm caches: a client changes a file of its own, and after each change reads it through all five mounts. These reads
+//! must show the change, and they fill the caches for the next one.
 
 use crate::client::Worker;
 use crate::history::{Answer, Call, Outcome};

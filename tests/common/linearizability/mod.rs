@@ -1,16 +1,17 @@
 //! Checks whether a history is linearizable, with the search of Wing and Gong and Lowe's cache of configurations.
 //!
 //! A history is a set of calls of a sequential object. Each call has the time at which it began and, if its response is
-//! known, the time at which it ended. The history is linearizable if every call can be assigned an instant between begin
-//! and end, so that the object, executing the calls in that order, returns the responses that were received.
+//! known, the time at which it ended. The history is linearizable if every call can be assigned an instant between
+//! begin and end, so that the object, executing the calls in that order, returns the responses that were received.
 //!
 //! A call with an unknown outcome (a timeout) has no end: it may take effect at any time after its begin, or never.
 //!
-//! Cost: in the worst case exponential in the number of overlapping calls. To keep it low, check each file (register, lock)
-//! by itself, which is enough because linearizability is local, and keep calls short. The search gives up after a number of
-//! configurations and reports that; an undecided history proves nothing.
+//! Cost: in the worst case exponential in the number of overlapping calls. To keep it low, check each file (register,
+//! lock) by itself, which is enough because linearizability is local, and keep calls short. The search gives up after a
+//! number of configurations and reports that; an undecided history proves nothing.
 //!
-//! Sources: Wing and Gong, "Testing and Verifying Concurrent Objects" (1993); Lowe, "Testing for linearizability" (2016).
+//! Sources: Wing and Gong, "Testing and Verifying Concurrent Objects" (1993); Lowe, "Testing for linearizability"
+//! (2016).
 
 pub mod register;
 
@@ -26,8 +27,8 @@ pub trait Spec {
 
     fn initial(&self) -> Self::State;
 
-    /// The state after `input` was executed in `state`; `None` if the object cannot return `output` there. Without an output any
-    /// result is possible.
+    /// The state after `input` was executed in `state`; `None` if the object cannot return `output` there. Without an
+    /// output any result is possible.
     fn step(&self, state: &Self::State, input: &Self::Input, output: Option<&Self::Output>) -> Option<Self::State>;
 }
 
@@ -175,7 +176,8 @@ impl<'a, S: Spec> Search<'a, S> {
         true
     }
 
-    /// The search reached the end of a call that is not in the order: remove the last call from the order and try the next one.
+    /// The search reached the end of a call that is not in the order: remove the last call from the order and try the
+    /// next one.
     fn undo(&mut self) -> bool {
         let Some((number, state)) = self.order.pop() else { return false };
         self.state = state;

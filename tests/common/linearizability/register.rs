@@ -1,7 +1,7 @@
 //! A register with versions: a file that clients read, replace and compare-and-swap as a whole.
 //!
-//! Versions are log indices: they rise with every change, by an unknown amount. After a change with an unknown outcome the
-//! version is unknown until somebody reads it.
+//! Versions are log indices: they rise with every change, by an unknown amount. After a change with an unknown outcome
+//! the version is unknown until somebody reads it.
 
 use super::{Call, Spec, Verdict};
 use std::collections::HashSet;
@@ -43,8 +43,8 @@ pub struct Register {
 
 /// Check the calls of one register, as [`super::check`] does. All values that are written must be different.
 ///
-/// Changes with an unknown outcome whose value nobody read may have happened at any time or never, which makes the search
-/// long. So the first search leaves them out, and the second one includes them only if the first fails.
+/// Changes with an unknown outcome whose value nobody read may have happened at any time or never, which makes the
+/// search long. So the first search leaves them out, and the second one includes them only if the first fails.
 pub fn check(initial: State, calls: &[Call<Input, Output>], configurations_max: usize) -> Verdict {
     let seen: HashSet<u64> = calls.iter().filter_map(|call| call.end.as_ref()?.1.value()).collect();
     let counts =

@@ -165,8 +165,8 @@ fn seconds(path: &Path, name: &str) -> u64 {
 
 const LIFETIME: Duration = Duration::from_secs(8);
 
-/// A file expires on all nodes, not before its deadline, and stays deleted, also if the leader is killed before the deadline. A
-/// renewed file survives, and an open one stays readable.
+/// A file expires on all nodes, not before its deadline, and stays deleted, also if the leader is killed before the
+/// deadline. A renewed file survives, and an open one stays readable.
 /// Holds [E1].
 #[test]
 fn a_file_expires_never_early_and_never_again_across_a_leader_change() {
@@ -217,8 +217,8 @@ fn a_file_expires_never_early_and_never_again_across_a_leader_change() {
     cluster.expect_agreement();
 }
 
-/// The leader is paused shortly before a file expires, and the file is renewed under the next leader. When the old leader
-/// resumes, the file must survive.
+/// The leader is paused shortly before a file expires, and the file is renewed under the next leader. When the old
+/// leader resumes, the file must survive.
 #[test]
 fn a_renewal_wins_over_the_removal_that_an_old_leader_had_pending() {
     let cluster = Cluster::start(5, 1..=5);
@@ -238,7 +238,8 @@ fn a_renewal_wins_over_the_removal_that_an_old_leader_had_pending() {
     println!("the renewed file exists after node {old} resumed");
 }
 
-/// Only "no such file" means that the file is missing. After other errors, such as during an election, it counts as existing.
+/// Only "no such file" means that the file is missing. After other errors, such as during an election, it counts as
+/// existing.
 fn exists(path: &Path, earliest: Instant) -> bool {
     match fs::metadata(path) {
         Ok(_) => true,

@@ -1,4 +1,5 @@
-//! `keelfs backup` and `keelfs restore`: the same tree again, in another cluster and from GNU tar, while programs change the original.
+//! `keelfs backup` and `keelfs restore`: the same tree again, in another cluster and from GNU tar, while programs
+//! change the original.
 
 use crate::cluster::trees::GNU_TAR;
 use crate::common::process::{Finished, run};

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 const CLIENTS: usize = 192;
 /// How many files each client keeps at the same time.
 const LIVE: usize = 20;
-/// How many inodes may wait until all sessions have reported that they do not have them open: those of a few seconds, however
-/// long the test runs.
+/// How many inodes may wait until all sessions have reported that they do not have them open: those of a few seconds,
+/// however long the test runs.
 const WAITING_MAX: u64 = 40_000;
 /// Includes everything in a node's log directory, also segments that are kept for reuse.
 const DISK_BYTES_MAX: u64 = 1 << 30;

@@ -23,8 +23,8 @@ struct Score {
     lost: usize,
 }
 
-/// Ten clients on five mounts increase a counter; halfway, the leader is killed. Each version may be replaced only once, so the
-/// counter shows the number of successful swaps.
+/// Ten clients on five mounts increase a counter; halfway, the leader is killed. Each version may be replaced only
+/// once, so the counter shows the number of successful swaps.
 /// Holds [A6].
 #[test]
 fn compare_and_swap_has_exactly_one_winner_for_each_version() {

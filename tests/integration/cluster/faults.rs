@@ -53,7 +53,8 @@ impl Writer {
         }
     }
 
-    /// Create a file with known content and append a line to the journal. Each is recorded as soon as it is acknowledged.
+    /// Create a file with known content and append a line to the journal. Each is recorded as soon as it is
+    /// acknowledged.
     fn write(&mut self, number: usize) -> std::io::Result<()> {
         let mut file = File::create(self.mount.join(file_name(&self.name, number)))?;
         file.write_all(content(&self.name, number).as_bytes())?;
@@ -101,7 +102,8 @@ fn content(writer: &str, number: usize) -> String {
     format!("{writer} {number};").repeat(1 + number % 700)
 }
 
-/// Run writers on these nodes during `disturb`, which gets a function that waits for a number of further successful writes.
+/// Run writers on these nodes during `disturb`, which gets a function that waits for a number of further successful
+/// writes.
 fn write_during<T>(cluster: &Cluster, nodes: &[u64], disturb: impl FnOnce(&dyn Fn(usize)) -> T) -> (Vec<Writer>, T) {
     let mut writers: Vec<Writer> = nodes.iter().map(|node| Writer::new(cluster, *node)).collect();
     let (over, progress) = (AtomicBool::new(false), AtomicUsize::new(0));
@@ -229,8 +231,8 @@ fn other_things_are_changed(mount: &Path) {
     assert_eq!(&value, b"b\0");
 }
 
-/// Changes of names are executed once, even if they are sent several times. If one were executed twice, mkdir would fail with
-/// EEXIST, rename and unlink with ENOENT.
+/// Changes of names are executed once, even if they are sent several times. If one were executed twice, mkdir would
+/// fail with EEXIST, rename and unlink with ENOENT.
 /// Holds [D4].
 #[test]
 fn names_change_once_across_leader_changes() {
@@ -347,8 +349,8 @@ fn without_a_majority_writes_wait_and_fail_and_resume_when_one_returns() {
     cluster.expect_agreement();
 }
 
-/// A node misses enough entries that the others take a snapshot. The others choose whether they send it the snapshot or only the
-/// log, of which they keep some entries from before the snapshot. So the test does not show which it was.
+/// A node misses enough entries that the others take a snapshot. The others choose whether they send it the snapshot or
+/// only the log, of which they keep some entries from before the snapshot. So the test does not show which it was.
 #[test]
 fn a_node_that_was_down_catches_up() {
     let cluster = Cluster::start(5, [1, 5]);

@@ -67,8 +67,8 @@ fn inodes_in_use_stay_after_their_names_are_removed() {
     cluster.expect_agreement();
 }
 
-/// Not a test, but a process for the test below. A separate process is needed, because one that waits for a page cannot start
-/// others.
+/// Not a test, but a process for the test below. A separate process is needed, because one that waits for a page cannot
+/// start others.
 #[test]
 #[ignore = "started by another test"]
 fn write_mapping_on_input() {

@@ -108,8 +108,8 @@ fn a_revoked_key_loses_its_connections_and_all_others_keep_theirs() {
 const REQUESTS: &str = include_str!("../../fixtures/client-messages.txt");
 /// The response `not permitted`.
 const DENIED: &str = "12000c";
-/// What a client with a limited key gets for each of [`REQUESTS`]: how the response begins, or an empty text if the node
-/// refuses the message. Add a decision for each new request.
+/// What a client with a limited key gets for each of [`REQUESTS`]: how the response begins, or an empty text if the
+/// node refuses the message. Add a decision for each new request.
 const ANSWERS: [(&str, &str); 23] = [
     ("Propose", DENIED),
     ("Submit, in the session of another client", "0100"),

@@ -1,6 +1,6 @@
-//! Several machines, set up and changed by the commands in docs/. Each machine consists of namespaces, and has its own copy of all
-//! directories that a package changes, so that `dpkg` installs keelfs there and nowhere else. The machines know each other by name.
-//! `ssh`, `scp` and `systemctl` are scripts that work on these namespaces.
+//! Several machines, set up and changed by the commands in docs/. Each machine consists of namespaces, and has its own
+//! copy of all directories that a package changes, so that `dpkg` installs keelfs there and nowhere else. The machines
+//! know each other by name. `ssh`, `scp` and `systemctl` are scripts that work on these namespaces.
 
 use crate::cluster::manual::{Example, examples, page, pages};
 use crate::common::machine;

@@ -1,5 +1,5 @@
-//! The commands in README.md and docs/. The `console` examples run here, and must print what the page shows. [`super::machines`] runs
-//! the `sh` examples of docs/, and `tests/integration/scripts.rs` those of README.md.
+//! The commands in README.md and docs/. The `console` examples run here, and must print what the page shows.
+//! [`super::machines`] runs the `sh` examples of docs/, and `tests/integration/scripts.rs` those of README.md.
 
 use crate::common::keelfs;
 use crate::common::process::run;
@@ -79,7 +79,8 @@ fn the_cs733_protocol_responds_as_its_page_shows() {
     expect_the_shown_output("docs/cs733.md");
 }
 
-/// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives the shell.
+/// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives
+/// the shell.
 fn expect_the_shown_output(name: &str) {
     if !rustix::process::geteuid().is_root() {
         crate::common::skip("only root can create namespaces");
@@ -113,7 +114,8 @@ fn expect_the_shown_output(name: &str) {
     }
 }
 
-/// Commands in sentences and tables do not run, but keelfs must accept their arguments, and the scripts must know their options.
+/// Commands in sentences and tables do not run, but keelfs must accept their arguments, and the scripts must know their
+/// options.
 #[test]
 fn commands_in_the_text_are_valid() {
     for name in pages().chain(["README.md".to_owned(), "SEMANTICS.md".to_owned()]) {

@@ -85,8 +85,8 @@ fn copy(from: &Path, to: &Path) {
     assert!(status.success(), "cp -a {} {}", from.display(), to.display());
 }
 
-/// Write files one after the other during `disturb`, which gets a function that waits for more of them. No write may fail, and
-/// afterwards all files must exist. Prints the duration of the slowest write.
+/// Write files one after the other during `disturb`, which gets a function that waits for more of them. No write may
+/// fail, and afterwards all files must exist. Prints the duration of the slowest write.
 fn write_during<T>(mount: &Path, disturb: impl FnOnce(&dyn Fn()) -> T) -> T {
     let (over, written, longest) =
         (AtomicBool::new(false), AtomicUsize::new(0), parking_lot::Mutex::new(Duration::ZERO));
@@ -156,8 +156,8 @@ fn a_node_joins_under_load_and_gets_a_vote_and_the_leader_is_removed() {
     cluster.ask_all(&["check"]).expect_success();
 }
 
-/// FAULTS 26: a dead node is replaced by one command, then the other two, including the leader. The mount keeps working, although
-/// all nodes in its command line were removed.
+/// FAULTS 26: a dead node is replaced by one command, then the other two, including the leader. The mount keeps
+/// working, although all nodes in its command line were removed.
 #[test]
 fn every_first_node_is_replaced_and_the_mount_goes_on() {
     let cluster = Cluster::start(3, [1]);
@@ -193,9 +193,9 @@ fn every_first_node_is_replaced_and_the_mount_goes_on() {
     cluster.wait_for_voters(&[4, 6]);
 }
 
-/// FAULTS 21 and 22: a wiped data directory, and old copies of it that were made while the node was running and while it was
-/// stopped, are rejected by the others. The node prints the command that helps, and ends. The cluster and the real directory are
-/// not affected.
+/// FAULTS 21 and 22: a wiped data directory, and old copies of it that were made while the node was running and while
+/// it was stopped, are rejected by the others. The node prints the command that helps, and ends. The cluster and the
+/// real directory are not affected.
 #[test]
 fn a_wiped_node_and_old_copies_never_take_part_again() {
     let cluster = Cluster::start(3, [1]);
@@ -262,8 +262,8 @@ fn a_wiped_node_and_old_copies_never_take_part_again() {
     cluster.expect_agreement();
 }
 
-/// FAULTS 21 and 22 for a node that founded the cluster alone. With an old or empty disk it believes to be the only member, so
-/// there is not a member that it could ask.
+/// FAULTS 21 and 22 for a node that founded the cluster alone. With an old or empty disk it believes to be the only
+/// member, so there is not a member that it could ask.
 #[test]
 fn a_lone_founder_is_told_by_those_that_came_later_that_it_has_forgotten_them() {
     let cluster = Cluster::start(1, []);
@@ -291,8 +291,8 @@ fn a_lone_founder_is_told_by_those_that_came_later_that_it_has_forgotten_them() 
     drop(joined);
 }
 
-/// FAULTS 3: a node that missed a change of the members forms a majority with the new ones, although only one of the members that
-/// it knows is running.
+/// FAULTS 3: a node that missed a change of the members forms a majority with the new ones, although only one of the
+/// members that it knows is running.
 #[test]
 fn who_missed_a_change_of_members_votes_with_those_of_now() {
     let cluster = Cluster::start(3, [1]);
@@ -308,8 +308,8 @@ fn who_missed_a_change_of_members_votes_with_those_of_now() {
     write("without node 2");
 }
 
-/// FAULTS 23, 24, 25: a node of another cluster at a member's address; a second process on one data directory; a data directory
-/// that is used for a second node.
+/// FAULTS 23, 24, 25: a node of another cluster at a member's address; a second process on one data directory; a data
+/// directory that is used for a second node.
 #[test]
 fn strangers_and_doubles_are_refused_and_harm_nobody() {
     let cluster = Cluster::start(3, [1]);
@@ -348,8 +348,8 @@ fn strangers_and_doubles_are_refused_and_harm_nobody() {
     cluster.expect_agreement();
 }
 
-/// The leader is killed during changes of the membership. Whatever the outcome of a change is, the cluster must keep working,
-/// complete changes that were begun, and accept the next one.
+/// The leader is killed during changes of the membership. Whatever the outcome of a change is, the cluster must keep
+/// working, complete changes that were begun, and accept the next one.
 #[test]
 fn leaders_die_while_the_membership_changes() {
     let cluster = Cluster::start(3, [1, 2, 3]);

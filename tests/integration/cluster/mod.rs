@@ -3,8 +3,8 @@
 //! Each test starts its own cluster. `cargo test --test integration cluster:: -- --nocapture` prints the steps. The
 //! tests need `/dev/fuse`, the right to mount, and the programs that `scripts/test` installs.
 //!
-//! No test asserts how fast something is. What must happen is awaited with a generous limit. The only promised lower bound, that
-//! nothing expires early, is measured from before the call.
+//! No test asserts how fast something is. What must happen is awaited with a generous limit. The only promised lower
+//! bound, that nothing expires early, is measured from before the call.
 
 mod archives;
 mod attributes;

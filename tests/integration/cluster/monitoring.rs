@@ -1,4 +1,5 @@
-//! The metrics of a real cluster, and a real Prometheus that reads them with the files of contrib/ and the configuration of the manual.
+//! The metrics of a real cluster, and a real Prometheus that reads them with the files of contrib/ and the
+//! configuration of the manual.
 
 use crate::cluster::manual::{examples, page};
 use crate::common::process::run;

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(600);
 
-/// What users try first. Each script works on one mount and checks the others; at the end the contents of all three are compared.
+/// What users try first. Each script works on one mount and checks the others; at the end the contents of all three are
+/// compared.
 #[test]
 fn ordinary_programs_work_and_all_mounts_show_the_same() {
     let cluster = Cluster::start(5, [1, 2, 3]);

@@ -1,4 +1,5 @@
-//! Permissions are those of a local disk: user namespaces, attributes of other programs, and locks that only one mount may have.
+//! Permissions are those of a local disk: user namespaces, attributes of other programs, and locks that only one mount
+//! may have.
 
 use crate::cluster::locks::agent::Agent;
 use crate::common::process::{Finished, run, shell, wait};

@@ -1,5 +1,5 @@
-//! Damaged disks: reads return correct data or an error, damage is repaired, and a node with unreliable data ends with its own
-//! exit code.
+//! Damaged disks: reads return correct data or an error, damage is repaired, and a node with unreliable data ends with
+//! its own exit code.
 
 use crate::common::process::{Finished, run};
 use crate::common::random::{self, Rng};
@@ -134,7 +134,8 @@ fn rot_in_the_log_is_mended_from_peers_or_the_node_refuses_to_start() {
     assert!(check(&cluster, "--repair").expect_success().stdout.contains("repaired"));
     check(&cluster, "--data").expect_success();
 
-    // The header of an entry is damaged and no peer is available: the node refuses to start, with the position and what to do.
+    // The header of an entry is damaged and no peer is available: the node refuses to start, with the position and what
+    // to do.
     cluster.kill(&[1, 2, 3]);
     flip_in_header(&cluster, 2, b"precious-2");
     let refused = serve(&cluster, 2);

@@ -27,8 +27,8 @@ trap 'set +ex; for mount in "${mounts[@]}"; do keelfs umount --lazy "$mount"; do
 set -euxo pipefail
 "#;
 
-/// Run a script of bash in the directory of the test, beside `cluster` and its mounts `mnt1` and so on. `$at1` to `$at5` are the
-/// addresses of nodes, and `KEELFS_NODES` is the first of them. Only root runs it.
+/// Run a script of bash in the directory of the test, beside `cluster` and its mounts `mnt1` and so on. `$at1` to
+/// `$at5` are the addresses of nodes, and `KEELFS_NODES` is the first of them. Only root runs it.
 pub fn script(cluster: &Cluster, text: &str) {
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can set quotas and owners");

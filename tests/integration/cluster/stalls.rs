@@ -1,5 +1,5 @@
-//! Connections over a link that fails. Two machines are simulated by threads of this process with their own network namespaces.
-//! Needs root and `ip`.
+//! Connections over a link that fails. Two machines are simulated by threads of this process with their own network
+//! namespaces. Needs root and `ip`.
 
 use crate::common::process::run;
 use keelfs::net::{Caller, Handler, Identity, Link, Message, NetError, Purpose, Server, Start};

@@ -1,6 +1,7 @@
 //! Full disks: nodes have small file systems of their own (FAULTS 17 to 19).
 //!
-//! The tests need root, `mkfs.ext4` and loop devices. If these are missing they print that and are skipped; no other tests are.
+//! The tests need root, `mkfs.ext4` and loop devices. If these are missing they print that and are skipped; no other
+//! tests are.
 
 use crate::common::{Cluster, Node, wait_for};
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -74,15 +75,16 @@ fn tool(command: &mut Command) {
     assert!(done.status.success(), "{command:?}: {}", String::from_utf8_lossy(&done.stderr));
 }
 
-/// A cluster in which some nodes have small disks. The fields are dropped in this order, so that the nodes end before their disks
-/// are unmounted.
+/// A cluster in which some nodes have small disks. The fields are dropped in this order, so that the nodes end before
+/// their disks are unmounted.
 struct SmallDisks {
     cluster: Cluster,
     disks: BTreeMap<u64, Disk>,
 }
 
 impl SmallDisks {
-    /// Start a cluster with all mounts, and these nodes on disks of this size. `None` if the machine does not support it.
+    /// Start a cluster with all mounts, and these nodes on disks of this size. `None` if the machine does not support
+    /// it.
     fn begin(nodes: u64, on_disks: impl IntoIterator<Item = u64>, mebibytes: u64) -> Option<SmallDisks> {
         if !rustix::process::geteuid().is_root() || Command::new("mkfs.ext4").arg("-V").output().is_err() {
             crate::common::skip("this test needs root and mkfs.ext4");
@@ -179,8 +181,8 @@ fn write_until_full(directory: &Path, most: u64) -> u64 {
     panic!("{most} MiB were written without an error");
 }
 
-/// FAULTS 17 and 18: the disk of the leader is filled, then that of another node. The other three of five keep working. The two
-/// nodes report their full disks, can be restarted, and catch up when there is space.
+/// FAULTS 17 and 18: the disk of the leader is filled, then that of another node. The other three of five keep working.
+/// The two nodes report their full disks, can be restarted, and catch up when there is space.
 #[test]
 fn full_disks_of_a_minority_cost_nothing_but_those_nodes() {
     let Some(setup) = SmallDisks::begin(5, [1, 2, 3, 4, 5], 640) else { return };
@@ -224,8 +226,8 @@ fn full_disks_of_a_minority_cost_nothing_but_those_nodes() {
     assert_eq!(fs::read(here.join("file-239")).expect("a read"), content(239));
 }
 
-/// FAULTS 19: all three disks are filled. Writes fail, `df` shows no space, deletes succeed, and then there is space again. The
-/// nodes can be restarted with full disks.
+/// FAULTS 19: all three disks are filled. Writes fail, `df` shows no space, deletes succeed, and then there is space
+/// again. The nodes can be restarted with full disks.
 #[test]
 fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
     let Some(setup) = SmallDisks::begin(3, [1, 2, 3], DISK_MIB) else { return };

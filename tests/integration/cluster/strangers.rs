@@ -1,4 +1,5 @@
-//! Connections that are neither peers nor clients: they are closed in time, use little memory, and do not disturb others.
+//! Connections that are neither peers nor clients: they are closed in time, use little memory, and do not disturb
+//! others.
 
 use crate::common::Cluster;
 use keelfs::volume::Client;

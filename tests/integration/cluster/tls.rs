@@ -47,7 +47,8 @@ fn a_cluster_with_keys_serves_its_own_and_refuses_all_others() {
     fs::write(cluster.at(2).join("large"), &large).expect("a large write");
     assert!(fs::read(cluster.at(3).join("large")).expect("a large read") == large);
 
-    // Commands need the keys of a client of this cluster; without keys or with those of another cluster they are refused.
+    // Commands need the keys of a client of this cluster; without keys or with those of another cluster they are
+    // refused.
     let (keys, node) = (cluster.directory().join("keys"), cluster.address(1));
     let foreign = cluster.outside("foreign");
     let make = |words: &[&str]| cluster.keelfs(words).expect_success();
@@ -69,8 +70,8 @@ fn a_cluster_with_keys_serves_its_own_and_refuses_all_others() {
         );
     }
 
-    // Connections between nodes are refused without keys, with keys of another cluster that trust this one as well, and with a
-    // client's.
+    // Connections between nodes are refused without keys, with keys of another cluster that trust this one as well, and
+    // with a client's.
     let both = fs::read_to_string(foreign.join("ca.pem")).expect("theirs")
         + &fs::read_to_string(keys.join("authority/ca.pem")).expect("ours");
     fs::write(foreign.join("node/ca.pem"), both).expect("both");

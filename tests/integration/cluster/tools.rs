@@ -1,4 +1,5 @@
-//! The tools of operators: who is connected and holds locks, copies without a mount, moved nodes, and the check of a machine.
+//! The tools of operators: who is connected and holds locks, copies without a mount, moved nodes, and the check of a
+//! machine.
 
 use crate::common::process::{Finished, kill_group, run, shell};
 use crate::common::{Cluster, keelfs, wait_for};

@@ -1,5 +1,5 @@
-//! Recompute the checksums of changed input. Otherwise it would always fail at the first checksum, and the code after that
-//! would not be tested.
+//! Recompute the checksums of changed input. Otherwise it would always fail at the first checksum, and the code after
+//! that would not be tested.
 
 fn u32_at(bytes: &[u8], at: usize) -> usize {
     u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes")) as usize

@@ -1,7 +1,7 @@
 //! Untrusted input: the fuzz targets of `.fuzz/`, run briefly on stable Rust. `KEELFS_CASES=20000` tries more cases.
 //!
-//! Random bytes fail at the first checksum. So most cases are valid input in which a few bytes have been changed and all
-//! checksums recomputed.
+//! Random bytes fail at the first checksum. So most cases are valid input in which a few bytes have been changed and
+//! all checksums recomputed.
 
 mod checksums;
 mod targets;

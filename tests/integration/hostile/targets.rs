@@ -1,5 +1,6 @@
-//! One function for each decoder of untrusted bytes. None may panic, hang or allocate without bound, whatever its input is. The
-//! property tests in this directory and the fuzz targets in `.fuzz/` call them. Most return whether the input was valid.
+//! One function for each decoder of untrusted bytes. None may panic, hang or allocate without bound, whatever its input
+//! is. The property tests in this directory and the fuzz targets in `.fuzz/` call them. Most return whether the input
+//! was valid.
 
 use bytes::Bytes;
 use keelfs::fs::{Ino, XattrMode, words};
@@ -21,7 +22,8 @@ pub fn frame(bytes: &[u8]) -> bool {
     RUNTIME.with(|runtime| runtime.block_on(net::fuzz_frame(bytes)))
 }
 
-/// The message of a valid frame. The input is the kind, a byte that sets where the rest is split, the header and the body.
+/// The message of a valid frame. The input is the kind, a byte that sets where the rest is split, the header and the
+/// body.
 pub fn message(bytes: &[u8]) -> bool {
     let [kind, cut, rest @ ..] = bytes else { return false };
     let (header, body) = rest.split_at(rest.len() * usize::from(*cut) / 255);

@@ -1,4 +1,5 @@
-//! The changes of a scene. A scene begins with the directory `d`, which has the files `f` and `g`, and the directory `e`.
+//! The changes of a scene. A scene begins with the directory `d`, which has the files `f` and `g`, and the directory
+//! `e`.
 
 use super::mounts::{Mounts, text};
 use super::observe::{ACCESS_LIST, ATTRIBUTE, Mapping, SET_TIMES_END, STRANGER};
@@ -163,7 +164,8 @@ impl Change {
             Kind::PunchHole => {
                 let file = open()?;
                 calls::fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, offset / 4, length)?;
-                // File systems disagree on whether a hole after the end, or an allocation within the file, sets the time.
+                // File systems disagree on whether a hole after the end, or an allocation within the file, sets the
+                // time.
                 file.set_times(time(offset))?;
             }
             Kind::Allocate => {
@@ -251,7 +253,8 @@ impl Change {
         file.set_times(time(self.offset))
     }
 
-    /// The stranger gets some permissions, and other users the opposite ones. The format is that of linux/posix_acl_xattr.h.
+    /// The stranger gets some permissions, and other users the opposite ones. The format is that of
+    /// linux/posix_acl_xattr.h.
     fn access_list(&self) -> Vec<u8> {
         let own = [0, 5, 7][self.offset as usize % 3];
         let entries =

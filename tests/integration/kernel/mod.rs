@@ -1,5 +1,5 @@
-//! Every change against every way to observe it, on real mounts: what the kernel shows must be current. Holds [V1], [V7], [V10],
-//! [V12], [V13], [N7].
+//! Every change against every way to observe it, on real mounts: what the kernel shows must be current. Holds [V1],
+//! [V7], [V10], [V12], [V13], [N7].
 //!
 //! | part | method |
 //! |---|---|
@@ -7,8 +7,8 @@
 //! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
 //! | [`model`] | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
-//! The observing mount is a default one, one with `pages`, one of a subdirectory, or one with a limited key. `scripts/kernels` runs
-//! this test on older kernels. It needs root, to be another user.
+//! The observing mount is a default one, one with `pages`, one of a subdirectory, or one with a limited key.
+//! `scripts/kernels` runs this test on older kernels. It needs root, to be another user.
 //!
 //! | variable | meaning |
 //! |---|---|

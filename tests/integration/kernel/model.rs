@@ -1,9 +1,9 @@
-//! A model of the kernel's copy of one inode (docs/kernel.md) and of the mount's rules for it (`src/fuse/operations/coherence.rs` and
-//! `cached_attributes.rs`), searched for a call that uses an old value.
+//! A model of the kernel's copy of one inode (docs/kernel.md) and of the mount's rules for it
+//! (`src/fuse/operations/coherence.rs` and `cached_attributes.rs`), searched for a call that uses an old value.
 //!
-//! The inode has one value that only grows: its size, or the number of changes of its mode. Two threads use it. With all rules, the
-//! search finds nothing. Without any one of them, it finds a wrong result, and prints the steps that lead to it. Whoever changes a
-//! rule should change it here first.
+//! The inode has one value that only grows: its size, or the number of changes of its mode. Two threads use it. With
+//! all rules, the search finds nothing. Without any one of them, it finds a wrong result, and prints the steps that
+//! lead to it. Whoever changes a rule should change it here first.
 //!
 //! Absent: access lists, links, and files that shrink. The test of real mounts covers them.
 

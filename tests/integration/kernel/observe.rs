@@ -1,7 +1,7 @@
 //! The ways to observe a file and its directory.
 //!
-//! The first observation after a change makes the kernel ask, and so hides a fault from all later ones. So each observation makes
-//! as few calls as it can.
+//! The first observation after a change makes the kernel ask, and so hides a fault from all later ones. So each
+//! observation makes as few calls as it can.
 
 use rustix::fs::{self as calls, Access, AtFlags, MemfdFlags, Mode, OFlags, SeekFrom, Stat, StatxFlags};
 use rustix::io::{Errno, Result};

@@ -1,4 +1,5 @@
-//! Programs that use one inode at the same time. No oracle can follow them, so each race has a witness that cannot go back.
+//! Programs that use one inode at the same time. No oracle can follow them, so each race has a witness that cannot go
+//! back.
 
 use super::change::{Change, Kind, OF_PERMISSIONS, make_scene};
 use super::findings::Findings;
@@ -184,9 +185,9 @@ impl Race<'_> {
         beside(look, || beside(link, || (0..self.changes / 5).for_each(|_| link())));
     }
 
-    /// This mount renames a file, and another one renames it again as soon as it can. Then the name between is gone. Each round has
-    /// a new directory, because a cache may avoid one in which it had trouble. The mount's process is paused again and again,
-    /// as on an overloaded machine, so that the other mount can overtake it at each step.
+    /// This mount renames a file, and another one renames it again as soon as it can. Then the name between is gone.
+    /// Each round has a new directory, because a cache may avoid one in which it had trouble. The mount's process is
+    /// paused again and again, as on an overloaded machine, so that the other mount can overtake it at each step.
     fn a_name_moves_on(&mut self) {
         let (begun, renames, moves) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
         let at = |scene: &Path, round: u64, name: &str| scene.join(format!("round-{round}/{name}"));
@@ -231,7 +232,8 @@ impl Race<'_> {
         beside(pause, || beside(look, || beside(move_on, || (0..self.changes / 3).try_for_each(round))));
     }
 
-    /// No path waits for a cache. The first `stat` after a change is compared with a write, so the machine's speed does not matter.
+    /// No path waits for a cache. The first `stat` after a change is compared with a write, so the machine's speed does
+    /// not matter.
     fn no_path_waits(&mut self) {
         let rounds = (self.changes / 20).clamp(3, 7);
         let timed = |call: &dyn Fn()| {

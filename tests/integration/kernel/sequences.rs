@@ -1,7 +1,8 @@
-//! One change after the other, each followed by all observations. A local directory gets the same calls, and must show the same.
+//! One change after the other, each followed by all observations. A local directory gets the same calls, and must show
+//! the same.
 //!
-//! The oracle also says which observations a change affects. One of these comes first, because only the first meets the kernel's
-//! old copy.
+//! The oracle also says which observations a change affects. One of these comes first, because only the first meets the
+//! kernel's old copy.
 
 use super::change::{Change, KINDS, OF_COMMANDS, make_scene};
 use super::findings::Findings;
@@ -89,8 +90,8 @@ pub fn with_own_directory<T>(value: T) -> T {
     value
 }
 
-/// The row of SEMANTICS.md that allows this difference while other programs on the mount use the inode. Nothing allows that a file
-/// is opened without permission, or that it seems shorter than it is.
+/// The row of SEMANTICS.md that allows this difference while other programs on the mount use the inode. Nothing allows
+/// that a file is opened without permission, or that it seems shorter than it is.
 pub fn exception(way: Way, expected: &Seen, seen: &Seen) -> Option<&'static str> {
     let may_differ = match (way, expected, seen) {
         (Way::Access, ..) => true,

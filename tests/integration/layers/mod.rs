@@ -1,5 +1,5 @@
-//! Imports go one way: between the top-level modules as the table of `docs/architecture.md` says, inside a module without circles, and
-//! from its later layers to earlier ones. Some foreign crates live in one module only.
+//! Imports go one way: between the top-level modules as the table of `docs/architecture.md` says, inside a module
+//! without circles, and from its later layers to earlier ones. Some foreign crates live in one module only.
 //!
 //! The tables are read from the documentation, so they cannot drift from what is tested. Tests may use any module.
 

@@ -119,8 +119,8 @@ fn join(module: &str, name: &str) -> String {
     if module.is_empty() { name.to_owned() } else { format!("{module}::{name}") }
 }
 
-/// The circles of imports, without those that contain all modules of a shorter one. Each begins and ends with its first module
-/// by name.
+/// The circles of imports, without those that contain all modules of a shorter one. Each begins and ends with its first
+/// module by name.
 pub fn circles(imports: &[Import]) -> Vec<Vec<String>> {
     let mut next: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     imports.iter().for_each(|import| next.entry(&import.from).or_default().push(&import.to));

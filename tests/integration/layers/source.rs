@@ -1,6 +1,7 @@
 //! What the checks read from the text of a source file: its child modules, items, `use` declarations and paths.
 //!
-//! This is no parser of Rust. It knows comments, strings, braces and `#[cfg(test)]`, and leaves the rest to the compiler.
+//! This is no parser of Rust. It knows comments, strings, braces and `#[cfg(test)]`, and leaves the rest to the
+//! compiler.
 
 use std::collections::BTreeSet;
 

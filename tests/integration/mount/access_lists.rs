@@ -1,5 +1,5 @@
-//! Access control lists, with `setfacl` and `getfacl`: set through one mount, enforced by the kernel on the other. Cases that
-//! need several users run only as root.
+//! Access control lists, with `setfacl` and `getfacl`: set through one mount, enforced by the kernel on the other.
+//! Cases that need several users run only as root.
 
 use super::{Mounted, caches};
 use rustix::fs::XattrFlags;
@@ -210,7 +210,8 @@ fn a_former_owner_cannot_change_a_file(mounted: &Mounted) {
 fn as_bob<T: Send>(run: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| {
         let bob = scope.spawn(|| {
-            // SAFETY: the arguments are numbers. Unlike the function of the C library, the system call affects only this thread.
+            // SAFETY: the arguments are numbers. Unlike the function of the C library, the system call affects only
+            // this thread.
             let is_bob = unsafe {
                 libc::syscall(libc::SYS_setresgid, BOB, BOB, BOB) == 0
                     && libc::syscall(libc::SYS_setresuid, BOB, BOB, BOB) == 0
@@ -238,7 +239,8 @@ fn an_entry_for_a_user_grants_and_denies_access(mounted: &Mounted) {
     assert!(may(BOB, read) && !may(BOB, write) && !may(EVE, read));
     set(&there, &["-m", "u:65001:rw"]);
     assert!(may(BOB, read) && may(BOB, write));
-    // If all bits of the group are clear, Linux ignores the list, and named users count as others. So the group has one bit here.
+    // If all bits of the group are clear, Linux ignores the list, and named users count as others. So the group has one
+    // bit here.
     fs::set_permissions(&here, PermissionsExt::from_mode(0o614)).expect("a mode");
     assert!(!may(BOB, read), "the mask limits a named user");
     assert!(may(EVE, read));
@@ -275,7 +277,8 @@ fn a_new_list_clears_the_setgid_bit_if_the_caller_is_not_in_the_group(mounted: &
     assert_eq!(set_as(&["--bounding-set=-fsetid", "--clear-groups"]), 0o775, "root without the capability");
 }
 
-/// If a file appears between the lookup and the create of an `open` with `O_CREAT`, the kernel does not check permissions on it.
+/// If a file appears between the lookup and the create of an `open` with `O_CREAT`, the kernel does not check
+/// permissions on it.
 fn a_race_does_not_open_a_file_that_a_list_protects(mounted: &Mounted) {
     let (here, there) = mounted.both("square");
     fs::create_dir(&here).expect("a directory");

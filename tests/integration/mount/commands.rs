@@ -1,4 +1,5 @@
-//! `keelfs mount` as scripts and mount(8) run it: processes of the finished binary, and a cluster that may start after them.
+//! `keelfs mount` as scripts and mount(8) run it: processes of the finished binary, and a cluster that may start after
+//! them.
 
 use super::strangers::as_other_user;
 use super::{free_address, start_node};
@@ -49,8 +50,8 @@ impl Cluster {
         path.canonicalize().expect("its path")
     }
 
-    /// The exit code and the messages, including those of a mount that continues in the background: the file poses as the
-    /// machine's journal.
+    /// The exit code and the messages, including those of a mount that continues in the background: the file poses as
+    /// the machine's journal.
     fn run(&self, command: &mut Command) -> (Option<i32>, String) {
         let path = self.directory.path().join("messages");
         let file = fs::File::create(&path).expect("a file");
@@ -114,7 +115,8 @@ fn wait_for<T>(what: &str, mut check: impl FnMut() -> Option<T>) -> T {
     }
 }
 
-/// `serve --mount` relies on this at its first start: the mount exists before any node runs, and no program gets an error.
+/// `serve --mount` relies on this at its first start: the mount exists before any node runs, and no program gets an
+/// error.
 #[test]
 fn programs_wait_in_a_mount_until_the_cluster_responds() {
     let mut cluster = Cluster::new();

@@ -1,5 +1,5 @@
-//! Where a mount in the background writes its log. Each case runs in its own mount namespace, in which the test provides the
-//! journal and syslog. Only root can make such a namespace.
+//! Where a mount in the background writes its log. Each case runs in its own mount namespace, in which the test
+//! provides the journal and syslog. Only root can make such a namespace.
 
 use super::commands::Cluster;
 use std::fs;

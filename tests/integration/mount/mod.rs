@@ -1,5 +1,5 @@
-//! Two mounts of one node, each with its own session, used through system calls. This covers what only the kernel and FUSE can
-//! break. Needs /dev/fuse, permission to mount, and `setfacl`.
+//! Two mounts of one node, each with its own session, used through system calls. This covers what only the kernel and
+//! FUSE can break. Needs /dev/fuse, permission to mount, and `setfacl`.
 
 mod access_lists;
 mod caches;

@@ -24,8 +24,8 @@ pub fn all(mounted: &mut Mounted) {
     cached.unmount().expect("an unmount");
 }
 
-/// Two mounts change a file in turn. After each change, several threads read it through descriptors that stay open. One more
-/// reads all the time, so that old pages are read into memory while the change is in progress. Holds [V11].
+/// Two mounts change a file in turn. After each change, several threads read it through descriptors that stay open. One
+/// more reads all the time, so that old pages are read into memory while the change is in progress. Holds [V11].
 fn changes_are_read_at_once(other: &Path, cached: &Path) {
     let mut rng = Rng::with_seed(20);
     let writers = [other, cached].map(|mount| open(&mount.join("changing")));
@@ -133,7 +133,8 @@ fn expect_content(file: &File, expected: &[u8], round: u64) {
     assert_eq!(rustix::fs::seek(file, SeekFrom::End(0)), Ok(expected.len() as u64), "round {round}");
 }
 
-/// `touch -r` and `tar` restore the modification time. Then the attributes that the kernel gets before it reads show no change.
+/// `touch -r` and `tar` restore the modification time. Then the attributes that the kernel gets before it reads show no
+/// change.
 fn a_change_without_a_trace_is_read_at_once(other: &Path, cached: &Path) {
     let writer = open(&other.join("restored"));
     let reader = File::open(cached.join("restored")).expect("an open file");

@@ -1,6 +1,7 @@
 //! Arbitrary entries, queries and attribute values: none may cause a panic, and all replicas must get the same result.
 //!
-//! An entry that causes a panic would end all replicas at once, and again after each restart. `KEELFS_CASES=5000` tries more.
+//! An entry that causes a panic would end all replicas at once, and again after each restart. `KEELFS_CASES=5000` tries
+//! more.
 
 use super::world::{acl, cases, exported, import};
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Random histories, run on the state machine and on a naive model of a file system.
 //!
-//! The model (`naive`) keeps bytes in vectors and names in lists. It shares only the types of commands and replies with the
-//! state machine. The outcomes are compared after each command, the whole trees from time to time.
+//! The model (`naive`) keeps bytes in vectors and names in lists. It shares only the types of commands and replies with
+//! the state machine. The outcomes are compared after each command, the whole trees from time to time.
 //!
 //! `KEELFS_CASES=5000 cargo test --test integration state_machine::model` runs more histories than the default.
 

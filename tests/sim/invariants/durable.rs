@@ -1,7 +1,7 @@
 //! Entries that a log reported as durable are there when it is opened again.
 //!
-//! Source: Ongaro's thesis, section 3.8. A node that acknowledges entries and then loses them breaks all other invariants too,
-//! but possibly much later.
+//! Source: Ongaro's thesis, section 3.8. A node that acknowledges entries and then loses them breaks all other
+//! invariants too, but possibly much later.
 
 use super::Check;
 use keelfs::log::{EntryId, Log};
@@ -31,8 +31,8 @@ impl Durable {
 
     pub fn opened(&self, node: NodeId, log: &Log) -> Check {
         let Some(durable) = self.nodes.get(&node) else { return Ok(()) };
-        // A log may end before its snapshot. Then the snapshot came from a peer, conflicting entries were truncated, and the disk
-        // failed before the purge was written. The snapshot replaces missing entries up to its end.
+        // A log may end before its snapshot. Then the snapshot came from a peer, conflicting entries were truncated,
+        // and the disk failed before the purge was written. The snapshot replaces missing entries up to its end.
         let end = log.state().last.map_or(0, |last| last.index + 1);
         let snapshot_end = log.newest_snapshot().ok().flatten().map_or(0, |snapshot| snapshot.last.index + 1);
         let is_covered = |index: u64| (end..snapshot_end).contains(&index);

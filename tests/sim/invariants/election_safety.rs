@@ -1,8 +1,8 @@
 //! Election safety: at most one leader in a term.
 //!
-//! Source: Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", figure 3. openraft's term is a pair of
-//! term and node, so no other node can lead in it. The same node could, after a restart with a log that has lost its end.
-//! So each pair must have one process only.
+//! Source: Ongaro and Ousterhout, "In Search of an Understandable Consensus Algorithm", figure 3. openraft's term is a
+//! pair of term and node, so no other node can lead in it. The same node could, after a restart with a log that has
+//! lost its end. So each pair must have one process only.
 
 use keelfs::net::NodeId;
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Exactly once: an acknowledged append is in the file once; one with an unknown outcome at most once; one that was refused
-//! never. The order of appends agrees with real time, and no append disappears.
+//! Exactly once: an acknowledged append is in the file once; one with an unknown outcome at most once; one that was
+//! refused never. The order of appends agrees with real time, and no append disappears.
 //!
 //! Source: Ongaro's thesis, section 6.3.
 

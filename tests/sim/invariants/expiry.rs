@@ -1,8 +1,8 @@
-//! Nothing expires early, expired files do not reappear, and what is due expires before the run ends. Files that were due while
-//! no node ran expire soon after the start.
+//! Nothing expires early, expired files do not reappear, and what is due expires before the run ends. Files that were
+//! due while no node ran expire soon after the start.
 //!
-//! Source: the promise of `fs::expiry`. The clients that own the files notice the first two violations and record them; the
-//! others are checked here.
+//! Source: the promise of `fs::expiry`. The clients that own the files notice the first two violations and record them;
+//! the others are checked here.
 
 use super::Check;
 use crate::clients::name;

@@ -1,10 +1,11 @@
 //! Leader completeness: an entry that was committed in a term is in the logs of the leaders of all later terms.
 //!
-//! Source: Ongaro and Ousterhout, figure 3. An entry may be committed in a later term than its own, because a leader also commits
-//! entries of earlier leaders. That term is at most the one of a node that has applied the entry.
+//! Source: Ongaro and Ousterhout, figure 3. An entry may be committed in a later term than its own, because a leader
+//! also commits entries of earlier leaders. That term is at most the one of a node that has applied the entry.
 //!
-//! The check notices a commit when a node applies the entry, which may be after a leader was first seen. So a new leader is
-//! checked against the entries known then, and entries that become known later against the leaders of that time.
+//! The check notices a commit when a node applies the entry, which may be after a leader was first seen. So a new
+//! leader is checked against the entries known then, and entries that become known later against the leaders of that
+//! time.
 
 use super::Check;
 use keelfs::log::{EntryId, Log};

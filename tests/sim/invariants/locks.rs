@@ -1,10 +1,11 @@
-//! Locks exclude each other: while one is certainly held exclusively, nobody else certainly holds any of its bytes. A later
-//! exclusive grant on the same file has a higher generation. A lock that is not released is held until its session can have
-//! ended, which takes a fixed time from the session's last request. At the end of the run no lock is held.
+//! Locks exclude each other: while one is certainly held exclusively, nobody else certainly holds any of its bytes. A
+//! later exclusive grant on the same file has a higher generation. A lock that is not released is held until its
+//! session can have ended, which takes a fixed time from the session's last request. At the end of the run no lock is
+//! held.
 //!
 //! Source: `flock(2)`, `fcntl(2)`; for sessions and generations (fencing tokens) Burrows, "The Chubby lock service for
-//! loosely-coupled distributed systems" (2006), sections 2.4 and 2.8. The clients check themselves that no lock and no waiting
-//! request is lost.
+//! loosely-coupled distributed systems" (2006), sections 2.4 and 2.8. The clients check themselves that no lock and no
+//! waiting request is lost.
 
 use super::Check;
 use crate::history::{HeldLock, History};

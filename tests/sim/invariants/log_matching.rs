@@ -1,7 +1,7 @@
 //! Log matching: if two logs have an entry with the same index and term, these entries and all before them are equal.
 //!
-//! Source: Ongaro and Ousterhout, figure 3. The check is inductive: entries with the same id must have the same bytes and the
-//! same preceding id.
+//! Source: Ongaro and Ousterhout, figure 3. The check is inductive: entries with the same id must have the same bytes
+//! and the same preceding id.
 
 use super::{Check, Record};
 use keelfs::log::EntryId;

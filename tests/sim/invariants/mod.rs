@@ -1,7 +1,7 @@
 //! The invariants, each in a file of its own with its source.
 //!
-//! White-box invariants look at every node's log, vote and state after each tick. Black-box invariants use only what the clients
-//! recorded.
+//! White-box invariants look at every node's log, vote and state after each tick. Black-box invariants use only what
+//! the clients recorded.
 
 mod acknowledged;
 mod durable;
@@ -184,8 +184,8 @@ impl Invariants {
     }
 }
 
-/// The entries of `from..=to` up to the first unreadable one, and the index at which to continue later, since damaged entries may
-/// be repaired.
+/// The entries of `from..=to` up to the first unreadable one, and the index at which to continue later, since damaged
+/// entries may be repaired.
 fn readable(log: &Log, from: u64, to: u64) -> (Vec<Entry>, u64) {
     if let Ok(entries) = log.entries(from, to + 1, usize::MAX, true) {
         return (entries, from.max(to + 1));

@@ -1,7 +1,7 @@
 //! A session survives any time without a majority if its client keeps trying.
 //!
-//! Source: `SEMANTICS.md`, L6; for the grace that clients get when a master is back, Burrows, "The Chubby lock service for
-//! loosely-coupled distributed systems" (2006), section 2.9.
+//! Source: `SEMANTICS.md`, L6; for the grace that clients get when a master is back, Burrows, "The Chubby lock service
+//! for loosely-coupled distributed systems" (2006), section 2.9.
 
 use super::Check;
 use keelfs::fs::{ClusterTime, Command, SessionId};

@@ -1,10 +1,10 @@
 //! `keelfs backup`: a tree as of one log entry, as an archive that any tar extracts.
 //!
-//! One node keeps the state of that entry ([`View`]) while clients continue to write. If that node fails, the backup fails: no other
-//! node has the state.
+//! One node keeps the state of that entry ([`View`]) while clients continue to write. If that node fails, the backup
+//! fails: no other node has the state.
 //!
-//! An incomplete archive never looks complete. A file appears under its name only at the end, and the archive itself ends with a
-//! checksum, which `keelfs restore` demands.
+//! An incomplete archive never looks complete. A file appears under its name only at the end, and the archive itself
+//! ends with a checksum, which `keelfs restore` demands.
 
 mod destination;
 mod increment;

@@ -1,4 +1,5 @@
-//! What there is at a place, on either side: its attributes, the entries of directories, and how to make the same elsewhere.
+//! What there is at a place, on either side: its attributes, the entries of directories, and how to make the same
+//! elsewhere.
 
 use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
@@ -30,7 +31,8 @@ pub struct Item {
     mtime: Timestamp,
 }
 
-/// What a symbolic link on this machine stands for. Links in the tree are never followed: they are for the machines that mount it.
+/// What a symbolic link on this machine stands for. Links in the tree are never followed: they are for the machines
+/// that mount it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
     Follow,
@@ -166,7 +168,8 @@ impl Copier<'_> {
         set.map_err(|failure| ExitError::call("set the attributes of", endpoint, &failure))
     }
 
-    /// The inode of the target in the tree, if the source is in the same tree. A mount on this machine may show that tree.
+    /// The inode of the target in the tree, if the source is in the same tree. A mount on this machine may show that
+    /// tree.
     pub async fn common_inode(&self, from: &Endpoint, to: &Endpoint) -> CliResult<Option<u64>> {
         let is_same = match (from, to) {
             (Endpoint::Tree(_), Endpoint::Tree(_)) => true,
@@ -212,8 +215,8 @@ fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
     }
 }
 
-/// Create something under a hidden name in the directory of `target`. Unless it gets a name, it is deleted when it is dropped, also if
-/// the copy is interrupted.
+/// Create something under a hidden name in the directory of `target`. Unless it gets a name, it is deleted when it is
+/// dropped, also if the copy is interrupted.
 pub fn hidden_beside<T>(
     target: &Path,
     create: impl FnMut(&Path) -> std::io::Result<T>,

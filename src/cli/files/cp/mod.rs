@@ -1,10 +1,11 @@
 //! `keelfs cp`: copies files and directories between this machine and the tree, and within the tree.
 //!
-//! A file appears under its name when it is complete, and contains a single version of its source. Several files are copied at the
-//! same time, because each waits for the cluster. As with cp(1), an existing file keeps its owner and permissions, and one file that
-//! cannot be copied does not stop the others.
+//! A file appears under its name when it is complete, and contains a single version of its source. Several files are
+//! copied at the same time, because each waits for the cluster. As with cp(1), an existing file keeps its owner and
+//! permissions, and one file that cannot be copied does not stop the others.
 //!
-//! Memory: the directories that are waiting are few, because the newest is copied first; of each, all names are in memory.
+//! Memory: the directories that are waiting are few, because the newest is copied first; of each, all names are in
+//! memory.
 
 mod copier;
 mod download;
@@ -40,7 +41,8 @@ struct Task {
     item: Item,
     /// `to` was given as an argument. Only then a symbolic link there is followed: any other may come from this copy.
     is_named: bool,
-    /// The inode of the directory that this copy creates, if the source is in the same tree: it must not be copied into itself.
+    /// The inode of the directory that this copy creates, if the source is in the same tree: it must not be copied into
+    /// itself.
     target: Option<u64>,
 }
 
@@ -51,7 +53,8 @@ struct Copied {
     directories: u64,
     bytes: u64,
     errors: Vec<ExitError>,
-    /// Their attributes are set at the end, because each new entry changes the time of its directory. Parents come first.
+    /// Their attributes are set at the end, because each new entry changes the time of its directory. Parents come
+    /// first.
     finished_last: Vec<(Endpoint, Item)>,
 }
 

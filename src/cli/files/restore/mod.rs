@@ -1,7 +1,7 @@
 //! `keelfs restore`: load a backup, or any other tar archive, into the tree.
 //!
-//! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, and [`guard`] refuses calls that would delete
-//! more than their user can mean.
+//! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, and [`guard`] refuses calls that
+//! would delete more than their user can mean.
 
 mod guard;
 mod sources;

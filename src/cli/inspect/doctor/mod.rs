@@ -1,7 +1,8 @@
 //! `keelfs doctor`: what to change on this machine and its connections, the most important first.
 //!
-//! Each check is a function that compares what it finds with a threshold. The thresholds and their reasons are constants beside the
-//! checks. The subcommand changes nothing, connects to no other nodes than those that the user names, and ends within ten seconds.
+//! Each check is a function that compares what it finds with a threshold. The thresholds and their reasons are
+//! constants beside the checks. The subcommand changes nothing, connects to no other nodes than those that the user
+//! names, and ends within ten seconds.
 //!
 //! Deliberately absent: the state of the cluster as a whole, which `keelfs status` and `keelfs check` show.
 
@@ -21,7 +22,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// The time limit of each check. All run at the same time, but those of the connections need the addresses of the nodes first.
+/// The time limit of each check. All run at the same time, but those of the connections need the addresses of the nodes
+/// first.
 const CHECK_TIME: Duration = Duration::from_secs(4);
 
 /// `keelfs doctor`

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// The leader's clock gives files their times, and programs such as `make` and `rsync` compare them with those of this machine.
+/// The leader's clock gives files their times, and programs such as `make` and `rsync` compare them with those of this
+/// machine.
 const CLOCK_MAX: Duration = Duration::from_millis(500);
 /// A change takes up to three round trips in sequence.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);

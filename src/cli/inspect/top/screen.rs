@@ -1,7 +1,7 @@
 //! The terminal while `keelfs top` runs. Dropping [`Screen`] restores it, also after a panic.
 //!
-//! Deliberately absent: a terminal library. This needs an alternate screen, a hidden cursor and single keys, which every terminal
-//! has had for decades.
+//! Deliberately absent: a terminal library. This needs an alternate screen, a hidden cursor and single keys, which
+//! every terminal has had for decades.
 
 use crate::cli::error::{CliResult, Context};
 use crate::cli::output::raw;

@@ -29,9 +29,10 @@ pub struct Held {
 
 /// The locks of one inode.
 ///
-/// L1  Every range starts at or before its end. No lock is held or waited for in mode `Unlock`. A flock covers the whole file.
-/// L2  Held locks are ordered by (start, session, owner). Ranges of one owner do not overlap, and are not adjacent if they have
-///     the same mode.
+/// L1  Every range starts at or before its end. No lock is held or waited for in mode `Unlock`. A flock covers the
+///     whole file.
+/// L2  Held locks are ordered by (start, session, owner). Ranges of one owner do not overlap, and are not adjacent if
+///     they have the same mode.
 /// L3  Held locks of different owners do not conflict.
 /// L4  Every waiter is blocked by a held lock or by an earlier waiter.
 /// L5  No held lock has a generation above that of the inode.
@@ -97,8 +98,9 @@ impl InodeLocks {
         self.waiting.retain(|w| Holder::of(w) != holder || w.range != range);
     }
 
-    /// Release all locks of an owner. This also cancels the requests of a flock owner, because its last descriptor was closed.
-    /// The requests of a POSIX owner remain, because another thread of the process may be waiting on another descriptor.
+    /// Release all locks of an owner. This also cancels the requests of a flock owner, because its last descriptor was
+    /// closed. The requests of a POSIX owner remain, because another thread of the process may be waiting on another
+    /// descriptor.
     pub fn release(&mut self, holder: Holder) {
         self.held.retain(|held| Holder::of(&held.lock) != holder);
         if matches!(holder.owner, LockOwner::Flock(_)) {
@@ -145,8 +147,9 @@ impl InodeLocks {
         own.flat_map(|(location, w)| self.blockers_at(location, w))
     }
 
-    /// Owners of conflicting locks and of conflicting earlier waiters, for a request at this place of the queue. The search stops
-    /// at an exclusive waiter whose range contains that of the request: all other blockers also block that waiter, or own it.
+    /// Owners of conflicting locks and of conflicting earlier waiters, for a request at this place of the queue. The
+    /// search stops at an exclusive waiter whose range contains that of the request: all other blockers also block that
+    /// waiter, or own it.
     fn blockers_at(&self, location: usize, request: &LockHolder) -> Vec<Holder> {
         let mut found = Vec::new();
         for earlier in self.waiting.iter().take(location).rev().filter(|w| conflicts(w, request)) {
@@ -163,9 +166,9 @@ impl InodeLocks {
         self.held.len().saturating_add(self.waiting.len().saturating_mul(WAITER_WEIGHT))
     }
 
-    /// Grant all requests that are not blocked, in order. A grant that turns an exclusive range of its owner into a shared one
-    /// may unblock earlier waiters, so the search restarts at the first of them. All other effects of a grant can only block
-    /// more. Every change must end with this, to restore L4.
+    /// Grant all requests that are not blocked, in order. A grant that turns an exclusive range of its owner into a
+    /// shared one may unblock earlier waiters, so the search restarts at the first of them. All other effects of a
+    /// grant can only block more. Every change must end with this, to restore L4.
     pub fn grant_waiters(&mut self, next_token: u64) {
         let mut location = 0;
         while let Some(waiter) = self.waiting.get(location).copied() {
@@ -193,8 +196,8 @@ impl InodeLocks {
         self.conflict(waiter).is_some() || self.waiting.iter().take(location).any(|earlier| conflicts(earlier, waiter))
     }
 
-    /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same mode.
-    /// Returns the generation of the grant, which is at least `next_token` for an exclusive one.
+    /// Add a held lock. It replaces other locks of its owner in the range, and is merged with adjacent ones of the same
+    /// mode. Returns the generation of the grant, which is at least `next_token` for an exclusive one.
     pub fn grant(&mut self, request: &LockHolder, next_token: u64) -> u64 {
         if request.mode == LockMode::Exclusive {
             self.generation = self.generation.saturating_add(1).max(next_token);
@@ -255,7 +258,8 @@ impl InodeLocks {
     }
 }
 
-/// Whether two locks cannot be held together: different owners of one family, overlapping ranges, at least one exclusive.
+/// Whether two locks cannot be held together: different owners of one family, overlapping ranges, at least one
+/// exclusive.
 pub fn conflicts(a: &LockHolder, b: &LockHolder) -> bool {
     let exclusive = a.mode == LockMode::Exclusive || b.mode == LockMode::Exclusive;
     exclusive && same_family(a.owner, b.owner) && !same_owner(a, b) && overlap(a.range, b.range)

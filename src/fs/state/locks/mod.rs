@@ -1,28 +1,28 @@
 //! Replicated advisory locks: `flock(2)`, `fcntl(2)` record locks and open file description locks, over all inodes.
 //!
-//! A lock belongs to an owner within a session, covers a range of one inode, and is shared or exclusive. The two families (POSIX
-//! and flock) never conflict. A request that conflicts is refused or queued. A command that releases a lock also grants the
-//! queued requests that it unblocks, in order, so every replica grants the same ones.
+//! A lock belongs to an owner within a session, covers a range of one inode, and is shared or exclusive. The two
+//! families (POSIX and flock) never conflict. A request that conflicts is refused or queued. A command that releases a
+//! lock also grants the queued requests that it unblocks, in order, so every replica grants the same ones.
 //!
 //! Deliberately absent: time. A lock ends when its owner releases it or its session ends; only sessions time out.
 //!
 //! Decisions:
-//! * A new request is checked against held locks only, not against the queue, as on Linux. Only among waiters does the earlier
-//!   one go first. Otherwise a program that takes a shared lock twice, through two descriptors, would hang as soon as a writer
-//!   queues in between. Cost: readers that keep overlapping can starve a writer.
-//! * During the conversion of a flock, the old mode is kept until the new one is granted or queued, and is lost only if the
-//!   request has to wait. A refused request thus changes nothing. (`flock(2)`, section NOTES, allows the lock to be lost in both
-//!   cases.)
-//! * Deadlocks are detected among POSIX owners, over all inodes, when a request is about to wait (`fcntl(2)`, EDEADLK). An owner
-//!   is a process, so its threads are not distinguished, as on Linux. Earlier waiters block like holders, because the queue keeps
-//!   its order. A request is therefore refused if it would queue behind one that waits for the same process. Linux lets it wait:
-//!   there, the first waiter to wake up gets the lock, so only holders count.
-//! * `generation`, the fencing token of an exclusive grant, is the index of its entry, or the successor of the last token if that
-//!   is larger: one entry can grant many locks. The last token is that of the whole file system, so that tokens also rise when
-//!   another inode takes the name of a lock file. Before [`TOKENS_FORMAT`], each inode counts its own grants. When ranges are
-//!   merged, the highest generation applies.
-//! * The locks of an inode are one small vector, copied on change. Cost: with thousands of locks on an inode, every change copies
-//!   all of them; [`LOCKS_PER_INODE_MAX`](crate::limits::LOCKS_PER_INODE_MAX) limits that.
+//! * A new request is checked against held locks only, not against the queue, as on Linux. Only among waiters does the
+//!   earlier one go first. Otherwise a program that takes a shared lock twice, through two descriptors, would hang as
+//!   soon as a writer queues in between. Cost: readers that keep overlapping can starve a writer.
+//! * During the conversion of a flock, the old mode is kept until the new one is granted or queued, and is lost only if
+//!   the request has to wait. A refused request thus changes nothing. (`flock(2)`, section NOTES, allows the lock to be
+//!   lost in both cases.)
+//! * Deadlocks are detected among POSIX owners, over all inodes, when a request is about to wait (`fcntl(2)`, EDEADLK).
+//!   An owner is a process, so its threads are not distinguished, as on Linux. Earlier waiters block like holders,
+//!   because the queue keeps its order. A request is therefore refused if it would queue behind one that waits for the
+//!   same process. Linux lets it wait: there, the first waiter to wake up gets the lock, so only holders count.
+//! * `generation`, the fencing token of an exclusive grant, is the index of its entry, or the successor of the last
+//!   token if that is larger: one entry can grant many locks. The last token is that of the whole file system, so that
+//!   tokens also rise when another inode takes the name of a lock file. Before [`TOKENS_FORMAT`], each inode counts its
+//!   own grants. When ranges are merged, the highest generation applies.
+//! * The locks of an inode are one small vector, copied on change. Cost: with thousands of locks on an inode, every
+//!   change copies all of them; [`LOCKS_PER_INODE_MAX`](crate::limits::LOCKS_PER_INODE_MAX) limits that.
 
 mod inode;
 #[cfg(test)]
@@ -41,14 +41,14 @@ use inode::Holder;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// From this format of the state on, fencing tokens rise over all inodes. They begin above all earlier counts, because each
-/// grant was requested by an entry of its own.
+/// From this format of the state on, fencing tokens rise over all inodes. They begin above all earlier counts, because
+/// each grant was requested by an entry of its own.
 pub const TOKENS_FORMAT: u32 = 6;
 
 /// All locks of the file system. Cloning copies a few references.
 ///
-/// L7  `sessions` contains exactly the sessions with a lock or request on an inode, `waits` exactly the owners with a request on
-///     an inode.
+/// L7  `sessions` contains exactly the sessions with a lock or request on an inode, `waits` exactly the owners with a
+///     request on an inode.
 /// L8  `hash` is the sum of the hashes of all inodes' locks.
 #[derive(Clone, Debug, Default)]
 pub struct Locks {
@@ -71,7 +71,8 @@ impl Locks {
         self.next_token = self.next_token.max(index.0);
     }
 
-    /// [`Command::Lock`](crate::fs::Command::Lock) on an existing inode. Returns `Locked`, `Waiting`, or `Done` for an unlock.
+    /// [`Command::Lock`](crate::fs::Command::Lock) on an existing inode. Returns `Locked`, `Waiting`, or `Done` for an
+    /// unlock.
     pub fn lock(&mut self, ino: Ino, request: LockHolder, wait: bool) -> Outcome {
         let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
         if request.mode == LockMode::Unlock {
@@ -107,8 +108,9 @@ impl Locks {
         Ok(Reply::Done)
     }
 
-    /// [`Command::CancelLock`](crate::fs::Command::CancelLock). Returns `Locked` if the lock was granted before, else `Done`. This
-    /// cancels all requests of the owner for the range. Other threads that wait for it find theirs cancelled and send a new one.
+    /// [`Command::CancelLock`](crate::fs::Command::CancelLock). Returns `Locked` if the lock was granted before, else
+    /// `Done`. This cancels all requests of the owner for the range. Other threads that wait for it find theirs
+    /// cancelled and send a new one.
     pub fn cancel(&mut self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Outcome {
         let range = normalized_range(owner, range)?;
         let holder = Holder { session, owner };
@@ -149,13 +151,15 @@ impl Locks {
         }
     }
 
-    /// [`Query::TestLock`](crate::fs::Query::TestLock): the first held lock that conflicts. `None` if the request would be granted.
+    /// [`Query::TestLock`](crate::fs::Query::TestLock): the first held lock that conflicts. `None` if the request would
+    /// be granted.
     pub fn test(&self, ino: Ino, request: LockHolder) -> Result<Option<LockHolder>, Refusal> {
         let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
         Ok(self.get(ino).and_then(|locks| locks.conflict(&request)).map(|held| held.lock))
     }
 
-    /// [`Query::LockStanding`](crate::fs::Query::LockStanding). An owner that waits to convert a held lock is `Waiting`.
+    /// [`Query::LockStanding`](crate::fs::Query::LockStanding). An owner that waits to convert a held lock is
+    /// `Waiting`.
     pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStatus {
         let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {
             return LockStatus::Gone;
@@ -229,7 +233,8 @@ impl Locks {
         self.inodes.get(&ino).map(|locks| &**locks)
     }
 
-    /// All changes of an inode's locks go through here, which grants unblocked requests, and updates the indexes and the hash.
+    /// All changes of an inode's locks go through here, which grants unblocked requests, and updates the indexes and
+    /// the hash.
     fn change<R>(&mut self, ino: Ino, edit: impl FnOnce(&mut InodeLocks) -> R) -> R {
         let before = self.inodes.get(&ino).cloned().unwrap_or_default();
         let mut after = InodeLocks::clone(&before);

@@ -1,4 +1,5 @@
-//! Locks, checked against a model that handles each byte separately, and single tests of rules that the model does not show.
+//! Locks, checked against a model that handles each byte separately, and single tests of rules that the model does not
+//! show.
 
 use super::*;
 use proptest::prelude::*;
@@ -238,7 +239,8 @@ fn copy(locks: &Locks) -> Locks {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(300))]
 
-    /// Replies, holders of each byte and queues agree with the model. All invariants hold, also after an export and import.
+    /// Replies, holders of each byte and queues agree with the model. All invariants hold, also after an export and
+    /// import.
     #[test]
     fn agrees_with_the_byte_model(acts in prop::collection::vec(act(), 1..100), threads in any::<bool>()) {
         let (mut locks, mut model) = (Locks::default(), Model::default());

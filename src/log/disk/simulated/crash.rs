@@ -13,8 +13,9 @@ pub enum Survival {
     Prefix(u64),
     /// A random subset of the changes and of the sectors of writes, drawn with this seed.
     Random(u64),
-    /// Those pieces whose bit is set, in the order of the calls. [`unsynced_pieces`](super::SimulatedDisk::unsynced_pieces)
-    /// counts the pieces; the 65th has the same bit as the first, and so on.
+    /// Those pieces whose bit is set, in the order of the calls.
+    /// [`unsynced_pieces`](super::SimulatedDisk::unsynced_pieces) counts the pieces; the 65th has the same bit as the
+    /// first, and so on.
     Subset(u64),
 }
 

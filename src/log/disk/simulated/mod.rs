@@ -1,8 +1,8 @@
 //! A disk in memory for tests. It can lose, tear and reorder unsynced writes, fail, fill up, and become damaged.
 //!
-//! It is deterministic: what survives a crash follows from a seed that the caller gives. Clones are the same disk. A crash
-//! returns a new disk with what survived and switches the old one off, so that threads of the dead process cannot write to the
-//! new one.
+//! It is deterministic: what survives a crash follows from a seed that the caller gives. Clones are the same disk. A
+//! crash returns a new disk with what survived and switches the old one off, so that threads of the dead process cannot
+//! write to the new one.
 //!
 //! Deliberately absent: time. Whoever simulates the clock also simulates slow disks.
 
@@ -70,15 +70,15 @@ impl SimulatedDisk {
         self.state.lock().failing_write = Some(PlannedError { after: writes, errno });
     }
 
-    /// After `syncs` more syncs, the next one fails with this error number. As on Linux, the unsynced data then stays visible,
-    /// later syncs succeed without writing it, and a crash loses it.
+    /// After `syncs` more syncs, the next one fails with this error number. As on Linux, the unsynced data then stays
+    /// visible, later syncs succeed without writing it, and a crash loses it.
     pub fn fail_sync_after(&self, syncs: u64, errno: i32) {
         self.state.lock().failing_sync = Some(PlannedError { after: syncs, errno });
     }
 
-    /// Limit the allocated bytes; beyond the limit, calls fail with ENOSPC. As strict as XFS: a new name needs a free block,
-    /// because the directory may grow, and so does a hole. Allocating a range needs free space for all of it, even if the file
-    /// has its blocks already.
+    /// Limit the allocated bytes; beyond the limit, calls fail with ENOSPC. As strict as XFS: a new name needs a free
+    /// block, because the directory may grow, and so does a hole. Allocating a range needs free space for all of it,
+    /// even if the file has its blocks already.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.state.lock().capacity = bytes;
     }
@@ -97,8 +97,9 @@ impl SimulatedDisk {
         })
     }
 
-    /// Make the blocks of this range unreadable: reads fail with EIO. So do writes to a part of such a block, because Linux would
-    /// have to read the rest; a write to the whole block makes it readable again. False if there is no such file.
+    /// Make the blocks of this range unreadable: reads fail with EIO. So do writes to a part of such a block, because
+    /// Linux would have to read the rest; a write to the whole block makes it readable again. False if there is no such
+    /// file.
     pub fn make_unreadable(&self, name: &str, offset: u64, bytes: u64) -> bool {
         self.with_inode(name, |inode| {
             inode.unreadable.extend(blocks(offset, bytes));

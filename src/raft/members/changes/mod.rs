@@ -1,17 +1,17 @@
 //! The rules for changes of the membership.
 //!
-//! A new node is a *learner* first: it receives the log and does not vote. When it has caught up, the leader makes it a *voter*,
-//! if that is its purpose. A node that replaces another one takes its place in the same step. While voters change, two sets of
-//! voters count (joint consensus), so any number of them may change together, and two majorities always have a common node.
-//! (Ongaro's thesis, chapter 4; openraft, `docs/cluster_control/joint-consensus.md`.)
+//! A new node is a *learner* first: it receives the log and does not vote. When it has caught up, the leader makes it a
+//! *voter*, if that is its purpose. A node that replaces another one takes its place in the same step. While voters
+//! change, two sets of voters count (joint consensus), so any number of them may change together, and two majorities
+//! always have a common node. (Ongaro's thesis, chapter 4; openraft, `docs/cluster_control/joint-consensus.md`.)
 //!
-//! Refusals are decided here, before openraft is asked. openraft would begin a change that the remaining voters cannot finish,
-//! and until they can, nothing else would be committed either. So only members that have responded since the request count as
-//! alive.
+//! Refusals are decided here, before openraft is asked. openraft would begin a change that the remaining voters cannot
+//! finish, and until they can, nothing else would be committed either. So only members that have responded since the
+//! request count as alive.
 //!
-//! Decision: the membership itself contains what a learner becomes, and every leader acts on it. So `join` does not wait until
-//! the new node has caught up, and a change of leaders does not matter. A change that was interrupted, with two sets of voters,
-//! is finished by the next leader.
+//! Decision: the membership itself contains what a learner becomes, and every leader acts on it. So `join` does not
+//! wait until the new node has caught up, and a change of leaders does not matter. A change that was interrupted, with
+//! two sets of voters, is finished by the next leader.
 
 use super::progress::{lag, responding};
 use super::voters::Voters;
@@ -226,8 +226,8 @@ impl View {
 
     /// The member with its new address. `None`: it has this address already.
     ///
-    /// The voters stay the same, so this needs no second set of them. It is as safe as the rule that nobody starts a node twice: an
-    /// address is only where to connect, and both ends check which node responds there.
+    /// The voters stay the same, so this needs no second set of them. It is as safe as the rule that nobody starts a
+    /// node twice: an address is only where to connect, and both ends check which node responds there.
     pub fn may_move(&self, node: NodeId, address: &NodeAddress) -> Result<Option<Member>, MemberError> {
         let member = self.known(node)?;
         if let Some(other) = self.node_at(address, Some(node)) {
@@ -327,8 +327,8 @@ impl Step {
     }
 }
 
-/// Why openraft did not make a change, or may have made it. `checked`: the entry of the membership that was checked; `now`: the
-/// entry of the current membership, which may be the first step of this change.
+/// Why openraft did not make a change, or may have made it. `checked`: the entry of the membership that was checked;
+/// `now`: the entry of the current membership, which may be the first step of this change.
 pub fn why_not(
     error: RaftError<Types, ClientWriteError<Types>>,
     checked: Option<LogId>,

@@ -1,8 +1,8 @@
 //! Requests of this node to the leader, one try each. Clients repeat them ([`crate::volume::client`]).
 //!
-//! Decision: a try ends as soon as another leader is known, not only when its time is up. The old leader may be paused with
-//! its connections open, and the new one is known within an election. Cost: the log may contain the command twice, if the old
-//! leader's entry survives too. The session's sequence number prevents a second execution.
+//! Decision: a try ends as soon as another leader is known, not only when its time is up. The old leader may be paused
+//! with its connections open, and the new one is known within an election. Cost: the log may contain the command twice,
+//! if the old leader's entry survives too. The session's sequence number prevents a second execution.
 
 use crate::fs::{self, LogIndex, Outcome, Refusal};
 use crate::limits::COMMAND_BYTES_MAX;
@@ -110,8 +110,8 @@ impl<P: Proposer> LeaderPath<P> {
         }
     }
 
-    /// A log index at or above everything that completed before this call; `confirmed`: by a majority. [`TryError::Unknown`]:
-    /// another try may succeed.
+    /// A log index at or above everything that completed before this call; `confirmed`: by a majority.
+    /// [`TryError::Unknown`]: another try may succeed.
     pub(super) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
         let leader = self.known(deadline).await?;
         let confirmed = match self.other(leader)? {

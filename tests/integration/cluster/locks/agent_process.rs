@@ -1,10 +1,10 @@
 //! The process behind a [`Agent`](super::agent::Agent). It opens, locks and closes files on command.
 //!
-//! A command is a line of words, and so is the response: `ok` with the result, or `error` with the errno. Both are sent over a
-//! socket, which is the standard input of the process, so that output of the test harness cannot mix with them.
+//! A command is a line of words, and so is the response: `ok` with the result, or `error` with the errno. Both are sent
+//! over a socket, which is the standard input of the process, so that output of the test harness cannot mix with them.
 //!
-//! The process handles SIGALRM without restarting interrupted system calls, in the thread that executes the commands. The process
-//! that started it has blocked the signal for all other threads.
+//! The process handles SIGALRM without restarting interrupted system calls, in the thread that executes the commands.
+//! The process that started it has blocked the signal for all other threads.
 
 use crate::common::xattr::errno;
 use rustix::io::Errno;
@@ -164,7 +164,8 @@ impl Executor {
         }
     }
 
-    /// Add one to the number in the file under a flock. Responds with `have`, `done` with fencing token and number, and `ok`.
+    /// Add one to the number in the file under a flock. Responds with `have`, `done` with fencing token and number, and
+    /// `ok`.
     fn count(&mut self, slot: &str) -> Answer {
         self.lock(&["flock", slot, "exclusive", "wait"])?;
         self.say("have");

@@ -102,7 +102,8 @@ fn count_once(file: &File) {
     flock(file, FlockOperation::Unlock).expect("an unlock");
 }
 
-/// Start a process that holds a lock until it is killed: `flock(1)` takes the lock, and `sleep` inherits the descriptor.
+/// Start a process that holds a lock until it is killed: `flock(1)` takes the lock, and `sleep` inherits the
+/// descriptor.
 fn holder(path: &Path) -> Child {
     let script = r#"exec 9<> "$0"; flock -x 9; echo held; exec sleep 1000"#;
     let mut command = Command::new("sh");
@@ -123,10 +124,10 @@ fn a_killed_holder(cluster: &Cluster) {
     println!("the lock of a killed process was released");
 }
 
-/// Three mounts hold locks. The node beside the first is killed, the second mount is killed, and the third is paused. The first
-/// keeps its lock, because the session belongs to the mount. The other sessions end after their time without a request, not
-/// earlier, with all that belongs to them. When the paused mount resumes, operations under its lost lock must fail.
-/// Holds [L6], [L7], [L8].
+/// Three mounts hold locks. The node beside the first is killed, the second mount is killed, and the third is paused.
+/// The first keeps its lock, because the session belongs to the mount. The other sessions end after their time without
+/// a request, not earlier, with all that belongs to them. When the paused mount resumes, operations under its lost lock
+/// must fail. Holds [L6], [L7], [L8].
 fn silent_mounts_lose_their_sessions(cluster: &Cluster) {
     let at = |node, name: &str| cluster.at(node).join(name);
     let mut of_mount_3 = holder(&at(3, "of-a-mount"));

@@ -1,4 +1,5 @@
-//! Random locks of both families, by processes on three mounts, compared with a model that stores the locks of each byte.
+//! Random locks of both families, by processes on three mounts, compared with a model that stores the locks of each
+//! byte.
 
 use super::agent::{Agent, Lock, held, seeded_rng};
 use crate::common::random::{Choose, Rng};

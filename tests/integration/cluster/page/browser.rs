@@ -1,4 +1,5 @@
-//! A real browser without a window, driven through the DevTools protocol: JSON messages that end in a NUL, on two pipes.
+//! A real browser without a window, driven through the DevTools protocol: JSON messages that end in a NUL, on two
+//! pipes.
 
 use crate::common::PATIENCE;
 use serde_json::{Value, json};

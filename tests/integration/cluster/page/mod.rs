@@ -1,5 +1,5 @@
-//! The status page, from any node: the state of all nodes, and the files that everybody may read. Then in a real browser, with
-//! names that contain markup, and while nodes fail. `keelfs top` shows the same in a terminal.
+//! The status page, from any node: the state of all nodes, and the files that everybody may read. Then in a real
+//! browser, with names that contain markup, and while nodes fail. `keelfs top` shows the same in a terminal.
 
 mod browser;
 

@@ -1,7 +1,7 @@
 //! Every backup restores exactly, and other programs extract it. Holds [B3].
 //!
-//! Each seed makes a random tree from all commands of the state machine, and saves it and two increments. `KEELFS_SEED` is the first
-//! seed, and `KEELFS_TREES` their number.
+//! Each seed makes a random tree from all commands of the state machine, and saves it and two increments. `KEELFS_SEED`
+//! is the first seed, and `KEELFS_TREES` their number.
 
 mod commands;
 mod manifest;

@@ -1,8 +1,8 @@
 //! Golden scripts: examples of how the file system behaves, which can be read without knowing Rust.
 //!
-//! A script is a text file in this directory. A line that begins with `>` is a command, the lines below it are its output,
-//! and lines that begin with `#` are comments. Each script starts from an empty tree with one session, `a`. After every
-//! command all invariants of the state are checked. The commands are listed in [`Script::run`].
+//! A script is a text file in this directory. A line that begins with `>` is a command, the lines below it are its
+//! output, and lines that begin with `#` are comments. Each script starts from an empty tree with one session, `a`.
+//! After every command all invariants of the state are checked. The commands are listed in [`Script::run`].
 //!
 //! `KEELFS_BLESS=1 cargo test --test integration golden::` writes the actual output into the files, and then fails.
 //! Read the diff before you commit it.

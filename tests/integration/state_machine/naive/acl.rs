@@ -16,8 +16,8 @@ fn is_valid(entries: &[Entry]) -> bool {
         && entries.iter().all(|entry| entry.permissions < 8)
 }
 
-/// "The group class permissions are those of the mask if there is one, and else of the owning group". Returns the tags whose
-/// entries correspond to the mode, and the shift of their bits in it.
+/// "The group class permissions are those of the mask if there is one, and else of the owning group". Returns the tags
+/// whose entries correspond to the mode, and the shift of their bits in it.
 fn correspondence(entries: &[Entry]) -> [(u16, u32); 3] {
     let masked = entries.iter().any(|entry| entry.tag == acl::MASK);
     [(acl::OWNER, 6), (if masked { acl::MASK } else { acl::GROUP }, 3), (acl::OTHERS, 0)]
@@ -77,8 +77,8 @@ impl Naive {
         self.done(ino)
     }
 
-    /// "If a default ACL is associated with the directory, the mode parameter and the default ACL determine the ACL of the
-    /// new object", and a subdirectory gets the default list too; "if not, the mode minus the umask".
+    /// "If a default ACL is associated with the directory, the mode parameter and the default ACL determine the ACL of
+    /// the new object", and a subdirectory gets the default list too; "if not, the mode minus the umask".
     pub(super) fn inherit(&mut self, parent: Ino, node: &mut Node, umask: u32) {
         match get(&self.nodes[&parent], AclKind::Default) {
             _ if node.kind == FileKind::Symlink => {}

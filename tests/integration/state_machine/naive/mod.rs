@@ -585,7 +585,8 @@ impl Naive {
         ends.chain(ended.into_iter().map(|(deadline, ino)| Command::Expire { ino, deadline })).collect()
     }
 
-    /// Delete ephemeral files, then ephemeral directories, the newest first. A directory that is not empty expires once it is.
+    /// Delete ephemeral files, then ephemeral directories, the newest first. A directory that is not empty expires once
+    /// it is.
     fn end_session(&mut self, session: SessionId) {
         self.sessions.remove(&session);
         let tied: Vec<_> = self.nodes.iter().filter(|(_, n)| n.ephemeral == Some(session)).map(|(i, _)| *i).collect();

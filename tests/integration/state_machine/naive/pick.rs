@@ -1,5 +1,5 @@
-//! Random commands contain marks in place of inodes and versions. A mark stands for the n-th inode of its kind that exists
-//! when the command is submitted.
+//! Random commands contain marks in place of inodes and versions. A mark stands for the n-th inode of its kind that
+//! exists when the command is submitted.
 
 use super::Naive;
 use keelfs::fs::*;

@@ -1,5 +1,5 @@
-//! Quotas. The model lets a command happen, counts the whole tree, and takes the command back if a quota is exceeded by more than
-//! before.
+//! Quotas. The model lets a command happen, counts the whole tree, and takes the command back if a quota is exceeded by
+//! more than before.
 
 use super::{Answered, Naive};
 use crate::state_machine::world::World;

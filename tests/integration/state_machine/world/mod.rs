@@ -1,5 +1,5 @@
-//! One replica without a cluster: [`World`] stamps requests as a leader does and keeps bodies as the log does. It deletes a body
-//! as soon as the state no longer refers to it, so a reference that was lost shows as missing bytes.
+//! One replica without a cluster: [`World`] stamps requests as a leader does and keeps bodies as the log does. It
+//! deletes a body as soon as the state no longer refers to it, so a reference that was lost shows as missing bytes.
 
 pub mod acl;
 
