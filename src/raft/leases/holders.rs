@@ -46,7 +46,11 @@ impl Holders {
         let mut heard = committed;
         for holder in self.holders.values_mut().filter(|holder| holder.until > now) {
             heard = heard.min(holder.heard);
-            if holder.heard < committed { drop(holder.late_since.get_or_insert(now)) } else { holder.late_since = None }
+            if holder.heard < committed {
+                holder.late_since.get_or_insert(now);
+            } else {
+                holder.late_since = None;
+            }
         }
         heard
     }

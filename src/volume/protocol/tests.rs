@@ -108,7 +108,7 @@ fn requests() -> Vec<Request> {
         query(Query::Sessions { after: SessionId(7), limit: 8 }),
         query(Query::Locks { under: Ino(1), after: Ino(5), limit: 8 }),
         GetClock {}.into(),
-        ChangeMembers { change: MemberChange::Move { node: 3, node_address: "h:1".parse().unwrap() }, wait_ms }.into(),
+        ChangeMembers { change: MemberChange::Move { node: 3, place: "h:1".parse().unwrap() }, wait_ms }.into(),
         GetMetrics {}.into(),
         LeasedQuery { query: Query::Space { ino: Ino(2) }, wait_ms }.into(),
         LeasedQuery { query: Query::Quotas { below: Ino(1), after: Ino(2), limit: 3 }, wait_ms }.into(),
