@@ -16,7 +16,7 @@
 //!
 //! Only rates of clocks matter, with a margin of 10 %. Leases end when the machine has slept.
 //!
-//! `tests/leases` searches a model of these rules for a stale read.
+//! `tests/integration/leases.rs` searches a model of these rules for a stale read.
 
 mod awake;
 mod clients;
