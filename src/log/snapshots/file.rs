@@ -130,6 +130,12 @@ impl StagedSnapshot {
         &self.what
     }
 
+    /// The released name.
+    #[doc(hidden)]
+    pub fn place(self) -> Result<u64, StorageError> {
+        self.publish()
+    }
+
     /// Make it the newest snapshot and remove older ones. Returns its size in bytes.
     pub fn publish(mut self) -> Result<u64, StorageError> {
         let disk = self.disk.clone();

@@ -133,7 +133,7 @@ impl Replica {
     /// dropped, the outcome is unknown.
     ///
     /// A request that is too large is refused as `Invalid`. A request that makes the tree grow is refused as `NoSpace`
-    /// if too many disks are full ([`super::members::disks`]). Refused requests are not proposed.
+    /// if too many disks are full ([`crate::raft::members::disks`]). Refused requests are not proposed.
     pub async fn propose(&self, request: Request, body: Bytes) -> Result<Outcome, TryError> {
         self.leading()?;
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
