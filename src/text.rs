@@ -33,7 +33,7 @@ fn escaped(text: &[u8], is_special: fn(char) -> bool) -> String {
 pub fn size(bytes: u64) -> String {
     let units = [(1_u64 << 40, "T"), (1 << 30, "G"), (1 << 20, "M"), (1 << 10, "K")];
     match units.into_iter().find(|(unit, _)| bytes >= *unit) {
-        None => bytes.to_string(),
+        None => format!("{bytes}B"),
         Some((unit, name)) if bytes.is_multiple_of(unit) || bytes / unit >= 10 => {
             format!("{}{name}", bytes.div_ceil(unit))
         }
@@ -65,6 +65,6 @@ mod tests {
     #[test]
     fn sizes_are_short_and_never_too_small() {
         let sizes = [0, 1023, 1024, 1025, 10 << 10, (10 << 10) + 1, 3 << 29, 16 << 40, (2 << 30) - 1];
-        assert_eq!(sizes.map(size), ["0", "1023", "1K", "1.1K", "10K", "11K", "1.5G", "16T", "2.0G"]);
+        assert_eq!(sizes.map(size), ["0B", "1023B", "1K", "1.1K", "10K", "11K", "1.5G", "16T", "2.0G"]);
     }
 }

@@ -136,7 +136,7 @@ fn lines_for_the_journal_have_a_priority_and_no_time() {
         text
     };
     let text = lines(true);
-    assert!(text.starts_with("<4>keelfs::cli::trace: KEELFS_LOG is ignored"), "{text}");
+    assert!(text.starts_with("<4>keelfs::cli::process::trace: KEELFS_LOG is ignored"), "{text}");
     assert!(text.contains("\n<3>keelfs: "), "{text}");
     let text = lines(false);
     assert!(text.starts_with("20") && text.contains(" WARN ") && text.contains("\nkeelfs: "), "{text}");

@@ -57,6 +57,8 @@ fn object(quota: &QuotaUse) -> Value {
 }
 
 fn row(quota: &QuotaUse) -> [String; 5] {
+    // As a quota is set.
+    let size = |bytes| size(bytes).replace('B', "");
     let limit = |limit: Option<u64>, text: fn(u64) -> String| limit.map_or("-".into(), text);
     let (bytes, files) = (limit(quota.quota.bytes, size), limit(quota.quota.files, |files| files.to_string()));
     [for_stdout(&quota.path), size(quota.bytes), bytes, quota.files.to_string(), files]

@@ -95,7 +95,7 @@ const BIG_FILE: &str = r#"
 const GIT: &str = r#"
     export GIT_CONFIG_GLOBAL=/dev/null GIT_AUTHOR_NAME=a GIT_AUTHOR_EMAIL=a@b GIT_COMMITTER_NAME=a GIT_COMMITTER_EMAIL=a@b
     git init -q $OUTSIDE/origin
-    cp -r $SOURCE/fs/locks $OUTSIDE/origin/
+    cp -r $SOURCE/fs/state/locks $OUTSIDE/origin/
     git -C $OUTSIDE/origin add -A
     git -C $OUTSIDE/origin commit -qm first
     git clone -q $OUTSIDE/origin $A/clone

@@ -180,7 +180,9 @@ fn top(cluster: &Cluster) {
     };
     let report = cluster.keelfs(&["top", "--dir", directory.to_str().expect("a path")]).expect_success().stdout;
     assert!(
-        report.starts_with("healthy; 1 more node may fail") && report.contains("changes/s") && report.contains("MB/s"),
+        report.starts_with("healthy; 1 more node may fail")
+            && report.contains("changes/s")
+            && report.contains("BYTES/S"),
         "{report}"
     );
     assert!(!report.contains('\x1b'), "{report:?}");
