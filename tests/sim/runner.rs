@@ -124,6 +124,10 @@ fn violations(bug: Bug) -> &'static [&'static str] {
 
 /// Check that the deliberate bugs of these names are found, by default all, and print after how many seeds.
 pub fn bugs(names: &[&str]) -> ExitCode {
+    if !cfg!(feature = "bugs") {
+        println!("a build without the feature `bugs` has no deliberate bugs; use scripts/sim --bugs");
+        return ExitCode::FAILURE;
+    }
     let named = |name: &&str| {
         Bug::ALL.into_iter().find(|bug| format!("{bug:?}") == *name).unwrap_or_else(|| panic!("there is no bug {name}"))
     };

@@ -86,7 +86,7 @@ fn every_folder_has_its_module_in_mod_rs() {
     assert!(beside.is_empty(), "{beside:?}");
 }
 
-/// Only the tests of this package may enable the deliberate bugs.
+/// No build has the deliberate bugs unless it asks for them.
 #[test]
 fn no_feature_is_a_default() {
     let manifest: toml::Table = read("../Cargo.toml").parse().expect("Cargo.toml");
