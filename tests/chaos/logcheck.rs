@@ -228,9 +228,9 @@ impl Replay {
     }
 
     fn execute(&mut self, index: u64, command: &Value, bytes: &[u8]) {
-        let Some((subcommand, fields)) = command.as_object().and_then(|object| object.iter().next()) else { return };
+        let Some((kind, fields)) = command.as_object().and_then(|object| object.iter().next()) else { return };
         let Some(ino) = fields["ino"].as_u64() else { return };
-        match subcommand.as_str() {
+        match kind.as_str() {
             "Replace" if self.begins_at.is_some() && !self.versions.contains_key(&ino) => {
                 self.uncertain.extend(register_value(bytes));
             }
