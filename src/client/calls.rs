@@ -1,6 +1,6 @@
 //! The client, and its calls by inode. The operations by path consist of these.
 
-use super::error::Result as ClientResult;
+use super::error::Result;
 use super::path::TreePath;
 use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Location, Query, Refusal, Reply};
 use crate::volume::ask::{self, Ask, Within, typed};
@@ -48,8 +48,8 @@ pub fn own_credentials() -> Credentials {
 }
 
 impl Client {
-    /// End the client's session, also for its clones. Without this, the cluster ends it 30 seconds after the last clone
-    /// was dropped.
+    /// End the client's session, also for its clones: later changes fail. Without this, the cluster ends it 30 seconds
+    /// after the last clone was dropped.
     pub async fn close(&self) {
         self.volume.close().await;
     }
@@ -134,7 +134,7 @@ impl Client {
     }
 
     /// The directory and the name of a path that is to be created or removed.
-    pub(crate) async fn locate(&self, path: &TreePath) -> ClientResult<Location> {
+    pub(crate) async fn locate(&self, path: &TreePath) -> Result<Location> {
         let (parent, name) = path.parent_and_name()?;
         let parent = if parent.is_root() { Ino::ROOT } else { self.resolve(&parent).await?.ino };
         Ok(Location { parent, name })

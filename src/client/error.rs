@@ -5,7 +5,7 @@ use crate::volume::{Failure, NoAddress};
 use std::{fmt, io};
 
 /// The result of an operation.
-pub type Result<T = ()> = std::result::Result<T, Error>;
+pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
 /// Why an operation has failed. Its text says what failed, on what, why, and what to do.
 ///
@@ -30,7 +30,7 @@ pub enum ErrorKind {
     AlreadyExists,
     /// The file does not have the expected version.
     VersionMismatch {
-        /// Its version; 0 if it does not exist.
+        /// Its version. 0: version 0 was expected, and the file existed then but was removed since.
         current: u64,
     },
     /// The file changed while it was read. The bytes so far are the beginning of the older version.

@@ -25,7 +25,7 @@ impl Client {
         TreePath::with(path.as_ref(), "set the expiry of", set).await
     }
 
-    pub(crate) async fn seconds_left(&self, ino: Ino) -> std::result::Result<Option<u64>, Failure> {
+    pub(crate) async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
         let Some(digits) = self.xattr(ino, Bytes::from_static(b"user.keelfs.ttl")).await? else { return Ok(None) };
         let seconds = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
         seconds.map(Some).ok_or(Refusal::Invalid.into())

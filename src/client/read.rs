@@ -29,8 +29,8 @@ pub struct Contents {
 
 /// Reads one version of a file in chunks, so its size does not matter.
 ///
-/// As with an open file, it can continue after the file was removed, or replaced by a rename. If the file itself is
-/// changed, the next chunk is the error [`ErrorKind::Changed`]: bytes of two versions are never mixed.
+/// As with an open file, it can continue after the file was removed, or replaced by a rename. If the file gets a new
+/// version, the next chunk is the error [`ErrorKind::Changed`]: bytes of two versions are never mixed.
 pub struct Reader {
     client: Client,
     path: TreePath,

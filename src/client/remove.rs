@@ -1,7 +1,7 @@
 //! Removing files and directories.
 
 use super::calls::{Client, Pages};
-use super::error::Result as ClientResult;
+use super::error::Result;
 use super::path::TreePath;
 use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Location, Name, Refusal};
 use crate::volume::{Failure, ask};
@@ -31,25 +31,25 @@ impl Task {
 
 impl Client {
     /// Remove a file, a symbolic link, or anything else that is not a directory.
-    pub async fn remove_file(&self, path: impl AsRef<Path>) -> ClientResult {
+    pub async fn remove_file(&self, path: impl AsRef<Path>) -> Result {
         self.remove_name(path.as_ref(), |Location { parent, name }| Command::Unlink { parent, name, expected: None })
             .await
     }
 
     /// Remove an empty directory.
-    pub async fn remove_dir(&self, path: impl AsRef<Path>) -> ClientResult {
+    pub async fn remove_dir(&self, path: impl AsRef<Path>) -> Result {
         let command = |Location { parent, name }| Command::RemoveDirectory { parent, name, expected: None };
         self.remove_name(path.as_ref(), command).await
     }
 
-    async fn remove_name(&self, path: &Path, command: fn(Location) -> Command) -> ClientResult {
+    async fn remove_name(&self, path: &Path, command: fn(Location) -> Command) -> Result {
         TreePath::with(path, "remove", |path| async move { Ok(self.run(command(self.locate(&path).await?)).await?) })
             .await
     }
 
     /// Remove a file, or a directory with everything in it. This takes one step for each name, so others can see a part
     /// of the directory, and after an error a part is left.
-    pub async fn remove_all(&self, path: impl AsRef<Path>) -> ClientResult {
+    pub async fn remove_all(&self, path: impl AsRef<Path>) -> Result {
         let remove = |path| async move {
             let Location { parent, name } = self.locate(&path).await?;
             let attributes = self.ask(ask::lookup(parent, name.clone())).await?;

@@ -10,7 +10,7 @@
 //! content.
 
 use super::calls::Client;
-use super::error::{Error, ErrorKind, Result as ClientResult};
+use super::error::{Error, ErrorKind, Result};
 use super::expiry::expiry;
 use super::metadata::Metadata;
 use super::path::TreePath;
@@ -67,8 +67,7 @@ impl WriteOptions {
 }
 
 /// The file to replace or create.
-struct Destination<'a> {
-    path: &'a TreePath,
+struct Destination {
     location: Location,
     expected: Expected,
     expiry: ExpiryChange,
@@ -91,7 +90,7 @@ impl Client {
     ///
     /// An existing file keeps its owner, permissions and attributes, but no longer expires. Above 1 MiB the file is
     /// replaced by a rename, so its other hard links, and programs that have it open, keep the old contents.
-    pub async fn write(&self, path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> ClientResult<u64> {
+    pub async fn write(&self, path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> Result<u64> {
         Ok(self.write_from(path.as_ref(), contents.as_ref(), WriteOptions::new()).await?.version())
     }
 
@@ -105,7 +104,7 @@ impl Client {
         path: impl AsRef<Path>,
         version: u64,
         contents: impl AsRef<[u8]>,
-    ) -> ClientResult<u64> {
+    ) -> Result<u64> {
         Ok(self.write_from(path.as_ref(), contents.as_ref(), WriteOptions::new().if_version(version)).await?.version())
     }
 
@@ -116,11 +115,11 @@ impl Client {
         path: impl AsRef<Path>,
         mut source: impl AsyncRead + Unpin + Send,
         options: WriteOptions,
-    ) -> ClientResult<Metadata> {
+    ) -> Result<Metadata> {
         self.write_stream(path.as_ref(), &mut source, options).await
     }
 
-    async fn write_stream(&self, path: &Path, rest: Stream<'_>, options: WriteOptions) -> ClientResult<Metadata> {
+    async fn write_stream(&self, path: &Path, rest: Stream<'_>, options: WriteOptions) -> Result<Metadata> {
         let write = |path| async move {
             let first = next(rest, PUT_BYTES_MAX + 1).await?;
             self.put(&path, Source::Read { first, rest }, options).await
@@ -129,27 +128,17 @@ impl Client {
     }
 
     /// Write at most [`PUT_BYTES_MAX`], without copying them.
-    pub(crate) async fn write_small(
-        &self,
-        path: &TreePath,
-        first: Bytes,
-        options: WriteOptions,
-    ) -> ClientResult<Metadata> {
+    pub(crate) async fn write_small(&self, path: &TreePath, first: Bytes, options: WriteOptions) -> Result<Metadata> {
         self.put(path, Source::Read { first, rest: &mut tokio::io::empty() }, options).await
     }
 
-    /// [Write](Client::write) a file with one version of another file in the tree. Large files then share their data,
-    /// so this is fast and needs no space on the disks.
-    pub async fn copy(
-        &self,
-        from: impl AsRef<Path>,
-        to: impl AsRef<Path>,
-        options: WriteOptions,
-    ) -> ClientResult<Metadata> {
+    /// [Write](Client::write) a file with one version of another file in the tree. Above 64 KiB, the file is
+    /// replaced by a rename, and both files share their data: that is fast, and needs no space on the disks.
+    pub async fn copy(&self, from: impl AsRef<Path>, to: impl AsRef<Path>, options: WriteOptions) -> Result<Metadata> {
         self.copy_path(from.as_ref(), to.as_ref(), options).await
     }
 
-    async fn copy_path(&self, from: &Path, to: &Path, options: WriteOptions) -> ClientResult<Metadata> {
+    async fn copy_path(&self, from: &Path, to: &Path, options: WriteOptions) -> Result<Metadata> {
         let deadline = self.deadline();
         loop {
             let (ino, small) =
@@ -170,7 +159,7 @@ impl Client {
     }
 
     /// A file, with its content if that is so small that a copy costs less than sharing.
-    async fn find_source(&self, path: &TreePath) -> ClientResult<(Ino, Option<Bytes>)> {
+    async fn find_source(&self, path: &TreePath) -> Result<(Ino, Option<Bytes>)> {
         let file = self.resolve(path).await?;
         check_is_file(&file)?;
         if file.size <= COPIED_BYTES_MAX.into() {
@@ -186,10 +175,10 @@ impl Client {
         Ok((file.ino, None))
     }
 
-    async fn put(&self, path: &TreePath, source: Source<'_>, options: WriteOptions) -> ClientResult<Metadata> {
+    async fn put(&self, path: &TreePath, source: Source<'_>, options: WriteOptions) -> Result<Metadata> {
         let (expiry, mode) = (expiry(options.ttl)?, options.mode.unwrap_or(MODE));
         let expected = options.version.map_or(Expected::Anything, |version| Expected::Version(LogIndex(version)));
-        let to = Destination { path, location: self.locate(path).await?, expected, expiry, mode };
+        let to = Destination { location: self.locate(path).await?, expected, expiry, mode };
         let written = match source {
             Source::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
                 let Location { parent, name } = to.location;
@@ -216,23 +205,23 @@ impl WriteOptions {
 }
 
 /// The next `limit` bytes; fewer only at the end of the stream.
-async fn next(stream: Stream<'_>, limit: usize) -> ClientResult<Bytes> {
+async fn next(stream: Stream<'_>, limit: usize) -> Result<Bytes> {
     let mut piece = Vec::new();
     stream.take(limit as u64).read_to_end(&mut piece).await?;
     Ok(piece.into())
 }
 
 /// Write a hidden file, and put it in place of the destination.
-async fn replace_by(client: &Client, to: &Destination<'_>, source: Source<'_>) -> ClientResult<Attributes> {
+async fn replace_by(client: &Client, to: &Destination, source: Source<'_>) -> Result<Attributes> {
     let (parent, hidden) = (to.location.parent, hidden_name()?);
     // Check before the upload whether the destination can be replaced.
     let replaced = replaced(client, to).await?;
     // Until the hidden file has the permissions of the replaced file, only its owner may read it.
     let mode = replaced.as_ref().map_or(to.mode, |file| file.mode & OWNERS_BITS);
-    let make = Command::Make { parent, name: hidden.clone(), node: NewNode::File, mode, umask: 0 };
+    let (expected, expiry) = (Expected::Version(LogIndex(0)), ExpiryChange::After { ns: UNFINISHED_NS });
+    let make = Command::Put { parent, name: hidden.clone(), expected, expiry, mode, length: 0 };
     let Attributes { ino, .. } = client.execute(make, Bytes::new()).await?;
     let result = async {
-        client.run(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: UNFINISHED_NS } }).await?;
         match source {
             Source::Read { first, rest } => upload(client, ino, first, rest).await?,
             Source::Shared(from) => share(client, ino, from).await?,
@@ -248,14 +237,14 @@ async fn replace_by(client: &Client, to: &Destination<'_>, source: Source<'_>) -
 }
 
 /// A unique hidden name that no user would choose.
-pub fn hidden_name() -> ClientResult<Name> {
+pub fn hidden_name() -> Result<Name> {
     let name = format!(".keelfs-write-{}", uuid::Uuid::new_v4().simple());
     Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))
 }
 
 /// Share the data of a single version of another file. One step copies all of a file, unless it has thousands of
 /// extents.
-async fn share(client: &Client, to: Ino, from: Ino) -> ClientResult {
+async fn share(client: &Client, to: Ino, from: Ino) -> Result {
     let copy = |offset| {
         let command = Command::CopyRange { from, from_offset: offset, to, to_offset: offset, length: FILE_BYTES_MAX };
         client.execute::<Copied>(command, Bytes::new())
@@ -281,7 +270,7 @@ async fn share(client: &Client, to: Ino, from: Ino) -> ClientResult {
     Err(Error::new(ErrorKind::Changed, "its source changed during each attempt to copy it; try again"))
 }
 
-async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> ClientResult {
+async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Result {
     let (mut offset, mut piece) = (0, first);
     while !piece.is_empty() {
         let now = piece.split_to(piece.len().min(BODY_BYTES_MAX));
@@ -299,7 +288,7 @@ async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Cl
 /// the start.
 async fn replace(
     client: &Client,
-    to: &Destination<'_>,
+    to: &Destination,
     before: Option<Attributes>,
     (hidden, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
@@ -316,7 +305,10 @@ async fn replace(
         };
         match result {
             // Another client has replaced or removed the file in the meantime.
-            Err(Failure::Refused(Refusal::Raced | Refusal::NoSuchInode)) if Instant::now() < deadline => continue,
+            Err(Failure::Refused(Refusal::Raced | Refusal::NoSuchInode)) if Instant::now() < deadline => {
+                // Unless it has removed the hidden file.
+                client.ask(ask::lookup(hidden.parent, hidden.name.clone())).await?;
+            }
             renamed => return renamed,
         }
     }
@@ -324,22 +316,29 @@ async fn replace(
 
 async fn rename(
     client: &Client,
-    to: &Destination<'_>,
+    to: &Destination,
     seen: Option<Attributes>,
     (from, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
-    client.run(Command::SetExpiry { ino, expiry: to.expiry }).await?;
+    // As with `Put`, a new file keeps the default of its directory.
+    let inherits = seen.is_none() && to.expiry == ExpiryChange::Clear;
+    let name = Bytes::from_static(b"user.keelfs.default-ttl");
+    let default = if inherits { client.xattr(from.parent, name).await? } else { None };
+    let expiry = default.map_or(Ok(to.expiry), |ttl| syntax::parse_ttl(&ttl))?;
+    client.run(Command::SetExpiry { ino, expiry }).await?;
     let (to, replaced) = (to.location.clone(), Some(seen.map(|file| file.ino)));
     let rename = Command::Rename { from, to, mode: RenameMode::Replace, moved: Some(ino), replaced };
     client.execute(rename, Bytes::new()).await
 }
 
 /// The file that has the destination's name. Other kinds are refused, as by [`Command::Put`].
-async fn replaced(client: &Client, to: &Destination<'_>) -> Result<Option<Attributes>, Failure> {
-    match client.find(to.path).await? {
-        Some(Attributes { kind: FileKind::Directory, .. }) => Err(Refusal::IsDirectory.into()),
-        Some(file) if file.kind != FileKind::File => Err(Refusal::WrongKind.into()),
-        found => Ok(found),
+async fn replaced(client: &Client, to: &Destination) -> Result<Option<Attributes>, Failure> {
+    // Not by its path: the directory may have been renamed.
+    match client.ask(ask::lookup(to.location.parent, to.location.name.clone())).await {
+        Ok(file) if file.kind == FileKind::Directory => Err(Refusal::IsDirectory.into()),
+        Ok(file) if file.kind != FileKind::File => Err(Refusal::WrongKind.into()),
+        Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
+        found => found.map(Some),
     }
 }
 

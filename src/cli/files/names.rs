@@ -80,6 +80,10 @@ async fn remove(client: &Client, RmArgs { at, recursive, directory }: &RmArgs) -
         Err(error) if error.kind() == ErrorKind::IsADirectory => {
             Err(error.and("use --directory to remove an empty directory"))
         }
+        // A key that may only read is told first that there is nothing to remove.
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            Err(client.metadata(&at.path).await.err().unwrap_or(error).during("remove", &at.path))
+        }
         removed => removed,
     }
 }

@@ -15,7 +15,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
-use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, ReadBuf};
 
 const MIB: usize = 1 << 20;
 
@@ -207,6 +207,39 @@ async fn large_files_stream_and_a_reader_gets_one_version() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_large_write_has_the_results_of_a_small_one_while_its_directory_changes() {
+    let cluster = Cluster::start(1, [1]);
+    let (client, data, top) = (connect(&cluster, 1).await, pattern(3 * MIB), cluster.at(1));
+    client.create_dir("/old").await.expect("a directory");
+    let flags = rustix::fs::XattrFlags::empty();
+    rustix::fs::setxattr(top.join("old"), "user.keelfs.default-ttl", b"1h", flags).expect("a default");
+    for (path, data) in [("/old/small", &data[..1]), ("/old/large", &data[..])] {
+        for expires in [true, false] {
+            client.write(path, data).await.expect("a write");
+            let ttl = client.ttl(path).await.expect("its expiry");
+            assert_eq!(ttl.map(|left| left.as_secs().div_ceil(3600)), expires.then_some(1), "{path}");
+        }
+    }
+
+    // The pipe takes the last of the data only when the upload has begun.
+    let write_while = async |path: &str, meanwhile: &dyn Fn()| {
+        let (mut sender, receiver) = tokio::io::duplex(1024);
+        let data = &data;
+        let send = async move {
+            sender.write_all(&data[1..]).await.expect("the data");
+            meanwhile();
+        };
+        tokio::join!(client.write_from(path, receiver, WriteOptions::new()), send).0
+    };
+    let rename = || fs::rename(top.join("old"), top.join("new")).expect("a rename");
+    write_while("/old/large", &rename).await.expect("a write");
+    assert!(fs::read(top.join("new/large")).expect("the file") == data[1..]);
+    assert_eq!(names(&top.join("new")), ["large", "small"]);
+    let remove_hidden = || fs::remove_file(top.join("new").join(&names(&top.join("new"))[0])).expect("a removal");
+    assert_eq!(kind(write_while("/new/large", &remove_hidden).await), ErrorKind::NotFound);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_busy_file_is_not_taken_for_a_failed_cluster() {
     let cluster = Cluster::start(1, [1]);
     let options = ConnectOptions::new().nodes(&cluster.address(1)).timeout(Duration::from_secs(6));
@@ -259,6 +292,8 @@ async fn limited_keys_quotas_links_and_expiry_hold() {
     writer.write("/large", pattern(5 * MIB)).await.expect("a write");
     assert!(reader.read("/large").await.expect("a read").bytes == pattern(5 * MIB));
     assert_eq!(kind(reader.remove_file("/large").await), ErrorKind::PermissionDenied);
+    let (address, key) = (cluster.address(1), keys.join("reader").display().to_string());
+    assert_eq!(cluster.keelfs(&["rm", "/none", "--node", &address, "--tls", &key]).status.code(), Some(4));
     for target in ["first", "large"] {
         writer.symlink(target, "/link").await.expect("a link");
     }
