@@ -293,7 +293,8 @@ async fn limited_keys_quotas_links_and_expiry_hold() {
     assert!(reader.read("/large").await.expect("a read").bytes == pattern(5 * MIB));
     assert_eq!(kind(reader.remove_file("/large").await), ErrorKind::PermissionDenied);
     let (address, key) = (cluster.address(1), keys.join("reader").display().to_string());
-    assert_eq!(cluster.keelfs(&["rm", "/none", "--node", &address, "--tls", &key]).status.code(), Some(4));
+    let removed = cluster.keelfs(&["rm", "/none", "--node", &address, "--tls", &key]);
+    assert_eq!(removed.status.and_then(|status| status.code()), Some(4));
     for target in ["first", "large"] {
         writer.symlink(target, "/link").await.expect("a link");
     }
