@@ -236,7 +236,7 @@ mod tests {
         let checked = committed().await;
         replica.change(&checked, add(2)).await.unwrap();
         let refused = replica.change(&checked, add(3)).await;
-        assert!(matches!(&refused, Err(MemberError::Refused(why)) if why.contains("in progress")), "{refused:?}");
+        assert!(matches!(&refused, Err(MemberError::InProgress)), "{refused:?}");
         replica.change(&committed().await, add(3)).await.unwrap();
         replica.shutdown().await;
     }
