@@ -47,8 +47,10 @@ pub enum Bug {
     HeardNotAwaited,
     /// A client keeps an answer that an entry has overtaken.
     KeptOvertaken,
-    /// A client drops what its own change touches before it sends the change, and not when its node asks for it.
+    /// A client drops what its own change touches before it sends the change, and may keep it again at once.
     WriterNotInvalidated,
+    /// A client keeps its lease although the outcome of its own change is unknown.
+    LeaseAfterUnknownChange,
     /// A client that has lost its node keeps its answers under the next lease.
     KeptFromEarlierLease,
     /// Leases continue after the machine has slept.
@@ -58,7 +60,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 23] = [
+    pub const ALL: [Bug; 24] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -79,6 +81,7 @@ impl Bug {
         Bug::HeardNotAwaited,
         Bug::KeptOvertaken,
         Bug::WriterNotInvalidated,
+        Bug::LeaseAfterUnknownChange,
         Bug::KeptFromEarlierLease,
         Bug::LeaseOutlastsSleep,
         Bug::SoleVoterAtOnce,

@@ -2,6 +2,7 @@
 
 use super::error::Result;
 use super::path::TreePath;
+use super::turns::Turns;
 use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Location, Query, Refusal, Reply};
 use crate::volume::ask::{self, Ask, Within, typed};
 use crate::volume::{Failure, View, Volume};
@@ -28,6 +29,7 @@ pub struct Client {
     /// Applies to each call and not to a whole operation, because an upload takes as long as its size requires.
     pub(crate) timeout: Duration,
     credentials: Credentials,
+    pub(super) turns: Arc<Turns>,
 }
 
 /// A position in the listing of a directory.
@@ -55,7 +57,7 @@ impl Client {
     }
 
     pub(crate) fn new(volume: Volume, timeout: Duration) -> Client {
-        Client { volume, view: None, timeout, credentials: own_credentials() }
+        Client { volume, view: None, timeout, credentials: own_credentials(), turns: Arc::default() }
     }
 
     /// A client whose metadata are those of one log entry. Its contents must be read from the view.

@@ -11,7 +11,7 @@
 // | layer | modules | contents |
 // |---|---|---|
 // | 1 | `error` `path` `metadata` | the types of arguments and results |
-// | 2 | `calls` | the client, and its calls by inode |
+// | 2 | `turns` `calls` | the client, and its calls by inode |
 // | 3 | `survey` `connect` | which nodes, which keys, which cluster |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 //
@@ -28,6 +28,7 @@ mod path;
 mod read;
 mod remove;
 mod survey;
+mod turns;
 mod write;
 
 #[doc(inline)]

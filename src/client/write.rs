@@ -181,9 +181,7 @@ impl Client {
         let to = Destination { location: self.locate(path).await?, expected, expiry, mode };
         let written = match source {
             Source::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
-                let Location { parent, name } = to.location;
-                let put = Command::Put { parent, name, expected, expiry, mode, length: first.len() as u32 };
-                self.execute(put, first).await.map_err(Error::from)
+                self.put_at_once(to, first).await.map_err(Error::from)
             }
             source => Box::pin(replace_by(self, &to, source)).await,
         };
@@ -195,6 +193,21 @@ impl Client {
             }
             written => written.map(Metadata),
         }
+    }
+
+    async fn put_at_once(&self, to: Destination, content: Bytes) -> Result<Attributes, Failure> {
+        let Destination { location, expected, expiry, mode } = to;
+        let mut _turn = None;
+        if let Expected::Version(version @ LogIndex(1..)) = expected
+            && _turn.insert(self.turns.take(&location).await).has_followed
+            && let Ok(file) = self.ask(ask::lookup(location.parent, location.name.clone())).await
+            && file.kind == FileKind::File
+            && file.version != version
+        {
+            return Err(Refusal::VersionMismatch { current: file.version }.into());
+        }
+        let Location { parent, name } = location;
+        self.execute(Command::Put { parent, name, expected, expiry, mode, length: content.len() as u32 }, content).await
     }
 }
 

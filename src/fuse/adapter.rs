@@ -4,6 +4,7 @@
 //! the cluster. It may wait until the number of requests in flight is below [`FUSE_REQUESTS_MAX`]. Then the event loops
 //! read no further requests, and the callers of those that the kernel still queues can be killed.
 
+use super::abi::start::start;
 use super::abi::waiting;
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
@@ -20,7 +21,6 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -170,14 +170,8 @@ impl Adapter {
         });
     }
 
-    /// Start a task here: most answers come from memory, and need no other thread. What has to wait continues on the
-    /// runtime.
     fn start(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let _context = self.mounted.runtime.enter();
-        let mut task = Box::pin(task);
-        if task.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending() {
-            self.mounted.runtime.spawn(task);
-        }
+        start(&self.mounted.runtime, Box::pin(task));
     }
 
     /// As [`Adapter::run`], for pages that the kernel writes back. The program that stored in them has continued and

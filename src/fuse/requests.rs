@@ -205,13 +205,14 @@ impl Filesystem for Adapter {
         self.list(request, inode, handle.0, offset, reply);
     }
 
-    /// Completed writes are already durable.
+    /// Completed writes are already durable. The kernel takes this error for success, and never asks again. It still
+    /// writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
     fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        reply.ok();
+        reply.error(Errno::ENOSYS);
     }
 
     fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        reply.ok();
+        reply.error(Errno::ENOSYS);
     }
 
     // --- contents

@@ -10,6 +10,7 @@ use super::keys::Peer;
 use super::message::{KIND_REFUSED, KIND_REJECTED, Message, NOTHING_LISTENS, NetError, Purpose};
 use super::tls;
 use super::wire::{self, Wire};
+use super::writer::Writer;
 use crate::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use crate::telemetry::repeated::Repeated;
 use parking_lot::Mutex;
@@ -70,6 +71,7 @@ struct Failures {
 
 struct Connection {
     queue: mpsc::Sender<Outgoing>,
+    writer: Arc<Writer>,
     pending: Arc<PendingCalls>,
     next_call: u64,
 }
@@ -166,7 +168,13 @@ impl Inner {
         let frame = Frame { direction: Direction::Request, call: number, message };
         // `call` holds the permit, because it must last until the response arrives.
         let outgoing = Outgoing { frame, permits: Vec::new() };
-        live.queue.send(outgoing).await.map_err(|_| broken("closed before the message was sent".into()))?;
+        let place = live.queue.reserve().await.map_err(|_| broken("closed before the message was sent".into()))?;
+        // With other calls in flight, more may follow at once, and the link's task writes them together.
+        if self.in_flight.available_permits() + bytes as usize == IN_FLIGHT_BYTES_MAX {
+            live.writer.write_now(|| place.send(outgoing));
+        } else {
+            place.send(outgoing);
+        }
         Ok(call)
     }
 
@@ -249,16 +257,18 @@ impl Connection {
     fn run(Wire { read, write }: Wire, peer: Option<Peer>) -> Connection {
         let (queue, frames) = mpsc::channel(QUEUE_FRAMES_MAX);
         let pending = Arc::new(PendingCalls { calls: Mutex::new(Ok(HashMap::new())) });
-        let task_pending = pending.clone();
+        let writer = Arc::new(Writer::new(Box::pin(write_requests(write, frames))));
+        let (task_pending, task_writer) = (pending.clone(), writer.clone());
         tokio::spawn(async move {
             let why = tokio::select! {
-                why = write_requests(write, frames) => why,
+                why = task_writer.drive() => why,
                 why = read_responses(read, &task_pending) => why,
                 why = tls::no_longer_accepted(peer) => format!("this node is no longer accepted: {why}"),
             };
+            task_writer.close();
             task_pending.fail(why);
         });
-        Connection { queue, pending, next_call: 1 }
+        Connection { queue, writer, pending, next_call: 1 }
     }
 }
 
@@ -306,7 +316,9 @@ impl PendingCalls {
 
     /// End all calls, because the connection was lost.
     fn fail(&self, why: String) {
-        *self.calls.lock() = Err(why);
+        // Their callers are woken after the lock is released.
+        let calls = std::mem::replace(&mut *self.calls.lock(), Err(why));
+        drop(calls);
     }
 
     fn failure(&self) -> String {

@@ -13,7 +13,7 @@
 //! | `wire`, `frame` | sockets, and how a message is laid out on them |
 //! | `keys`, `tls_error`, `tls` | certificates, and encryption with them |
 //! | `handshake` | what both ends check before the first message |
-//! | `link` | the calling end of a connection |
+//! | `link`, `writer` | the calling end of a connection |
 //! | `server`, `responses` | the accepting end |
 //!
 //! Deliberately absent: retries. A link reports whether a message may have arrived ([`NetError::may_have_arrived`]);
@@ -46,6 +46,7 @@ mod server;
 mod tls;
 mod tls_error;
 mod wire;
+mod writer;
 
 pub use address::{LookupError, NodeAddress, NodeList, Resolver};
 pub use frame::PROTOCOL;

@@ -320,6 +320,7 @@ impl Node {
     /// If this node leads, transfer leadership now. Otherwise the others would wait for an election timeout.
     async fn transfer_leadership(&self) {
         if *self.replica.leader().borrow() == Some(self.replica.id()) {
+            self.replica.wait_for_restarted_voters().await;
             self.replica.transfer_to_successor().await;
         }
     }

@@ -13,12 +13,14 @@ use super::peers::Peers;
 use crate::log::Log;
 use crate::net::NodeId;
 use std::sync::Arc;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
 pub struct Parts {
     pub own: NodeId,
     pub log: Log,
+    /// The index of the entry that was last appended to the log.
+    pub appended: watch::Sender<u64>,
     pub peers: Arc<Peers>,
     pub admission: Arc<AdmissionControl>,
     pub reports: Reports,

@@ -5,7 +5,7 @@ use super::base::clock::Clock;
 use super::base::errors::{Ending, Endings, storage_error};
 use super::base::published::Published;
 use super::base::settings::{Timing, Tuning, config};
-use super::base::types::{Metrics, SnapshotMeta, entry_id};
+use super::base::types::{RoleMetrics, SnapshotMeta, entry_id};
 use super::base::views::Views;
 use super::leases::{Leases, Trust};
 use super::members::admission::AdmissionControl;
@@ -16,7 +16,7 @@ use super::peers::Peers;
 use super::repair::install::Installer;
 use super::repair::state::{self, Exports};
 use super::repair::{compare, scrub};
-use super::replica::{Inner, PROPOSED_BYTES_MAX, Replica, leader_of};
+use super::replica::{Inner, PROPOSED_BYTES_MAX, Replica, succession};
 use super::storage::housekeeping::Housekeeping;
 use super::storage::machine::{Machine, Raft};
 use super::storage::store::Store;
@@ -66,6 +66,7 @@ impl Replica {
             disks: Arc::new(Disks::new(node, log.clone())),
             downtime: Downtime::new(log.clone(), published.clone()),
             log,
+            appended: watch::Sender::new(0),
             peers,
             admission,
             reports,
@@ -102,7 +103,8 @@ impl Replica {
         spawn(&raft, &parts, |_, parts| async move { parts.leases.send_announcements(&parts.peers, parts.own).await });
         spawn(&raft, &parts, move |_, parts| async move { parts.leases.hold(&parts.peers, node, start.run).await });
         spawn(&raft, &parts, |_, parts| async move { parts.leases.look_ahead().await });
-        tokio::spawn(watch_raft(raft.metrics(), report_leader, parts.clone()));
+        spawn(&raft, &parts, move |raft, parts| succession::run(raft, parts, timing));
+        tokio::spawn(watch_raft(raft.server_metrics(), report_leader, parts.clone()));
         let inner = Inner {
             start,
             clock: Clock::default(),
@@ -116,6 +118,7 @@ impl Replica {
             compared,
             scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second),
             silence_max: timing.election_max * 2,
+            voter_lease: timing.election_max,
             raft,
             parts,
         };
@@ -153,11 +156,11 @@ async fn load(log: &Log, peers: &Arc<Peers>) -> io::Result<(SnapshotMeta, State)
 }
 
 /// Report changes of the leader, and the end of Raft.
-async fn watch_raft(mut metrics: Metrics, leader: watch::Sender<Option<NodeId>>, parts: Arc<Parts>) {
+async fn watch_raft(mut role: RoleMetrics, leader: watch::Sender<Option<NodeId>>, parts: Arc<Parts>) {
     loop {
-        let (now, running) = {
-            let metrics = metrics.borrow_and_update();
-            (leader_of(&metrics), metrics.running_state.clone())
+        let now = {
+            let role = role.borrow_and_update();
+            role.current_leader.filter(|leader| *leader != role.id || role.state.is_leader())
         };
         if leader.send_if_modified(|before| std::mem::replace(before, now) != now) {
             match now {
@@ -165,18 +168,15 @@ async fn watch_raft(mut metrics: Metrics, leader: watch::Sender<Option<NodeId>>,
                 None => tracing::info!("no leader is known"),
             }
         }
-        let ended = match running {
-            Err(fatal) => Some(fatal.to_string()),
-            Ok(()) => tokio::select! {
-                changed = metrics.changed() => changed.err().map(|_| "raft has ended".to_string()),
-                () = parts.stop.cancelled() => return,
-            },
-        };
-        if let Some(why) = ended {
-            if !parts.stop.is_cancelled() {
-                parts.endings.report(Ending::Raft(why));
+        // openraft drops the sender when it ends, after it has reported why.
+        match parts.stop.run_until_cancelled(role.changed()).await {
+            Some(Ok(())) => {}
+            Some(Err(_)) if !parts.stop.is_cancelled() => {
+                let why = parts.reports.now().running_state.err().map(|fatal| fatal.to_string());
+                leader.send_replace(None);
+                return parts.endings.report(Ending::Raft(why.unwrap_or_else(|| "raft has ended".into())));
             }
-            return;
+            _ => return,
         }
     }
 }

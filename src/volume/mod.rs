@@ -42,10 +42,13 @@ use crate::fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Rep
 use bytes::{Bytes, BytesMut};
 use client::Answered;
 use client::cache::Cache;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, join_all};
 use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
 use session::shared::Shared;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio::time::timeout_at;
 
 /// How long closing a volume may take to end its session.
 const CLOSE_TIME: Duration = Duration::from_secs(5);
@@ -200,9 +203,43 @@ impl Volume {
     /// Read from memory, or read whole pieces to keep them. `None`: there is no lease, or the file is too busy.
     async fn read_kept(&self, range: FileRange, deadline: Instant) -> Option<Result<(Head, Bytes), Refusal>> {
         let cache = self.shared.cache.get()?;
-        if let Some(kept) = cache.read(range) {
-            return Some(Ok(kept));
+        let mut read = cache.read(range).map(Ok);
+        if read.is_none()
+            && let fetches = cache.ahead.fetches(range)
+            && !fetches.is_empty()
+        {
+            let _ = timeout_at(deadline.into(), join_all(fetches)).await;
+            read = cache.read(range).map(Ok);
+            if read.is_none() {
+                cache.ahead.forget(range);
+            }
         }
+        if read.is_none() {
+            read = self.read_to_keep(cache, range, deadline).await;
+        }
+        if let Some(Ok((head, _))) = &read {
+            cache.ahead.follow(range, head.size, |window| self.fetch_window(cache, window));
+        }
+        read
+    }
+
+    /// Start to read a window into the cache. `None`: it is kept already, or there is no lease.
+    fn fetch_window(&self, cache: &Arc<Cache>, window: FileRange) -> Option<BoxFuture<'static, ()>> {
+        let fill = cache.ask().filter(|_| !cache.has_piece(window.ino, window.offset))?;
+        let (client, cache) = (self.shared.client.clone(), cache.clone());
+        let task = tokio::spawn(async move {
+            let (LeasedHead { head, dependencies }, bytes) = client.read_ahead(fill.node, window).await?;
+            dependencies.map(|dependencies| cache.keep_bytes(fill, window, head, &bytes, &dependencies))
+        });
+        Some(task.map(drop).boxed())
+    }
+
+    async fn read_to_keep(
+        &self,
+        cache: &Cache,
+        range: FileRange,
+        deadline: Instant,
+    ) -> Option<Result<(Head, Bytes), Refusal>> {
         let (fill, whole) = (cache.ask()?, Cache::whole_pieces(range));
         let ask = |wait_ms| LeasedRead { range: whole, wait_ms };
         let (leased, bytes) = self.shared.client.ask_at(fill.node, ask, deadline).await?;

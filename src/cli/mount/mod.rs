@@ -15,7 +15,7 @@ use crate::cli::mount::guard::hidden_by_mount;
 use crate::cli::mount::points::Unmount;
 use crate::cli::output::{Output, warn};
 use crate::cli::process::children::leave_session;
-use crate::cli::runtime::block_on;
+use crate::cli::runtime::{block_on, block_on_one_thread};
 use crate::fuse::{self, BadOption, MountOptions, Namespace};
 use serde_json::json;
 use std::path::Path;
@@ -59,7 +59,7 @@ fn try_mount(args: &MountArgs, output: Output) -> CliResult {
     match args.background {
         _ if args.fake => block_on(serving::probe(args, &dir, &options)),
         true => background::start(args, &dir, &options.retry, output),
-        false => block_on(serving::serve(args, &dir, options, point)),
+        false => block_on_one_thread(serving::serve(args, &dir, options, point)),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::cli::mount::points::{self, Found, Health};
 use crate::cli::output::{Output, is_journal};
 use crate::cli::process::children::leave_session;
 use crate::cli::remote::local::Local;
-use crate::cli::runtime::block_on;
+use crate::cli::runtime::block_on_one_thread;
 use crate::fs::Query;
 use crate::monitor;
 use crate::net::{Keys, keys};
@@ -88,7 +88,7 @@ pub fn serve(args: ServeArgs) -> CliResult {
         }),
     };
     let path = mount.as_ref().map(|mount| mount.path.clone());
-    let ended = block_on(async {
+    let ended = block_on_one_thread(async {
         let is_ready = Arc::new(AtomicBool::new(false));
         reload_on_sighup(options.keys.clone(), is_ready.clone())?;
         let claim = Claim::new(options).await?;

@@ -2,6 +2,7 @@
 
 pub mod caller;
 pub mod errno;
+pub mod start;
 pub mod translate;
 pub mod waiting;
 pub mod wire;

@@ -4,6 +4,7 @@
 //! After an error, nothing of the batch is acknowledged, no file is written again, and every later call fails.
 
 pub mod create;
+mod zeros;
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ use super::segment::format::{
 };
 use super::segment::staged::Staged;
 use create::create_segment;
+use zeros::Zeros;
 
 pub struct Writer {
     shared: Arc<Shared>,
@@ -37,6 +39,7 @@ pub struct Writer {
     rows: Vec<Row>,
     recorded: RecordedState,
     staged: Staged,
+    zeros: Zeros,
 }
 
 /// Where the writer continues after recovery.
@@ -59,7 +62,8 @@ enum Written {
 impl Writer {
     pub fn new(shared: Arc<Shared>, tail: Tail) -> Writer {
         let Tail { segment, end, marked, controls, rows, recorded } = tail;
-        Writer { shared, segment, end, synced: end, marked, controls, rows, recorded, staged: Staged::default() }
+        let (staged, zeros) = Default::default();
+        Writer { shared, segment, end, synced: end, marked, controls, rows, recorded, staged, zeros }
     }
 
     /// Work until the log is closed or fails. A panic, for example of a callback, fails the log like a failed write, so
@@ -132,6 +136,9 @@ impl Writer {
             self.put_mark(committed)?;
         }
         self.flush()?;
+        if self.synced < self.end {
+            self.zeros.write_ahead(&self.segment, self.synced..self.end)?;
+        }
         self.sync()
     }
 
@@ -289,6 +296,7 @@ impl Writer {
         memory.segments_in_progress -= was_spare;
         memory.segments.insert(sequence, segment.clone());
         (self.segment, self.end, self.synced, self.marked, self.controls) = (segment, end, end, end, 1);
+        self.zeros = Zeros::default();
         Ok(())
     }
 

@@ -39,6 +39,9 @@ pub type Snapshot<D> = openraft::Snapshot<LeaderId, u64, Member, D>;
 pub type AppendRequest = openraft::raft::AppendEntriesRequest<Types>;
 pub type AppendResponse = openraft::raft::AppendEntriesResponse<Types>;
 pub type Metrics = openraft::type_config::alias::WatchReceiverOf<Types, RaftMetrics<Types>>;
+/// Changes only with the vote, the role and the membership.
+pub type RoleMetrics =
+    openraft::type_config::alias::WatchReceiverOf<Types, openraft::metrics::RaftServerMetrics<Types>>;
 
 /// What openraft reports. Clones share it.
 #[derive(Clone, Default)]
@@ -56,6 +59,11 @@ impl Reports {
     /// reads the report a second time.
     pub fn now(&self) -> RaftMetrics<Types> {
         self.read(Clone::clone)
+    }
+
+    /// The membership that is in effect.
+    pub fn membership(&self) -> Arc<StoredMembership> {
+        self.read(|report| report.membership_config.clone())
     }
 
     /// A part of it, without a copy of the rest. `part` cannot capture anything, so it cannot read the report again.

@@ -2,16 +2,29 @@
 //!
 //! A client with a lease may keep what it was told. So it hears of every entry that touches something before that entry
 //! counts as heard. It is told about all of them, whatever it keeps: then the node need not remember what that is.
+//!
+//! It need not be told about its own commands, once it has named its session: it keeps nothing that they touch.
 
-use crate::fs::Object;
+use crate::fs::{Object, Sequence, SessionId};
 use crate::limits::OBJECTS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::Arc;
 use std::time::Instant;
 
-/// What one entry touches. `None`: anything.
-type Touched = (u64, Option<Arc<[Object]>>);
+/// What one entry touches.
+pub struct Touched {
+    pub index: u64,
+    /// `None`: anything.
+    pub objects: Option<Vec<Object>>,
+    /// The request, if its sender knows these objects.
+    pub request: Option<(SessionId, Sequence)>,
+}
+
+impl Touched {
+    pub fn anything(index: u64) -> Touched {
+        Touched { index, objects: None, request: None }
+    }
+}
 
 #[derive(Default)]
 pub struct Clients {
@@ -26,6 +39,15 @@ struct Lease {
     /// The client was asked to drop what entries up to here touch.
     sent: u64,
     until: Instant,
+    /// From this request on, the client drops what the commands of its session touch by itself.
+    own: Option<(SessionId, Sequence)>,
+}
+
+impl Lease {
+    fn is_own(&self, entry: &Touched) -> bool {
+        let both = self.own.zip(entry.request);
+        both.is_some_and(|((own, first), (session, sequence))| own == session && sequence >= first)
+    }
 }
 
 /// What a client is to drop. `None`: all that it keeps.
@@ -36,11 +58,28 @@ pub struct Invalidation {
 }
 
 impl Clients {
-    pub fn add(&mut self, found: Vec<(u64, Option<Vec<Object>>)>, now: Instant) {
+    pub fn add(&mut self, found: Vec<Touched>, now: Instant) {
         self.remove_ended(now);
         if !self.leases.is_empty() {
-            self.pending.extend(found.into_iter().map(|(index, objects)| (index, objects.map(Arc::from))));
+            self.pending.extend(found);
+            self.advance();
         }
+    }
+
+    /// The client keeps nothing that the commands of this session touch, from this one on.
+    pub fn name_session(&mut self, client: u64, first: (SessionId, Sequence)) {
+        self.leases.entry(client).and_modify(|lease| lease.own = Some(first));
+    }
+
+    /// Let each client pass its own commands, and forget what all have passed.
+    fn advance(&mut self) {
+        for lease in self.leases.values_mut() {
+            if let Some(own) = after(&self.pending, lease.dropped).take_while(|entry| lease.is_own(entry)).last() {
+                (lease.dropped, lease.sent) = (own.index, lease.sent.max(own.index));
+            }
+        }
+        let known = self.leases.values().map(|lease| lease.dropped).min().unwrap_or(u64::MAX);
+        while self.pending.pop_front_if(|entry| entry.index <= known).is_some() {}
     }
 
     pub fn any(&self, now: Instant) -> bool {
@@ -60,7 +99,7 @@ impl Clients {
     /// know.
     pub fn heard(&self, now: Instant) -> Option<u64> {
         let leases = self.leases.values().filter(|lease| lease.until > now);
-        leases.filter_map(|lease| self.after(lease.dropped).next().map(|(index, _)| index.saturating_sub(1))).min()
+        leases.filter_map(|lease| Some(after(&self.pending, lease.dropped).next()?.index.saturating_sub(1))).min()
     }
 
     /// The client has dropped what entries up to `dropped` touch.
@@ -69,14 +108,13 @@ impl Clients {
         if let Some(lease) = self.leases.get_mut(&client) {
             lease.dropped = lease.dropped.max(dropped.min(lease.sent));
         }
-        let known = self.leases.values().map(|lease| lease.dropped).min().unwrap_or(u64::MAX);
-        while self.pending.pop_front_if(|(index, _)| *index <= known).is_some() {}
+        self.advance();
     }
 
     /// Whether this client has a lease and nothing to drop.
     pub fn is_up_to_date(&self, client: u64, now: Instant) -> bool {
         let lease = self.leases.get(&client).filter(|lease| lease.until > now);
-        lease.is_some_and(|lease| self.after(lease.dropped).next().is_none())
+        lease.is_some_and(|lease| after(&self.pending, lease.dropped).next().is_none())
     }
 
     /// Give the client a lease, or extend the one that it has, and tell it what to drop. `received`: the last entry
@@ -85,14 +123,14 @@ impl Clients {
     pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
-            self.leases.insert(client, Lease { dropped: received, sent: received, until });
+            self.leases.insert(client, Lease { dropped: received, sent: received, until, own: None });
             return Invalidation { through: received, objects: None };
         };
         lease.until = lease.until.max(until);
-        lease.sent = self.pending.back().map_or(0, |(index, _)| *index).max(lease.dropped);
+        lease.sent = self.pending.back().map_or(0, |entry| entry.index).max(lease.dropped);
         let (dropped, through) = (lease.dropped, lease.sent);
-        let objects = self.after(dropped).try_fold(Vec::new(), |mut all, (_, objects)| {
-            all.extend_from_slice(objects.as_ref()?);
+        let objects = after(&self.pending, dropped).try_fold(Vec::new(), |mut all, entry| {
+            all.extend_from_slice(entry.objects.as_ref()?);
             (all.len() <= OBJECTS_MAX).then_some(all)
         });
         Invalidation { through, objects }
@@ -100,7 +138,7 @@ impl Clients {
 
     /// The entries after `last` are replaced with others, of which no client has heard.
     pub fn truncate(&mut self, last: u64) {
-        self.pending.retain(|(index, _)| *index <= last);
+        self.pending.retain(|entry| entry.index <= last);
         for lease in self.leases.values_mut() {
             (lease.dropped, lease.sent) = (lease.dropped.min(last), lease.sent.min(last));
         }
@@ -111,14 +149,14 @@ impl Clients {
         self.leases.remove(&client);
     }
 
-    fn after(&self, dropped: u64) -> impl Iterator<Item = &Touched> {
-        self.pending.range(self.pending.partition_point(|(index, _)| *index <= dropped)..)
-    }
-
     fn remove_ended(&mut self, now: Instant) {
         self.leases.retain(|_, lease| lease.until > now);
         if self.leases.is_empty() {
             self.pending.clear();
         }
     }
+}
+
+fn after(pending: &VecDeque<Touched>, index: u64) -> impl Iterator<Item = &Touched> {
+    pending.range(pending.partition_point(|entry| entry.index <= index)..)
 }

@@ -37,6 +37,11 @@ impl Holders {
         holder.until
     }
 
+    /// The holder has heard entries up to here. Its lease stays as it is.
+    pub fn hear(&mut self, holder: (NodeId, u64), heard: u64) {
+        self.holders.entry(holder).and_modify(|holder| holder.heard = holder.heard.max(heard));
+    }
+
     pub fn remove(&mut self, holder: (NodeId, u64)) {
         self.holders.remove(&holder);
     }
@@ -55,8 +60,9 @@ impl Holders {
         heard
     }
 
-    pub fn count(&self, now: Instant) -> usize {
-        self.holders.values().filter(|holder| holder.until > now).count()
+    /// The nodes that have a lease now.
+    pub fn nodes(&self, now: Instant) -> impl Iterator<Item = NodeId> + '_ {
+        self.holders.iter().filter(move |(_, holder)| holder.until > now).map(|((node, _), _)| *node)
     }
 
     /// When the next lease ends, and when the last one does.

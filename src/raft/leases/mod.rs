@@ -7,10 +7,11 @@
 //! |---|---|
 //! | trust | a leader is trusted while nobody else can be elected ([`trust`]). All leases end within this time |
 //! | node lease | a node with readers has a lease of the leader. It begins with the last entry that the leader has then: the node answers nothing before it has applied that |
-//! | hearing | a node with a lease reports every entry as soon as it arrives, before it is durable, and after its own clients have dropped what the entry touches |
+//! | hearing | a node with a lease reports every entry after its own clients have dropped what the entry touches. It need not be durable, but if it is so within a millisecond, one response says both |
 //! | announcing | a committed entry is applied and shown only when every holder of a lease has heard it, or the holder's lease has ended ([`holders`]) |
 //! | local answers | a node with a lease answers from its state, unless an entry that it has reported as heard is missing there and touches the answer ([`touches`]) |
 //! | client lease | a client with a lease may keep such answers until it is told to drop them ([`clients`]). Its lease lies within that of its node |
+//! | own changes | a client is not told about its own commands. It keeps nothing that they touch until it has their replies, and ends its lease if an outcome is unknown |
 //!
 //! A holder that dies delays changes once, for the rest of its lease. An orderly stop hands the lease back.
 //!
@@ -34,12 +35,13 @@ use super::base::published::Published;
 use super::base::types::{Entry, LogId};
 use super::peers::messages::{LeaseAnswer, LeaseRequest};
 use crate::bugs::{self, Bug};
-use crate::fs::{LogIndex, Object, State as Tree};
+use crate::fs::{LogIndex, Object, Sequence, SessionId, State as Tree};
 use crate::log::EntryId;
 use crate::net::NodeId;
-use clients::Clients;
+use clients::{Clients, Touched};
 use holders::Holders;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,6 +52,10 @@ use trust::Leading;
 
 /// The format of the state in which all nodes know these rules.
 const FORMAT: u32 = 4;
+/// The format of the state in which all leaders find reports in the responses to their appends.
+const CARRIED_REPORTS_FORMAT: u32 = 6;
+/// How long a report waits for such a response. A slow disk of a holder delays changes by no more.
+const CARRY_TIME: Duration = Duration::from_millis(1);
 /// How long a lease lasts. A holder that dies delays changes by as much.
 const LEASE: Duration = Duration::from_millis(450);
 /// When a holder asks for a longer lease.
@@ -77,14 +83,18 @@ struct State {
     holders: Holders,
     /// The lease of this node, from another one.
     lease: Option<Lease>,
-    /// The last entry that was reported to the leader as heard, and the last such report that it has confirmed.
+    /// Identifies this run of the process to the leader.
+    run: u64,
+    /// The last entry that was reported to the leader as heard, and the last such report that need not be repeated.
     reported: u64,
     confirmed: u64,
+    /// Until then, the next report waits for the response to an append, which can carry it.
+    report_by: Option<Instant>,
     last_read: Option<Instant>,
     /// The last entry that this node has allowed anybody to apply.
     announced: u64,
-    /// The followers do not know yet that entries up to here are committed. 0: they do.
-    withheld: u64,
+    /// As leader: the last commit index that was sent to each node.
+    told: BTreeMap<NodeId, u64>,
     is_stopping: bool,
 }
 
@@ -122,7 +132,13 @@ impl Leases {
 
     /// The log is about to write these entries.
     pub fn receive(&self, entries: &[Entry]) {
-        self.state.lock().touches.receive(entries);
+        {
+            let mut state = self.state.lock();
+            state.touches.receive(entries);
+            if self.published.root().format() >= CARRIED_REPORTS_FORMAT {
+                state.report_by.get_or_insert_with(|| Instant::now() + CARRY_TIME);
+            }
+        }
         self.examine();
     }
 
@@ -138,7 +154,7 @@ impl Leases {
         {
             let mut state = self.state.lock();
             if state.touches.examined() < last.index {
-                state.clients.add(vec![(last.index, None)], Instant::now());
+                state.clients.add(vec![Touched::anything(last.index)], Instant::now());
             }
             state.touches.replace(last);
         }
@@ -195,15 +211,15 @@ impl Leases {
     /// Only leases of the leader's own term can hold entries back, and they begin after its first entry. If a broken
     /// clock has kept an earlier lease alive, the follower gets no index: with the wrong term, it would delete a good
     /// entry.
-    pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
+    pub fn announced_id(&self, to: NodeId, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut state = self.state.lock();
         let announced = state.announce(committed.index, Instant::now());
-        if announced >= committed.index {
-            return Some(committed);
-        }
-        state.withheld = state.withheld.max(committed.index);
-        (announced >= state.touches.term_began).then(|| LogId::new(committed.leader_id, announced))
+        let is_known = announced >= committed.index || announced >= state.touches.term_began;
+        is_known.then(|| {
+            state.tell(to, announced);
+            LogId::new(committed.leader_id, announced)
+        })
     }
 
     /// Wait until this entry may be applied. Returns the last one that may be.
@@ -245,6 +261,14 @@ impl Leases {
         answer
     }
 
+    /// The response of another node to an append contains this report.
+    pub fn hear(&self, node: NodeId, report: &LeaseRequest) {
+        if self.trust.leader().is_some_and(|leader| leader.term == report.term) {
+            self.state.lock().holders.hear((node, report.run), report.heard);
+            self.changed.send_replace(());
+        }
+    }
+
     /// Leader only: give no more leases in this term, and wait until those that were given have ended.
     pub async fn end_promises(&self) {
         let Some(leader) = self.trust.leader() else { return };
@@ -273,7 +297,7 @@ impl Leases {
     /// The nodes and the clients that have a lease of this node now.
     pub fn holders(&self) -> LeaseHolders {
         let (state, now) = (self.state.lock(), Instant::now());
-        LeaseHolders { nodes: state.holders.count(now), clients: state.clients.count(now) }
+        LeaseHolders { nodes: state.holders.nodes(now).count(), clients: state.clients.count(now) }
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -382,6 +406,11 @@ impl Leases {
         }
     }
 
+    /// A client keeps nothing that the commands of its session touch, from this one on, as long as this lease lasts.
+    pub fn name_session(&self, client: u64, session: SessionId, first: Sequence) {
+        self.state.lock().clients.name_session(client, (session, first));
+    }
+
     /// When the lease of this node ends.
     fn own_end(&self) -> Option<Instant> {
         let leading = self.trust.leading().map(|leading| leading.until);
@@ -407,6 +436,12 @@ impl State {
         };
         self.announced = self.announced.max(announced);
         announced
+    }
+
+    /// This commit index is about to be sent. Returns whether it is new to the node.
+    fn tell(&mut self, node: NodeId, index: u64) -> bool {
+        let told = self.told.entry(node).or_default();
+        std::mem::replace(told, index.max(*told)) < index
     }
 
     fn lease(

@@ -1,7 +1,7 @@
 //! The messages of leases: a node with readers asks the leader for a lease and reports what it has heard; a leader
-//! tells the others that entries are committed, if it has withheld that so far.
+//! tells such nodes at once that entries are committed, because their readers wait for that.
 
-use super::{IDLE_TIME, LEASE, Lease, Leases, RENEW_AFTER};
+use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LEASE, Lease, Leases, RENEW_AFTER, State};
 use crate::net::{NodeId, Purpose};
 use crate::raft::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::raft::peers::Peers;
@@ -17,19 +17,18 @@ const MARGIN: f64 = 0.1;
 
 impl Leases {
     /// While this node has readers, hold a lease of the leader. `run` identifies this run of the process.
-    pub async fn hold(&self, peers: &Peers, own: NodeId, mut run: u64) -> Infallible {
+    pub async fn hold(&self, peers: &Peers, own: NodeId, run: u64) -> Infallible {
+        self.state.lock().run = run;
         let mut changed = self.changed.subscribe();
         loop {
             changed.mark_unchanged();
-            match self.to_report(own, run) {
+            match self.to_report(own) {
                 Ok((leader, request)) => {
                     let sent = Instant::now();
-                    let answer = match peers.addresses().get(&leader.node_id) {
-                        Some(address) => peers.ask((leader.node_id, *address), KIND, &request, LEASE).await.ok(),
+                    let answer = match peers.address_of(leader.node_id) {
+                        Some(address) => peers.ask((leader.node_id, address), KIND, &request, LEASE).await.ok(),
                         None => None,
                     };
-                    // A request that ends a lease may arrive late, and must not end the next one.
-                    run = run.wrapping_add(u64::from(request.ends) << 32);
                     let answer = answer.map(|(answer, _)| answer);
                     if !self.take(&request, answer, sent) && !request.ends {
                         sleep(RETRY_AFTER).await;
@@ -48,48 +47,57 @@ impl Leases {
         }
     }
 
-    /// As leader, tell the others how far they may apply. openraft sends each commit index only once.
+    /// As leader, tell the nodes with a lease how far they may apply. The others learn it with the next request.
     pub async fn send_announcements(&self, peers: &Peers, own: NodeId) -> Infallible {
         let mut changed = self.changed.subscribe();
-        let mut last_sent = 0;
         loop {
-            changed.mark_unchanged();
-            match self.to_announce(own, last_sent) {
-                Some(id) => {
-                    last_sent = id.index;
-                    broadcast(peers, id);
-                }
-                None => self.next_end_or(changed.changed()).await,
+            // The sender lives as long as `self`.
+            let _ = changed.changed().await;
+            if let Some((id, nodes)) = self.to_announce(own).filter(|(_, nodes)| !nodes.is_empty()) {
+                // The replies go first: their clients are waiting, and readers may not be.
+                tokio::task::yield_now().await;
+                nodes.into_iter().for_each(|node| announce(peers, node, id));
             }
         }
     }
 
     /// What this node has to report to its leader now. `Err`: nothing for so long, unless something changes.
-    fn to_report(&self, own: NodeId, run: u64) -> Result<(LeaderId, LeaseRequest), Duration> {
+    fn to_report(&self, own: NodeId) -> Result<(LeaderId, LeaseRequest), Duration> {
         let leader = self.trust.leader().filter(|leader| leader.node_id != own && self.is_enabled());
         let leader = leader.ok_or(RENEW_AFTER)?;
         let (mut state, now) = (self.state.lock(), Instant::now());
         let is_read = state.last_read.is_some_and(|last| now < last + IDLE_TIME) && !state.is_stopping;
-        let request = LeaseRequest { run, term: leader.term, heard: 0, ends: false };
         if !is_read && !state.clients.any(now) {
-            return match state.lease.take() {
-                Some(_) => Ok((leader, LeaseRequest { ends: true, ..request })),
-                None => Err(IDLE_TIME),
-            };
+            state.lease.take().ok_or(IDLE_TIME)?;
+            let request = LeaseRequest { run: state.run, term: leader.term, heard: 0, ends: true };
+            // It may arrive late, and must not end the next lease.
+            state.run = state.run.wrapping_add(1 << 32);
+            return Ok((leader, request));
         }
         let heard = match state.touches.received {
             Some(received) if received.term == leader.term => state.heard(now),
             _ => 0,
         };
         let renewal = state.lease.filter(|lease| lease.term == leader.term).map(|lease| lease.since + RENEW_AFTER);
-        match renewal.filter(|renewal| now < *renewal && heard <= state.confirmed) {
-            Some(renewal) => Err(renewal - now),
-            None => {
-                // Before the report is sent: from now on, answers wait for these entries.
-                state.reported = state.reported.max(heard);
-                Ok((leader, LeaseRequest { heard, ..request }))
-            }
+        let due = if heard > state.confirmed { renewal.min(state.report_by) } else { renewal };
+        match due.filter(|due| now < *due) {
+            Some(due) => Err(due - now),
+            None => Ok((leader, state.report(leader.term, heard))),
         }
+    }
+
+    /// What the response to an append reports, in place of a request of its own. If the response is lost, changes wait
+    /// for the next renewal of the lease.
+    pub fn carried_report(&self) -> Option<LeaseRequest> {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        state.report_by.take();
+        let term = state.lease?.term;
+        if state.touches.received?.term != term || self.published.root().format() < CARRIED_REPORTS_FORMAT {
+            return None;
+        }
+        state.confirmed = state.heard(now);
+        let heard = state.confirmed;
+        Some(state.report(term, heard))
     }
 
     /// The leader has answered a request that was sent at this time, or has not. Returns whether it gives a lease.
@@ -109,30 +117,33 @@ impl Leases {
         is_given
     }
 
-    /// The last entry that this leader has withheld from the others, and that they may apply now.
-    fn to_announce(&self, own: NodeId, last_sent: u64) -> Option<LogId> {
-        let leader = self.trust.leader();
+    /// The last entry that may be applied, and the nodes with a lease that do not know it yet.
+    pub(super) fn to_announce(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
+        let leader = self.trust.leader().filter(|leader| leader.node_id == own)?;
         let mut state = self.state.lock();
-        let Some(leader) = leader.filter(|leader| leader.node_id == own) else {
-            state.withheld = 0;
+        let announced = state.announced;
+        // Only the entries of this term have the leader's id.
+        if state.touches.received?.term != leader.term || announced < state.touches.term_began {
             return None;
-        };
-        let withheld = state.withheld;
-        let announced = state.announce(withheld, Instant::now());
-        if announced >= withheld {
-            state.withheld = 0;
         }
-        (withheld > 0 && announced > last_sent && announced >= state.touches.term_began)
-            .then(|| LogId::new(leader, announced))
+        let mut nodes: Vec<_> = state.holders.nodes(Instant::now()).collect();
+        nodes.retain(|node| state.tell(*node, announced));
+        Some((LogId::new(leader, announced), nodes))
     }
 }
 
-fn broadcast(peers: &Peers, id: LogId) {
+impl State {
+    /// A report that is about to be sent. From now on, answers wait for these entries.
+    fn report(&mut self, term: u64, heard: u64) -> LeaseRequest {
+        self.reported = self.reported.max(heard);
+        LeaseRequest { run: self.run, term, heard, ends: false }
+    }
+}
+
+fn announce(peers: &Peers, node: NodeId, id: LogId) {
     let vote = Vote { leader_id: id.leader_id, committed: true };
     let request = AppendRequest { vote, prev_log_id: Some(id), leader_commit: Some(id), entries: Vec::new() };
-    let Ok(message) = messages::append_message(&request) else { return };
-    for (node, address) in peers.others() {
-        let (link, message) = (peers.link(node, address, Purpose::Control), message.clone());
-        tokio::spawn(async move { link.call(message, Instant::now() + LEASE).await });
-    }
+    let (Ok(message), Some(address)) = (messages::append_message(&request), peers.address_of(node)) else { return };
+    let link = peers.link(node, address, Purpose::Control);
+    tokio::spawn(async move { link.call(message, Instant::now() + LEASE).await });
 }

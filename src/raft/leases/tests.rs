@@ -28,7 +28,7 @@ fn a_client_hears_of_entries_that_replace_truncated_ones() {
     leases.truncate(Some(EntryId { term: 4, node: 4, index: 6 }));
     leases.receive(&[7, 8].map(|index| Entry::new_blank(id(5, index))));
     let mut state = leases.state.lock();
-    state.clients.add(vec![(8, None)], now);
+    state.clients.add(vec![Touched::anything(8)], now);
     state.clients.drop_through(9, first.through, now);
     assert_eq!(state.heard(now), 7);
     assert_eq!(state.clients.extend(9, 8, now + LEASE_TIME, now), Invalidation { through: 8, objects: None });
@@ -41,13 +41,13 @@ fn an_announcement_never_names_an_entry_of_another_term() {
     leases.receive(&[Entry::new_blank(id(4, 6)), Entry::new_blank(id(4, 7)), Entry::new_blank(id(4, 8))]);
     let now = Instant::now();
     leases.state.lock().clients.extend(9, 7, now + LEASE_TIME, now);
-    leases.state.lock().clients.add(vec![(8, None)], now);
+    leases.state.lock().clients.add(vec![Touched::anything(8)], now);
     leases.receive(&[Entry::new_blank(id(5, 9)), Entry::new_blank(id(5, 10))]);
     assert_eq!(leases.announce(10), 7);
-    assert_eq!(leases.announced_id(Some(id(5, 10))), None);
+    assert_eq!(leases.announced_id(2, Some(id(5, 10))), None);
     leases.state.lock().clients.extend(9, 10, now + LEASE_TIME, now);
     leases.state.lock().clients.drop_through(9, 9, now);
-    assert_eq!(leases.announced_id(Some(id(5, 10))), Some(id(5, 10)));
+    assert_eq!(leases.announced_id(2, Some(id(5, 10))), Some(id(5, 10)));
 }
 
 /// The only voter asks nobody for a vote, so nothing else delays its election.

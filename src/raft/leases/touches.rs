@@ -5,6 +5,7 @@
 //! entry. Instead the node applies them to a copy of its state, which no reader sees ([`Preview`]). Cost: these entries
 //! are applied twice.
 
+use super::clients::Touched;
 use crate::fs::{LogIndex, Object, Stamp, State};
 use crate::limits::OBJECTS_MAX;
 use crate::log::EntryId;
@@ -98,14 +99,15 @@ impl Touches {
         }
     }
 
-    /// Find out what entries touch, as far as the known states allow it. Returns those that touch something; `None`:
-    /// anything.
-    pub fn examine(&mut self, published: &Arc<State>) -> Vec<(u64, Option<Vec<Object>>)> {
+    /// Find out what entries touch, as far as the known states allow it. Returns those that touch something.
+    pub fn examine(&mut self, published: &Arc<State>) -> Vec<Touched> {
         let (state, mut found) = (self.newest(published).clone(), Vec::new());
         while let Some(entry) = self.unexamined.front().cloned() {
             let index = entry.id.index;
             let request = entry.stamped.as_ref().map(|stamped| &stamped.request);
-            let objects = match request.map(|request| (request, request.command.touched())) {
+            let named = request.map(|request| (request, request.command.touched()));
+            let sender = named.as_ref().and_then(|(it, objects)| objects.as_ref().map(|_| (it.session, it.sequence)));
+            let objects = match named {
                 None => Some(Vec::new()),
                 Some((_, Some(objects))) => Some(objects),
                 Some((request, None)) if state.applied().0 + 1 == index => state.touched_up_to(request, OBJECTS_MAX),
@@ -119,7 +121,7 @@ impl Touches {
             }
             self.pending.push_back((entry, objects.clone().unwrap_or_default()));
             if objects.as_ref().is_none_or(|objects| !objects.is_empty()) {
-                found.push((index, objects));
+                found.push(Touched { index, objects, request: sender });
             }
         }
         found

@@ -54,8 +54,8 @@ pub struct AdmissionControl {
     /// Empty until the state is loaded. Until then every process is admitted.
     pub published: OnceLock<Arc<Published>>,
     /// The incarnation and the run of each node's latest process that this node, as the leader, has compared with the
-    /// former process.
-    compared: Mutex<BTreeMap<NodeId, (u64, u64)>>,
+    /// former process, and when it has first appeared here.
+    compared: Mutex<BTreeMap<NodeId, ((u64, u64), Instant)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
     admitted: SetOnce<()>,
@@ -93,12 +93,17 @@ impl AdmissionControl {
         self.admitted.wait().await;
     }
 
+    /// When the latest process of another node has first appeared here.
+    pub fn appeared(&self, node: NodeId) -> Option<Instant> {
+        self.compared.lock().get(&node).map(|(_, at)| *at)
+    }
+
     /// The replicated state shows some seconds late how far a node's log reaches. The leader knows it at once. A
     /// process is compared only when it first appears, because its log grows later.
     fn compare(&self, node: NodeId, start: &Start) -> Result<(), RejectionReason> {
         let (mut compared, run) = (self.compared.lock(), (start.incarnation, start.run));
         // A process that is still opening its log does not know how far it reaches. It connects again later.
-        if compared.get(&node) == Some(&run) || start.log_end == u64::MAX {
+        if compared.get(&node).is_some_and(|(latest, _)| *latest == run) || start.log_end == u64::MAX {
             return Ok(());
         }
         let known = self.acknowledged_by(node);
@@ -106,8 +111,8 @@ impl AdmissionControl {
             return Err(RejectionReason::OldLog { node, found: start.log_end, known });
         }
         // A late message of an earlier process must not cause another comparison of the later one.
-        if compared.get(&node).is_none_or(|latest| latest.0 <= run.0) {
-            compared.insert(node, run);
+        if compared.get(&node).is_none_or(|(latest, _)| latest.0 <= run.0) {
+            compared.insert(node, (run, Instant::now()));
         }
         Ok(())
     }
@@ -179,7 +184,7 @@ impl AdmissionControl {
     }
 
     pub fn introduction(&self) -> MembersAt {
-        MembersAt::from(&*self.reports.now().membership_config)
+        MembersAt::from(&*self.reports.membership())
     }
 
     /// A node that introduces itself has checked this process before.
@@ -195,7 +200,7 @@ impl AdmissionControl {
 
     /// The newest membership that is known here.
     pub fn newest_membership(&self) -> Arc<StoredMembership> {
-        let (own, received) = (self.reports.now().membership_config, self.received.lock());
+        let (own, received) = (self.reports.membership(), self.received.lock());
         if received.log_id() > own.log_id() { received.clone() } else { own }
     }
 

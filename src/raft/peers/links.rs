@@ -48,10 +48,15 @@ impl Peers {
 
     /// The members whose addresses are known, learners included. Empty: the membership is not known yet.
     pub fn addresses(&self) -> BTreeMap<NodeId, SocketAddr> {
-        self.addresses_of(&self.reports.now().membership_config)
+        self.addresses_of(&self.reports.membership())
     }
 
-    /// The same for another membership.
+    /// One of them.
+    pub fn address_of(&self, node: NodeId) -> Option<SocketAddr> {
+        self.address(node, &self.reports.membership().get_node(&node)?.address)
+    }
+
+    /// The addresses of another membership.
     pub fn addresses_of(&self, membership: &StoredMembership) -> BTreeMap<NodeId, SocketAddr> {
         let members = membership.nodes();
         members.filter_map(|(node, member)| Some((*node, self.address(*node, &member.address)?))).collect()
@@ -110,9 +115,14 @@ impl Peers {
         *self.leader_heard.lock() = Some(Instant::now());
     }
 
+    /// When the last one has.
+    pub fn leader_heard(&self) -> Option<Instant> {
+        *self.leader_heard.lock()
+    }
+
     /// Whether a message of a leader has arrived within this time.
     pub fn hears_leader(&self, within: Duration) -> bool {
-        self.leader_heard.lock().is_some_and(|at| at.elapsed() <= within)
+        self.leader_heard().is_some_and(|at| at.elapsed() <= within)
     }
 }
 

@@ -81,6 +81,8 @@ pub struct PackedEntry {
 
 /// The response to an append, with the space on the follower's disk. Not only responses to heartbeats contain it:
 /// openraft gives heartbeats up while a slow disk writes entries, and a disk without a report may count as full.
+///
+/// The body of the message may be a [`LeaseRequest`], which only reports what the follower has heard.
 #[derive(Serialize, Deserialize)]
 pub struct Appended {
     pub answer: AppendAnswer,
@@ -199,6 +201,17 @@ pub struct LeaseAnswer {
 /// The response to an append.
 pub fn appended(answer: AppendAnswer, disk: DiskReport) -> Message {
     self::answer(APPEND, &Appended { answer, disk })
+}
+
+/// Add a report to such a response, if there is one.
+pub fn with_report(response: Message, report: Option<LeaseRequest>) -> Message {
+    let body = report.and_then(|report| payload::encode_formatted("report", &report).ok());
+    Message { body: body.unwrap_or_default(), ..response }
+}
+
+/// The report in a response to an append.
+pub fn report(response: &Message) -> Option<LeaseRequest> {
+    (!response.body.is_empty()).then(|| payload::decode_formatted("report", &response.body).ok())?
 }
 
 pub fn append_message(request: &AppendRequest) -> Result<Message, CodecError> {

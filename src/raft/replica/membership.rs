@@ -102,7 +102,7 @@ impl Replica {
 
     /// The members' addresses as the membership contains them. Some may be names.
     pub fn places(&self) -> BTreeMap<NodeId, NodeAddress> {
-        let membership = self.parts.reports.now().membership_config;
+        let membership = self.parts.reports.membership();
         membership.nodes().filter_map(|(node, member)| Some((*node, member.address.parse().ok()?))).collect()
     }
 
@@ -158,7 +158,7 @@ impl Replica {
         let changed = tokio::spawn(async move { raft.change_membership_if(changes, false, [guard]).await });
         match changed.await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) => Err(why_not(error, view.entry, *self.parts.reports.now().membership_config.log_id())),
+            Ok(Err(error)) => Err(why_not(error, view.entry, *self.parts.reports.membership().log_id())),
             Err(_) => Err(TryError::Unknown.into()),
         }
     }

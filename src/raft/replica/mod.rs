@@ -4,6 +4,7 @@ pub mod formats;
 pub mod gauges;
 pub mod membership;
 pub mod server;
+pub mod succession;
 pub mod term;
 
 use super::base::blocking::blocking;
@@ -110,6 +111,8 @@ pub struct Inner {
     pub(super) scrub: ScrubHandle,
     /// A member that has not responded for so long counts as dead.
     pub(super) silence_max: Duration,
+    /// A restarted voter is silent for so long.
+    pub(super) voter_lease: Duration,
 }
 
 impl Replica {
@@ -333,6 +336,15 @@ impl Replica {
         }
     }
 
+    /// Wait until the voters that have just restarted can vote. Otherwise a transfer of leadership may fail, and changes
+    /// would wait for an election timeout.
+    pub async fn wait_for_restarted_voters(&self) {
+        let appeared = self.parts.voters().all().into_iter().filter_map(|node| self.parts.admission.appeared(node));
+        if let Some(last) = appeared.max() {
+            tokio::time::sleep_until((last + self.voter_lease).into()).await;
+        }
+    }
+
     /// Leader only: transfer leadership to the best successor. Returns the new leader.
     pub async fn transfer_to_successor(&self) -> Option<NodeId> {
         let report = self.parts.reports.now();
@@ -401,20 +413,27 @@ impl Replica {
     /// The leader id of a proposal made now, if this node leads.
     pub(super) fn leading(&self) -> Result<LeaderId, TryError> {
         self.going_on()?;
-        let metrics = self.parts.reports.now();
-        match &metrics.running_state {
-            Err(fatal) => Err(self.stopped(fatal)),
+        let leading = self.parts.reports.read(|metrics| {
             // The vote alone is not enough: after a restart, a former leader still has its committed vote.
-            Ok(()) if metrics.state.is_leader() && metrics.vote.committed => Ok(metrics.vote.leader_id),
-            Ok(()) => Err(self.not_leader(leader_of(&metrics))),
+            let leads = metrics.state.is_leader() && metrics.vote.committed;
+            let id = if leads { Ok(metrics.vote.leader_id) } else { Err(leader_of(metrics)) };
+            metrics.running_state.is_ok().then_some(id)
+        });
+        match leading {
+            Some(leading) => leading.map_err(|leader| self.not_leader(leader)),
+            None => Err(self.stopped(&self.parts.reports.now().running_state.err().unwrap_or(Fatal::Stopped))),
         }
+    }
+
+    /// The address of a member.
+    pub fn address(&self, node: NodeId) -> Option<SocketAddr> {
+        self.parts.peers.address_of(node)
     }
 
     /// The error of a request that only the leader can serve.
     pub(super) fn not_leader(&self, leader: Option<NodeId>) -> TryError {
         let leader = leader.filter(|leader| *leader != self.parts.own);
-        let members = self.parts.peers.addresses();
-        TryError::NotLeader { leader: leader.and_then(|node| Some((node, *members.get(&node)?))) }
+        TryError::NotLeader { leader: leader.and_then(|node| Some((node, self.address(node)?))) }
     }
 
     /// Fails once this replica has failed or stopped. Then it must not serve its state any more.

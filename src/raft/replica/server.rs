@@ -131,7 +131,7 @@ impl Replica {
                 if lanes.len() >= LANES_MAX && !lanes.contains_key(&from) {
                     return ready(Err(anyhow!("too many nodes send entries"))).boxed();
                 }
-                let new = || Lane::new(raft, disks, self.parts.stop.clone());
+                let new = || Lane::new(raft, self.parts.clone());
                 lanes.entry(from).or_insert_with(new).submit(request).map(Ok).boxed()
             }
             _ => async move { Ok(appended(raft.append_entries(request).await?.into(), disks.report())) }.boxed(),

@@ -1,6 +1,6 @@
 //! Housekeeping of one replica: snapshots, purging, reclaiming.
 //!
-//! A snapshot is due after a number of bytes of log, because a restart replays the entries after it. If the state is
+//! A snapshot is due after a number of bytes or entries, because a restart replays the entries after it. If the state is
 //! large, the nodes write their snapshots one after the other ([`super::turns`]). The entries that a snapshot covers
 //! are purged from the log, except for the last ones, so that a follower that was down for a short time can catch up
 //! with entries. Purging removes only the headers. Bodies remain until no file refers to them; then their space is
@@ -28,6 +28,10 @@ use std::time::{Duration, Instant};
 
 /// How often the task checks what is due.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// Small entries take long to replay, so a snapshot is also due after so many, …
+const SNAPSHOT_AFTER_ENTRIES: u64 = 100_000;
+/// … unless it takes longer to write: replaying an entry costs about as much as writing so many inodes.
+const INODES_PER_ENTRY: u64 = 8;
 /// How often the reserve is checked while entries are applied. An idle node checks it every [`INTERVAL`].
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Space is reclaimed at least so often while entries are applied.
@@ -181,13 +185,15 @@ impl Housekeeping {
     fn snapshot_is_due(&self, snapshot: u64, done: &mut Done) -> bool {
         let since = self.parts.log.bytes_since(snapshot);
         if !done.short {
-            if since < self.tuning.snapshot_after_bytes {
+            let root = self.parts.published.root();
+            let (turns, entries) = (self.turns(&root), root.applied().0.saturating_sub(snapshot));
+            let are_many = entries >= SNAPSHOT_AFTER_ENTRIES.max(turns.inodes / INODES_PER_ENTRY);
+            if since < self.tuning.snapshot_after_bytes && !are_many {
                 done.due_since = None;
                 return false;
             }
             let waited = done.due_since.get_or_insert_with(Instant::now).elapsed();
-            let root = self.parts.published.root();
-            return self.turns(&root).may_begin(root.cluster_time(), waited);
+            return turns.may_begin(root.cluster_time(), waited);
         }
         let (free, needed) = self.parts.log.space_for_snapshot();
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);

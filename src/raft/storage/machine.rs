@@ -19,20 +19,22 @@ use crate::raft::base::published;
 use crate::raft::base::types::*;
 use crate::raft::parts::Parts;
 use futures_util::{Stream, StreamExt};
-use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
+use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 /// openraft with this state machine.
 pub type Raft = openraft::Raft<Types, Machine>;
 
-type Reply = (ApplyResponder<Types>, Applied);
+type Batch = VecDeque<EntryResponder<Types>>;
 
 /// The most entries that are applied between two publications.
 const BATCH_ENTRIES_MAX: usize = 256;
+/// How long cheap entries are applied while other tasks wait.
+const INLINE_TIME: Duration = Duration::from_millis(5);
 
 pub struct Machine {
     state: State,
@@ -88,10 +90,25 @@ impl Machine {
         }
     }
 
-    /// Apply and publish. Returns the replies.
-    fn apply_batch(&mut self, batch: impl Iterator<Item = EntryResponder<Types>>) -> io::Result<Vec<Reply>> {
-        let (mut answers, mut hashes) = (Vec::new(), Vec::new());
-        for (entry, responder) in batch {
+    fn may_take_long(&self, entry: &Entry) -> bool {
+        matches!(&entry.payload, EntryPayload::Normal(it) if self.state.may_take_long(&it.stamped.request.command))
+    }
+
+    /// Apply and publish entries up to `upto`, and reply. Another thread can take over the other tasks meanwhile, but
+    /// that costs more than most entries. So this happens only for entries that may take long, and for many.
+    fn apply_up_to(&mut self, batch: &mut Batch, upto: u64) -> io::Result<()> {
+        let (is_due, end) = (|entry: &Entry| entry.log_id.index <= upto, Instant::now() + INLINE_TIME);
+        let is_cheap = |machine: &Machine, entry: &Entry| !machine.may_take_long(entry) && Instant::now() < end;
+        self.apply_while(batch, |machine, entry| is_due(entry) && is_cheap(machine, entry))?;
+        if batch.front().is_some_and(|(entry, _)| is_due(entry)) {
+            compute(|| self.apply_while(batch, |_, entry| is_due(entry)))?;
+        }
+        Ok(())
+    }
+
+    fn apply_while(&mut self, batch: &mut Batch, goes_on: impl Fn(&Machine, &Entry) -> bool) -> io::Result<()> {
+        let (mut replies, mut hashes) = (Vec::new(), Vec::new());
+        while let Some((entry, responder)) = batch.pop_front_if(|(entry, _)| goes_on(self, entry)) {
             let applied = self.apply_entry(&entry);
             // The cluster may have been upgraded while this node was down.
             if self.state.format() > FORMAT {
@@ -101,10 +118,14 @@ impl Machine {
                 )));
             }
             hashes.push((self.state.applied(), self.state.hash()));
-            answers.extend(responder.map(|responder| (responder, applied)));
+            replies.extend(responder.map(|responder| (responder, applied)));
         }
-        self.parts.published.publish(&self.state, &hashes);
-        Ok(answers)
+        if !hashes.is_empty() {
+            self.parts.published.publish(&self.state, &hashes);
+            self.parts.leases.apply();
+        }
+        replies.into_iter().for_each(|(responder, applied)| responder.send(applied));
+        Ok(())
     }
 
     /// The state, with the metadata that a snapshot of it has. `None`: no entry is applied.
@@ -138,14 +159,10 @@ impl RaftStateMachine<Types> for Machine {
     {
         let mut batches = entries.ready_chunks(BATCH_ENTRIES_MAX);
         while let Some(batch) = batches.next().await {
-            let mut batch = batch.into_iter().collect::<io::Result<VecDeque<_>>>()?;
+            let mut batch = batch.into_iter().collect::<io::Result<Batch>>()?;
             while let (Some((first, _)), Some((last, _))) = (batch.front(), batch.back()) {
                 let upto = self.parts.leases.wait_announced(first.log_id.index, last.log_id.index).await;
-                let count = batch.partition_point(|(entry, _)| entry.log_id.index <= upto);
-                // One entry may free a million extents, or end a session with as many files.
-                let replies = compute(|| self.apply_batch(batch.drain(..count)))?;
-                self.parts.leases.apply();
-                replies.into_iter().for_each(|(responder, applied)| responder.send(applied));
+                self.apply_up_to(&mut batch, upto)?;
             }
         }
         Ok(())

@@ -229,8 +229,10 @@ impl RaftLogStorage<Types> for Store {
         let done = Box::new(|result: Result<(), Arc<StorageError>>| callback.io_completed(result.map_err(io_error)));
         self.parts.leases.receive(&entries);
         self.parts.log.append(stored, done);
+        let last = entries.last().map(|entry| entry.log_id.index);
         let mut tail = self.tail.lock();
         entries.into_iter().for_each(|entry| tail.push(entry));
+        last.map(|last| self.parts.appended.send_replace(last));
         Ok(())
     }
 

@@ -65,6 +65,7 @@ fn parts_alone(log: &Log) -> Arc<Parts> {
     let published = Arc::new(Published::new(State::new()));
     let trust = Trust::new(Duration::ZERO, None, reports.clone());
     Arc::new(Parts {
+        appended: tokio::sync::watch::Sender::new(0),
         own: 1,
         log: log.clone(),
         peers: Arc::new(Peers::new(own, members, admission.clone(), reports.clone())),

@@ -11,7 +11,7 @@
 use crate::net::Message;
 use crate::raft::base::errors::unless_stopped;
 use crate::raft::base::types::Types;
-use crate::raft::members::disks::Disks;
+use crate::raft::parts::Parts;
 use crate::raft::peers::messages::{self, AppendAnswer};
 use crate::raft::storage::machine::Raft;
 use futures_util::{StreamExt, stream};
@@ -20,7 +20,6 @@ use std::collections::VecDeque;
 use std::pin::pin;
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
-use tokio_util::sync::CancellationToken;
 
 /// The most requests that wait for openraft. A leader has far fewer in flight.
 const QUEUED_MAX: usize = 256;
@@ -32,15 +31,15 @@ struct Queued {
     reply: oneshot::Sender<Message>,
 }
 
-/// The queue of one leader. It ends when it is dropped or `stop` is cancelled.
+/// The queue of one leader. It ends when it is dropped or the replica stops.
 pub struct Lane {
     queue: mpsc::Sender<Queued>,
 }
 
 impl Lane {
-    pub fn new(raft: Raft, disks: Arc<Disks>, stop: CancellationToken) -> Lane {
+    pub fn new(raft: Raft, parts: Arc<Parts>) -> Lane {
         let (queue, queued) = mpsc::channel(QUEUED_MAX);
-        tokio::spawn(async move { unless_stopped(&stop, run(raft, disks, queued)).await });
+        tokio::spawn(async move { unless_stopped(&parts.stop, run(raft, &parts, queued)).await });
         Lane { queue }
     }
 
@@ -57,14 +56,19 @@ impl Lane {
     }
 }
 
-async fn run(raft: Raft, disks: Arc<Disks>, mut queue: mpsc::Receiver<Queued>) {
+async fn run(raft: Raft, parts: &Parts, mut queue: mpsc::Receiver<Queued>) {
     while let Some(first) = queue.recv().await {
-        session(&raft, &disks, first, &mut queue).await;
+        session(&raft, parts, first, &mut queue).await;
     }
 }
 
+fn response(answer: AppendAnswer, parts: &Parts) -> Message {
+    let report = matches!(answer, AppendAnswer::Success).then(|| parts.leases.carried_report()).flatten();
+    messages::with_report(messages::appended(answer, parts.disks.report()), report)
+}
+
 /// Pass requests to openraft and its responses back, until one of them ends the session.
-async fn session(raft: &Raft, disks: &Disks, first: Queued, queue: &mut mpsc::Receiver<Queued>) {
+async fn session(raft: &Raft, parts: &Parts, first: Queued, queue: &mut mpsc::Receiver<Queued>) {
     let (feed, mut fed) = mpsc::channel(PIPELINED_MAX);
     let mut answers = pin!(raft.stream_append(stream::poll_fn(move |context| fed.poll_recv(context))));
     let mut replies = VecDeque::new();
@@ -86,7 +90,7 @@ async fn session(raft: &Raft, disks: &Disks, first: Queued, queue: &mut mpsc::Re
                 let goes_on = matches!(answer, Ok(Ok(_)));
                 let message = answer.map_or_else(
                     |fatal| Message::refused(fatal.to_string()),
-                    |result| messages::appended(AppendAnswer::from(AppendEntriesResponse::from(result)), disks.report()),
+                    |result| response(AppendEntriesResponse::from(result).into(), parts),
                 );
                 // The leader may have disconnected.
                 let _ = replies.pop_front().map(|reply: oneshot::Sender<Message>| reply.send(message));

@@ -42,11 +42,15 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tokio::sync::watch;
+use tokio::time::timeout;
 
 /// How long an AppendEntries may take: transfer and fsync on a slow machine.
 const APPEND_TIME: Duration = Duration::from_secs(8);
 /// The most AppendEntries requests in flight to one peer.
 const PIPELINE_DEPTH: usize = 6;
+/// How long a commit index waits for entries that can carry it.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long the response to one message of a snapshot may take.
 const SNAPSHOT_MESSAGE_TIME: Duration = Duration::from_secs(30);
 /// How often the receiver of a snapshot is asked for its progress.
@@ -133,7 +137,7 @@ impl Connection {
     /// The connection to the node's current address. openraft keeps this client when a node gets another address, and a
     /// name may get one at any time.
     fn link(&self, purpose: Purpose) -> Rpc<Link> {
-        let (peers, membership) = (&self.parts.peers, self.parts.reports.now().membership_config);
+        let (peers, membership) = (&self.parts.peers, self.parts.reports.membership());
         let at = membership.get_node(&self.node).map_or(&self.at, |member| &member.address);
         match peers.address(self.node, at) {
             Some(address) => Ok(peers.link(self.node, address, purpose)),
@@ -160,7 +164,7 @@ impl Connection {
         mut request: AppendRequest,
         time: Duration,
     ) -> Rpc<impl Future<Output = Rpc<AppendResponse>> + use<>> {
-        request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
+        request.leader_commit = self.parts.leases.announced_id(self.node, request.leader_commit);
         let message = messages::append_message(&request).map_err(unreachable)?;
         drop(request);
         let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;
@@ -169,6 +173,7 @@ impl Connection {
             let response = response.await.map_err(|e| rpc_error(io_error(e)))?;
             let Appended { answer, disk } = messages::header(&response).map_err(unreachable)?;
             parts.disks.receive(node, disk);
+            messages::report(&response).inspect(|report| parts.leases.hear(node, report));
             // After "unreachable", openraft waits before it tries again.
             answer.response().ok_or_else(|| unreachable(format!("the disk of node {node} is full")))
         })
@@ -208,6 +213,23 @@ fn append_result(response: AppendResponse, previous: Option<LogId>, last: Option
         return Err(unreachable("a peer reports a conflict before the first entry of the log"));
     }
     Ok(response.into_stream_result(previous, last))
+}
+
+/// openraft makes a request without entries for each commit index, if it is asked for a request then
+/// (`replication/stream_state.rs`). That would double the messages of a change. So it is asked for the next request only
+/// when there are new entries, or after [`COMMIT_DELAY`]. `appended`: the last index of this node's log.
+fn lazily(
+    input: impl Stream<Item = AppendRequest> + Send + Unpin,
+    appended: watch::Receiver<u64>,
+) -> impl Stream<Item = AppendRequest> + Send {
+    stream::unfold((input, appended, None), async |(mut input, mut appended, sent)| {
+        if let Some(sent) = sent {
+            let _ = timeout(COMMIT_DELAY, appended.wait_for(|appended| *appended > sent)).await;
+        }
+        let request = input.next().await?;
+        let sent = request.entries.last().map(|entry| entry.log_id.index);
+        Some((request, (input, appended, sent)))
+    })
 }
 
 /// Send requests in order, wait for several responses at once, and pass them on in order, up to the first one that ends
@@ -256,7 +278,7 @@ impl RaftNetworkV2<Types> for Connection {
     {
         Box::pin(async move {
             let (link, time) = (self.link(self.purpose)?, option.hard_ttl().max(APPEND_TIME));
-            Ok(pipeline(input, move |request| {
+            Ok(pipeline(lazily(input, self.parts.appended.subscribe()), move |request| {
                 let (connection, link) = (self.clone(), link.clone());
                 async move {
                     let (previous, last) = (request.prev_log_id, last_of(&request));

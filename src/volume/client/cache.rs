@@ -4,17 +4,20 @@
 //! So an entry that overtakes an answer makes it outdated at once. Outdated answers are not searched for: they are
 //! found when they are next used, or replaced when the memory is needed.
 //!
-//! Never kept: the result of this client's own changes. The client hears of its changes like everybody else.
+//! The node does not tell the client about its own changes. What they touch is outdated from before they are sent until
+//! after their replies ([`OwnChange`]). Their results are never kept.
 
+use super::ahead::ReadAhead;
 use crate::bugs::{self, Bug};
 use crate::fs::syntax;
-use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal};
+use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, Request, Sequence, SessionId};
 use crate::raft::{Awake, Invalidation};
 use crate::volume::protocol::{FileRange, Head, LeasedAnswer, Renewal};
 use bytes::{Bytes, BytesMut};
 use parking_lot::{RwLock, RwLockReadGuard};
 use quick_cache::{OptionsBuilder, Weighter};
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -50,6 +53,7 @@ pub struct Cache {
     /// An answer was asked for since the last call of [`Cache::was_used`].
     is_used: AtomicBool,
     pub(in crate::volume) wanted: Arc<Notify>,
+    pub(in crate::volume) ahead: ReadAhead,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -79,9 +83,19 @@ pub struct Lease {
     /// Answers that were asked for before are outdated.
     first: u64,
     touched: HashMap<Object, u64>,
-    /// Only with [`Bug::WriterNotInvalidated`].
-    #[cfg(feature = "bugs")]
-    dropped_early: Option<Vec<Object>>,
+    /// How many own changes in flight touch each object.
+    changing: HashMap<Object, usize>,
+    /// No own change has begun with this request or a later one.
+    next_change: Option<(SessionId, Sequence)>,
+    /// An own change may still be executed, and the node would not tell. Only a new lease helps.
+    is_abandoned: bool,
+}
+
+/// A command of this client that is in flight. If it is dropped before [`OwnChange::settled`], the lease ends.
+pub(in crate::volume) struct OwnChange<'a> {
+    cache: &'a Cache,
+    objects: Vec<Object>,
+    is_settled: bool,
 }
 
 #[derive(Clone)]
@@ -124,7 +138,54 @@ impl Lease {
 
     fn is_current(&self, copy: &Cached) -> bool {
         let is_touched = |object| self.touched.get(object).is_some_and(|touched| *touched > copy.asked);
-        copy.asked >= self.first && !copy.dependencies.iter().any(is_touched)
+        let is_outdated = |object| is_touched(object) || self.changing.contains_key(object);
+        copy.asked >= self.first && !copy.dependencies.iter().any(is_outdated)
+    }
+
+    fn touch(&mut self, objects: &[Object]) {
+        self.now += 1;
+        self.touched.extend(objects.iter().map(|object| (object.clone(), self.now)));
+    }
+
+    fn touch_all(&mut self) {
+        self.now += 1;
+        self.touched.clear();
+        self.first = self.now;
+    }
+}
+
+impl OwnChange<'_> {
+    /// The command was executed, or certainly will not be.
+    pub(in crate::volume) fn settled(mut self) {
+        self.is_settled = true;
+    }
+}
+
+impl Drop for OwnChange<'_> {
+    fn drop(&mut self) {
+        if self.objects.is_empty() {
+            return;
+        }
+        let mut lease = self.cache.lease.write();
+        for object in &self.objects {
+            if let Entry::Occupied(mut changes) = lease.changing.entry(object.clone()) {
+                *changes.get_mut() -= 1;
+                if *changes.get() == 0 {
+                    changes.remove();
+                }
+            }
+        }
+        // Without a lease, nothing else limits this.
+        if lease.touched.len() < self.cache.touched_max {
+            lease.touch(&self.objects);
+        } else {
+            lease.touch_all();
+            (self.cache.on_drop)(None);
+        }
+        if !self.is_settled && !bugs::is_enabled(Bug::LeaseAfterUnknownChange) {
+            lease.is_abandoned = true;
+            self.cache.end_lease(&mut lease);
+        }
     }
 }
 
@@ -158,48 +219,69 @@ impl Cache {
         let kept = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
         let (lease, awake, wanted) = (RwLock::default(), Awake::new(), Arc::default());
         let touched_max = (bytes_max / BYTES_PER_TOUCHED) as usize;
-        Cache { lease, kept, touched_max, awake, on_drop, is_used: AtomicBool::new(false), wanted }
+        Cache {
+            lease,
+            kept,
+            touched_max,
+            awake,
+            on_drop,
+            is_used: AtomicBool::new(false),
+            wanted,
+            ahead: ReadAhead::new(bytes_max),
+        }
     }
 
     // --- the lease
 
     /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers.
-    /// `is_new`: the lease begins with it.
-    pub(in crate::volume) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) {
+    /// `is_new`: the lease begins with it. `false`: this lease cannot continue.
+    pub(in crate::volume) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - MARGIN);
         let mut lease = self.lease.write();
+        lease.is_abandoned &= !is_new;
+        if lease.is_abandoned {
+            return false;
+        }
         let continues = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
         let Invalidation { objects, .. } = &renewal.invalidation;
         let objects = objects.as_deref().filter(|_| continues && lease.touched.len() < self.touched_max);
-        lease.now += 1;
-        let now = lease.now;
         match objects {
-            #[cfg(feature = "bugs")]
-            Some(objects) if lease.dropped_early.take_if(|own| own == objects).is_some() => {}
-            Some(objects) => lease.touched.extend(objects.iter().map(|object| (object.clone(), now))),
+            Some(objects) => lease.touch(objects),
             None if is_new && bugs::is_enabled(Bug::KeptFromEarlierLease) => {}
-            None => {
-                lease.touched.clear();
-                lease.first = now;
-            }
+            None => lease.touch_all(),
         }
         (lease.node, lease.time) = (Some(node), Some((sent, until)));
         if objects.is_none_or(|objects| !objects.is_empty()) {
             (self.on_drop)(objects);
         }
+        true
     }
 
-    /// [`Bug::WriterNotInvalidated`]: drop what an own change touches now, and not when the node asks for it.
-    #[cfg(feature = "bugs")]
-    pub(in crate::volume) fn drop_early(&self, objects: Option<Vec<Object>>) {
-        let mut lease = self.lease.write();
-        lease.now += 1;
-        (lease.first, lease.dropped_early) = (lease.now, objects);
+    /// This request is about to be sent.
+    pub(in crate::volume) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
+        let (mut objects, mut lease) = (request.command.touched().unwrap_or_default(), self.lease.write());
+        lease.next_change = lease.next_change.max(Some((request.session, Sequence(request.sequence.0 + 1))));
+        if !objects.is_empty() {
+            (self.on_drop)(Some(&objects));
+        }
+        if bugs::is_enabled(Bug::WriterNotInvalidated) {
+            lease.touch(&std::mem::take(&mut objects));
+        }
+        objects.iter().for_each(|object| *lease.changing.entry(object.clone()).or_default() += 1);
+        OwnChange { cache: self, objects, is_settled: false }
+    }
+
+    /// The first request of the newest session that has not begun yet.
+    pub(super) fn next_change(&self) -> Option<(SessionId, Sequence)> {
+        self.lease.read().next_change
     }
 
     /// The lease has ended.
     pub(in crate::volume) fn end(&self) {
-        let mut lease = self.lease.write();
+        self.end_lease(&mut self.lease.write());
+    }
+
+    fn end_lease(&self, lease: &mut Lease) {
         if lease.time.take().is_some() {
             (self.on_drop)(None);
         }
@@ -342,6 +424,11 @@ impl Cache {
             all.extend_from_slice(&part(number, &bytes, end));
         }
         Some((head, all.freeze()))
+    }
+
+    /// Whether the byte of a file at this offset is kept.
+    pub(in crate::volume) fn has_piece(&self, ino: Ino, offset: u64) -> bool {
+        self.kept(&self.lease.read(), &Key::Piece(ino, offset / PIECE_BYTES)).is_some()
     }
 
     /// Keep bytes that begin at a multiple of [`PIECE_BYTES`].

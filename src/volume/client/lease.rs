@@ -3,6 +3,7 @@
 use super::Client;
 use super::cache::Cache;
 use crate::raft::TryError;
+use crate::volume::protocol::NameSession;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -35,6 +36,7 @@ pub(in crate::volume) async fn maintain(client: Client, cache: Weak<Cache>, want
 /// Hold a lease of this node as long as it is used. Returns how long to wait before the next one.
 async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> Duration {
     let (mut dropped, mut is_new, mut last_used) = (0, true, Instant::now());
+    let mut named = None;
     loop {
         let sent = Instant::now();
         let renewal = match client.renew_lease(node, number, Some(dropped)).await {
@@ -45,13 +47,21 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
         if renewal.lease_us == 0 {
             return RETRY_AFTER;
         }
-        cache.take(node, &renewal, sent, is_new);
+        if !cache.take(node, &renewal, sent, is_new) {
+            return Duration::ZERO;
+        }
         (dropped, is_new) = (renewal.invalidation.through, false);
         if cache.was_used() {
             last_used = sent;
         }
         if last_used.elapsed() >= IDLE_TIME || client.address() != Some(node) {
             return Duration::ZERO;
+        }
+        if let Some((session, first)) = cache.next_change().filter(|(session, _)| named != Some(*session)) {
+            named = Some(session);
+            // This only saves time, and nodes of earlier releases refuse it.
+            let (client, request) = (client.clone(), move |_| NameSession { client: number, session, first });
+            tokio::spawn(async move { client.ask_at(node, request, Instant::now() + IDLE_TIME).await });
         }
     }
 }

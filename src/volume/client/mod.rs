@@ -7,6 +7,7 @@
 //!
 //! A client asks for the members from time to time, so that a mount survives the nodes that it was started with.
 
+pub mod ahead;
 pub mod cache;
 pub mod lease;
 pub mod nodes;
@@ -306,6 +307,14 @@ impl Client {
         let to = To { address: node, node: None, lane: Lane::Renewal };
         let (request, deadline) = (RenewLease { client, dropped }, Instant::now() + RENEWAL_TIME);
         self.inner.links.ask(to, request, Bytes::new(), deadline).await.map(|(renewal, _)| renewal)
+    }
+
+    /// Read ahead at one node, once, without delaying small requests.
+    pub(super) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
+        let (to, deadline) = (To { address: node, node: None, lane: Lane::Bulk }, Instant::now() + RENEWAL_TIME);
+        let request = LeasedRead { range, wait_ms: wait_ms(deadline) };
+        let (leased, bytes) = self.inner.links.ask(to, request, Bytes::new(), deadline).await.ok()?;
+        Some((leased.ok()?, bytes))
     }
 
     /// Ask one node, once.

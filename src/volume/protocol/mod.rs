@@ -9,7 +9,7 @@
 use super::results::{Capacity, Failure};
 use super::status::NodeStatus;
 use crate::codec::{self, CodecError};
-use crate::fs::{self, Answer, Command, Ino, LogIndex, Object, Outcome, Query, Refusal, SessionId};
+use crate::fs::{self, Answer, Command, Ino, LogIndex, Object, Outcome, Query, Refusal, Sequence, SessionId};
 use crate::limits::{
     BODY_BYTES_MAX, DIRECTORY_ANSWER_ENTRIES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX,
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX,
@@ -208,6 +208,8 @@ requests! {
     QueryView { at: LogIndex, query: Query } -> Answer(Result<Answer, Refusal>);
     /// As `ReadFile`, from a state that the node keeps.
     ReadView { at: LogIndex, range: FileRange, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
+    /// From a client with a lease: it need not be told about the commands of its session, from this one on.
+    NameSession { client: u64, session: SessionId, first: Sequence } -> Body(());
 }
 
 /// What a client that keeps answers has to drop, and how long it may keep the others.

@@ -126,7 +126,7 @@ impl View<'_> {
                 respond::<ChangeMembers>(Ok(Err::<MemberChanged, _>("the key of this client does not allow it".into())))
             }
             // The client then keeps no answers, as with nodes of earlier releases.
-            Request::RenewLease(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
+            Request::RenewLease(_) | Request::NameSession(_) | Request::LeasedQuery(_) | Request::LeasedRead(_) => {
                 return Err("clients with a limited key keep no answers");
             }
             Request::GetHash(_)

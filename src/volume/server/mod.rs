@@ -210,6 +210,10 @@ impl Server {
                 let (invalidation, lease) = replica.leases().renew_lease(client, dropped).await;
                 respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
             }
+            Request::NameSession(NameSession { client, session, first }) => {
+                replica.leases().name_session(client, session, first);
+                respond::<NameSession>(Ok(()))
+            }
             Request::LeasedQuery(LeasedQuery { query, wait_ms }) => {
                 let answer = reader.leased_answer(&query, self.patience(deadline(wait_ms))).map_ok(Box::new).boxed();
                 respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)

@@ -49,12 +49,6 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Reply, Failure> {
         check_body(&command, &body)?;
-        #[cfg(feature = "bugs")]
-        if let Some(cache) =
-            self.cache.get().filter(|_| crate::bugs::is_enabled(crate::bugs::Bug::WriterNotInvalidated))
-        {
-            cache.drop_early(command.touched());
-        }
         // Wait for space among the commands in flight.
         let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
         let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::NoMajority) };
@@ -83,7 +77,12 @@ impl Shared {
         }
         let ticket = session.begin(deadline).await.ok_or(Failure::NoMajority)?;
         let request = ticket.request(credentials, command.clone());
-        let result = match self.client.submit(&request, body, deadline).await {
+        let change = self.cache.get().map(|cache| cache.begin_change(&request));
+        let executed = self.client.submit(&request, body, deadline).await;
+        if let (Some(change), Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority)) = (change, &executed) {
+            change.settled();
+        }
+        let result = match executed {
             Ok(Executed { outcome: Err(Refusal::SessionEnded), uncertain }) => {
                 self.current.ended(&session, self.opens.lock().len());
                 if uncertain { Err(Failure::Unknown) } else { Ok(None) }

@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn names_of_directories_stay_text_in_the_chart() {
         let figure = Figure { name: "lstat", unit: "files", per_second: vec![10.0, 100_000.0] };
-        let machine = Machine { disk_sync_ms: None, round_trip_ms: Default::default() };
+        let machine = Machine { floor: None, disk_sync_ms: None, round_trip_ms: Default::default() };
         let directories = vec!["<script>&\"'".into(), "b".into()];
         let svg = svg(&Report { directories, operations: vec![figure], machine });
         assert!(svg.contains("&lt;script&gt;&amp;&quot;&#39;") && !svg.contains("<script"), "{svg}");

@@ -3,6 +3,7 @@
 //! Each operation runs on one directory after the other, so that both meet the same load of the machine.
 
 mod chart;
+mod floor;
 mod operations;
 mod report;
 
@@ -13,7 +14,7 @@ use crate::cli::remote::Remote;
 use crate::net::NodeId;
 use crate::node::signals::Signals;
 use operations::{OPERATIONS, Time, Work};
-use report::{DISK, Figure, Machine, Report};
+use report::{DISK, Figure, Floor, Machine, Report};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -22,6 +23,8 @@ use std::time::{Duration, Instant};
 
 /// How often the disk and the network are asked. The fastest answer counts.
 const TRIES: usize = 10;
+/// The nodes of the floor if no cluster is found.
+const NODES: usize = 5;
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn bench(args: BenchArgs, output: Output) -> CliResult {
@@ -29,7 +32,17 @@ pub async fn bench(args: BenchArgs, output: Output) -> CliResult {
     let directories: Vec<PathBuf> = std::iter::once(args.directory).chain(args.compare).collect();
     let is_stopped = Arc::new(AtomicBool::new(false));
     let (of_thread, stopped) = (directories.clone(), is_stopped.clone());
-    let mut measuring = tokio::task::spawn_blocking(move || measure(&of_thread, args.time, &stopped));
+    let round_trip_ms = tokio::select! {
+        times = round_trips(&args.remote) => times,
+        () = signals.next() => return Err(ExitError::failed("interrupted")),
+    };
+    let nodes = Some(round_trip_ms.len()).filter(|nodes| *nodes > 0).unwrap_or(NODES);
+    let mut measuring = tokio::task::spawn_blocking(move || {
+        let operations = measure(&of_thread, args.time, &stopped)?;
+        let time = Time { end: Instant::now() + args.time, is_stopped: &stopped };
+        let floor = floor::measure(Path::new(DISK), nodes, &time).ok();
+        CliResult::Ok((operations, floor.map(|time| Floor { nodes, ms: time.as_secs_f64() * 1000.0 })))
+    });
     let measured = tokio::select! {
         measured = &mut measuring => measured,
         () = signals.next() => {
@@ -38,11 +51,11 @@ pub async fn bench(args: BenchArgs, output: Output) -> CliResult {
             measuring.await
         }
     };
-    let operations = measured.context(|| "cannot measure".into())??;
+    let (operations, floor) = measured.context(|| "cannot measure".into())??;
     if is_stopped.load(Ordering::Relaxed) {
         return Err(ExitError::failed("interrupted; the files of the benchmark are removed"));
     }
-    let machine = Machine { disk_sync_ms: disk_sync_ms(), round_trip_ms: round_trips(&args.remote).await };
+    let machine = Machine { disk_sync_ms: disk_sync_ms(), round_trip_ms, floor };
     let names = directories.iter().map(|path| path.to_string_lossy().into_owned()).collect();
     let report = Report { directories: names, operations, machine };
     if let Some(path) = &args.chart {

@@ -11,8 +11,11 @@ use std::time::Instant;
 
 /// All directories get the same number of files, because a small directory is faster.
 const FILES: usize = 500;
-const FILE_BYTES: usize = 4096;
+pub const FILE_BYTES: usize = 4096;
 const LARGE_MIB: usize = 256;
+
+/// The operation that is compared with the [floor](super::floor).
+pub const DURABLE_CHANGE: &str = "write and sync 4 KiB";
 
 pub struct Operation {
     pub name: &'static str,
@@ -41,7 +44,7 @@ pub const OPERATIONS: [Operation; 13] = [
         run: |work, time| time.repeat(|step| fs::read(work.file(step))),
     },
     Operation { name: "read 4 KiB", unit: "calls", run: read },
-    Operation { name: "write and sync 4 KiB", unit: "calls", run: |work, time| time.repeat(|_| work.write_synced()) },
+    Operation { name: DURABLE_CHANGE, unit: "calls", run: |work, time| time.repeat(|_| work.write_synced()) },
     Operation { name: "lock and unlock", unit: "pairs", run: lock },
     Operation { name: "rename", unit: "calls", run: rename },
     Operation { name: "write and sync a large file", unit: "MiB", run: write_large },
@@ -66,7 +69,7 @@ impl Time<'_> {
     }
 
     /// Returns the number of steps. There is at least one.
-    fn repeat<T>(&self, mut step: impl FnMut(usize) -> io::Result<T>) -> io::Result<usize> {
+    pub fn repeat<T>(&self, mut step: impl FnMut(usize) -> io::Result<T>) -> io::Result<usize> {
         let mut done = 0;
         while done == 0 || self.remains() {
             step(done)?;

@@ -1,5 +1,6 @@
 //! The results, and their table.
 
+use super::operations::DURABLE_CHANGE;
 use crate::cli::output::{columns, for_stdout};
 use crate::net::NodeId;
 use serde::Serialize;
@@ -33,6 +34,15 @@ pub struct Machine {
     pub disk_sync_ms: Option<f64>,
     /// A request to each node of the cluster, if one was found.
     pub round_trip_ms: BTreeMap<NodeId, f64>,
+    /// `None`: not possible in `/var/tmp`.
+    pub floor: Option<Floor>,
+}
+
+/// The least that a durable change costs with so many nodes on this machine.
+#[derive(Debug, Serialize)]
+pub struct Floor {
+    pub nodes: usize,
+    pub ms: f64,
 }
 
 pub fn text(report: &Report, directories: &[PathBuf]) -> String {
@@ -55,6 +65,12 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     }
     if !report.machine.round_trip_ms.is_empty() {
         lines.push("A change waits for at least one sync and two requests in sequence.".into());
+    }
+    let change = report.operations.iter().find(|figure| figure.name == DURABLE_CHANGE);
+    if let (Some(Floor { nodes, ms }), Some(change)) = (&report.machine.floor, change) {
+        let (taken, unit) = (1000.0 / change.per_second[0], if *nodes == 1 { "node" } else { "nodes" });
+        lines.push(format!("The floor of a durable change, with {nodes} {unit} on this machine, is {ms:.2} ms."));
+        lines.push(format!("In {}, it takes {taken:.2} ms: {:.1} times the floor.", heads[0], taken / ms));
     }
     lines.join("\n")
 }

@@ -42,7 +42,7 @@ impl Proposer for Replica {
         Replica::leader(self)
     }
     fn address(&self, node: NodeId) -> Option<SocketAddr> {
-        self.members().get(&node).copied()
+        Replica::address(self, node)
     }
 }
 

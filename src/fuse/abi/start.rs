@@ -1,0 +1,72 @@
+//! A task begins on the thread that has read its request from the kernel.
+//!
+//! Most answers come from memory, and need no other thread. A task that waits moves to the runtime only when it is
+//! woken, usually by the runtime's own thread, which has read the response of a node.
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+use tokio::runtime::Handle;
+
+struct Waiting {
+    runtime: Handle,
+    state: Mutex<State>,
+}
+
+enum State {
+    FirstPoll,
+    Pending(BoxFuture<'static, ()>),
+    Woken,
+}
+
+impl Wake for Waiting {
+    fn wake(self: Arc<Self>) {
+        let before = std::mem::replace(&mut *self.state.lock(), State::Woken);
+        if let State::Pending(task) = before {
+            self.runtime.spawn(task);
+        }
+    }
+}
+
+pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) {
+    let _context = runtime.enter();
+    let waiting = Arc::new(Waiting { runtime: runtime.clone(), state: Mutex::new(State::FirstPoll) });
+    let waker = Waker::from(waiting.clone());
+    if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
+        let before = std::mem::replace(&mut *waiting.state.lock(), State::Pending(task));
+        if matches!(before, State::Woken) {
+            waker.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::sync::oneshot;
+
+    #[tokio::test]
+    async fn a_task_ends_whether_it_is_woken_during_its_first_poll_or_later() {
+        for is_woken_at_once in [false, true] {
+            let ((go, wait), (end, ended)) = (oneshot::channel(), oneshot::channel());
+            let task = async move {
+                if is_woken_at_once {
+                    let mut polls = 0..;
+                    let once = |context: &mut Context| match polls.next() {
+                        Some(0) => {
+                            context.waker().wake_by_ref();
+                            std::task::Poll::Pending
+                        }
+                        _ => std::task::Poll::Ready(()),
+                    };
+                    std::future::poll_fn(once).await;
+                }
+                end.send(wait.await).unwrap();
+            };
+            start(&Handle::current(), Box::pin(task));
+            go.send(7).unwrap();
+            assert_eq!(ended.await, Ok(Ok(7)));
+        }
+    }
+}
