@@ -4,11 +4,13 @@
 //! nor exported. Import computes them anew, and `check` compares them with newly computed ones. Every change of a
 //! replicated item is applied to the indexes as well, with the functions below.
 
+use super::hashed_map::HashedMap;
 use super::inode::Inode;
+use super::packed_map::PackedMap;
 use super::records::{Dentry, Extent, Session};
 use super::totals::{Total, Totals};
 use crate::fs::{ClusterTime, Ino, LogIndex, Name, SessionId};
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdSet;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
@@ -18,14 +20,14 @@ thread_local! {
     pub(in crate::fs) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq)]
 pub(in crate::fs) struct Derived {
     /// (directory, cookie) → name.
-    pub(in crate::fs) cookies: OrdMap<(Ino, u64), Name>,
+    pub(in crate::fs) cookies: PackedMap<(Ino, u64), Name>,
     /// (inode, directory, cookie) for every directory entry, to find the names of an inode.
-    pub(in crate::fs) links: OrdSet<(Ino, Ino, u64)>,
+    pub(in crate::fs) links: PackedMap<(Ino, Ino, u64), ()>,
     /// Number of extents that refer to the body of an entry; at least one.
-    pub(in crate::fs) bodies: OrdMap<LogIndex, u64>,
+    pub(in crate::fs) bodies: PackedMap<LogIndex, u64>,
     /// Inodes with an effective deadline.
     pub(in crate::fs) deadlines: OrdSet<(ClusterTime, Ino)>,
     pub(in crate::fs) ephemerals: OrdSet<(SessionId, Ino)>,
@@ -38,6 +40,23 @@ pub(in crate::fs) struct Derived {
 }
 
 impl Derived {
+    /// The indexes of these dentries and extents. Each is sorted first, which is several times faster than single
+    /// insertions.
+    pub(super) fn new(dentries: &HashedMap<(Ino, Name), Dentry>, extents: &HashedMap<(Ino, u64), Extent>) -> Derived {
+        let cookies = dentries.iter().map(|((parent, name), dentry)| ((*parent, dentry.cookie), name.clone()));
+        let links = dentries.iter().map(|((parent, _), dentry)| ((dentry.ino, *parent, dentry.cookie), ()));
+        let mut bodies: Vec<LogIndex> = extents.iter().map(|(_, extent)| extent.index).collect();
+        bodies.sort_unstable();
+        let bodies = bodies.chunk_by(|a, b| a == b).filter_map(|users| Some((*users.first()?, users.len() as u64)));
+        Derived {
+            cookies: cookies.collect(),
+            links: links.collect(),
+            bodies: bodies.collect(),
+            allocated: extents.iter().fold(0, |sum, (_, extent)| sum.saturating_add(extent.length.into())),
+            ..Derived::default()
+        }
+    }
+
     pub(super) fn replace_inode(&mut self, ino: Ino, old: &Inode, new: &Inode) {
         // Most changes leave the indexed fields as they are.
         if indexed_fields(old) != indexed_fields(new) {
@@ -70,7 +89,7 @@ impl Derived {
 
     pub(super) fn add_dentry(&mut self, parent: Ino, name: &Name, dentry: Dentry) {
         self.cookies.insert((parent, dentry.cookie), name.clone());
-        self.links.insert((dentry.ino, parent, dentry.cookie));
+        self.links.insert((dentry.ino, parent, dentry.cookie), ());
     }
 
     pub(super) fn drop_dentry(&mut self, parent: Ino, dentry: Dentry) {
@@ -102,7 +121,7 @@ impl Derived {
 
     /// The directory and the cookie of each name of an inode, from this directory on.
     pub(in crate::fs) fn links_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = (Ino, u64)> + '_ {
-        self.links.range((ino, directory, 0)..=(ino, Ino(u64::MAX), u64::MAX)).map(|(_, parent, cookie)| {
+        self.links.range((ino, directory, 0)..=(ino, Ino(u64::MAX), u64::MAX)).map(|((_, parent, cookie), ())| {
             #[cfg(test)]
             STEPS.set(STEPS.get().saturating_add(1));
             (*parent, *cookie)

@@ -7,22 +7,20 @@
 //! A clone shares all data with its original. Changes of one do not affect the other.
 
 use super::hash::hash_of;
-use imbl::OrdMap;
-use imbl::ordmap::{Iter, RangedIter};
-use imbl::shared_ptr::DefaultSharedPtr;
+use super::packed_map::PackedMap;
 use serde::Serialize;
 use std::ops::RangeBounds;
 
 /// I11 `sum` is the wrapping sum of the hashes of all items.
 #[derive(Clone)]
 pub(in crate::fs) struct HashedMap<K, V> {
-    map: OrdMap<K, V>,
+    map: PackedMap<K, V>,
     sum: u128,
 }
 
 impl<K, V> Default for HashedMap<K, V> {
     fn default() -> Self {
-        HashedMap { map: OrdMap::new(), sum: 0 }
+        HashedMap { map: PackedMap::default(), sum: 0 }
     }
 }
 
@@ -52,17 +50,22 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
     }
 
     pub(in crate::fs) fn extend(&mut self, items: impl Iterator<Item = (K, V)>) {
-        for (key, value) in items {
-            self.insert(key, value);
+        let items: Vec<_> = items.collect();
+        // The items of an export are in order, so they replace nothing that the sum contains.
+        if self.map.can_append(&items) {
+            self.sum = items.iter().fold(self.sum, |sum, item| sum.wrapping_add(hash_of(item)));
+            self.map.extend(items);
+        } else {
+            items.into_iter().for_each(|(key, value)| drop(self.insert(key, value)));
         }
     }
 
-    pub(in crate::fs) fn iter(&self) -> Iter<'_, K, V, DefaultSharedPtr> {
+    pub(in crate::fs) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.map.iter()
     }
 
     /// The items in a range of keys, in order. The start of the range must not be above its end.
-    pub(in crate::fs) fn range<R: RangeBounds<K>>(&self, range: R) -> RangedIter<'_, K, V, DefaultSharedPtr> {
+    pub(in crate::fs) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.map.range(range)
     }
 

@@ -15,6 +15,7 @@ pub mod hashed_map;
 pub mod inode;
 pub mod last_parents;
 pub mod locks;
+pub mod packed_map;
 pub mod records;
 pub mod totals;
 pub mod touched;
@@ -273,10 +274,8 @@ impl State {
 
     /// The derived indexes, computed from the replicated maps. O(n).
     pub(super) fn compute_derived(&self) -> Derived {
-        let mut derived = Derived::default();
+        let mut derived = Derived::new(&self.dentries, &self.extents);
         self.inodes.iter().for_each(|(ino, inode)| derived.add_inode(*ino, inode));
-        self.dentries.iter().for_each(|((parent, name), dentry)| derived.add_dentry(*parent, name, *dentry));
-        self.extents.iter().for_each(|(_, extent)| derived.add_extent(extent));
         self.sessions.iter().for_each(|(id, session)| derived.add_session(*id, session));
         derived.totals = (self.quotas.len() > 0).then(|| self.count_totals());
         derived

@@ -1,0 +1,216 @@
+//! A persistent ordered map for millions of small items.
+//!
+//! A node of an [`OrdMap`] has a fixed capacity, and ascending keys leave every node half empty. Inode numbers, cookies
+//! and log indexes all ascend. So this map stores neighbouring items together in a *run*, which has no unused capacity,
+//! and only the runs are in an `OrdMap`. Sorted items are loaded without a search for each one.
+//!
+//! Decision: short runs are not merged. A run with one item takes about as much memory as an item in the emptiest node
+//! of an `OrdMap`. Cost: after most items were removed, the remaining ones take more memory until the next start.
+
+use imbl::OrdMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::ops::RangeBounds;
+use std::sync::Arc;
+
+/// The first change after a clone copies a whole run. Longer runs save little memory.
+const RUN_ITEMS_MAX: usize = 32;
+
+/// A clone shares all data with its original. Changes of one do not affect the other.
+#[derive(Clone)]
+pub(in crate::fs) struct PackedMap<K, V> {
+    /// Each run is sorted and not empty. Its items are at or above its key, and below the key of the next run.
+    runs: OrdMap<K, Arc<Vec<(K, V)>>>,
+    len: usize,
+}
+
+impl<K, V> Default for PackedMap<K, V> {
+    fn default() -> Self {
+        PackedMap { runs: OrdMap::new(), len: 0 }
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
+    pub(in crate::fs) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(in crate::fs) fn get(&self, key: &K) -> Option<&V> {
+        let (_, run) = self.runs.get_prev(key)?;
+        run.get(search(run, key).ok()?).map(|(_, value)| value)
+    }
+
+    pub(in crate::fs) fn contains_key(&self, key: &K) -> bool {
+        self.get(key).is_some()
+    }
+
+    pub(in crate::fs) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        self.runs.values().flat_map(|run| run.iter()).map(|(key, value)| (key, value))
+    }
+
+    /// The items in a range of keys, in order.
+    pub(in crate::fs) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+        let first = match range.start_bound() {
+            Included(key) | Excluded(key) => self.runs.get_prev(key).map_or(Unbounded, |(first, _)| Included(first)),
+            Unbounded => Unbounded,
+        };
+        let runs = self.runs.range::<_, K>((first, range.end_bound()));
+        runs.flat_map(move |(_, run)| within(run, &range)).map(|(key, value)| (key, value))
+    }
+
+    /// Insert an item. Returns the value that it replaced.
+    pub(in crate::fs) fn insert(&mut self, key: K, value: V) -> Option<V> {
+        let Some((_, run)) = self.runs.get_prev_mut(&key) else {
+            self.begin_at(key.clone());
+            return self.insert(key, value);
+        };
+        let run = Arc::make_mut(run);
+        let at = match search(run, &key) {
+            Ok(at) => return run.get_mut(at).map(|(_, old)| std::mem::replace(old, value)),
+            Err(at) => at,
+        };
+        run.reserve_exact(1);
+        run.insert(at, (key, value));
+        self.len = self.len.saturating_add(1);
+        if run.len() > RUN_ITEMS_MAX {
+            let upper = run.split_off(RUN_ITEMS_MAX / 2);
+            run.shrink_to_fit();
+            self.add_run(upper);
+        }
+        None
+    }
+
+    pub(in crate::fs) fn remove(&mut self, key: &K) -> Option<V> {
+        let (first, run) = self.runs.get_prev(key)?;
+        let (at, first) = (search(run, key).ok()?, first.clone());
+        let run = Arc::make_mut(self.runs.get_mut(&first)?);
+        let (_, value) = run.remove(at);
+        run.shrink_to_fit();
+        if run.is_empty() {
+            self.runs.remove(&first);
+        }
+        self.len = self.len.saturating_sub(1);
+        Some(value)
+    }
+
+    /// Whether these items are in order, without equal keys, and above all items of the map.
+    pub(in crate::fs) fn can_append(&self, items: &[(K, V)]) -> bool {
+        let last = self.runs.get_max().and_then(|(_, run)| run.last());
+        last.into_iter().chain(items).is_sorted_by(|(a, _), (b, _)| a < b)
+    }
+
+    /// Insert many items. Much faster than single insertions if the map [can append](Self::can_append) them.
+    pub(in crate::fs) fn extend(&mut self, items: impl IntoIterator<Item = (K, V)>) {
+        let mut items = items.into_iter().peekable();
+        while items.peek().is_some() {
+            let mut run = Vec::with_capacity(RUN_ITEMS_MAX);
+            run.extend(items.by_ref().take(RUN_ITEMS_MAX));
+            if self.can_append(&run) {
+                run.shrink_to_fit();
+                self.len = self.len.saturating_add(run.len());
+                self.add_run(run);
+            } else {
+                run.into_iter().for_each(|(key, value)| drop(self.insert(key, value)));
+            }
+        }
+    }
+
+    /// Make the first run begin at a lower key. Without any run, adds an empty one, which the caller fills.
+    fn begin_at(&mut self, key: K) {
+        let first = self.runs.get_min().map(|(first, _)| first.clone());
+        let run = first.and_then(|first| self.runs.remove(&first)).unwrap_or_default();
+        self.runs.insert(key, run);
+    }
+
+    fn add_run(&mut self, run: Vec<(K, V)>) {
+        if let Some((first, _)) = run.first() {
+            self.runs.insert(first.clone(), Arc::new(run));
+        }
+    }
+}
+
+/// The items may be in any order. Of items with equal keys, any one remains.
+impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for PackedMap<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(items: I) -> Self {
+        let mut items: Vec<_> = items.into_iter().collect();
+        items.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+        let mut map = PackedMap::default();
+        map.extend(items);
+        map
+    }
+}
+
+/// Maps with equal items are equal, wherever their runs begin.
+impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for PackedMap<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+fn search<K: Ord, V>(run: &[(K, V)], key: &K) -> Result<usize, usize> {
+    run.binary_search_by(|(other, _)| other.cmp(key))
+}
+
+fn within<'a, K: Ord, V>(run: &'a [(K, V)], range: &impl RangeBounds<K>) -> &'a [(K, V)] {
+    let from = run.partition_point(|(key, _)| !(range.start_bound(), Unbounded).contains(key));
+    let to = run.partition_point(|(key, _)| (Unbounded, range.end_bound()).contains(key));
+    run.get(from..to).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeMap;
+
+    const KEYS: u32 = 3000;
+
+    fn compare(map: &PackedMap<u32, u32>, model: &BTreeMap<u32, u32>) {
+        assert!(map.iter().eq(model) && map.len() == model.len());
+        let is_packed = |run: &Vec<_>| (1..=RUN_ITEMS_MAX).contains(&run.len()) && run.capacity() == run.len();
+        assert!(map.runs.values().all(|run| is_packed(run)));
+    }
+
+    fn compare_range(map: &PackedMap<u32, u32>, model: &BTreeMap<u32, u32>, random: &mut fastrand::Rng) {
+        let from = random.u32(..KEYS);
+        let to = from.saturating_add(random.u32(..100));
+        let mut bound = |key| random.choice([Included(key), Excluded(key), Unbounded]).unwrap_or(Unbounded);
+        let range = (bound(from), bound(to));
+        let expected = || model.iter().filter(|(key, _)| range.contains(*key));
+        assert!(map.range(range).take(150).eq(expected().take(150)), "{range:?}");
+        assert!(map.range(range).rev().take(150).eq(expected().rev().take(150)), "{range:?}");
+    }
+
+    #[test]
+    fn it_behaves_like_an_ordinary_map_and_its_clones_do_not_change() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let (mut map, mut model) = (PackedMap::default(), BTreeMap::new());
+        // The map grows, becomes almost empty, and grows again.
+        for insertions in [90, 50, 0, 0, 0, 10, 90] {
+            let before = (map.clone(), model.clone());
+            for value in 0..2 * KEYS {
+                let key = random.u32(..KEYS);
+                assert_eq!(map.get(&key), model.get(&key));
+                match random.u32(..100) < insertions {
+                    true => assert_eq!(map.insert(key, value), model.insert(key, value)),
+                    false => assert_eq!(map.remove(&key), model.remove(&key)),
+                }
+                if value.is_multiple_of(10) {
+                    compare_range(&map, &model, &mut random);
+                }
+            }
+            compare(&map, &model);
+            compare(&before.0, &before.1);
+        }
+    }
+
+    #[test]
+    fn it_is_extended_by_items_in_any_order() {
+        let (mut map, mut model) = (PackedMap::default(), BTreeMap::new());
+        let batches: [Vec<u32>; 6] =
+            [vec![], (100..200).collect(), (199..300).collect(), (0..150).rev().collect(), vec![400, 400], vec![500]];
+        for (value, keys) in (0..).zip(batches) {
+            map.extend(keys.iter().map(|key| (*key, value)));
+            model.extend(keys.iter().map(|key| (*key, value)));
+            compare(&map, &model);
+        }
+    }
+}
