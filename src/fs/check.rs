@@ -185,9 +185,9 @@ impl State {
     }
 
     fn check_lifetime(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
-        let lives = inode.ephemeral.is_none_or(|session| self.session_exists(session));
+        let lives = inode.ephemeral().is_none_or(|session| self.session_exists(session));
         ensure("I14", lives, || format!("inode {} is ephemeral, but its session has ended", ino.0))?;
-        let stays = ino != Ino::ROOT || (inode.deadline.is_none() && inode.ephemeral.is_none());
+        let stays = ino != Ino::ROOT || (inode.deadline().is_none() && inode.ephemeral().is_none());
         ensure("I14", stays, || "the root has a deadline or is ephemeral".into())
     }
 

@@ -8,7 +8,7 @@
 //! does not matter.
 
 use super::quotas::Change;
-use crate::fs::state::inode::Inode;
+use crate::fs::state::inode::{Inode, RareFields};
 use crate::fs::state::records::Dentry;
 use crate::fs::state::touched::Object;
 use crate::fs::state::{Entry, State};
@@ -116,9 +116,7 @@ fn with_content_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
         version: entry.index,
         change: entry.index,
         creator: own.creator,
-        deadline: own.deadline,
-        ephemeral: own.ephemeral,
-        replace_if: Some(entry.index),
+        rare: RareFields { replace_if: Some(entry.index), ..own.rare.get() }.into(),
         ..other.clone()
     }
 }

@@ -29,13 +29,13 @@ impl State {
             return Err(Refusal::NotPermitted);
         }
         self.linked_inode(ino)?;
-        self.update_metadata(entry, ino, |inode| inode.deadline = new_deadline(entry, inode.deadline, expiry));
+        self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry)));
         Ok(Reply::Done)
     }
 
     /// Change the deadline as part of a replacement of the content.
     pub(super) fn change_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
-        self.update_inode(ino, |inode| inode.deadline = new_deadline(entry, inode.deadline, expiry));
+        self.update_inode(ino, |inode| inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry)));
     }
 
     /// As `change_deadline`, for a new file: `Clear` keeps the deadline that it inherited from its directory.
@@ -66,7 +66,7 @@ impl State {
         if ephemeral {
             self.linked_inode(ino)?;
         }
-        self.update_metadata(entry, ino, |inode| inode.ephemeral = ephemeral.then_some(entry.session));
+        self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.ephemeral = ephemeral.then_some(entry.session)));
         Ok(Reply::Done)
     }
 
@@ -94,13 +94,13 @@ impl State {
         inodes.sort_by_key(|ino| (self.is_directory(*ino), std::cmp::Reverse(*ino)));
         let mut names = 0_u32;
         for ino in inodes {
-            self.update_inode(ino, |inode| inode.ephemeral = None);
+            self.update_inode(ino, |inode| inode.rare.update(|rare| rare.ephemeral = None));
             names = names.saturating_add(self.inodes.get(&ino).map_or(0, |inode| inode.nlink));
             match self.inodes.get(&ino) {
                 Some(inode) if inode.entries() == 0 && names <= EPHEMERAL_NAMES_AT_ONCE_MAX => {
                     self.remove_all_names(entry, ino);
                 }
-                _ => self.update_metadata(entry, ino, |inode| inode.deadline = Some(entry.now)),
+                _ => self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.deadline = Some(entry.now))),
             }
         }
     }

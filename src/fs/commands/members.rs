@@ -105,7 +105,7 @@ impl State {
     /// A format that this build does not support is set as well. The node must then stop (see [`State::format`]).
     fn raise_format(&mut self, entry: &Entry, format: u32) -> Outcome {
         if self.format < MOVES_FORMAT && format >= MOVES_FORMAT {
-            self.update_inode(Ino::ROOT, |root| root.replace_if = Some(entry.index));
+            self.update_inode(Ino::ROOT, |root| root.rare.update(|rare| rare.replace_if = Some(entry.index)));
         }
         self.format = self.format.max(format);
         Ok(Reply::Done)

@@ -7,7 +7,7 @@
 //! Decision: a name that is replaced keeps its cookie, so that a concurrent listing shows it exactly once.
 
 use crate::bugs::{self, Bug};
-use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, SETGID};
+use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::fs::state::records::Dentry;
 use crate::fs::state::totals::Total;
 use crate::fs::state::{Entry, State};
@@ -257,9 +257,7 @@ fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> In
         change: entry.index,
         creator: entry.session,
         xattr_bytes: 0,
-        deadline: inherited_deadline(entry, directory),
-        ephemeral: None,
-        replace_if: None,
+        rare: RareFields { deadline: inherited_deadline(entry, directory), ..RareFields::default() }.into(),
     }
 }
 

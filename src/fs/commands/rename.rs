@@ -116,7 +116,7 @@ impl State {
         self.update_metadata(entry, moved, |inode| finish_move(inode, entry, moved_is_older, moves));
         self.update_metadata(entry, other, |inode| {
             if moves && inode.is_directory() {
-                inode.replace_if = Some(entry.index);
+                inode.rare.update(|rare| rare.replace_if = Some(entry.index));
             }
             if !moved_is_older {
                 inode.version = entry.index;
@@ -129,7 +129,7 @@ impl State {
         if self.inode(ino)?.is_directory() {
             return Err(Refusal::IsDirectory);
         }
-        self.update_metadata(entry, ino, |inode| inode.replace_if = version);
+        self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.replace_if = version));
         Ok(Reply::Done)
     }
 }
@@ -176,7 +176,8 @@ fn check_replace_if(source: &Inode, target: Option<&Arc<Inode>>) -> Result<(), R
 
 /// Update the moved inode. The precondition applies to one rename only. `moves`: directories know when they were moved.
 fn finish_move(inode: &mut Inode, entry: &Entry, new_version: bool, moves: bool) {
-    inode.replace_if = (moves && inode.is_directory()).then_some(entry.index);
+    let moved = (moves && inode.is_directory()).then_some(entry.index);
+    inode.rare.update(|rare| rare.replace_if = moved);
     if new_version {
         inode.version = entry.index;
     }

@@ -28,7 +28,7 @@ impl State {
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
             Virtual::DefaultTtl => default_ttl(inode).map(|seconds| seconds.to_string()),
-            Virtual::Ephemeral => inode.ephemeral.map(|_| "session".to_string()),
+            Virtual::Ephemeral => inode.ephemeral().map(|_| "session".to_string()),
             Virtual::Quota => self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
             Virtual::Owner => self.owner(ino, inode),
             Virtual::LockGen => Some(self.locks.generation(ino).to_string()),
@@ -64,12 +64,12 @@ impl State {
     /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending or
     /// the inode is a directory with entries.
     fn seconds_left(&self, inode: &Inode) -> Option<u64> {
-        Some(syntax::seconds_rounded_up(inode.deadline?.0.saturating_sub(self.cluster.0)).max(1))
+        Some(syntax::seconds_rounded_up(inode.deadline()?.0.saturating_sub(self.cluster.0)).max(1))
     }
 
     /// Unix seconds, rounded to the nearest, so that users read the value they have set.
     fn expires(&self, inode: &Inode) -> Option<i128> {
-        let nanos = self.wall_time_of(inode.deadline?);
+        let nanos = self.wall_time_of(inode.deadline()?);
         Some(nanos.saturating_add(HALF_SECOND_NS).div_euclid(SECOND_NS))
     }
 
@@ -128,7 +128,7 @@ impl State {
             "ttl": self.seconds_left(inode),
             "expires": self.expires(inode).and_then(|seconds| i64::try_from(seconds).ok()),
             "default-ttl": default_ttl(inode),
-            "ephemeral": inode.ephemeral.map(|_| "session"),
+            "ephemeral": inode.ephemeral().map(|_| "session"),
             "quota": self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
             "owner": self.owner(ino, inode),
             "lock-gen": self.locks.generation(ino),

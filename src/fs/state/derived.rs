@@ -73,7 +73,7 @@ impl Derived {
         if let Some(deadline) = inode.effective_deadline() {
             self.deadlines.insert((deadline, ino));
         }
-        if let Some(session) = inode.ephemeral {
+        if let Some(session) = inode.ephemeral() {
             self.ephemerals.insert((session, ino));
         }
     }
@@ -82,7 +82,7 @@ impl Derived {
         if let Some(deadline) = inode.effective_deadline() {
             self.deadlines.remove(&(deadline, ino));
         }
-        if let Some(session) = inode.ephemeral {
+        if let Some(session) = inode.ephemeral() {
             self.ephemerals.remove(&(session, ino));
         }
     }
@@ -215,5 +215,5 @@ impl Branch<'_> {
 }
 
 fn indexed_fields(inode: &Inode) -> (Option<ClusterTime>, Option<SessionId>) {
-    (inode.effective_deadline(), inode.ephemeral)
+    (inode.effective_deadline(), inode.ephemeral())
 }

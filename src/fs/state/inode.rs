@@ -5,6 +5,7 @@
 use crate::fs::{Attributes, ClusterTime, Credentials, FileKind, Ino, LogIndex, SessionId, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 pub(super) const SETUID: u32 = 0o4000;
 pub(in crate::fs) const SETGID: u32 = 0o2000;
@@ -35,6 +36,12 @@ pub struct Inode {
     pub(in crate::fs) creator: SessionId,
     /// Total length of the names and values of its extended attributes.
     pub(in crate::fs) xattr_bytes: u32,
+    pub(in crate::fs) rare: Rare,
+}
+
+/// The fields that most inodes leave empty.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(in crate::fs) struct RareFields {
     /// When the inode expires.
     pub(in crate::fs) deadline: Option<ClusterTime>,
     /// The inode is removed when this session ends.
@@ -42,6 +49,36 @@ pub struct Inode {
     /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next
     /// rename: the version of the file that it replaces; 0: the new name is free.
     pub(in crate::fs) replace_if: Option<LogIndex>,
+}
+
+/// [`RareFields`] in the memory of one pointer while all are empty. They are encoded and hashed like fields of the
+/// inode itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "RareFields", into = "RareFields")]
+pub(in crate::fs) struct Rare(Option<Arc<RareFields>>);
+
+impl Rare {
+    pub(in crate::fs) fn get(&self) -> RareFields {
+        self.0.as_deref().copied().unwrap_or_default()
+    }
+
+    pub(in crate::fs) fn update(&mut self, change: impl FnOnce(&mut RareFields)) {
+        let mut fields = self.get();
+        change(&mut fields);
+        *self = fields.into();
+    }
+}
+
+impl From<RareFields> for Rare {
+    fn from(fields: RareFields) -> Rare {
+        Rare((fields != RareFields::default()).then(|| Arc::new(fields)))
+    }
+}
+
+impl From<Rare> for RareFields {
+    fn from(rare: Rare) -> RareFields {
+        rare.get()
+    }
 }
 
 /// Type of an inode, with the data that only this type has.
@@ -94,16 +131,24 @@ impl Inode {
         matches!(self.kind, InodeKind::Directory { .. })
     }
 
+    pub(in crate::fs) fn deadline(&self) -> Option<ClusterTime> {
+        self.rare.get().deadline
+    }
+
+    pub(in crate::fs) fn ephemeral(&self) -> Option<SessionId> {
+        self.rare.get().ephemeral
+    }
+
     /// The precondition of the next rename. A directory has none.
     pub(in crate::fs) fn replace_if(&self) -> Option<LogIndex> {
-        self.replace_if.filter(|_| !self.is_directory())
+        self.rare.get().replace_if.filter(|_| !self.is_directory())
     }
 
     /// Of a directory: the last entry that gave it another name or other entries as a whole. All that is below it
     /// counts as changed by that entry, although the inodes there were not. Of the root, it is at least the entry since
     /// which this is recorded (format 5).
     pub(in crate::fs) fn moved(&self) -> LogIndex {
-        self.replace_if.filter(|_| self.is_directory()).unwrap_or_default()
+        self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }
 
     /// Whether the inode has a name. Inodes without a name are orphans.
@@ -162,7 +207,7 @@ impl Inode {
 
     /// When the inode is due to expire. `None` while it has no name, or is a directory with entries.
     pub(in crate::fs) fn effective_deadline(&self) -> Option<ClusterTime> {
-        if self.is_linked() && self.entries() == 0 { self.deadline } else { None }
+        if self.is_linked() && self.entries() == 0 { self.deadline() } else { None }
     }
 
     /// Clear setuid and setgid bits after a change of the content or the owner. Setgid is cleared if the group may

@@ -28,7 +28,7 @@ use bytes::Bytes;
 use derived::Derived;
 use hash::hash_of;
 use hashed_map::HashedMap;
-use inode::{Inode, InodeKind};
+use inode::{Inode, InodeKind, Rare};
 use last_parents::LastParents;
 use locks::Locks;
 use records::{Dentry, Extent, NodeRecord, Session};
@@ -422,8 +422,6 @@ fn root() -> Inode {
         change: LogIndex(0),
         creator: SessionId(0),
         xattr_bytes: 0,
-        deadline: None,
-        ephemeral: None,
-        replace_if: None,
+        rare: Rare::default(),
     }
 }
