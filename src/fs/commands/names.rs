@@ -14,7 +14,6 @@ use crate::fs::state::{Entry, State};
 use crate::fs::{ClusterTime, Ino, Name, NewNode, Outcome, Refusal, Reply};
 use crate::limits::SYMLINK_BYTES_MAX;
 use bytes::Bytes;
-use std::sync::Arc;
 
 /// Permission bits of every symlink.
 const SYMLINK_MODE: u32 = 0o777;
@@ -148,7 +147,7 @@ impl State {
         parent: Ino,
         name: &Name,
         expected: Option<Ino>,
-    ) -> Result<(Ino, &Arc<Inode>), Refusal> {
+    ) -> Result<(Ino, &Inode), Refusal> {
         self.directory(parent)?;
         let ino = self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino;
         match expected {

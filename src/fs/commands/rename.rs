@@ -8,7 +8,6 @@
 use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::state::{Entry, State};
 use crate::fs::{Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
-use std::sync::Arc;
 
 /// The format since which a directory knows when it was moved ([`Inode::moved`]).
 pub(in crate::fs) const MOVES_FORMAT: u32 = 5;
@@ -87,7 +86,7 @@ impl State {
         entry: &Entry,
         (from, moved): (&Location, Ino),
         (to, replaced): (&Location, Option<Ino>),
-        whiteout_in: Option<Arc<Inode>>,
+        whiteout_in: Option<Inode>,
     ) {
         match whiteout_in {
             Some(directory) => {
@@ -149,7 +148,7 @@ fn target_changed(mode: RenameMode, replaced: Option<Ino>) -> Refusal {
     }
 }
 
-fn check_target(mode: RenameMode, source: &Inode, target: Option<&Arc<Inode>>) -> Result<(), Refusal> {
+fn check_target(mode: RenameMode, source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
     match (mode, target) {
         (RenameMode::Exchange, None) => Err(Refusal::NoSuchName),
         (RenameMode::Exchange, Some(_)) | (_, None) => Ok(()),
@@ -164,7 +163,7 @@ fn check_target(mode: RenameMode, source: &Inode, target: Option<&Arc<Inode>>) -
     }
 }
 
-fn check_replace_if(source: &Inode, target: Option<&Arc<Inode>>) -> Result<(), Refusal> {
+fn check_replace_if(source: &Inode, target: Option<&Inode>) -> Result<(), Refusal> {
     match (source.replace_if(), target) {
         (None, _) | (Some(LogIndex(0)), None) => Ok(()),
         (Some(LogIndex(0)), Some(_)) => Err(Refusal::NameTaken),

@@ -6,7 +6,6 @@ use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::{Answer, Attributes, Content, DirectoryEntry, Ino, LockHolder, Name, Piece, Query, Refusal, syntax};
 use crate::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 use bytes::Bytes;
-use std::sync::Arc;
 
 impl State {
     pub fn answer(&self, query: &Query) -> Result<Answer, Refusal> {
@@ -108,7 +107,7 @@ impl State {
     // --- contents
 
     /// A regular file and its size.
-    fn readable(&self, ino: Ino) -> Result<(&Arc<Inode>, u64), Refusal> {
+    fn readable(&self, ino: Ino) -> Result<(&Inode, u64), Refusal> {
         let inode = self.file(ino)?;
         Ok((inode, inode.size()))
     }

@@ -21,7 +21,6 @@ use crate::fs::{
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::iter::{Peekable, once};
-use std::sync::Arc;
 
 /// Limit of the data in one item, by an upper estimate of its encoded size. A single element may exceed it.
 const ITEM_BYTES: usize = 512 << 10;
@@ -63,7 +62,7 @@ pub struct Header {
 impl State {
     /// The whole state as a sequence of bounded items, in a fixed order.
     pub fn export(&self) -> impl Iterator<Item = Item> + '_ {
-        let inodes = self.inodes.iter().map(|(ino, inode)| (*ino, Inode::clone(inode)));
+        let inodes = self.inodes.iter().map(|(ino, inode)| (*ino, inode.clone()));
         let dentries = self.dentries.iter().map(|((parent, name), dentry)| (*parent, name.clone(), *dentry));
         let extents = self.extents.iter().map(|((ino, offset), extent)| (*ino, *offset, *extent));
         let xattrs = self.xattrs.iter().map(|((ino, name), value)| (*ino, name.clone(), value.clone()));
@@ -198,7 +197,7 @@ impl State {
     fn import(&mut self, item: Item) -> Result<(), Broken> {
         match item {
             Item::Header(_) | Item::End => {}
-            Item::Inodes(items) => self.inodes.extend(items.into_iter().map(|(ino, inode)| (ino, Arc::new(inode)))),
+            Item::Inodes(items) => self.inodes.extend(items.into_iter()),
             Item::Dentries(items) => self.dentries.extend(items.into_iter().map(|(ino, name, to)| ((ino, name), to))),
             Item::Extents(items) => self.extents.extend(items.into_iter().map(|(ino, at, extent)| ((ino, at), extent))),
             Item::Xattrs(items) => {

@@ -32,7 +32,6 @@ use inode::{Inode, InodeKind, Rare};
 use last_parents::LastParents;
 use locks::Locks;
 use records::{Dentry, Extent, NodeRecord, Session};
-use std::sync::Arc;
 use totals::{Counted, Total, Totals};
 
 /// The whole file system at one log index. Cloning copies a few references (persistent maps).
@@ -74,7 +73,7 @@ pub struct State {
     pub(super) clock: Timestamp,
     pub(super) next_ino: u64,
     pub(super) next_node: u64,
-    pub(super) inodes: HashedMap<Ino, Arc<Inode>>,
+    pub(super) inodes: HashedMap<Ino, Inode>,
     pub(super) dentries: HashedMap<(Ino, Name), Dentry>,
     pub(super) extents: HashedMap<(Ino, u64), Extent>,
     pub(super) xattrs: HashedMap<(Ino, Bytes), Bytes>,
@@ -218,29 +217,29 @@ impl State {
 
     // --- lookups
 
-    pub(super) fn inode(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
         self.inodes.get(&ino).ok_or(Refusal::NoSuchInode)
     }
 
-    pub(super) fn directory(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn directory(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.inode(ino)?;
         if inode.is_directory() { Ok(inode) } else { Err(Refusal::NotDirectory) }
     }
 
     /// A directory in which entries can be created: it must not have been removed.
-    pub(super) fn linked_directory(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn linked_directory(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.directory(ino)?;
         if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchName) }
     }
 
     /// An inode that still has a name. Commands that act on the file at a name treat one without a name as deleted.
-    pub(super) fn linked_inode(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn linked_inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.inode(ino)?;
         if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchInode) }
     }
 
     /// A regular file.
-    pub(super) fn file(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn file(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.inode(ino)?;
         match inode.file_kind() {
             FileKind::File => Ok(inode),
@@ -302,7 +301,6 @@ impl State {
     }
 
     pub(super) fn put_inode(&mut self, ino: Ino, inode: Inode) {
-        let inode = Arc::new(inode);
         match self.inodes.insert(ino, inode.clone()) {
             Some(old) => self.derived.replace_inode(ino, &old, &inode),
             None => self.derived.add_inode(ino, &inode),
@@ -318,7 +316,7 @@ impl State {
     /// Change an inode. Does nothing if it does not exist.
     pub(super) fn update_inode(&mut self, ino: Ino, change: impl FnOnce(&mut Inode)) {
         if let Some(inode) = self.inodes.get(&ino) {
-            let mut inode = Inode::clone(inode);
+            let mut inode = inode.clone();
             change(&mut inode);
             self.put_inode(ino, inode);
         }
