@@ -29,13 +29,17 @@ impl State {
             return Err(Refusal::NotPermitted);
         }
         self.linked_inode(ino)?;
-        self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry)));
+        self.update_metadata(entry, ino, |inode| {
+            inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry))
+        });
         Ok(Reply::Done)
     }
 
     /// Change the deadline as part of a replacement of the content.
     pub(super) fn change_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
-        self.update_inode(ino, |inode| inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry)));
+        self.update_inode(ino, |inode| {
+            inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry))
+        });
     }
 
     /// As `change_deadline`, for a new file: `Clear` keeps the deadline that it inherited from its directory.
@@ -66,7 +70,9 @@ impl State {
         if ephemeral {
             self.linked_inode(ino)?;
         }
-        self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.ephemeral = ephemeral.then_some(entry.session)));
+        self.update_metadata(entry, ino, |inode| {
+            inode.rare.update(|rare| rare.ephemeral = ephemeral.then_some(entry.session))
+        });
         Ok(Reply::Done)
     }
 
@@ -100,7 +106,9 @@ impl State {
                 Some(inode) if inode.entries() == 0 && names <= EPHEMERAL_NAMES_AT_ONCE_MAX => {
                     self.remove_all_names(entry, ino);
                 }
-                _ => self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.deadline = Some(entry.now))),
+                _ => {
+                    self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.deadline = Some(entry.now)))
+                }
             }
         }
     }

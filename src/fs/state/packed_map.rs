@@ -1,8 +1,8 @@
 //! A persistent ordered map for millions of small items.
 //!
 //! A node of an [`OrdMap`] has a fixed capacity, and ascending keys leave every node half empty. Inode numbers, cookies
-//! and log indexes all ascend. So this map stores neighbouring items together in a *run*, which has no unused capacity,
-//! and only the runs are in an `OrdMap`. Sorted items are loaded without a search for each one.
+//! and log indexes all ascend. So this map stores neighbouring items together in a *run*, whose capacity follows its
+//! length, and only the runs are in an `OrdMap`. Sorted items are loaded without a search for each one.
 //!
 //! Decision: short runs are not merged. A run with one item takes about as much memory as an item in the emptiest node
 //! of an `OrdMap`. Cost: after most items were removed, the remaining ones take more memory until the next start.
@@ -15,11 +15,13 @@ use std::sync::Arc;
 /// The first change after a clone copies a whole run. Longer runs save little memory.
 const RUN_ITEMS_MAX: usize = 32;
 
+type Run<K, V> = Arc<Vec<(K, V)>>;
+
 /// A clone shares all data with its original. Changes of one do not affect the other.
 #[derive(Clone)]
 pub(in crate::fs) struct PackedMap<K, V> {
     /// Each run is sorted and not empty. Its items are at or above its key, and below the key of the next run.
-    runs: OrdMap<K, Arc<Vec<(K, V)>>>,
+    runs: OrdMap<K, Run<K, V>>,
     len: usize,
 }
 
@@ -35,7 +37,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     }
 
     pub(in crate::fs) fn get(&self, key: &K) -> Option<&V> {
-        let (_, run) = self.runs.get_prev(key)?;
+        let (_, run) = self.run_of(key)?;
         run.get(search(run, key).ok()?).map(|(_, value)| value)
     }
 
@@ -50,7 +52,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     /// The items in a range of keys, in order.
     pub(in crate::fs) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         let first = match range.start_bound() {
-            Included(key) | Excluded(key) => self.runs.get_prev(key).map_or(Unbounded, |(first, _)| Included(first)),
+            Included(key) | Excluded(key) => self.run_of(key).map_or(Unbounded, |(first, _)| Included(first)),
             Unbounded => Unbounded,
         };
         let runs = self.runs.range::<_, K>((first, range.end_bound()));
@@ -59,32 +61,30 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
 
     /// Insert an item. Returns the value that it replaced.
     pub(in crate::fs) fn insert(&mut self, key: K, value: V) -> Option<V> {
-        let Some((_, run)) = self.runs.get_prev_mut(&key) else {
-            self.begin_at(key.clone());
-            return self.insert(key, value);
-        };
-        let run = Arc::make_mut(run);
-        let at = match search(run, &key) {
-            Ok(at) => return run.get_mut(at).map(|(_, old)| std::mem::replace(old, value)),
-            Err(at) => at,
-        };
-        run.reserve_exact(1);
-        run.insert(at, (key, value));
-        self.len = self.len.saturating_add(1);
-        if run.len() > RUN_ITEMS_MAX {
-            let upper = run.split_off(RUN_ITEMS_MAX / 2);
-            run.shrink_to_fit();
-            self.add_run(upper);
+        let first = self.run_of(&key).map(|(first, _)| first.clone()).unwrap_or_else(|| self.begin_at(key.clone()));
+        let run = self.runs.get_mut(&first)?;
+        match search(run, &key) {
+            Ok(at) => writable(run, 0).get_mut(at).map(|(_, old)| std::mem::replace(old, value)),
+            Err(at) if run.len() < RUN_ITEMS_MAX => {
+                writable(run, 1).insert(at, (key, value));
+                self.len = self.len.saturating_add(1);
+                None
+            }
+            Err(_) => {
+                let (lower, upper) = run.split_at(RUN_ITEMS_MAX / 2);
+                let upper = upper.to_vec();
+                *run = Arc::new(lower.to_vec());
+                self.add_run(upper);
+                self.insert(key, value)
+            }
         }
-        None
     }
 
     pub(in crate::fs) fn remove(&mut self, key: &K) -> Option<V> {
-        let (first, run) = self.runs.get_prev(key)?;
+        let (first, run) = self.run_of(key)?;
         let (at, first) = (search(run, key).ok()?, first.clone());
-        let run = Arc::make_mut(self.runs.get_mut(&first)?);
+        let run = writable(self.runs.get_mut(&first)?, 0);
         let (_, value) = run.remove(at);
-        run.shrink_to_fit();
         if run.is_empty() {
             self.runs.remove(&first);
         }
@@ -105,7 +105,6 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
             let mut run = Vec::with_capacity(RUN_ITEMS_MAX);
             run.extend(items.by_ref().take(RUN_ITEMS_MAX));
             if self.can_append(&run) {
-                run.shrink_to_fit();
                 self.len = self.len.saturating_add(run.len());
                 self.add_run(run);
             } else {
@@ -114,11 +113,21 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         }
     }
 
-    /// Make the first run begin at a lower key. Without any run, adds an empty one, which the caller fills.
-    fn begin_at(&mut self, key: K) {
+    /// The run to which a key belongs, with its own key. The last run is tried first: new items are usually there, a
+    /// small map has no other, and a search allocates.
+    fn run_of(&self, key: &K) -> Option<(&K, &Run<K, V>)> {
+        match self.runs.get_max()? {
+            (first, run) if first <= key => Some((first, run)),
+            _ => self.runs.get_prev(key),
+        }
+    }
+
+    /// Make the first run begin at a lower key, and return that. In an empty map, the caller must fill the new run.
+    fn begin_at(&mut self, key: K) -> K {
         let first = self.runs.get_min().map(|(first, _)| first.clone());
         let run = first.and_then(|first| self.runs.remove(&first)).unwrap_or_default();
-        self.runs.insert(key, run);
+        self.runs.insert(key.clone(), run);
+        key
     }
 
     fn add_run(&mut self, run: Vec<(K, V)>) {
@@ -146,6 +155,18 @@ impl<K: Ord + Clone, V: Clone + PartialEq> PartialEq for PackedMap<K, V> {
     }
 }
 
+/// A run that no clone shares, with space for `more` items. Its capacity is a power of two, because allocations of
+/// many different sizes leave gaps in the heap.
+fn writable<K: Clone, V: Clone>(run: &mut Run<K, V>, more: usize) -> &mut Vec<(K, V)> {
+    let capacity = run.len().saturating_add(more).next_power_of_two();
+    if run.capacity() != capacity || Arc::get_mut(run).is_none() {
+        let mut copy = Vec::with_capacity(capacity);
+        copy.extend_from_slice(run);
+        *run = Arc::new(copy);
+    }
+    Arc::make_mut(run)
+}
+
 fn search<K: Ord, V>(run: &[(K, V)], key: &K) -> Result<usize, usize> {
     run.binary_search_by(|(other, _)| other.cmp(key))
 }
@@ -165,8 +186,7 @@ mod tests {
 
     fn compare(map: &PackedMap<u32, u32>, model: &BTreeMap<u32, u32>) {
         assert!(map.iter().eq(model) && map.len() == model.len());
-        let is_packed = |run: &Vec<_>| (1..=RUN_ITEMS_MAX).contains(&run.len()) && run.capacity() == run.len();
-        assert!(map.runs.values().all(|run| is_packed(run)));
+        assert!(map.runs.values().all(|run| !run.is_empty() && run.capacity() <= RUN_ITEMS_MAX));
     }
 
     fn compare_range(map: &PackedMap<u32, u32>, model: &BTreeMap<u32, u32>, random: &mut fastrand::Rng) {
@@ -200,6 +220,16 @@ mod tests {
             compare(&map, &model);
             compare(&before.0, &before.1);
         }
+    }
+
+    #[test]
+    fn memory_follows_the_number_of_items() {
+        let capacity = |map: &PackedMap<u32, ()>| map.runs.values().map(|run| run.capacity()).sum::<usize>();
+        let mut map = PackedMap::default();
+        (0..KEYS).for_each(|key| assert!(map.insert(key, ()).is_none()));
+        assert!(capacity(&map) < map.len().saturating_add(RUN_ITEMS_MAX));
+        (0..KEYS).filter(|key| !key.is_multiple_of(20)).for_each(|key| assert!(map.remove(&key).is_some()));
+        assert!(capacity(&map) <= map.len().saturating_mul(2));
     }
 
     #[test]
