@@ -1,5 +1,5 @@
 //! The bytes of recent entries. Queued entries exist only here and are never evicted; durable ones are evicted, oldest
-//! first, when the cache exceeds its size.
+//! first, when the cache exceeds its size or its number of entries.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +7,9 @@ use bytes::Bytes;
 
 /// Memory per entry in addition to its bytes: a slot in the map and two handles. Measured with entries of 170 bytes.
 const ENTRY_BYTES: usize = 200;
+/// The most durable entries. Without this limit, entries with little or no data would fill the whole size, although
+/// they are rarely read again.
+const ENTRIES_MAX: usize = 32_768;
 
 pub struct Cached {
     /// Identifies the append. An entry that replaces a truncated one with the same index has another serial.
@@ -63,13 +66,30 @@ impl Cache {
         self.bytes -= removed.values().map(Cached::bytes).sum::<usize>();
     }
 
-    /// Evict durable entries until the cache fits its size, or a queued entry is the oldest.
+    /// Evict durable entries until the cache is within its limits, or a queued entry is the oldest.
     pub fn evict(&mut self) {
-        while self.bytes > self.bytes_max {
+        while self.bytes > self.bytes_max || self.entries.len() > ENTRIES_MAX {
             match self.entries.first_entry() {
                 Some(oldest) if oldest.get().durable => self.bytes -= oldest.remove().bytes(),
                 _ => return,
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_number_of_durable_entries_is_limited() {
+        let mut cache = Cache::new(usize::MAX);
+        for index in 0..ENTRIES_MAX as u64 + 2 {
+            cache.insert(index, Cached { serial: index, command: Bytes::new(), body: Bytes::new(), durable: false });
+        }
+        assert!(cache.get(0).is_some(), "queued entries stay");
+        (0..10).for_each(|index| assert!(cache.set_durable(index, index)));
+        cache.evict();
+        assert!(cache.get(1).is_none() && cache.get(2).is_some());
     }
 }

@@ -107,6 +107,8 @@ impl Index {
         }
         self.first = self.first.max(upto.index + 1);
         self.purged = Some(upto);
+        // A ring uses all of its capacity in turn, so it would keep the memory of the longest log.
+        self.slots.shrink_to(2 * self.slots.len());
     }
 
     /// An imported body takes precedence: it is the committed one, and may replace a damaged one.
