@@ -7,7 +7,8 @@ use crate::limits::SEGMENT_BYTES;
 pub struct Options {
     /// Size of new segments. Existing ones keep their size.
     pub segment_bytes: u64,
-    /// Bytes of recent entries that are kept in memory. Queued entries are kept in addition.
+    /// Bytes of recent entries that are kept in memory; their number is limited too. Queued entries are kept in
+    /// addition.
     pub cache_bytes: usize,
     /// Must differ each time a directory is opened, because record checksums depend on it.
     pub seed: u64,

@@ -19,10 +19,10 @@ use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 /// Approximate memory for each file, and for a node without files.
-const FILE_BYTES: u64 = 1 << 10;
+const FILE_BYTES: u64 = 512;
 const BASE_BYTES: u64 = 256 << 20;
 /// How many times larger a state is in memory than as a snapshot, approximately.
-const SNAPSHOT_TIMES: u64 = 10;
+const SNAPSHOT_TIMES: u64 = 5;
 const MIB: u64 = 1 << 20;
 
 /// The memory that this node needs. 0: unknown, or this process is not a node.
@@ -77,7 +77,8 @@ impl fmt::Display for Failed {
         if self.needed > 0 {
             write!(
                 f,
-                "This node needs about {} MiB, and 1 KiB more for each new file. Acknowledged data is not lost: ",
+                "This node needs about {} MiB, and {FILE_BYTES} bytes more for each new file. Acknowledged data is \
+                 not lost: ",
                 self.needed / MIB
             )?;
         }
@@ -113,8 +114,8 @@ pub async fn watch(replica: Replica, stop: CancellationToken) {
         is_close = tightest.as_ref().is_some_and(|limit| limit.is_close(was_close));
         if let (false, true, Some(limit)) = (was_close, is_close, tightest) {
             tracing::warn!(
-                "memory is running short: {} of {} are in use ({}). This node needs about {}, and 1 KiB more for each \
-                 new file: raise the limit before the node fails",
+                "memory is running short: {} of {} are in use ({}). This node needs about {}, and {FILE_BYTES} bytes more \
+                 for each new file: raise the limit before the node fails",
                 size(limit.used),
                 size(limit.bytes),
                 limit.what,

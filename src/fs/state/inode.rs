@@ -1,6 +1,7 @@
 //! One inode. Its names, extents, extended attributes and locks are in maps of their own.
 //!
-//! An inode is small and of fixed size (except for the target of a symlink), because every change copies and hashes it.
+//! An inode is small and of fixed size (except for the target of a symlink), because every change hashes it, and
+//! copies it together with its neighbours in the map.
 
 use crate::fs::{Attributes, ClusterTime, Credentials, FileKind, Ino, LogIndex, SessionId, Timestamp};
 use bytes::Bytes;
