@@ -83,7 +83,7 @@ impl State {
             (inode.effective_deadline() == Some(deadline) && deadline <= entry.now)
                 || bugs::is_enabled(Bug::ExpiryWithoutRecheck)
         };
-        if self.inodes.get(&ino).is_some_and(|inode| due(inode)) {
+        if self.inodes.get(&ino).is_some_and(due) {
             self.remove_all_names(entry, ino);
         }
         Ok(Reply::Done)
