@@ -7,14 +7,13 @@
 //! Decision: a name that is replaced keeps its cookie, so that a concurrent listing shows it exactly once.
 
 use crate::bugs::{self, Bug};
-use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, SETGID};
+use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::fs::state::records::Dentry;
 use crate::fs::state::totals::Total;
 use crate::fs::state::{Entry, State};
 use crate::fs::{ClusterTime, Ino, Name, NewNode, Outcome, Refusal, Reply};
 use crate::limits::SYMLINK_BYTES_MAX;
 use bytes::Bytes;
-use std::sync::Arc;
 
 /// Permission bits of every symlink.
 const SYMLINK_MODE: u32 = 0o777;
@@ -148,7 +147,7 @@ impl State {
         parent: Ino,
         name: &Name,
         expected: Option<Ino>,
-    ) -> Result<(Ino, &Arc<Inode>), Refusal> {
+    ) -> Result<(Ino, &Inode), Refusal> {
         self.directory(parent)?;
         let ino = self.dentry(parent, name).ok_or(Refusal::NoSuchName)?.ino;
         match expected {
@@ -257,9 +256,7 @@ fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> In
         change: entry.index,
         creator: entry.session,
         xattr_bytes: 0,
-        deadline: inherited_deadline(entry, directory),
-        ephemeral: None,
-        replace_if: None,
+        rare: RareFields { deadline: inherited_deadline(entry, directory), ..RareFields::default() }.into(),
     }
 }
 

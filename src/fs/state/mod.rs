@@ -15,6 +15,7 @@ pub mod hashed_map;
 pub mod inode;
 pub mod last_parents;
 pub mod locks;
+pub mod packed_map;
 pub mod records;
 pub mod totals;
 pub mod touched;
@@ -27,11 +28,10 @@ use bytes::Bytes;
 use derived::Derived;
 use hash::hash_of;
 use hashed_map::HashedMap;
-use inode::{Inode, InodeKind};
+use inode::{Inode, InodeKind, Rare};
 use last_parents::LastParents;
 use locks::Locks;
 use records::{Dentry, Extent, NodeRecord, Session};
-use std::sync::Arc;
 use totals::{Counted, Total, Totals};
 
 /// The whole file system at one log index. Cloning copies a few references (persistent maps).
@@ -73,7 +73,7 @@ pub struct State {
     pub(super) clock: Timestamp,
     pub(super) next_ino: u64,
     pub(super) next_node: u64,
-    pub(super) inodes: HashedMap<Ino, Arc<Inode>>,
+    pub(super) inodes: HashedMap<Ino, Inode>,
     pub(super) dentries: HashedMap<(Ino, Name), Dentry>,
     pub(super) extents: HashedMap<(Ino, u64), Extent>,
     pub(super) xattrs: HashedMap<(Ino, Bytes), Bytes>,
@@ -217,29 +217,29 @@ impl State {
 
     // --- lookups
 
-    pub(super) fn inode(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
         self.inodes.get(&ino).ok_or(Refusal::NoSuchInode)
     }
 
-    pub(super) fn directory(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn directory(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.inode(ino)?;
         if inode.is_directory() { Ok(inode) } else { Err(Refusal::NotDirectory) }
     }
 
     /// A directory in which entries can be created: it must not have been removed.
-    pub(super) fn linked_directory(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn linked_directory(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.directory(ino)?;
         if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchName) }
     }
 
     /// An inode that still has a name. Commands that act on the file at a name treat one without a name as deleted.
-    pub(super) fn linked_inode(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn linked_inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.inode(ino)?;
         if inode.is_linked() { Ok(inode) } else { Err(Refusal::NoSuchInode) }
     }
 
     /// A regular file.
-    pub(super) fn file(&self, ino: Ino) -> Result<&Arc<Inode>, Refusal> {
+    pub(super) fn file(&self, ino: Ino) -> Result<&Inode, Refusal> {
         let inode = self.inode(ino)?;
         match inode.file_kind() {
             FileKind::File => Ok(inode),
@@ -273,10 +273,8 @@ impl State {
 
     /// The derived indexes, computed from the replicated maps. O(n).
     pub(super) fn compute_derived(&self) -> Derived {
-        let mut derived = Derived::default();
+        let mut derived = Derived::new(&self.dentries, &self.extents);
         self.inodes.iter().for_each(|(ino, inode)| derived.add_inode(*ino, inode));
-        self.dentries.iter().for_each(|((parent, name), dentry)| derived.add_dentry(*parent, name, *dentry));
-        self.extents.iter().for_each(|(_, extent)| derived.add_extent(extent));
         self.sessions.iter().for_each(|(id, session)| derived.add_session(*id, session));
         derived.totals = (self.quotas.len() > 0).then(|| self.count_totals());
         derived
@@ -303,7 +301,6 @@ impl State {
     }
 
     pub(super) fn put_inode(&mut self, ino: Ino, inode: Inode) {
-        let inode = Arc::new(inode);
         match self.inodes.insert(ino, inode.clone()) {
             Some(old) => self.derived.replace_inode(ino, &old, &inode),
             None => self.derived.add_inode(ino, &inode),
@@ -319,7 +316,7 @@ impl State {
     /// Change an inode. Does nothing if it does not exist.
     pub(super) fn update_inode(&mut self, ino: Ino, change: impl FnOnce(&mut Inode)) {
         if let Some(inode) = self.inodes.get(&ino) {
-            let mut inode = Inode::clone(inode);
+            let mut inode = inode.clone();
             change(&mut inode);
             self.put_inode(ino, inode);
         }
@@ -423,8 +420,6 @@ fn root() -> Inode {
         change: LogIndex(0),
         creator: SessionId(0),
         xattr_bytes: 0,
-        deadline: None,
-        ephemeral: None,
-        replace_if: None,
+        rare: Rare::default(),
     }
 }
