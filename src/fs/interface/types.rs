@@ -2,6 +2,7 @@
 
 use crate::limits::NAME_BYTES_MAX;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
@@ -56,8 +57,18 @@ pub struct Stamp {
 }
 
 /// A name in a directory: 1 to 255 bytes without `/` and NUL, and neither `.` nor `..`. Not necessarily UTF-8.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Name(Arc<[u8]>);
+#[derive(Clone, PartialEq, Eq, Hash)]
+pub struct Name(NameBytes);
+
+/// The longest name that needs no allocation, in bytes. A [`Name`] then takes 24 bytes.
+const SHORT_NAME_BYTES_MAX: usize = 22;
+
+/// The length alone determines the variant, and unused bytes are zero, so equal names are equal here too.
+#[derive(Clone, PartialEq, Eq, Hash)]
+enum NameBytes {
+    Short { length: u8, bytes: [u8; SHORT_NAME_BYTES_MAX] },
+    Long(Arc<[u8]>),
+}
 
 /// Why some bytes are not a valid [`Name`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -79,12 +90,31 @@ impl Name {
             _ if bytes.len() > NAME_BYTES_MAX => Err(BadName::TooLong),
             b"." | b".." => Err(BadName::Dots),
             _ if bytes.iter().any(|b| matches!(b, b'/' | 0)) => Err(BadName::BadByte),
-            _ => Ok(Name(bytes.into())),
+            _ if bytes.len() > SHORT_NAME_BYTES_MAX => Ok(Name(NameBytes::Long(bytes.into()))),
+            _ => {
+                let padded = std::array::from_fn(|at| bytes.get(at).copied().unwrap_or(0));
+                Ok(Name(NameBytes::Short { length: bytes.len() as u8, bytes: padded }))
+            }
         }
     }
 
     pub fn as_bytes(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            NameBytes::Short { length, bytes } => bytes.get(..usize::from(*length)).unwrap_or_default(),
+            NameBytes::Long(bytes) => bytes,
+        }
+    }
+}
+
+impl Ord for Name {
+    fn cmp(&self, other: &Name) -> Ordering {
+        self.as_bytes().cmp(other.as_bytes())
+    }
+}
+
+impl PartialOrd for Name {
+    fn partial_cmp(&self, other: &Name) -> Option<Ordering> {
+        Some(self.cmp(other))
     }
 }
 
@@ -97,13 +127,13 @@ impl TryFrom<Vec<u8>> for Name {
 
 impl From<Name> for Vec<u8> {
     fn from(name: Name) -> Vec<u8> {
-        name.0.to_vec()
+        name.as_bytes().to_vec()
     }
 }
 
 impl Serialize for Name {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_bytes(&self.0)
+        serializer.serialize_bytes(self.as_bytes())
     }
 }
 
@@ -116,13 +146,13 @@ impl<'de> Deserialize<'de> for Name {
 
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.0.escape_ascii())
+        write!(f, "{}", self.as_bytes().escape_ascii())
     }
 }
 
 impl fmt::Debug for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "\"{}\"", self.0.escape_ascii())
+        write!(f, "\"{}\"", self.as_bytes().escape_ascii())
     }
 }
 

@@ -16,6 +16,7 @@
 //!
 //! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::raft::leases)).
 
+use super::pipeline::{Appending, Rpc, last_of, pipeline};
 use crate::net::{Link, NetError, NodeId, Purpose};
 use crate::raft::base::blocking::{blocking, io_error};
 use crate::raft::base::payload::StoredMeta;
@@ -25,32 +26,21 @@ use crate::raft::peers::links::call;
 use crate::raft::peers::messages::{self, Appended, Progress, SnapshotBegin, SnapshotItems, Transfer, Transferred};
 use crate::raft::storage::snapshot::{self, SnapshotData};
 use bytes::Bytes;
-use futures_util::{Stream, StreamExt, stream};
+use futures_util::Stream;
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
-use openraft::raft::{
-    SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
-};
-use parking_lot::Mutex;
+use openraft::raft::{SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse};
 use serde::{Serialize, de::DeserializeOwned};
-use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use tokio::sync::watch;
-use tokio::time::timeout;
 
 /// How long an AppendEntries may take: transfer and fsync on a slow machine.
 const APPEND_TIME: Duration = Duration::from_secs(8);
-/// The most AppendEntries requests in flight to one peer.
-const PIPELINE_DEPTH: usize = 6;
-/// How long a commit index waits for entries that can carry it.
-const COMMIT_DELAY: Duration = Duration::from_millis(5);
 /// How long the response to one message of a snapshot may take.
 const SNAPSHOT_MESSAGE_TIME: Duration = Duration::from_secs(30);
 /// How often the receiver of a snapshot is asked for its progress.
@@ -58,10 +48,6 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Identifies transfers of snapshots. The receiver distinguishes them by sender and this number.
 static NEXT_TRANSFER: AtomicU64 = AtomicU64::new(1);
-
-type Rpc<T> = Result<T, RPCError<Types>>;
-/// The result of one request of a pipeline.
-type Appending = Rpc<StreamAppendResult<Types>>;
 
 /// How a transfer of a snapshot ends.
 enum Ended {
@@ -180,89 +166,11 @@ impl Connection {
     }
 }
 
-/// The end of a follower's log after this request, as far as the leader knows.
-fn last_of(request: &AppendRequest) -> Option<LogId> {
-    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
-}
-
-/// The requests of a pipeline without a response: the last entry of each, oldest first.
-///
-/// openraft notes when each request of a stream was sent. It takes a response up to entry X as the response to all
-/// requests so far that end at X or before (`replication/inflight_append_queue.rs`). A request without entries may
-/// follow one that ends at X, and ends at X too. Then the response to the first one would count for the time of the
-/// second one, which the follower may not have received, and a lease that depends on it could outlast a new election.
-/// So such a response is left out. The next one says the same, for the right time.
-#[derive(Clone, Default)]
-struct Unanswered(Arc<Mutex<VecDeque<Option<LogId>>>>);
-
-impl Unanswered {
-    fn sent(&self, request: &AppendRequest) {
-        self.0.lock().push_back(last_of(request));
-    }
-
-    /// The oldest request has a response. Does the next one end at the same entry?
-    fn is_repeated(&self) -> bool {
-        let mut unanswered = self.0.lock();
-        let answered = unanswered.pop_front();
-        answered.is_some() && unanswered.front() == answered.as_ref()
-    }
-}
-
 fn append_result(response: AppendResponse, previous: Option<LogId>, last: Option<LogId>) -> Appending {
     if let (AppendResponse::Conflict, None) = (&response, previous) {
         return Err(unreachable("a peer reports a conflict before the first entry of the log"));
     }
     Ok(response.into_stream_result(previous, last))
-}
-
-/// openraft makes a request without entries for each commit index, if it is asked for a request then
-/// (`replication/stream_state.rs`). That would double the messages of a change. So it is asked for the next request only
-/// when there are new entries, or after [`COMMIT_DELAY`]. `appended`: the last index of this node's log.
-fn lazily(
-    input: impl Stream<Item = AppendRequest> + Send + Unpin,
-    appended: watch::Receiver<u64>,
-) -> impl Stream<Item = AppendRequest> + Send {
-    stream::unfold((input, appended, None), async |(mut input, mut appended, sent)| {
-        if let Some(sent) = sent {
-            let _ = timeout(COMMIT_DELAY, appended.wait_for(|appended| *appended > sent)).await;
-        }
-        let request = input.next().await?;
-        let sent = request.entries.last().map(|entry| entry.log_id.index);
-        Some((request, (input, appended, sent)))
-    })
-}
-
-/// Send requests in order, wait for several responses at once, and pass them on in order, up to the first one that ends
-/// the stream.
-fn pipeline<'s, Sent, Answer>(
-    input: impl Stream<Item = AppendRequest> + Send + 's,
-    send: impl Fn(AppendRequest) -> Sent + Send + 's,
-) -> BoxStream<'s, Appending>
-where
-    Sent: Future<Output = Rpc<Answer>> + Send + 's,
-    Answer: Future<Output = Appending> + Send + 's,
-{
-    let unanswered = Unanswered::default();
-    let sent = unanswered.clone();
-    // `then` starts them one by one, so they are sent in order.
-    let started = input.then(move |request| {
-        sent.sent(&request);
-        send(request)
-    });
-    let answers = started.map(async |started| started?.await).buffered(PIPELINE_DEPTH);
-    let is_new = move |answer: &_| !(matches!(answer, Ok(Ok(_))) && unanswered.is_repeated());
-    until_failure(answers.filter(move |answer| ready(is_new(answer))))
-}
-
-/// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
-fn until_failure<'s>(answers: impl Stream<Item = Appending> + Send + 's) -> BoxStream<'s, Appending> {
-    let ended = stream::unfold(Some(Box::pin(answers)), async |answers| {
-        let mut answers = answers?;
-        let answer = answers.next().await?;
-        let goes_on = matches!(answer, Ok(Ok(_)));
-        Some((answer, goes_on.then_some(answers)))
-    });
-    Box::pin(ended)
 }
 
 impl RaftNetworkV2<Types> for Connection {
@@ -278,7 +186,7 @@ impl RaftNetworkV2<Types> for Connection {
     {
         Box::pin(async move {
             let (link, time) = (self.link(self.purpose)?, option.hard_ttl().max(APPEND_TIME));
-            Ok(pipeline(lazily(input, self.parts.appended.subscribe()), move |request| {
+            Ok(pipeline(input, self.parts.appended.subscribe(), move |request| {
                 let (connection, link) = (self.clone(), link.clone());
                 async move {
                     let (previous, last) = (request.prev_log_id, last_of(&request));
@@ -392,50 +300,5 @@ impl Connection {
                 Err(unreachable(why).into())
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::log::EntryId;
-    use openraft::entry::RaftEntry;
-    use tokio::sync::{mpsc, oneshot};
-
-    fn at(index: u64) -> Option<LogId> {
-        Some(log_id(EntryId { term: 1, node: 1, index }))
-    }
-
-    fn request(previous: u64, last: u64) -> AppendRequest {
-        let entries = (previous + 1..=last).filter_map(at).map(Entry::new_blank);
-        AppendRequest {
-            vote: Vote::new_committed(1, 1),
-            prev_log_id: at(previous),
-            entries: entries.collect(),
-            leader_commit: None,
-        }
-    }
-
-    /// openraft would use the time of the second request for the response to the first one.
-    #[tokio::test]
-    async fn a_response_does_not_count_for_later_requests() {
-        let (send, mut sent) = mpsc::unbounded_channel();
-        let input = stream::iter([request(4, 5), request(5, 5), request(5, 7)]);
-        let mut answers = pipeline(input, |request| {
-            let (answer, answered) = oneshot::channel();
-            send.send((answer, last_of(&request))).unwrap();
-            async { Ok(async { answered.await.unwrap() }) }
-        });
-        assert!(futures_util::poll!(answers.next()).is_pending());
-        let mut next = || sent.try_recv().unwrap();
-        let (entries, heartbeat, more) = (next(), next(), next());
-        assert_eq!((entries.1, heartbeat.1, more.1), (at(5), at(5), at(7)));
-        entries.0.send(Ok(Ok(at(5)))).unwrap();
-        assert!(futures_util::poll!(answers.next()).is_pending(), "the next request ends at the same entry");
-        heartbeat.0.send(Ok(Ok(at(5)))).unwrap();
-        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(5)), "one response for both");
-        more.0.send(Ok(Ok(at(7)))).unwrap();
-        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(7)));
-        assert!(answers.next().await.is_none());
     }
 }

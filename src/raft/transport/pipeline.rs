@@ -1,0 +1,193 @@
+//! The AppendEntries requests to one follower: several are in flight, and none is sent that a later one can replace.
+//!
+//! openraft makes a request whenever it is asked for one and has new entries or a new commit index
+//! (`replication/stream_state.rs`). Each request costs both nodes more than a small entry does, so it is asked late:
+//!
+//! * A commit index waits for the next entries. That halves the messages of a change. Nodes with readers are told at
+//!   once ([`leases`](crate::raft::leases)).
+//! * While a small request has no response, the next entries are gathered.
+
+use crate::raft::base::types::*;
+use crate::raft::storage::tail::weight;
+use futures_util::{Stream, StreamExt, stream};
+use openraft::base::BoxStream;
+use openraft::errors::RPCError;
+use openraft::raft::StreamAppendResult;
+use std::collections::VecDeque;
+use std::future::ready;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+/// The most requests in flight.
+const PIPELINE_DEPTH: usize = 6;
+/// How long a commit index waits for entries that can carry it.
+const COMMIT_DELAY: Duration = Duration::from_millis(5);
+/// How long entries are gathered at most, so that a distant follower still has several requests in flight.
+const GATHER_TIME: Duration = Duration::from_millis(2);
+/// After a larger request, the next one follows at once.
+const SMALL_BYTES: usize = 64 << 10;
+
+pub type Rpc<T> = Result<T, RPCError<Types>>;
+/// The result of one request.
+pub type Appending = Rpc<StreamAppendResult<Types>>;
+
+/// The end of a follower's log after this request, as far as the leader knows.
+pub fn last_of(request: &AppendRequest) -> Option<LogId> {
+    request.entries.last().map(|entry| entry.log_id).or(request.prev_log_id)
+}
+
+/// The requests of a pipeline without a response: the last entry of each, oldest first.
+///
+/// openraft notes when each request of a stream was sent. It takes a response up to entry X as the response to all
+/// requests so far that end at X or before (`replication/inflight_append_queue.rs`). A request without entries may
+/// follow one that ends at X, and ends at X too. Then the response to the first one would count for the time of the
+/// second one, which the follower may not have received, and a lease that depends on it could outlast a new election.
+/// So such a response is left out. The next one says the same, for the right time.
+#[derive(Clone, Default)]
+struct Unanswered(watch::Sender<VecDeque<Option<LogId>>>);
+
+impl Unanswered {
+    fn sent(&self, request: &AppendRequest) {
+        self.0.send_modify(|unanswered| unanswered.push_back(last_of(request)));
+    }
+
+    /// The oldest request has a response. Does the next one end at the same entry?
+    fn is_repeated(&self) -> bool {
+        let mut answered = None;
+        self.0.send_modify(|unanswered| answered = unanswered.pop_front());
+        answered.is_some() && self.0.borrow().front() == answered.as_ref()
+    }
+}
+
+/// Take each request when it is worth sending.
+fn paced(
+    input: impl Stream<Item = AppendRequest> + Send + Unpin,
+    appended: watch::Receiver<u64>,
+    unanswered: watch::Receiver<VecDeque<Option<LogId>>>,
+) -> impl Stream<Item = AppendRequest> + Send {
+    stream::unfold((input, appended, unanswered, None), async |(mut input, mut appended, mut unanswered, sent)| {
+        if let Some((last, bytes)) = sent {
+            let _ = timeout(COMMIT_DELAY, appended.wait_for(|appended| *appended > last)).await;
+            if bytes <= SMALL_BYTES {
+                let _ = timeout(GATHER_TIME, unanswered.wait_for(VecDeque::is_empty)).await;
+            }
+        }
+        let request = input.next().await?;
+        let bytes: usize = request.entries.iter().map(weight).sum();
+        let sent = request.entries.last().map(|entry| (entry.log_id.index, bytes));
+        Some((request, (input, appended, unanswered, sent)))
+    })
+}
+
+/// Send requests in order, wait for several responses at once, and pass them on in order, up to the first one that ends
+/// the stream. `appended`: the last index of this node's log.
+pub fn pipeline<'s, Sent, Answer>(
+    input: impl Stream<Item = AppendRequest> + Send + Unpin + 's,
+    appended: watch::Receiver<u64>,
+    send: impl Fn(AppendRequest) -> Sent + Send + 's,
+) -> BoxStream<'s, Appending>
+where
+    Sent: Future<Output = Rpc<Answer>> + Send + 's,
+    Answer: Future<Output = Appending> + Send + 's,
+{
+    let unanswered = Unanswered::default();
+    let sent = unanswered.clone();
+    // `then` starts them one by one, so they are sent in order.
+    let started = paced(input, appended, unanswered.0.subscribe()).then(move |request| {
+        sent.sent(&request);
+        send(request)
+    });
+    let answers = started.map(async |started| started?.await).buffered(PIPELINE_DEPTH);
+    let is_new = move |answer: &_| !(matches!(answer, Ok(Ok(_))) && unanswered.is_repeated());
+    until_failure(answers.filter(move |answer| ready(is_new(answer))))
+}
+
+/// Pass responses on, up to the first one that ends the stream: a failure, a conflict or a higher vote.
+fn until_failure<'s>(answers: impl Stream<Item = Appending> + Send + 's) -> BoxStream<'s, Appending> {
+    let ended = stream::unfold(Some(Box::pin(answers)), async |answers| {
+        let mut answers = answers?;
+        let answer = answers.next().await?;
+        let goes_on = matches!(answer, Ok(Ok(_)));
+        Some((answer, goes_on.then_some(answers)))
+    });
+    Box::pin(ended)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::EntryId;
+    use openraft::entry::RaftEntry;
+    use tokio::sync::{mpsc, oneshot};
+
+    fn at(index: u64) -> Option<LogId> {
+        Some(log_id(EntryId { term: 1, node: 1, index }))
+    }
+
+    fn request(previous: u64, last: u64) -> AppendRequest {
+        let entries = (previous + 1..=last).filter_map(at).map(Entry::new_blank);
+        AppendRequest {
+            vote: Vote::new_committed(1, 1),
+            prev_log_id: at(previous),
+            entries: entries.collect(),
+            leader_commit: None,
+        }
+    }
+
+    type Sent = mpsc::UnboundedReceiver<(oneshot::Sender<Appending>, Option<LogId>)>;
+
+    fn start(requests: Vec<AppendRequest>, appended: &watch::Sender<u64>) -> (BoxStream<'static, Appending>, Sent) {
+        let (send, sent) = mpsc::unbounded_channel();
+        let answers = pipeline(stream::iter(requests), appended.subscribe(), move |request| {
+            let (answer, answered) = oneshot::channel();
+            send.send((answer, last_of(&request))).unwrap();
+            async { Ok(async { answered.await.unwrap() }) }
+        });
+        (answers, sent)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_waits_for_new_entries_and_for_the_last_response_but_not_for_long() {
+        let appended = watch::Sender::new(5);
+        let (mut answers, mut sent) =
+            start(vec![request(4, 5), request(5, 6), request(6, 7), request(7, 7)], &appended);
+        let mut run = async |time| while timeout(time, answers.next()).await.is_ok() {};
+        let moment = GATHER_TIME / 4;
+        run(moment).await;
+        appended.send_replace(6);
+        run(moment).await;
+        let (first, _) = sent.try_recv().unwrap();
+        assert!(sent.is_empty(), "the first one has no response");
+        first.send(Ok(Ok(at(5)))).unwrap();
+        run(Duration::ZERO).await;
+        let (second, _) = sent.try_recv().unwrap();
+        appended.send_replace(7);
+        run(GATHER_TIME + moment).await;
+        let (third, _) = sent.try_recv().expect("a slow follower gets more");
+        second.send(Ok(Ok(at(6)))).unwrap();
+        third.send(Ok(Ok(at(7)))).unwrap();
+        run(moment).await;
+        assert!(sent.is_empty(), "a commit index alone");
+        run(COMMIT_DELAY).await;
+        assert_eq!(sent.len(), 1);
+    }
+
+    /// openraft would use the time of the second request for the response to the first one.
+    #[tokio::test(start_paused = true)]
+    async fn a_response_does_not_count_for_later_requests() {
+        let appended = watch::Sender::new(7);
+        let (mut answers, mut sent) = start(vec![request(4, 5), request(5, 5), request(5, 7)], &appended);
+        assert!(timeout(Duration::from_secs(1), answers.next()).await.is_err());
+        let mut next = || sent.try_recv().unwrap();
+        let (entries, heartbeat, more) = (next(), next(), next());
+        assert_eq!((entries.1, heartbeat.1, more.1), (at(5), at(5), at(7)));
+        entries.0.send(Ok(Ok(at(5)))).unwrap();
+        assert!(futures_util::poll!(answers.next()).is_pending(), "the next request ends at the same entry");
+        heartbeat.0.send(Ok(Ok(at(5)))).unwrap();
+        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(5)), "one response for both");
+        more.0.send(Ok(Ok(at(7)))).unwrap();
+        assert!(matches!(answers.next().await, Some(Ok(Ok(last))) if last == at(7)));
+        assert!(answers.next().await.is_none());
+    }
+}
