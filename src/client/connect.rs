@@ -9,6 +9,7 @@ use crate::volume;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+use tokio::time::timeout_at;
 use uuid::Uuid;
 
 pub const NODES_VARIABLE: &str = "KEELFS_NODES";
@@ -79,7 +80,8 @@ impl ConnectOptions {
             })?,
         };
         let keys = load_keys(self.keys.as_deref())?;
-        let nodes = tokio::task::spawn_blocking(move || look_up(&names)).await;
+        let nodes = timeout_at(deadline.into(), tokio::task::spawn_blocking(move || look_up(&names))).await;
+        let nodes = nodes.map_err(|_| Error::new(ErrorKind::Unavailable, "cannot look up the nodes in time"))?;
         let nodes = nodes.map_err(|why| Error::other(format!("cannot look up the nodes: {why}")))??;
         let any = volume::Client::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
         let chosen = match choose_cluster(&any, &nodes, keys.as_ref(), deadline).await? {

@@ -95,7 +95,7 @@ pub struct Unserved {
 }
 
 impl Unserved {
-    /// As [`mount`], without serving requests. A mount in another namespace must be unmounted there.
+    /// As [`fn@mount`], without serving requests. A mount in another namespace must be unmounted there.
     pub fn mount(at: &Path, options: MountOptions, namespace: Namespace) -> Result<Unserved, MountError> {
         options.without_effect.iter().for_each(|(word, why)| mount::warn_without_effect(word, why));
         kernel::warnings().iter().for_each(|warning| tracing::warn!("{warning}"));

@@ -162,3 +162,29 @@ fn the_search_for_quotas_visits_each_directory_once() {
     };
     assert_eq!((within(LINEAR, || quotas(other, 100)), within(LINEAR, || quotas(top, 2))), (0, 2));
 }
+
+#[test]
+fn a_command_may_take_long_if_it_removes_many_extents() {
+    let mut fs = TestFs::new();
+    let (many, few) = (fs.file("many"), fs.file("few"));
+    for offset in 0..200 {
+        fs.write(many, offset, 1);
+    }
+    fs.write(few, 0, 200);
+    for (ino, at) in [(many, "many"), (few, "few")] {
+        let (expected, expiry) = (Expected::Anything, ExpiryChange::Keep);
+        let truncate = |size| Command::SetAttributes { ino, changes: AttributeChanges { size, ..Default::default() } };
+        let removing = [
+            truncate(Some(0)),
+            Command::Write { ino, offset: 0, length: 200 },
+            Command::Replace { ino, expected: LogIndex(1), expiry, length: 0 },
+            Command::Put { parent: Ino::ROOT, name: name(at), expected, expiry, mode: 0, length: 0 },
+        ];
+        for command in removing {
+            assert_eq!(fs.state.may_take_long(&command), ino == many, "{command:?}");
+        }
+        for command in [truncate(None), truncate(Some(190)), Command::Write { ino, offset: 0, length: 10 }] {
+            assert!(!fs.state.may_take_long(&command), "{command:?}");
+        }
+    }
+}

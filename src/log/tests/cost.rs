@@ -38,6 +38,23 @@ fn bodies_are_written_once() {
 }
 
 #[test]
+fn zeros_precede_a_run_of_small_entries_but_not_large_files_with_their_metadata() {
+    let bytes_written = |bodies: &[usize]| {
+        let disk = SimulatedDisk::new();
+        let log = open(&disk, pumped());
+        let before = disk.counters().bytes_written;
+        for (index, body) in (0..).zip(bodies) {
+            queue(&log, &[entry(1, index, 100, *body)]);
+            log.pump();
+        }
+        (disk.counters().bytes_written - before) as f64 / log.bytes_since(0) as f64
+    };
+    let (small, files) = (bytes_written(&[100; 5000]), bytes_written(&[0, 0, 0, 0, 0, 1 << 20].repeat(50)));
+    assert!((1.9..3.0).contains(&small), "{small}");
+    assert!(files < 1.03, "{files}");
+}
+
+#[test]
 fn a_batch_is_one_write_and_one_sync() {
     let disk = SimulatedDisk::new();
     let log = open(&disk, pumped());

@@ -211,15 +211,17 @@ impl Leases {
     /// Only leases of the leader's own term can hold entries back, and they begin after its first entry. If a broken
     /// clock has kept an earlier lease alive, the follower gets no index: with the wrong term, it would delete a good
     /// entry.
-    pub fn announced_id(&self, to: NodeId, committed: Option<LogId>) -> Option<LogId> {
+    pub fn announced_id(&self, committed: Option<LogId>) -> Option<LogId> {
         let committed = committed?;
         let mut state = self.state.lock();
         let announced = state.announce(committed.index, Instant::now());
         let is_known = announced >= committed.index || announced >= state.touches.term_began;
-        is_known.then(|| {
-            state.tell(to, announced);
-            LogId::new(committed.leader_id, announced)
-        })
+        is_known.then(|| LogId::new(committed.leader_id, announced))
+    }
+
+    /// A request lets this node apply the entries up to here, so it needs no announcement of them.
+    pub fn note_told(&self, node: NodeId, index: u64) {
+        self.state.lock().tell(node, index);
     }
 
     /// Wait until this entry may be applied. Returns the last one that may be.

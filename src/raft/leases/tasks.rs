@@ -118,7 +118,7 @@ impl Leases {
     }
 
     /// The last entry that may be applied, and the nodes with a lease that do not know it yet.
-    pub(super) fn to_announce(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
+    fn to_announce(&self, own: NodeId) -> Option<(LogId, Vec<NodeId>)> {
         let leader = self.trust.leader().filter(|leader| leader.node_id == own)?;
         let mut state = self.state.lock();
         let announced = state.announced;

@@ -44,10 +44,10 @@ fn an_announcement_never_names_an_entry_of_another_term() {
     leases.state.lock().clients.add(vec![Touched::anything(8)], now);
     leases.receive(&[Entry::new_blank(id(5, 9)), Entry::new_blank(id(5, 10))]);
     assert_eq!(leases.announce(10), 7);
-    assert_eq!(leases.announced_id(2, Some(id(5, 10))), None);
+    assert_eq!(leases.announced_id(Some(id(5, 10))), None);
     leases.state.lock().clients.extend(9, 10, now + LEASE_TIME, now);
     leases.state.lock().clients.drop_through(9, 9, now);
-    assert_eq!(leases.announced_id(2, Some(id(5, 10))), Some(id(5, 10)));
+    assert_eq!(leases.announced_id(Some(id(5, 10))), Some(id(5, 10)));
 }
 
 /// The only voter asks nobody for a vote, so nothing else delays its election.
@@ -217,4 +217,37 @@ fn too_much_to_list_counts_as_everything() {
     assert_eq!(node.missing(named(100)), Some(node.last()));
     node.apply();
     assert_eq!(node.missing(named(100)), None);
+}
+
+#[test]
+fn a_client_is_not_told_about_its_own_commands_after_the_one_that_it_has_named() {
+    let mut node = Follower::new();
+    node.make_files(1);
+    node.receive(SessionId(0), Command::OpenSession { label: "other".into() });
+    let other = SessionId(node.last());
+    node.apply();
+    let heard = |node: &Follower| node.leases.state.lock().heard(Instant::now());
+    let tell = |node: &Follower| {
+        let through = node.invalidation().through;
+        assert!(heard(node) < through);
+        node.leases.state.lock().clients.drop_through(CLIENT, through, Instant::now());
+    };
+    node.leases.name_session(CLIENT, SESSION, Sequence(node.last() + 2));
+    node.link(2, 70);
+    tell(&node);
+    node.link(2, 71);
+    assert_eq!(heard(&node), node.last());
+    assert_eq!(node.missing(named(71)), Some(node.last()), "the node's own answers still wait for it");
+
+    node.receive(other, Command::Link { ino: Ino(2), parent: Ino::ROOT, name: name(72) });
+    let through = node.invalidation().through;
+    node.link(2, 73);
+    assert_eq!(heard(&node), through - 1, "not past the command of another client");
+    node.leases.state.lock().clients.drop_through(CLIENT, through, Instant::now());
+    assert_eq!(heard(&node), node.last());
+
+    // The client cannot know what this touches.
+    node.receive(SESSION, Command::SetEphemeral { ino: Ino(2), ephemeral: true });
+    node.receive(SESSION, Command::CloseSession);
+    tell(&node);
 }

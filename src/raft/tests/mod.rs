@@ -42,6 +42,7 @@ mod formats;
 mod install;
 mod rot;
 mod space;
+mod succession;
 mod suite;
 mod views;
 

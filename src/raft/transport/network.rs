@@ -150,7 +150,8 @@ impl Connection {
         mut request: AppendRequest,
         time: Duration,
     ) -> Rpc<impl Future<Output = Rpc<AppendResponse>> + use<>> {
-        request.leader_commit = self.parts.leases.announced_id(self.node, request.leader_commit);
+        request.leader_commit = self.parts.leases.announced_id(request.leader_commit);
+        request.leader_commit.min(last_of(&request)).inspect(|id| self.parts.leases.note_told(self.node, id.index));
         let message = messages::append_message(&request).map_err(unreachable)?;
         drop(request);
         let response = link.start(message, Instant::now() + time).await.map_err(|e| rpc_error(io_error(e)))?;

@@ -461,6 +461,51 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fs::{Command, ExpiryChange};
+
+    const NODE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
+    const QUERY: Query = Query::ListXattrs { ino: Ino(2) };
+
+    fn renew(cache: &Cache, is_new: bool) -> bool {
+        let invalidation = Invalidation { through: 0, objects: (!is_new).then(Vec::new) };
+        cache.take(NODE, &Renewal { invalidation, lease_us: 3_600_000_000 }, Instant::now(), is_new)
+    }
+
+    /// Whether the answer to this question is used.
+    fn is_kept(cache: &Cache, fill: CacheFill) -> bool {
+        let (answer, dependencies) = (Ok(Answer::Bytes(Bytes::new())), Some(vec![Object::Inode(Ino(2))]));
+        cache.keep(fill, &QUERY, &LeasedAnswer { answer, dependencies, without_xattrs: Vec::new() });
+        cache.answer(&QUERY).is_some()
+    }
+
+    fn change(cache: &Cache) -> OwnChange<'_> {
+        cache.begin_change(&Request::sessionless(Command::SetExpiry { ino: Ino(2), expiry: ExpiryChange::Keep }))
+    }
+
+    #[test]
+    fn nothing_that_an_own_change_touches_is_kept_until_its_reply() {
+        let (dropped, drops) = std::sync::mpsc::channel();
+        let cache = Cache::new(1 << 20, Box::new(move |objects| drop(dropped.send(objects.map(<[_]>::to_vec)))));
+        assert!(renew(&cache, true) && is_kept(&cache, cache.ask().unwrap()));
+        let (first, second) = (change(&cache), change(&cache));
+        assert_eq!(drops.try_iter().last(), Some(Some(vec![Object::Inode(Ino(2))])), "the kernel drops it too");
+        assert!(cache.answer(&QUERY).is_none());
+        first.settled();
+        let during = cache.ask().unwrap();
+        assert!(!is_kept(&cache, during), "the second one is in flight");
+        second.settled();
+        assert!(!is_kept(&cache, during), "this answer may be from before the change");
+        assert!(is_kept(&cache, cache.ask().unwrap()));
+    }
+
+    #[test]
+    fn a_lease_does_not_continue_after_a_change_with_an_unknown_outcome() {
+        let cache = Cache::new(1 << 20, Box::new(|_| ()));
+        assert!(renew(&cache, true));
+        drop(change(&cache));
+        assert!(!renew(&cache, false) && cache.ask().is_none());
+        assert!(renew(&cache, true) && is_kept(&cache, cache.ask().unwrap()));
+    }
 
     #[test]
     fn a_full_cache_stays_within_its_limit_and_keeps_new_answers() {

@@ -116,6 +116,7 @@ fn requests() -> Vec<Request> {
         EndView { at: LogIndex(8) }.into(),
         QueryView { at: LogIndex(8), query: Query::Details { ino: Ino(2) } }.into(),
         ReadView { at: LogIndex(8), range: range(4), wait_ms }.into(),
+        NameSession { client: 6, session: SessionId(7), first: Sequence(3) }.into(),
     ]
 }
 

@@ -13,6 +13,7 @@ mod churn;
 mod client;
 mod coherence;
 mod contention;
+mod costs;
 mod crowd;
 mod cs733;
 mod directory;

@@ -92,7 +92,7 @@ fn names(metrics: &str) -> BTreeSet<&str> {
 }
 
 /// The value of a series, with its labels.
-fn value(metrics: &str, series: &str) -> f64 {
+pub fn value(metrics: &str, series: &str) -> f64 {
     let line = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
     line.and_then(|value| value.parse().ok()).unwrap_or_else(|| panic!("no value of {series} in:\n{metrics}"))
 }

@@ -1,0 +1,52 @@
+//! Changes of the leader that wait for no election timeout. These tests switch that timeout off.
+
+use super::*;
+
+async fn without_timeouts(cluster: &Cluster) {
+    for replica in cluster.running() {
+        replica.admission().admitted().await;
+        // The admission switches it on.
+        tokio::time::sleep(TIMING.heartbeat).await;
+        replica.raft.runtime_config().elect(false);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_whose_process_has_ended_is_replaced_and_a_silent_one_is_not() {
+    let mut cluster = Cluster::start(3).await;
+    without_timeouts(&cluster).await;
+    let first = cluster.leader().await;
+    let term = first.status().term;
+    first.raft.runtime_config().heartbeat(false);
+    tokio::time::sleep(3 * TIMING.election_max).await;
+    assert!(cluster.running().iter().all(|replica| replica.status().term == term));
+
+    cluster.stop(first.id()).await;
+    let second = cluster.leader().await.id();
+    cluster.boot(first.id()).await;
+    cluster.put("between", body(1, 10)).await;
+    cluster.agree().await;
+
+    // A new process listens at the leader's address before the voter lease has ended.
+    cluster.stop(second).await;
+    cluster.boot(second).await;
+    without_timeouts(&cluster).await;
+    cluster.put("after", body(2, 10)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_hands_over_to_voters_that_have_just_restarted() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    for node in (1..=3).filter(|node| *node != leader.id()) {
+        cluster.stop(node).await;
+        cluster.boot(node).await;
+    }
+    without_timeouts(&cluster).await;
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    leader.wait_for_restarted_voters().await;
+    assert!(cluster.running().iter().all(|replica| replica.leases().trust.may_vote() || replica.id() == leader.id()));
+    let successor = leader.transfer_to_successor().await.expect("a successor");
+    assert_eq!(cluster.leader().await.id(), successor);
+}

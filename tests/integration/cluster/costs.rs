@@ -1,0 +1,76 @@
+//! What saves messages and log entries, and that the results stay right. These tests count; they measure no time.
+
+use super::monitoring::value;
+use crate::common::{Cluster, PATIENCE};
+use keelfs::client::{ConnectOptions, ErrorKind};
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::FileExt;
+use std::time::Instant;
+
+const MIB: usize = 1 << 20;
+
+/// How many requests of this type a node has answered.
+fn requests(cluster: &Cluster, node: u64, kind: &str) -> f64 {
+    let metrics = cluster.keelfs(&["metrics", "--node", &cluster.address(node)]).expect_success().stdout;
+    value(&metrics, &format!("keelfs_request_duration_seconds_count{{type=\"{kind}\"}}"))
+}
+
+#[test]
+fn a_mount_sees_its_own_changes_without_being_told() {
+    let cluster = Cluster::start(3, [1]);
+    let mut file = File::create_new(cluster.at(1).join("log")).expect("a file");
+    let (started, before) = (Instant::now(), requests(&cluster, 1, "renew_lease"));
+    for length in 1..=1000 {
+        file.write_all(b"x").expect("a write");
+        assert_eq!(fs::metadata(cluster.at(1).join("log")).expect("a stat").len(), length);
+    }
+    // A lease is also renewed about seven times a second.
+    let told = requests(&cluster, 1, "renew_lease") - before - 7.0 * started.elapsed().as_secs_f64();
+    assert!(told < 300.0, "{told} of 1000 changes");
+    assert!(requests(&cluster, 1, "leased_query") >= 500.0, "the mount had a lease");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
+    const WRITERS: usize = 50;
+    let cluster = Cluster::start(3, []);
+    let client = ConnectOptions::new().nodes(&cluster.address(1)).timeout(PATIENCE).connect().await.expect("a client");
+    let mut version = client.write("/contended", "").await.expect("a file");
+    let before = requests(&cluster, 1, "submit");
+    for _ in 0..10 {
+        let swaps = (0..WRITERS).map(|writer| client.compare_and_swap("/contended", version, writer.to_string()));
+        let results = futures_util::future::join_all(swaps).await;
+        let winner = results.iter().position(Result::is_ok).expect("a winner");
+        let file = client.read("/contended").await.expect("the file");
+        assert_eq!(file.bytes, winner.to_string().as_bytes());
+        version = file.version;
+        let lost = results.iter().filter_map(|result| result.as_ref().err());
+        let lost = lost.filter(|error| error.kind() == ErrorKind::VersionMismatch { current: version });
+        assert_eq!(lost.count(), WRITERS - 1);
+    }
+    let sent = requests(&cluster, 1, "submit") - before;
+    assert!(sent < (10 * WRITERS / 2) as f64, "{sent} commands");
+}
+
+#[test]
+fn what_was_read_ahead_is_outdated_by_every_change() {
+    let cluster = Cluster::start(3, [1, 2]);
+    let mut expected: Vec<u8> = (0..24 * MIB + 77).map(|at| (at % 251 + at / MIB) as u8).collect();
+    fs::write(cluster.at(2).join("large"), &expected).expect("a file");
+    fs::hard_link(cluster.at(2).join("large"), cluster.at(2).join("link")).expect("a link");
+    let writers = [1, 2].map(|node| File::options().write(true).open(cluster.at(node).join("link")).expect("an open"));
+    let (reader, mut piece) = (File::open(cluster.at(1).join("large")).expect("an open"), vec![0; MIB / 8]);
+    let before = requests(&cluster, 1, "leased_read");
+    for (step, at) in (0..expected.len()).step_by(piece.len()).enumerate() {
+        // In turn through the reader's own mount and the other one, just ahead of the reader.
+        if step % 64 == 63 && at + MIB < expected.len() {
+            writers[step / 64 % 2].write_all_at(b"changed", (at + MIB / 2) as u64).expect("a write");
+            expected[at + MIB / 2..][..7].copy_from_slice(b"changed");
+        }
+        let length = reader.read_at(&mut piece, at as u64).expect("a read");
+        assert!(piece[..length] == expected[at..expected.len().min(at + piece.len())], "at {at}");
+    }
+    let asked = requests(&cluster, 1, "leased_read") - before;
+    assert!(asked < 150.0, "{asked} requests for 193 reads");
+}
