@@ -31,7 +31,8 @@
 //!   read-only [`disk::read_only::ReadOnlyDisk`].
 //!
 //! Cost of one durable append: its bytes, 64 to 127 bytes of header and padding, and 4 bytes for each 16 KiB of body.
-//! All entries that are queued together share one `pwritev` and one `fdatasync`.
+//! All entries that are queued together share one `pwritev` and one `fdatasync`. Small ones overwrite zeros that the
+//! writer has put ahead of them.
 
 pub mod disk;
 mod maintenance;

@@ -12,7 +12,7 @@
 //! | 6 | `storage` | openraft's log storage and state machine, snapshots, housekeeping |
 //! | 7 | `repair` | damaged data is replaced with copies of peers; replicas are compared |
 //! | 8 | `transport` | the requests of Raft that a node sends, and the entries that it receives |
-//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership |
+//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader |
 //! | 10 | `start` `recover` | the start of a replica; a new cluster from the log of a lost one |
 //!
 //! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request

@@ -15,7 +15,8 @@ const CORE_QUEUE_MAX: u64 = 8192;
 /// A follower starts an election after a lease of `election_max` without a heartbeat, plus a random time between
 /// `election_min` and `election_max` (openraft, `Leased::is_expired`). With the defaults this is 1.4 to 1.8 s after the
 /// last heartbeat, and the first of four followers starts after about 1.5 s. A slow disk does not prolong this time: a
-/// follower registers a heartbeat before it writes, and a leader sends heartbeats while it writes.
+/// follower registers a heartbeat before it writes, and a leader sends heartbeats while it writes. If the process of the
+/// leader has ended, only the lease counts (`replica::succession`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
     pub heartbeat: Duration,

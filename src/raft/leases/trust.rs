@@ -101,6 +101,11 @@ impl Trust {
         }
     }
 
+    /// The newest leader that has sent this node a request, and when its last one arrived.
+    pub fn heard(&self) -> Option<(LeaderId, Instant)> {
+        self.promised.lock().heard
+    }
+
     /// Wait until no leader is trusted because of this node. openraft must not respond to a leader meanwhile.
     pub async fn wait_for_own_vote(&self) {
         let until = {

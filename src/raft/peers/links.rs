@@ -115,14 +115,9 @@ impl Peers {
         *self.leader_heard.lock() = Some(Instant::now());
     }
 
-    /// When the last one has.
-    pub fn leader_heard(&self) -> Option<Instant> {
-        *self.leader_heard.lock()
-    }
-
     /// Whether a message of a leader has arrived within this time.
     pub fn hears_leader(&self, within: Duration) -> bool {
-        self.leader_heard().is_some_and(|at| at.elapsed() <= within)
+        self.leader_heard.lock().is_some_and(|at| at.elapsed() <= within)
     }
 }
 

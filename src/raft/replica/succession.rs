@@ -1,15 +1,19 @@
-//! An early election when the process of the leader has ended.
+//! A follower watches its leader, and starts an early election when the process of that has ended.
 //!
 //! openraft waits for the voter lease, which is needed for safety, and then for an election timeout, which spares a slow
 //! leader. But a leader whose machine refuses connections, or runs a new process, is not slow. Then the voters campaign
 //! as soon as the voter lease has ended, one after the other. A pre-vote comes first, so a mistake deposes nobody.
+//!
+//! openraft's own timer wakes a node 25 times a second. A follower needs it only when its leader is silent.
 
 use crate::net::{NetError, NodeId};
 use crate::raft::base::payload::MembersAt;
 use crate::raft::base::settings::Timing;
+use crate::raft::base::types::LeaderId;
 use crate::raft::parts::Parts;
 use crate::raft::peers::messages::INTRODUCE;
 use crate::raft::storage::machine::Raft;
+use openraft::async_runtime::watch::WatchReceiver;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Instant;
@@ -18,25 +22,37 @@ use tokio::time::{sleep, sleep_until};
 pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
     // Enough for an election, and for the voter leases of the others to end.
     let turn = timing.heartbeat / 2;
+    let (mut role, trust) = (raft.server_metrics(), &parts.leases.trust);
     parts.admission.admitted().await;
     loop {
-        let (heard, leader) = (parts.peers.leader_heard(), parts.leases.trust.leader());
-        let Some((heard, leader)) = heard.zip(leader.filter(|leader| leader.node_id != parts.own)) else {
-            sleep(timing.election_min).await;
-            continue;
+        let vote = role.borrow_and_update().vote;
+        let is_followed = |leader: LeaderId| vote.committed && vote.leader_id == leader && leader.node_id != parts.own;
+        let followed = || trust.heard().filter(|(leader, _)| is_followed(*leader));
+        let last = followed();
+        let watch = async {
+            let Some((leader, heard)) = last else {
+                raft.runtime_config().tick(true);
+                return sleep(timing.election_min).await;
+            };
+            let earlier = |node: &&NodeId| **node < parts.own && **node != leader.node_id;
+            let rank = parts.voters().all().iter().filter(earlier).count() as u32;
+            let due = heard + timing.election_max + turn / 4 + turn * rank;
+            raft.runtime_config().tick(due <= Instant::now());
+            sleep_until(due.into()).await;
+            if followed() == last {
+                raft.runtime_config().tick(true);
+                if has_ended(&parts, leader.node_id, heard, timing).await && followed() == last {
+                    // Fails only if Raft has stopped.
+                    let _ = raft.trigger().elect(true).await;
+                }
+                sleep(timing.election_max).await;
+            }
         };
-        let earlier = |node: &&NodeId| **node < parts.own && **node != leader.node_id;
-        let rank = parts.voters().all().iter().filter(earlier).count() as u32;
-        sleep_until((heard + timing.election_max + turn / 4 + turn * rank).into()).await;
-        let is_silent = || parts.peers.leader_heard() == Some(heard) && parts.leases.trust.leader() == Some(leader);
-        if !is_silent() {
-            continue;
+        tokio::select! {
+            () = watch => {}
+            // This node may lead now, and then needs the timer for its heartbeats.
+            Ok(()) = role.changed() => {}
         }
-        if has_ended(&parts, leader.node_id, heard, timing).await && is_silent() {
-            // Fails only if Raft has stopped.
-            let _ = raft.trigger().elect(true).await;
-        }
-        sleep(timing.election_max).await;
     }
 }
 
