@@ -11,6 +11,12 @@ async fn without_timeouts(cluster: &Cluster) {
     }
 }
 
+/// On a busy machine, two voters may campaign at once. Then only a timeout helps.
+async fn expect_election(cluster: &Cluster, term: u64) {
+    until("an election", || cluster.running().iter().any(|replica| replica.status().term > term)).await;
+    cluster.running().iter().for_each(|replica| replica.raft.runtime_config().elect(true));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_whose_process_has_ended_is_replaced_and_a_silent_one_is_not() {
     let mut cluster = Cluster::start(3).await;
@@ -22,15 +28,18 @@ async fn a_leader_whose_process_has_ended_is_replaced_and_a_silent_one_is_not() 
     assert!(cluster.running().iter().all(|replica| replica.status().term == term));
 
     cluster.stop(first.id()).await;
-    let second = cluster.leader().await.id();
+    expect_election(&cluster, term).await;
     cluster.boot(first.id()).await;
     cluster.put("between", body(1, 10)).await;
     cluster.agree().await;
 
     // A new process listens at the leader's address before the voter lease has ended.
-    cluster.stop(second).await;
-    cluster.boot(second).await;
     without_timeouts(&cluster).await;
+    let second = cluster.leader().await.status();
+    cluster.stop(second.leader.unwrap()).await;
+    cluster.boot(second.leader.unwrap()).await;
+    without_timeouts(&cluster).await;
+    expect_election(&cluster, second.term).await;
     cluster.put("after", body(2, 10)).await;
 }
 
