@@ -206,8 +206,19 @@ impl Client {
         {
             return Err(Refusal::VersionMismatch { current: file.version }.into());
         }
-        let Location { parent, name } = location;
-        self.execute(Command::Put { parent, name, expected, expiry, mode, length: content.len() as u32 }, content).await
+        let (Location { parent, name }, length, deadline) = (location, content.len() as u32, self.deadline());
+        loop {
+            let put = Command::Put { parent, name: name.clone(), expected, expiry, mode, length };
+            match self.execute(put, content.clone()).await {
+                Err(Failure::Refused(Refusal::NameTaken)) if expected == Expected::Version(LogIndex(0)) => {}
+                written => return written,
+            }
+            match self.ask(ask::lookup(parent, name.clone())).await {
+                // It was removed meanwhile, so there is no other version to report.
+                Err(Failure::Refused(Refusal::NoSuchName)) if Instant::now() < deadline => {}
+                found => return Err(Refusal::VersionMismatch { current: found?.version }.into()),
+            }
+        }
     }
 }
 

@@ -234,7 +234,7 @@ impl Filesystem for Adapter {
             let from = Position { ino: call.ino(inode), offset };
             let page_read = is_page_read.then(|| {
                 call.mounted.inodes.with(from.ino, |inode| inode.note_page_read());
-                call.mounted.overlay.page_read_arrived(from.ino)
+                call.mounted.overlay.page_read_arrived(from.ino, offset)
             });
             async move { call.read(from, handle.0, size, page_read).await }
         });

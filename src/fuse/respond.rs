@@ -56,7 +56,7 @@ impl Mounted {
         let mut kept = FopenFlags::empty();
         if self.inodes.with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages()) == Some(true) {
             // The overlay has forgotten them if nobody had the file open.
-            drop(self.overlay.page_read_arrived(ino));
+            drop(self.overlay.page_read_arrived(ino, 0));
             kept = FopenFlags::FOPEN_KEEP_CACHE;
         }
         match flags & (libc::O_ACCMODE | libc::O_DIRECT) {

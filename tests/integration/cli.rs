@@ -245,7 +245,7 @@ fn any_directory_can_be_measured_and_is_empty_afterwards() {
     assert!(text.status.success(), "{}", stderr(&text));
     let text = String::from_utf8(text.stdout).unwrap();
     assert!(text.contains(one) && text.contains("lstat") && text.contains("to sync a write"), "{text}");
-    assert!(text.contains("The floor of a durable change") && text.contains("times the floor"), "{text}");
+    assert!(text.contains("The floor of a durable change") && text.contains(&format!("In {one}, it takes")), "{text}");
     let chart = std::fs::read_to_string(dir.path().join("speed.svg")).unwrap();
     assert!(chart.contains("&lt;b&gt; &amp; one") && !chart.contains("<b>"), "{chart}");
 

@@ -96,6 +96,15 @@ impl Call {
         replied
     }
 
+    /// Prepare the kernel for the reply to a read of pages after the end of the file. It takes their offset for the end,
+    /// and then discards the replies in flight that contain an earlier one. So these go first: those with attributes,
+    /// and then the reads of earlier pages.
+    pub async fn before_false_end(&self, ino: Ino, offset: u64) {
+        sleep(PROCESS_TIME).await;
+        self.give_way(ino).await;
+        let _ = timeout(PAGE_READS_TIME, self.mounted.overlay.page_reads_ended(ino, offset)).await;
+    }
+
     /// Have the kernel write back what programs have stored through mappings of this file.
     pub async fn write_back_pages(&self, ino: Ino) {
         // First the turn: its holder may be writing them back.
@@ -156,7 +165,7 @@ impl Call {
             drop(turn);
         };
         let sent = self.mounted.runtime.spawn(async move {
-            let _ = timeout(PAGE_READS_TIME, overlay.page_reads_ended(ino)).await;
+            let _ = timeout(PAGE_READS_TIME, overlay.page_reads_ended(ino, u64::MAX)).await;
             tokio::task::spawn_blocking(send).await
         });
         // An error means that the mount is ending.

@@ -29,8 +29,6 @@ const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
 /// How long `statfs(2)` waits for a majority. This is longer than a read takes. It is short because `df` is often used
 /// to examine a cluster that has failed.
 const STATFS_TIME: Duration = Duration::from_secs(2);
-/// How much later than others a read of pages after the end of the file is answered.
-const AFTER_END_TIME: Duration = Duration::from_millis(20);
 /// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in
 /// flight, so that other requests can proceed.
 pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
@@ -96,11 +94,9 @@ impl Call {
         let read = self.volume().read_as(ino, offset, length, self.mounted.freshness, self.deadline).await;
         let (head, bytes) = read.map_err(|failure| of_failure(&failure, Kind::Query))?;
         if let Some(page_read) = page_read {
-            page_read.completed(offset, u64::from(length), &bytes, head.version);
-            if bytes.is_empty() {
-                // The kernel takes `offset` for the end of the file, and then ignores the answer that contains the real
-                // end, unless that comes first.
-                tokio::time::sleep(AFTER_END_TIME).await;
+            page_read.completed(u64::from(length), &bytes, head.version);
+            if offset > head.size {
+                self.before_false_end(ino, offset).await;
             }
         }
         Ok(bytes)

@@ -77,8 +77,8 @@ struct Remembered {
 struct Inode {
     /// The kernel may have cached pages since the inode was opened.
     has_pages: bool,
-    /// The number of reads into pages that are in flight.
-    page_reads: usize,
+    /// The offsets of the reads into pages that are in flight.
+    page_reads: Vec<u64>,
     /// In the order of arrival.
     in_flight: Vec<InFlight>,
     /// In the order in which they took effect.
@@ -128,19 +128,19 @@ impl Overlay {
     }
 
     /// A read into the kernel's page cache has arrived.
-    pub fn page_read_arrived(self: &Arc<Self>, ino: Ino) -> PageRead {
+    pub fn page_read_arrived(self: &Arc<Self>, ino: Ino, offset: u64) -> PageRead {
         let mut state = self.state.lock();
         let inode = state.inodes.entry(ino).or_default();
         inode.has_pages = true;
-        inode.page_reads += 1;
-        PageRead { overlay: self.clone(), ino }
+        inode.page_reads.push(offset);
+        PageRead { overlay: self.clone(), ino, offset }
     }
 
-    /// Wait until no read into the kernel's page cache is in flight.
-    pub async fn page_reads_ended(&self, ino: Ino) {
+    /// Wait until no read into the kernel's page cache is in flight that begins before this offset.
+    pub async fn page_reads_ended(&self, ino: Ino, before: u64) {
         loop {
             let ended = self.ended.notified();
-            if self.state.lock().inodes.get(&ino).is_none_or(|inode| inode.page_reads == 0) {
+            if self.state.lock().inodes.get(&ino).is_none_or(|inode| inode.page_reads.iter().all(|at| *at >= before)) {
                 return;
             }
             ended.await;
@@ -271,12 +271,14 @@ impl Drop for Ticket {
 pub struct PageRead {
     overlay: Arc<Overlay>,
     ino: Ino,
+    offset: u64,
 }
 
 impl PageRead {
     /// The read of `length` bytes returned these bytes of this version; the rest is after the end of the file. So the
     /// pages contain all writes up to this version.
-    pub fn completed(self, offset: u64, length: u64, bytes: &[u8], version: LogIndex) {
+    pub fn completed(&self, length: u64, bytes: &[u8], version: LogIndex) {
+        let offset = self.offset;
         // The kernel caches only pages that were read completely.
         let (from, to) = (offset.next_multiple_of(PAGE_BYTES), offset.saturating_add(length) / PAGE_BYTES * PAGE_BYTES);
         let mut state = self.overlay.state.lock();
@@ -292,8 +294,10 @@ impl PageRead {
 impl Drop for PageRead {
     fn drop(&mut self) {
         let mut state = self.overlay.state.lock();
-        if let Some(inode) = state.inodes.get_mut(&self.ino) {
-            inode.page_reads -= 1;
+        if let Some(inode) = state.inodes.get_mut(&self.ino)
+            && let Some(at) = inode.page_reads.iter().position(|offset| *offset == self.offset)
+        {
+            inode.page_reads.swap_remove(at);
         }
         state.remove_idle(self.ino);
         drop(state);
@@ -385,7 +389,7 @@ impl State {
             self.remembered.pop_front();
             match self.inodes.get(&ino) {
                 // The pages that are being read may be older than the write.
-                Some(inode) if inode.page_reads > 0 && !is_over => {
+                Some(inode) if !inode.page_reads.is_empty() && !is_over => {
                     self.remembered.push_back(Remembered { since: now, ino, id });
                 }
                 _ => self.forget(ino, id),
@@ -410,7 +414,7 @@ impl State {
 
     fn remove_idle(&mut self, ino: Ino) {
         let is_idle = |inode: &Inode| {
-            !inode.has_pages && inode.page_reads == 0 && inode.in_flight.is_empty() && inode.completed.is_empty()
+            !inode.has_pages && inode.page_reads.is_empty() && inode.in_flight.is_empty() && inode.completed.is_empty()
         };
         if self.inodes.get(&ino).is_some_and(is_idle) {
             self.inodes.remove(&ino);
@@ -428,7 +432,7 @@ mod tests {
 
     fn overlay() -> Arc<Overlay> {
         let overlay = Arc::new(Overlay::default());
-        drop(overlay.page_read_arrived(INO));
+        drop(overlay.page_read_arrived(INO, 0));
         overlay
     }
 
@@ -454,13 +458,13 @@ mod tests {
         write(&overlay, 2, b"new", 20);
         assert_eq!(write_back(&overlay, 0, b"........"), "..new...");
         assert_eq!(write_back(&overlay, 3, b"........"), "ew......");
-        overlay.page_read_arrived(INO).completed(0, PAGE_BYTES, b"", LogIndex(19));
+        overlay.page_read_arrived(INO, 0).completed(PAGE_BYTES, b"", LogIndex(19));
         assert_eq!(write_back(&overlay, 0, b"........"), "..new...", "the page was read before the write");
-        overlay.page_read_arrived(INO).completed(1, PAGE_BYTES, b"", LogIndex(20));
+        overlay.page_read_arrived(INO, 1).completed(PAGE_BYTES, b"", LogIndex(20));
         assert_eq!(write_back(&overlay, 0, b"........"), "..new...", "the page was not read completely");
-        overlay.page_read_arrived(INO).completed(0, PAGE_BYTES, b"..new...", LogIndex(20));
+        overlay.page_read_arrived(INO, 0).completed(PAGE_BYTES, b"..new...", LogIndex(20));
         assert_eq!(write_back(&overlay, 0, b"........"), "........", "the page was read after the write");
-        overlay.page_read_arrived(INO).completed(0, PAGE_BYTES, b"........", LogIndex(21));
+        overlay.page_read_arrived(INO, 0).completed(PAGE_BYTES, b"........", LogIndex(21));
         assert_eq!(overlay.state.lock().bytes, 0, "the write was replaced completely");
     }
 
@@ -468,7 +472,7 @@ mod tests {
     async fn bytes_that_the_kernel_zeroed_by_an_outdated_file_size_are_restored() {
         let overlay = overlay();
         write(&overlay, 5, b"end\0", 20);
-        overlay.page_read_arrived(INO).completed(0, PAGE_BYTES, b"12345end\0", LogIndex(20));
+        overlay.page_read_arrived(INO, 0).completed(PAGE_BYTES, b"12345end\0", LogIndex(20));
         assert_eq!(write_back(&overlay, 0, b"12345\0\0\0\0"), "12345end\0");
         assert_eq!(write_back(&overlay, 0, b"1234\0\0\0\0\0"), "1234\0end\0", "the file ended in a zero");
         assert_eq!(write_back(&overlay, 0, b"12345\0\0new"), "12345\0\0new", "a program stored there");
@@ -476,7 +480,7 @@ mod tests {
         let mut pages = [1; 2 * PAGE];
         pages[5..PAGE].fill(0);
         assert_eq!(write_back(&overlay, 0, &pages)[..9], *b"\x01\x01\x01\x01\x01end\0", "a page that is not the last");
-        overlay.page_read_arrived(INO).completed(0, PAGE_BYTES, b"12345\0\0\0\0", LogIndex(21));
+        overlay.page_read_arrived(INO, 0).completed(PAGE_BYTES, b"12345\0\0\0\0", LogIndex(21));
         assert_eq!(write_back(&overlay, 0, b"12345\0\0\0\0"), "12345\0\0\0\0", "another mount has cleared it");
         write(&overlay, 5, b"end", 22);
         overlay.cleared(INO, 6..u64::MAX, LogIndex(23));
@@ -496,7 +500,7 @@ mod tests {
     async fn only_the_unread_parts_of_a_write_replace_a_page() {
         let overlay = overlay();
         write(&overlay, 0, &[1; 3 * PAGE], 20);
-        overlay.page_read_arrived(INO).completed(PAGE_BYTES, PAGE_BYTES, &[1; PAGE], LogIndex(20));
+        overlay.page_read_arrived(INO, PAGE_BYTES).completed(PAGE_BYTES, &[1; PAGE], LogIndex(20));
         let written = write_back(&overlay, 0, &[2; 3 * PAGE]);
         assert_eq!((written[PAGE - 1], written[PAGE], written[2 * PAGE - 1], written[2 * PAGE]), (1, 2, 2, 1));
         assert_eq!(overlay.state.lock().bytes, 3 * PAGE + WRITE_OVERHEAD_BYTES, "the whole buffer is kept");
@@ -553,11 +557,12 @@ mod tests {
     #[tokio::test]
     async fn a_write_is_remembered_while_a_page_read_is_in_flight() {
         let overlay = overlay();
-        let slow = overlay.page_read_arrived(INO);
+        let slow = overlay.page_read_arrived(INO, 0);
         write(&overlay, 0, b"new", 20);
         overlay.state.lock().forget_old(Instant::now() + REMEMBERED_TIME);
         assert_eq!(write_back(&overlay, 0, b"..."), "new");
-        slow.completed(0, PAGE_BYTES, b"", LogIndex(19));
+        slow.completed(PAGE_BYTES, b"", LogIndex(19));
+        drop(slow);
         overlay.state.lock().forget_old(Instant::now() + 3 * REMEMBERED_TIME);
         assert_eq!(write_back(&overlay, 0, b"..."), "...");
     }

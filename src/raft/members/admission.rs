@@ -47,15 +47,17 @@ const LISTEN_TIME: Duration = Duration::from_millis(1200);
 /// How long one introduction may take.
 const ASK_TIME: Duration = Duration::from_secs(1);
 
+/// The incarnation and the run of a process.
+type Process = (u64, u64);
+
 /// Which processes this node admits, and which members have admitted this process.
 #[derive(Default)]
 pub struct AdmissionControl {
     pub reports: Reports,
     /// Empty until the state is loaded. Until then every process is admitted.
     pub published: OnceLock<Arc<Published>>,
-    /// The incarnation and the run of each node's latest process that this node, as the leader, has compared with the
-    /// former process, and when it has first appeared here.
-    compared: Mutex<BTreeMap<NodeId, ((u64, u64), Instant)>>,
+    /// Each node's latest process, and when it has first appeared here. A leader has compared it with the former one.
+    compared: Mutex<BTreeMap<NodeId, (Process, Instant)>>,
     /// Why this process may never take part.
     rejected: SetOnce<Rejection>,
     admitted: SetOnce<()>,

@@ -12,6 +12,7 @@ use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Barrier;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
@@ -37,12 +38,13 @@ struct Race<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
-    let races: [fn(&mut Race); 9] = [
+    let races: [fn(&mut Race); 10] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
         |race| race.permissions_change_under_writers(false),
         |race| race.permissions_change_under_writers(true),
         |race| race.a_mapped_file_is_truncated(),
+        |race| race.a_file_shrinks(),
         |race| race.writers_take_turns(),
         |race| race.links_come_and_go(),
         |race| race.a_name_moves_on(),
@@ -151,6 +153,30 @@ impl Race<'_> {
         };
         let rounds = || (0..self.changes / 5).for_each(|_| [&here, &there].iter().for_each(|file| round(file, &|| ())));
         beside(store_often, || beside(look, rounds));
+    }
+
+    /// Several readers begin at once after a truncation, before and after the new end. None gets bytes after it.
+    fn a_file_shrinks(&mut self) {
+        const SIZES: [usize; 2] = [300_000, 110_000];
+        let there = File::options().write(true).open(self.there.join("d/f")).expect("d/f");
+        let (here, mut all) = (File::open(self.here.join("d/f")).expect("d/f"), vec![b'x'; SIZES[0]]);
+        for _ in 0..self.changes / 5 {
+            there.write_all_at(&all, 0).and_then(|()| here.read_exact_at(&mut all, 0)).expect("the whole file");
+            there.set_len(SIZES[1] as u64).expect("a truncation");
+            let start = Barrier::new(3);
+            let read = |offset: usize| {
+                let mut bytes = vec![0; SIZES[0]];
+                start.wait();
+                let length = here.read_at(&mut bytes, offset as u64).expect("a read");
+                let difference = (length != SIZES[1].saturating_sub(offset)).then(|| format!("{length} at {offset}"));
+                self.check("a read after a truncation", (self.observer.kind == "pages").then_some("V11"), difference);
+            };
+            std::thread::scope(|scope| {
+                for offset in [0, 3 << 16, 4 << 16] {
+                    scope.spawn(move || read(offset));
+                }
+            });
+        }
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.

@@ -70,7 +70,9 @@ pub fn text(report: &Report, directories: &[PathBuf]) -> String {
     if let (Some(Floor { nodes, ms }), Some(change)) = (&report.machine.floor, change) {
         let (taken, unit) = (1000.0 / change.per_second[0], if *nodes == 1 { "node" } else { "nodes" });
         lines.push(format!("The floor of a durable change, with {nodes} {unit} on this machine, is {ms:.2} ms."));
-        lines.push(format!("In {}, it takes {taken:.2} ms: {:.1} times the floor.", heads[0], taken / ms));
+        // What is below the floor is not replicated.
+        let factor = if taken >= *ms { format!(": {:.1} times the floor", taken / ms) } else { String::new() };
+        lines.push(format!("In {}, it takes {taken:.2} ms{factor}.", heads[0]));
     }
     lines.join("\n")
 }

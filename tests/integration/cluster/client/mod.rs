@@ -330,3 +330,18 @@ fn all_futures_are_send(client: Client, options: WriteOptions) -> impl Send {
         let _ = (client.ttl(a).await, client.set_ttl(a, None).await, client.close().await);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mismatch_never_names_the_expected_version() {
+    let cluster = Cluster::start(1, []);
+    let client = connect(&cluster, 1).await;
+    let create = async || {
+        for _ in 0..150 {
+            match client.compare_and_swap("/brief", 0, "x").await {
+                Ok(_) => client.remove_file("/brief").await.expect("a removal"),
+                Err(error) => assert!(matches!(error.kind(), ErrorKind::VersionMismatch { current: 1.. }), "{error}"),
+            }
+        }
+    };
+    futures_util::future::join_all((0..6).map(|_| create())).await;
+}
