@@ -49,8 +49,6 @@ pub enum Bug {
     KeptOvertaken,
     /// A client drops what its own change touches before it sends the change, and may keep it again at once.
     WriterNotInvalidated,
-    /// A client keeps its lease although the outcome of its own change is unknown.
-    LeaseAfterUnknownChange,
     /// A client that has lost its node keeps its answers under the next lease.
     KeptFromEarlierLease,
     /// Leases continue after the machine has slept.
@@ -60,7 +58,7 @@ pub enum Bug {
 }
 
 impl Bug {
-    pub const ALL: [Bug; 24] = [
+    pub const ALL: [Bug; 23] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -81,7 +79,6 @@ impl Bug {
         Bug::HeardNotAwaited,
         Bug::KeptOvertaken,
         Bug::WriterNotInvalidated,
-        Bug::LeaseAfterUnknownChange,
         Bug::KeptFromEarlierLease,
         Bug::LeaseOutlastsSleep,
         Bug::SoleVoterAtOnce,

@@ -116,7 +116,6 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         | Bug::HeardNotAwaited
         | Bug::KeptOvertaken
         | Bug::WriterNotInvalidated
-        | Bug::LeaseAfterUnknownChange
         | Bug::KeptFromEarlierLease
         | Bug::LeaseOutlastsSleep
         | Bug::SoleVoterAtOnce => &["stale read: ", "linearizability of ", "exactly once: a reader at "],

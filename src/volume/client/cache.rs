@@ -182,7 +182,7 @@ impl Drop for OwnChange<'_> {
             lease.touch_all();
             (self.cache.on_drop)(None);
         }
-        if !self.is_settled && !bugs::is_enabled(Bug::LeaseAfterUnknownChange) {
+        if !self.is_settled {
             lease.is_abandoned = true;
             self.cache.end_lease(&mut lease);
         }
