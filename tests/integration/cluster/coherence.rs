@@ -154,8 +154,10 @@ fn a_killed_mount_says_so_and_is_mounted_again() {
     let mut file = File::create(&path).expect("a new file");
     file.write_all(b"before").expect("a write");
     cluster.signal_mount(1, Signal::KILL);
-    let refused = wait_for("an error from the kernel", || file.write_all(b"after").err());
-    assert!([libc::ENOTCONN, libc::ECONNABORTED].map(Some).contains(&refused.raw_os_error()), "{refused}");
+    // Until the kernel has closed the whole connection, it accepts requests and then aborts them.
+    let is_final = |error: &std::io::Error| error.raw_os_error() != Some(libc::ECONNABORTED);
+    let refused = wait_for("an error from the kernel", || file.write_all(b"after").err().filter(is_final));
+    assert_eq!(refused.raw_os_error(), Some(libc::ENOTCONN));
     let error = fs::metadata(cluster.at(1)).expect_err("a mount without a process");
     assert_eq!(error.raw_os_error(), Some(libc::ENOTCONN));
     cluster.command(["start".into()]).expect_success();
