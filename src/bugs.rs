@@ -55,10 +55,16 @@ pub enum Bug {
     LeaseOutlastsSleep,
     /// A node that is the only voter elects itself at once, although a leader may still be trusted.
     SoleVoterAtOnce,
+    /// The holder of a lock counts on the usual lifetime of a session, although it has chosen a shorter one.
+    LockOutlastsSession,
+    /// A node that has installed a snapshot does not tell watchers that it lacks the events before it.
+    HistoryWithGap,
+    /// A transaction keeps its first step when the second one fails.
+    TornTransaction,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 23] = [
+    pub const ALL: [Bug; 26] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -82,6 +88,9 @@ impl Bug {
         Bug::KeptFromEarlierLease,
         Bug::LeaseOutlastsSleep,
         Bug::SoleVoterAtOnce,
+        Bug::LockOutlastsSession,
+        Bug::HistoryWithGap,
+        Bug::TornTransaction,
     ];
 }
 

@@ -2,6 +2,7 @@
 //! the end check at compile time that they fit together.
 
 use rustix::process::{Resource, getrlimit};
+use std::ops::RangeInclusive;
 
 /// Longest name of a directory entry, in bytes (`NAME_MAX`).
 pub const NAME_BYTES_MAX: usize = 255;
@@ -89,6 +90,24 @@ pub const LOCK_ANSWER_STEPS_MAX: usize = 200_000;
 
 /// How long an idle session lives, in nanoseconds of cluster time.
 pub const SESSION_TTL_NS: u64 = 30_000_000_000;
+/// The lifetimes that a session may choose instead, as the holder of a lock does: from two seconds to an hour.
+pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_000_000;
+
+/// Highest number of checks of one transaction, and of its steps.
+pub const TRANSACTION_STEPS_MAX: usize = 128;
+/// Largest total of the contents that one transaction writes, in bytes.
+pub const TRANSACTION_BYTES_MAX: usize = 1 << 30;
+/// Highest number of its pieces: each file may end in a short one, and need a spare one.
+pub const TRANSACTION_PIECES_MAX: usize = TRANSACTION_BYTES_MAX / BODY_BYTES_MAX + 2 * TRANSACTION_STEPS_MAX;
+
+/// A change of a file has an event for each of its names, up to this number. With more, watchers are told to rescan.
+pub const EVENT_NAMES_MAX: usize = 16;
+/// The same for the size of all events of one entry, in bytes.
+pub const ENTRY_EVENTS_BYTES_MAX: usize = 1 << 20;
+/// Memory in which a node keeps the latest events, in bytes.
+pub const HISTORY_BYTES_MAX: usize = 16 << 20;
+/// Highest number of files whose close one entry reports.
+pub const CLOSED_FILES_MAX: usize = 1000;
 
 /// Highest number of concurrent requests of one mount. Every [`FUSE_REQUEST_DATA_BYTES`] of data count as one more
 /// request.

@@ -21,7 +21,9 @@ impl From<client::Error> for ExitError {
     fn from(error: client::Error) -> ExitError {
         let exit = match error.kind() {
             ErrorKind::NotFound => Exit::NotFound,
-            ErrorKind::VersionMismatch { .. } => Exit::VersionMismatch,
+            ErrorKind::VersionMismatch { .. } | ErrorKind::LockLost => Exit::VersionMismatch,
+            ErrorKind::LockBusy => Exit::LockBusy,
+            ErrorKind::HistoryGone { .. } => Exit::HistoryGone,
             ErrorKind::Unavailable | ErrorKind::Unknown => Exit::NoMajority,
             ErrorKind::Damaged => Exit::Damaged,
             _ if error.is_usage() => Exit::Usage,

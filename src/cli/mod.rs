@@ -10,11 +10,12 @@
 //! | 3 | `process` | children of this process, and its log |
 //! | 4 | `remote` | how a subcommand finds its cluster, or this machine's node |
 //! | 5 | `mount` | `mount`, `umount`, and mount points |
-//! | 6 | `files` `inspect` | subcommands on the tree; those that only report |
+//! | 6 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
 //! | 7 | `node` `cluster` | subcommands that create, run and change nodes; a whole cluster on this machine |
 
 mod args;
 mod cluster;
+mod coordinate;
 mod error;
 mod files;
 mod inspect;
@@ -29,7 +30,8 @@ use crate::node::Exit;
 use crate::raft::LOG_FILTER;
 use args::{CommandLine, Subcommand};
 use clap::Parser;
-use error::CliResult;
+use coordinate::{lock, txn, watch};
+use error::{CliResult, Context};
 use files::{backup, contents, cp, names, quota, restore, stat};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
 use node::{generate, keys, log, member, recover, serve};
@@ -95,6 +97,10 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Restore(args) => block_on(restore::restore(args, output)),
         Subcommand::Ttl(args) => block_on(stat::ttl(args, output)),
         Subcommand::Quota(args) => block_on(quota::quota(args, output)),
+        Subcommand::Lock(args) => lock::lock(args),
+        Subcommand::Watch(args) => block_on(watch::watch(args, output)),
+        Subcommand::Txn(args) => block_on(txn::txn(args, output)),
+        Subcommand::Replay { dir } => crate::fuse::replay_orders(&dir).context(|| "cannot replay changes".into()),
         Subcommand::Reload(args) => remote::local::reload(args, output),
         Subcommand::Generate { dir } => generate::generate(&dir),
     }

@@ -10,6 +10,8 @@ use serde::Serialize;
 use serde_json::Value;
 use std::io::{ErrorKind, IsTerminal, Write, stderr, stdin, stdout};
 use std::time::{Duration, Instant};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
@@ -49,6 +51,16 @@ pub fn raw(bytes: &[u8]) -> CliResult<bool> {
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Err(why) if why.kind() == ErrorKind::BrokenPipe => Ok(false),
         result => result.map(|()| true).context(|| "cannot write to standard output".into()),
+    }
+}
+
+/// Resolves when standard output is a pipe whose reader has ended.
+pub async fn reader_ended() {
+    // SAFETY: standard output stays open.
+    match unsafe { AsyncFd::register_with_interest(stdout(), Interest::ERROR) } {
+        Ok(out) if out.ready(Interest::ERROR).await.is_ok() => {}
+        // It is a file.
+        _ => std::future::pending().await,
     }
 }
 

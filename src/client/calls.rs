@@ -5,11 +5,12 @@ use super::path::TreePath;
 use super::turns::Turns;
 use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Location, Query, Refusal, Reply};
 use crate::volume::ask::{self, Ask, Within, typed};
-use crate::volume::{Failure, View, Volume};
+use crate::volume::{Failure, Sender, View, Volume};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use tokio_util::task::TaskTracker;
 
 /// How many entries of a directory are requested at a time.
 const PAGE_ENTRIES: u32 = 1000;
@@ -30,6 +31,8 @@ pub struct Client {
     pub(crate) timeout: Duration,
     credentials: Credentials,
     pub(super) turns: Arc<Turns>,
+    /// Tasks that give back locks and views.
+    releases: TaskTracker,
 }
 
 /// A position in the listing of a directory.
@@ -53,11 +56,33 @@ impl Client {
     /// End the client's session, also for its clones: later changes fail. Without this, the cluster ends it 30 seconds
     /// after the last clone was dropped.
     pub async fn close(&self) {
-        self.volume.close().await;
+        self.releases.close();
+        tokio::join!(self.volume.close(), self.releases.wait());
     }
 
-    pub(crate) fn new(volume: Volume, timeout: Duration) -> Client {
-        Client { volume, view: None, timeout, credentials: own_credentials(), turns: Arc::default() }
+    /// Public for the simulation, which has connections of its own.
+    #[doc(hidden)]
+    pub fn new(volume: Volume, timeout: Duration) -> Client {
+        let (turns, releases) = Default::default();
+        Client { volume, view: None, timeout, credentials: own_credentials(), turns, releases }
+    }
+
+    /// A client with the same connections and another session.
+    pub(super) fn sibling(&self) -> Client {
+        Client { volume: self.volume.sibling(), ..self.clone() }
+    }
+
+    /// Give something back in the background. Without a runtime, the cluster takes it back after a while.
+    pub(super) fn release(&self, task: impl Future<Output = ()> + Send + 'static) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            self.releases.spawn_on(task, &runtime);
+        }
+    }
+
+    /// The session, for commands that must not be executed in a later one.
+    pub(super) async fn sender(&self) -> Result<Sender, Failure> {
+        let session = Box::pin(self.volume.session(self.deadline())).await?;
+        Ok(Sender { session, credentials: self.credentials, timeout: self.timeout })
     }
 
     /// A client whose metadata are those of one log entry. Its contents must be read from the view.

@@ -35,6 +35,15 @@ pub enum ErrorKind {
     },
     /// The file changed while it was read. The bytes so far are the beginning of the older version.
     Changed,
+    /// Somebody else holds the lock.
+    LockBusy,
+    /// The lock is no longer held, or may end at any moment.
+    LockLost,
+    /// No node has the events that a watcher needs next.
+    HistoryGone {
+        /// Watching can continue after this entry.
+        oldest: u64,
+    },
     /// A directory was needed.
     NotADirectory,
     /// The operation is not for directories.
@@ -136,6 +145,7 @@ fn kind_of(refusal: &Refusal) -> ErrorKind {
         Refusal::NoSuchName | Refusal::NoSuchInode | Refusal::NoSuchXattr => ErrorKind::NotFound,
         Refusal::NameTaken => ErrorKind::AlreadyExists,
         Refusal::VersionMismatch { current } => ErrorKind::VersionMismatch { current: current.0 },
+        Refusal::LockConflict => ErrorKind::LockBusy,
         Refusal::NotDirectory => ErrorKind::NotADirectory,
         Refusal::IsDirectory => ErrorKind::IsADirectory,
         Refusal::WrongKind => ErrorKind::WrongKind,
@@ -156,7 +166,8 @@ impl From<Error> for io::Error {
         let kind = match error.kind {
             ErrorKind::NotFound => io::ErrorKind::NotFound,
             ErrorKind::AlreadyExists => io::ErrorKind::AlreadyExists,
-            ErrorKind::VersionMismatch { .. } | ErrorKind::Changed => io::ErrorKind::ResourceBusy,
+            ErrorKind::VersionMismatch { .. } | ErrorKind::Changed | ErrorKind::LockLost => io::ErrorKind::ResourceBusy,
+            ErrorKind::LockBusy => io::ErrorKind::WouldBlock,
             ErrorKind::NotADirectory => io::ErrorKind::NotADirectory,
             ErrorKind::IsADirectory => io::ErrorKind::IsADirectory,
             ErrorKind::WrongKind | ErrorKind::InvalidInput => io::ErrorKind::InvalidInput,
@@ -169,7 +180,7 @@ impl From<Error> for io::Error {
             ErrorKind::Unknown => io::ErrorKind::TimedOut,
             ErrorKind::Damaged => io::ErrorKind::InvalidData,
             ErrorKind::Io(kind) => kind,
-            ErrorKind::Other => io::ErrorKind::Other,
+            ErrorKind::HistoryGone { .. } | ErrorKind::Other => io::ErrorKind::Other,
         };
         io::Error::new(kind, error)
     }

@@ -1,4 +1,5 @@
-//! The tree by path, for Rust programs: files, directories, compare-and-swap and expiry, without a mount.
+//! The tree by path, for Rust programs: files, directories, compare-and-swap, expiry, locks, events and
+//! transactions, without a mount.
 //!
 //! [`Client`] has all operations, and [`Error`] is their only error. Every operation is linearizable: it sees all
 //! changes that completed before it began, through any client or mount. A change that has returned is durable on a
@@ -12,8 +13,9 @@
 // |---|---|---|
 // | 1 | `error` `path` `metadata` | the types of arguments and results |
 // | 2 | `turns` `calls` | the client, and its calls by inode |
-// | 3 | `survey` `connect` | which nodes, which keys, which cluster |
+// | 3 | `survey` `connect` `upgrade` | which nodes, which keys, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
+// | 5 | `moment` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
 //
 // The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the
 // kernel speaks of inodes.
@@ -22,13 +24,18 @@ mod calls;
 mod connect;
 mod error;
 mod expiry;
+mod lock;
 mod metadata;
+mod moment;
 mod names;
 mod path;
 mod read;
 mod remove;
 mod survey;
+mod transaction;
 mod turns;
+mod upgrade;
+mod watch;
 mod write;
 
 #[doc(inline)]
@@ -36,8 +43,11 @@ pub use crate::fs::FileKind;
 pub use calls::Client;
 pub use connect::ConnectOptions;
 pub use error::{Error, ErrorKind, Result};
+pub use lock::{Lock, LockOptions};
 pub use metadata::{DirEntry, Metadata};
 pub use read::{Contents, Reader};
+pub use transaction::{Committed, Transaction};
+pub use watch::{Event, EventKind, WatchOptions, Watcher};
 pub use write::WriteOptions;
 
 pub(crate) use calls::{Pages, own_credentials};

@@ -5,7 +5,7 @@ use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use crate::fs::{Attributes, FileKind, Ino, Refusal};
 use crate::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
-use crate::volume::{Failure, Freshness, Head, Volume};
+use crate::volume::{Failure, Freshness, Head, InUse};
 use bytes::Bytes;
 use std::fmt;
 use std::path::Path;
@@ -41,15 +41,6 @@ pub struct Reader {
     /// Of the next chunk.
     offset: u64,
     _in_use: Option<InUse>,
-}
-
-/// Keeps an inode that loses its names.
-struct InUse(Volume, Ino);
-
-impl Drop for InUse {
-    fn drop(&mut self) {
-        self.0.closed(self.1);
-    }
 }
 
 impl Client {
@@ -88,7 +79,7 @@ impl Client {
             if file.size > FIRST_BYTES.into() {
                 // Only a session can have open files.
                 self.volume.session(self.deadline()).await?;
-                in_use = self.volume.opened(file.ino).then(|| InUse(self.volume.clone(), file.ino));
+                in_use = self.volume.keep_open(file.ino);
             }
             match self.open_inode(path, file.ino, FIRST_BYTES).await {
                 // It was replaced or removed since it was found.

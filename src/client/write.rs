@@ -27,7 +27,7 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// When the hidden file of an unfinished upload expires: after a day, in nanoseconds.
 const UNFINISHED_NS: u64 = 86_400_000_000_000;
 /// Mode of a new file.
-const MODE: u32 = 0o644;
+pub(super) const MODE: u32 = 0o644;
 /// The owner's bits of a mode.
 const OWNERS_BITS: u32 = 0o700;
 /// Larger files share their data with a copy. Smaller ones are copied, in bytes: that takes one command, and sharing

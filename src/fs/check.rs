@@ -44,6 +44,7 @@ impl State {
             ("holds", self.holds.sum_is_correct()),
             ("nodes", self.nodes.sum_is_correct()),
             ("quotas", self.quotas.sum_is_correct()),
+            ("lifetimes", self.lifetimes.sum_is_correct()),
         ];
         sums.iter().try_for_each(|(map, valid)| ensure("I11", *valid, || format!("wrong sum of {map}")))
     }
@@ -222,6 +223,8 @@ impl State {
             valid &= count == u64::from(session.kept) && count <= SESSION_OUTSTANDING_MAX as u64;
             ensure("I8", valid, || format!("{id:?} counts {} replies but has {count}, or an old one", session.kept))?;
         }
+        let stray = self.lifetimes.iter().find(|(id, _)| !self.session_exists(**id));
+        ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
         let stray = self.replies.iter().find(|((id, _), _)| !self.session_exists(*id));
         ensure("I8", stray.is_none(), || format!("reply of a missing session: {stray:?}"))
     }

@@ -8,7 +8,7 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `interface` | plain data: basic types, commands, replies, queries, and the syntax of virtual attributes |
+//! | 1 | `interface` | plain data: basic types, commands, replies, queries, events, and the syntax of virtual attributes |
 //! | 2 | `state` | the data, its numbered invariants, its hash, and its export |
 //! | 3 | `commands` | changes: one file for each group of commands |
 //! | 4 | `queries` | reads, and a directory as the whole tree for limited keys |
@@ -39,9 +39,11 @@ mod tests;
 pub use commands::members::RejectionReason;
 pub use commands::xattrs::CAPABILITIES;
 pub use interface::command::*;
+pub use interface::event::*;
 pub use interface::query::*;
 pub use interface::reply::*;
 pub use interface::syntax;
+pub use interface::transaction::*;
 pub use interface::types::*;
 pub use queries::subtree::*;
 pub use state::State;

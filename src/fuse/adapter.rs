@@ -12,6 +12,7 @@ use super::operations::call::{Call, Mounted};
 use super::operations::locks::LockRequest;
 use super::operations::permissions::NOBODY;
 use super::operations::xattrs;
+use super::replay::answers::Replayed;
 use super::respond::Respond;
 use super::state::activity::Begun;
 use crate::fs::{AclKind, Credentials};
@@ -147,8 +148,33 @@ impl Adapter {
         self.mounted.runtime.block_on(waiting::bounded(call.tid, call.deadline, acquired))
     }
 
-    /// Run `work` in a task, and reply with its result.
+    /// Whether the request is one of the [replay process](super::replay).
+    pub fn is_replay(&self, request: &Request) -> bool {
+        self.mounted.stage.is_replay(request.pid())
+    }
+
+    /// Run `work` in a task, and reply with its result. No request of the replay process gets there.
     pub fn run<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        if self.is_replay(request) {
+            return reply.respond(Err(Errno::EPERM), &self.mounted);
+        }
+        self.run_any(request, data_bytes, reply, work);
+    }
+
+    /// The same for the requests that the replay process may make.
+    pub fn run_replayed<R, W>(&self, request: &Request, reply: R, work: impl FnOnce(Replayed) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        self.run_any(request, 0, reply, |call| work(Replayed::new(call)));
+    }
+
+    fn run_any<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
     where
         R: Respond,
         W: Future<Output = Result<R::With, Errno>> + Send + 'static,

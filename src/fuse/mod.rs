@@ -12,7 +12,8 @@
 //! | 3 | `kernel_cache` | what the kernel may cache, and how it loses what has changed |
 //! | 4 | `state` | what the mount remembers between requests: open files, locks, mapped pages |
 //! | 5 | `operations` | what the requests do |
-//! | 6 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
+//! | 6 | `replay` | inotify for the changes of other mounts |
+//! | 7 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps
 //! answers in memory under a lease. The kernel caches no names, and only attributes that have stopped changing. Files
@@ -34,6 +35,7 @@ mod adapter;
 mod kernel_cache;
 mod mount;
 mod operations;
+mod replay;
 mod requests;
 mod respond;
 mod state;
@@ -44,6 +46,7 @@ pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, split};
 pub use mount::{MountError, flags_of, remount};
 pub use mount::{kernel, table};
+pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use state::activity::Activity;
 
@@ -56,6 +59,7 @@ use kernel_cache::inodes::KernelInodes;
 use kernel_cache::notifier::Notifier;
 use mount::root::Root;
 use operations::call::Mounted;
+use replay::follow::Follower;
 use state::handles::Handles;
 use state::lock_table::LockTable;
 use state::overlay::Overlay;
@@ -154,6 +158,8 @@ impl Unserved {
             locks: Arc::new(LockTable::default()),
             overlay,
             freshness: self.options.freshness,
+            closes: operations::closes::start(volume.clone(), &runtime),
+            stage: Default::default(),
             volume,
             root,
             runtime,
@@ -172,8 +178,13 @@ impl Unserved {
             let _context = mounted.runtime.enter();
             mounted.volume.enable_cache(self.options.memory_bytes, invalidate_kernel(&mounted));
         }
+        let follow = || mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone()));
+        let follower = self.options.notify.then(follow);
         let mount = Mount::start(self.at.clone(), session, mounted.activity.clone()).map_err(session_error)?;
         self.requests = None;
+        if let Some(follower) = follower {
+            mounted.runtime.spawn(follower.run(mount.ended()));
+        }
         operations::forget::start(mounted, notifier, mount.ended()).map_err(session_error)?;
         Ok(mount)
     }

@@ -11,16 +11,18 @@ use super::operations::call::Call;
 use super::operations::contents::{Position, Reported, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
+use super::replay::answers;
 use super::respond::{DirectoryReply, XattrReply};
 use crate::fs::{AttributeChanges, LockMode, LockOwner, NewNode};
 use bytes::Bytes;
 use fuser::{
-    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, INodeNo, IoctlFlags, KernelConfig,
-    OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyBmap, ReplyCreate, ReplyData,
-    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen, ReplyPoll, ReplyStatfs,
-    ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask, TimeOrNow, WriteFlags,
+    AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
+    KernelConfig, OpenFlags, Owner, PollEvents, PollFlags, PollNotifier, RenameFlags, ReplyAttr, ReplyBmap,
+    ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
+    ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask, TimeOrNow, WriteFlags,
 };
 use std::ffi::OsStr;
+use std::future::ready;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::SystemTime;
@@ -37,7 +39,21 @@ impl Adapter {
         reply: ReplyEntry,
     ) {
         let (parent, name) = (self.mounted.ino(parent), name.to_owned());
+        if self.is_replay(request) {
+            let is_directory = node == Ok(NewNode::Directory);
+            return self
+                .run_replayed(request, reply, move |past| async move { past.make(parent, &name, is_directory).await });
+        }
         self.run(request, 0, reply, move |call| async move { call.make(parent, &name, node?, mode).await });
+    }
+
+    /// `unlink` and `rmdir`.
+    fn remove(&self, request: &Request, parent: INodeNo, name: &OsStr, removal: Removal, reply: ReplyEmpty) {
+        let (parent, name) = (self.mounted.ino(parent), name.to_owned());
+        if self.is_replay(request) {
+            return self.run_replayed(request, reply, |past| ready(past.change_names(&[(parent, &name)])));
+        }
+        self.run(request, 0, reply, move |call| async move { call.remove(parent, &name, removal).await });
     }
 }
 
@@ -57,6 +73,10 @@ impl Filesystem for Adapter {
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = name.to_owned();
+        if self.is_replay(request) {
+            let parent = self.mounted.ino(parent);
+            return self.run_replayed(request, reply, move |past| async move { past.lookup(parent, &name).await });
+        }
         self.run(request, 0, reply, move |call| async move { call.lookup(call.ino(parent), &name).await });
     }
 
@@ -93,13 +113,11 @@ impl Filesystem for Adapter {
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (parent, name) = (self.mounted.ino(parent), name.to_owned());
-        self.run(request, 0, reply, move |call| async move { call.remove(parent, &name, Removal::File).await });
+        self.remove(request, parent, name, Removal::File, reply);
     }
 
     fn rmdir(&self, r: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
-        let (parent, name) = (self.mounted.ino(parent), name.to_owned());
-        self.run(r, 0, reply, move |call| async move { call.remove(parent, &name, Removal::Directory).await });
+        self.remove(r, parent, name, Removal::Directory, reply);
     }
 
     fn rename(
@@ -113,6 +131,10 @@ impl Filesystem for Adapter {
         _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
+        if self.is_replay(request) {
+            let names = [(self.mounted.ino(parent), name), (self.mounted.ino(new_parent), new_name)];
+            return self.run_replayed(request, reply, |past| ready(past.change_names(&names)));
+        }
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
         self.run(request, 0, reply, move |call| async move {
             let from = translate::location(call.ino(parent), &name)?;
@@ -155,6 +177,10 @@ impl Filesystem for Adapter {
     // --- open files and directories
 
     fn open(&self, request: &Request, inode: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
+        if self.is_replay(request) {
+            let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
+            return reply.opened(FileHandle(answers::HANDLE), flags);
+        }
         self.run(request, 0, reply, move |call| async move { call.open_checked(call.ino(inode), flags.0).await });
     }
 
@@ -183,11 +209,18 @@ impl Filesystem for Adapter {
         _: &Request,
         inode: INodeNo,
         handle: FileHandle,
-        _: OpenFlags,
+        flags: OpenFlags,
         _: Option<fuser::LockOwner>,
         _: bool,
         reply: ReplyEmpty,
     ) {
+        if handle.0 == answers::HANDLE {
+            return reply.ok();
+        }
+        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY && self.mounted.handles.take_written(self.mounted.ino(inode)) {
+            // An error means that the process is ending.
+            let _ = self.mounted.closes.send(self.mounted.ino(inode));
+        }
         let owners = self.mounted.locks.released(self.mounted.ino(inode), handle.0);
         if !owners.is_empty() {
             self.mounted.release(self.mounted.ino(inode), owners);
@@ -315,6 +348,9 @@ impl Filesystem for Adapter {
     // --- attributes
 
     fn getattr(&self, request: &Request, inode: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
+        if self.is_replay(request) {
+            return self.run_replayed(request, reply, |past| past.get_attributes(inode));
+        }
         let handle = handle.map(|handle| handle.0);
         self.run(request, 0, reply, move |call| async move {
             call.get_attributes(call.current_ino(inode).await?, handle).await
@@ -350,6 +386,10 @@ impl Filesystem for Adapter {
         kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
+        if self.is_replay(request) {
+            let ino = self.mounted.ino(inode);
+            return self.run_replayed(request, reply, |past| past.set_attributes(ino));
+        }
         let changes = AttributeChanges {
             mode: mode.map(translate::permissions),
             uid,
@@ -396,6 +436,10 @@ impl Filesystem for Adapter {
         }
         let name = name.to_owned();
         let reply = XattrReply { reply, size };
+        if self.is_replay(request) {
+            let ino = self.mounted.ino(inode);
+            return self.run_replayed(request, reply, move |past| async move { past.xattr(ino, &name).await });
+        }
         self.run(request, size as usize, reply, move |call| async move { call.xattr(call.ino(inode), &name).await });
     }
 

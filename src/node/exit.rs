@@ -15,8 +15,10 @@ pub enum Exit {
     NotFound = 4,
     /// No majority, or no response in time.
     NoMajority = 5,
-    /// No subcommand ends with this code.
+    /// Somebody else holds the lock.
     LockBusy = 6,
+    /// No node has the events that a watcher needs.
+    HistoryGone = 7,
     /// Another process uses the data directory. That process may be about to end.
     InUse = 73,
     /// The disk failed.

@@ -7,7 +7,8 @@
 //!
 //! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while
 //! cluster time may continue at a leader that stays. So sessions are ended only after entries were committed for
-//! [`LISTENED_FOR`] without a break. Cost: after a break, the locks of a dead mount are held for that much longer.
+//! [`LISTENED_FOR`] without a break, or for the lifetime that the session has chosen.
+//! Cost: after a break, the locks of a dead mount are held for that much longer.
 //!
 //! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
 //! that: each client then has the full lifetime of a session to return.
@@ -102,7 +103,11 @@ impl Silence {
 
     /// Whether every live client had time to renew its session.
     fn has_listened(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.unbroken) >= LISTENED_FOR
+        self.has_listened_for(LISTENED_FOR, now)
+    }
+
+    fn has_listened_for(&self, time: Duration, now: Instant) -> bool {
+        now.saturating_duration_since(self.unbroken) >= time
     }
 }
 
@@ -133,7 +138,13 @@ fn due(root: &State, time: ClusterTime, silence: &Silence, now: Instant) -> Due 
     if root.next_deadline().is_none() {
         return Due::Nothing;
     }
-    let may_be_ended = |command: &Command| !matches!(command, Command::EndSession { .. }) || silence.has_listened(now);
+    let may_be_ended = |command: &Command| match command {
+        Command::EndSession { session, .. } => match root.lifetime(*session) {
+            Some(ns) => silence.has_listened_for(Duration::from_nanos(ns), now),
+            None => silence.has_listened(now),
+        },
+        _ => true,
+    };
     let commands: Vec<Command> = root.due(time).filter(may_be_ended).take(BATCH_MAX).collect();
     match commands.is_empty() {
         false => Due::Commands(commands),

@@ -4,7 +4,7 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `base` | openraft's type parameters, formats, times, errors, the newest state, and those that backups read |
+//! | 1 | `base` | openraft's type parameters, formats, times, errors, the newest state, its events, and the states that backups read |
 //! | 2 | `peers` | connections to the other nodes, and the messages |
 //! | 3 | `members` | majorities, admission, the rules for changes of the membership, space on the members' disks |
 //! | 4 | `leases` | nodes and mounts answer reads by themselves |
@@ -42,11 +42,12 @@ mod transport;
 pub use crate::log::StorageError;
 pub use base::blocking::compute;
 pub use base::errors::{Ending, TryError};
+pub use base::history::{Events, Gap, History};
 pub use base::pauses;
 pub use base::payload::{Recorded, StoredVote, decode_vote, recorded};
 pub use base::settings::{Timing, Tuning};
 pub use base::types::{Member, TargetRole};
-pub use leases::{Awake, Invalidation, LeaseHolders, Local};
+pub use leases::{Awake, Invalidation, LeaseHolders, Local, since_boot};
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{
     FailureTolerance, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, member_name,

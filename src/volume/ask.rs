@@ -153,6 +153,10 @@ pub fn quotas(below: Ino, after: Ino, limit: u32) -> Ask<Vec<QuotaUse>> {
     of(Query::Quotas { below, after, limit })
 }
 
+pub fn path(ino: Ino) -> Ask<Bytes> {
+    of(Query::Path { ino })
+}
+
 pub fn details(ino: Ino) -> Ask<Details> {
     of(Query::Details { ino })
 }

@@ -1,6 +1,6 @@
 //! Connections to nodes, kept open while they are used.
 
-use super::protocol::{Call, Response};
+use super::protocol::{Call, Request, Response};
 use crate::net::{Identity, Link, Message, NetError, NodeId, Purpose};
 use crate::raft::TryError;
 use crate::telemetry::repeated::Repeated;
@@ -12,7 +12,7 @@ use std::time::Instant;
 
 /// Larger bodies use a connection of their own, so that they do not delay small requests.
 const SMALL_BYTES: usize = 32 << 10;
-/// Connections kept open at one time: four to each of some nodes.
+/// Connections kept open at one time: five to each of some nodes.
 const LINKS_MAX: usize = 96;
 
 /// The connection that a request uses.
@@ -22,6 +22,8 @@ pub(super) enum Lane {
     Confirm,
     /// What a client that keeps answers has to drop.
     Renewal,
+    /// Watchers, whose requests wait.
+    Events,
     Small,
     Bulk,
 }
@@ -88,6 +90,7 @@ impl Links {
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
         let request = request.into();
+        let to = if matches!(request, Request::AwaitEvents(_)) { To { lane: Lane::Events, ..to } } else { to };
         let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
         match self.call(to, message, deadline).await {
             Ok((response, body)) => Ok((C::from_response(response)?, body)),

@@ -15,6 +15,7 @@
 //! | 3 | `server` | how a node answers: it tries each request once |
 //! | 4 | `client` | how a client sends a request: the only place that retries. Also the cache of a mount, and views for backups |
 //! | 5 | `session` | sequence numbers, files in use, and how a session is used and kept alive |
+//! | 6 | `transaction` | the several commands of one transaction |
 //!
 //! Deliberately absent: errno, and everything else that only some front ends need.
 //!
@@ -28,6 +29,7 @@ mod results;
 mod server;
 mod session;
 mod status;
+mod transaction;
 
 pub use client::cache::{Held, OnDrop, Validity};
 pub use client::view::View;
@@ -37,6 +39,9 @@ pub use results::{Capacity, Failure};
 pub use server::limited::Limited;
 pub use server::{Server, Traffic};
 pub use status::NodeStatus;
+
+pub(crate) use crate::raft::{Events, Gap, since_boot};
+pub(crate) use transaction::{InUse, Sender};
 
 use crate::fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId};
 use bytes::{Bytes, BytesMut};
@@ -69,13 +74,17 @@ impl Client {
     /// runtime.
     pub fn volume(&self, label: &str) -> Volume {
         self.follow_members();
-        let shared = Arc::new(Shared::new(self.clone(), label));
-        tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
-        Volume { shared }
+        Volume::new(self, label)
     }
 }
 
 impl Volume {
+    fn new(client: &Client, label: &str) -> Volume {
+        let shared = Arc::new(Shared::new(client.clone(), label));
+        tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
+        Volume { shared }
+    }
+
     /// Execute a command once. If the future is dropped, the command may or may not be executed.
     pub async fn submit(
         &self,
@@ -276,6 +285,23 @@ impl Volume {
     /// about orphans.
     pub async fn session(&self, deadline: Instant) -> Result<SessionId, Failure> {
         Ok(self.shared.current.session(deadline).await?.id)
+    }
+
+    /// The session that is open now; 0: none.
+    pub(crate) fn live_session(&self) -> SessionId {
+        match self.shared.current.state() {
+            session::current::State::Live(session) => session.id,
+            _ => SessionId(0),
+        }
+    }
+
+    /// A volume with the same connections and another session.
+    pub(crate) fn sibling(&self) -> Volume {
+        Volume::new(self.nodes(), &self.shared.current.label)
+    }
+
+    pub(crate) fn nodes(&self) -> &Client {
+        &self.shared.client
     }
 
     /// Count a use of an inode, so that the inode is kept while it is unlinked. Call this before checking that the

@@ -21,6 +21,8 @@ pub struct Task {
     pub mounts: Vec<PathBuf>,
     /// The index of the client's own mount.
     pub own: usize,
+    /// The words that run keelfs on the machine of that mount, and those that name the cluster.
+    pub keelfs: (Vec<String>, Vec<String>),
     pub workloads: Vec<String>,
     pub seed: u64,
     pub history: PathBuf,
@@ -57,6 +59,19 @@ impl Worker<'_> {
 
     pub fn mounts(&self) -> &[PathBuf] {
         &self.task.mounts
+    }
+
+    /// A subcommand of keelfs, on the client's machine.
+    pub fn keelfs(&self, subcommand: &str) -> std::process::Command {
+        let (program, cluster) = &self.task.keelfs;
+        let mut command = std::process::Command::new(&program[0]);
+        command.args(&program[1..]).arg(subcommand).args(cluster);
+        command
+    }
+
+    /// A file on the local disk, which all clients see.
+    pub fn local(&self, name: &str) -> PathBuf {
+        self.task.history.with_file_name(name)
     }
 
     /// A random mount, possibly the own one.

@@ -175,7 +175,9 @@ impl Cluster {
         let nodes: Vec<String> = std::iter::once(id).chain(others).map(|node| self.address(node)).collect();
         let path = self.node(id).mount.clone();
         let consistency = if self.setup.stale_reads { "local" } else { "strict" };
-        let options = format!("timeout={}s,consistency={consistency}", self.setup.timeout_s);
+        // Its replay must not show the past to any client.
+        let notify = if id == 2 { ",notify" } else { "" };
+        let options = format!("timeout={}s,consistency={consistency}{notify}", self.setup.timeout_s);
         let words = ["mount".into(), nodes.join(","), path.display().to_string(), "-o".into(), options];
         self.node_mut(id).mounting = Some(self.spawn(id, "mount", &words, false)?);
         // Another process checks the mount, because the check hangs if the mount does.
@@ -335,6 +337,13 @@ impl Cluster {
     pub fn addresses_but(&self, place: u64) -> String {
         let others = (1..=NODES).filter(|other| *other != place).map(|other| self.address(other));
         others.collect::<Vec<_>>().join(",")
+    }
+
+    /// The words that run keelfs at this place, and those that name the cluster.
+    pub fn client_command(&self, place: u64) -> (Vec<String>, Vec<String>) {
+        let program = self.network.inside(place).into_iter().chain([self.setup.binary.display().to_string()]);
+        let nodes = format!("--node={},{}", self.address(place), self.addresses_but(place));
+        (program.collect(), vec![nodes, format!("--timeout={}s", self.setup.timeout_s)])
     }
 
     /// Run a command of keelfs in the central namespace.

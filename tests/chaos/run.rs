@@ -215,6 +215,7 @@ impl Clients {
             let task = Task {
                 mounts: mounts.clone(),
                 own,
+                keelfs: cluster.client_command(own as u64 + 1),
                 workloads: chosen.iter().map(|workload| workload.name.to_owned()).collect(),
                 seed: plan.seed,
                 history: history.clone(),

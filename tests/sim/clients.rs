@@ -7,7 +7,7 @@ use crate::linearizability::register::{Input, Output};
 use crate::nemesis::QUIET_MS;
 use crate::network::TICK_MS;
 use crate::os::{self, Rng};
-use crate::{lockers, watchers};
+use crate::{coordinators, lockers, watchers};
 use bytes::Bytes;
 use keelfs::fs::{
     Answer, Attributes, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, NewNode, Query, Refusal,
@@ -29,7 +29,7 @@ pub const GRAIN_MS: u64 = 30;
 /// How long the last operations may take, after the faults are healed.
 const LAST_OPERATIONS: Duration = Duration::from_secs(30);
 
-/// Start `count` programs, a watcher, and one more program that takes locks if this run uses them.
+/// Start `count` programs, a watcher, and those that take locks and coordinate if this run has them.
 pub fn start(volume: &Volume, first: u64, count: u64, history: &History, rng: &Rng) {
     for number in first..first + count {
         history.with(|records| records.clients.insert(number));
@@ -49,6 +49,9 @@ pub fn start(volume: &Volume, first: u64, count: u64, history: &History, rng: &R
     tokio::spawn(watchers::watch(volume.clone(), first / 10, history.clone(), rng.clone()));
     if history.with(|records| records.locks) {
         lockers::start(volume, first + count, history, rng);
+    }
+    if history.with(|records| records.coordinates) {
+        coordinators::start(volume, first, history, rng);
     }
 }
 

@@ -81,6 +81,8 @@ pub struct Answered {
     pub renewals: u64,
     pub expiries: u64,
     pub held_locks: u64,
+    pub transactions: u64,
+    pub events: u64,
 }
 
 impl Answered {
@@ -94,6 +96,8 @@ impl Answered {
             renewals: self.renewals - before.renewals,
             expiries: self.expiries - before.expiries,
             held_locks: self.held_locks - before.held_locks,
+            transactions: self.transactions - before.transactions,
+            events: self.events - before.events,
         }
     }
 
@@ -107,12 +111,15 @@ impl Answered {
             ("renewals", self.renewals),
             ("expiries", self.expiries),
             ("locks", self.held_locks),
+            ("transactions", self.transactions),
+            ("events", self.events),
         ];
         kinds.map(|(kind, count)| (kind.to_owned(), count)).into()
     }
 
     pub fn sum(self) -> u64 {
-        self.by_kind().values().sum()
+        // An event is no response to a client that has changed something.
+        self.by_kind().values().sum::<u64>() - self.events
     }
 }
 
@@ -138,6 +145,13 @@ pub struct HeldLock {
     pub from_ms: u64,
     /// It was neither released nor lost with its session before this time.
     pub until_ms: u64,
+}
+
+/// What a watcher of the root has got for the entries in `after + 1..=through`.
+pub struct Watch {
+    pub after: u64,
+    pub through: u64,
+    pub events: Vec<keelfs::client::Event>,
 }
 
 /// A file that must expire between two times.
@@ -192,6 +206,10 @@ pub struct Records {
     /// Whether this run uses locks.
     pub locks: bool,
     pub held_locks: Vec<HeldLock>,
+    /// Whether this run has the programs of `coordinators`.
+    pub coordinates: bool,
+    pub watches: Vec<Watch>,
+    pub transactions: u64,
     /// How often the session of a lock holder ended.
     pub sessions_lost: u64,
     /// What clients saw and must not see.
@@ -227,7 +245,8 @@ impl History {
     pub fn operations(&self) -> u64 {
         self.with(|records| {
             let Records { registers, names, appends, append_reads, .. } = records;
-            let others = (records.expiries_seen + records.renewals + records.walks) as usize + records.held_locks.len();
+            let others = (records.expiries_seen + records.renewals + records.walks + records.transactions) as usize
+                + records.held_locks.len();
             (registers.len() + names.len() + appends.len() + append_reads.len() + others) as u64
         })
     }
@@ -242,6 +261,8 @@ impl History {
             renewals: records.renewals,
             expiries: records.expiries_seen,
             held_locks: records.held_locks.len() as u64,
+            transactions: records.transactions,
+            events: records.watches.iter().map(|watch| watch.events.len() as u64).sum(),
         })
     }
 }

@@ -13,6 +13,7 @@
 mod linearizability;
 
 mod clients;
+mod coordinators;
 mod history;
 mod invariants;
 mod lockers;

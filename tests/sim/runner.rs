@@ -106,6 +106,9 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::CasNotAtomic => &["linearizability of register "],
         Bug::UnlinkWithoutCheck => &["linearizability of name "],
         Bug::TruncatedDamage => &["durability: "],
+        Bug::LockOutlastsSession => &["locks: both were held "],
+        Bug::HistoryWithGap => &["events: "],
+        Bug::TornTransaction => &["half a transaction "],
         Bug::LocalRead
         | Bug::TrustWithoutMajority
         | Bug::VoteAfterRestart

@@ -25,6 +25,9 @@ use std::time::Duration;
 const PROGRAMS: u64 = 2;
 /// Percent of runs that use locks. Not all do, because a lock of a dead session blocks others until the session ends.
 const LOCKS_PERCENT: u64 = 35;
+/// Percent of runs that use the library's locks, events and transactions. Only those without a long fault do: there,
+/// no session may end.
+const COORDINATES_PERCENT: u64 = 40;
 /// Percent of runs in which a client machine, or every node, is isolated for longer than a session lives. The limits
 /// add up.
 const CLIENTS_AWAY_PERCENT: u64 = 4;
@@ -110,6 +113,7 @@ impl World {
         let away = long_fault != LongFault::None;
         let locks = Rng::new(seed, 4).chance(LOCKS_PERCENT) || away;
         history.with(|records| (records.locks, records.wants_short_lived) = (locks, long_fault == LongFault::Blackout));
+        history.with(|records| records.coordinates = Rng::new(seed, 6).chance(COORDINATES_PERCENT) && !away);
         let hosts: Vec<Host> = (1..FIRST_NEWCOMER + NEWCOMERS_MAX).collect();
         let safety_ms = *rng.pick(&[14_000, 20_000, 40_000]);
         let safety_ms = if away { AWAY_SAFETY_MS } else { safety_ms };

@@ -5,6 +5,7 @@
 mod backup;
 mod bench;
 mod cluster;
+mod coordinate;
 pub mod copy_path;
 mod cp;
 mod files;
@@ -20,6 +21,7 @@ pub mod values;
 pub use backup::*;
 pub use bench::*;
 pub use cluster::*;
+pub use coordinate::*;
 pub use cp::*;
 pub use files::*;
 pub use keys::*;
@@ -41,7 +43,7 @@ use std::path::PathBuf;
     about = "One directory, the same on every machine of a small cluster",
     after_help = "Exit codes:\n  \
         0 done   1 failed   2 usage   3 version mismatch   4 not found   5 no majority or timeout\n  \
-        73 data directory in use   74 storage failed   75 data damaged\n  \
+        6 lock busy   7 history gone   73 data directory in use   74 storage failed   75 data damaged\n  \
         78 the node is not set up, or its setup is wrong (only from serve)\n\n\
         Start here:\n  keelfs cluster start\n  echo hello > mnt/greeting",
     max_term_width = 110
@@ -204,6 +206,35 @@ pub enum Subcommand {
         # five minutes from now\n  keelfs ttl /token 0      # does not expire"
     )]
     Ttl(TtlArgs),
+    /// Run a command while holding a lock that excludes all other machines; ends with the command's exit code
+    #[command(
+        after_help = "The lock is that of flock(1) on a mount. The command gets a fencing token in KEELFS_LOCK_TOKEN. If the lock \
+        cannot be renewed, the command is stopped before anybody else can get the lock, and the exit code is 5.\n\n\
+        Examples:\n  keelfs lock /backup.lock --wait 0 -- ./backup\n  \
+        keelfs lock /leader.lock --ttl 10s --publish \"/leader=$(hostname)\" -- ./serve"
+    )]
+    Lock(LockArgs),
+    /// Print each change at or below a path, or run a command after changes
+    #[command(
+        after_help = "Each line has the index, the event, the path, and for a rename the former path, separated by tabs. The events \
+        are create, write, close, attributes, rename, remove and rescan.\n\n\
+        Examples:\n  keelfs watch /services --initial --json\n  keelfs watch /tls --exec 'systemctl reload nginx'"
+    )]
+    Watch(WatchArgs),
+    /// Check versions and locks, then change several files in one step; or read several files as of one moment
+    #[command(
+        after_help = "The changes are made in the given order: all of them, or none. If a check fails, the exit code is 3. Paths \
+        begin at the root of the tree; write \\= for a = in a path before the =.\n\n\
+        Examples:\n  keelfs txn --if tls.pem=912 --write tls.pem=new.pem --write tls.key=new.key\n  \
+        keelfs txn --read tls.pem=/etc/ssl/tls.pem --read tls.key=/etc/ssl/tls.key"
+    )]
+    Txn(TxnArgs),
+    /// Raise the events of a mount with the option notify; only its own process starts this
+    #[command(hide = true)]
+    Replay {
+        /// The mount point
+        dir: PathBuf,
+    },
     /// List the quotas in a part of the tree, and how much of them is used
     #[command(
         after_help = "Root sets a quota on a mount: setfattr -n user.keelfs.quota -v '10G files=100000' DIRECTORY\n\n\

@@ -141,6 +141,13 @@ impl Remote {
         result
     }
 
+    /// The same for a subcommand that runs for long. The only node that was named may fail at any moment.
+    pub async fn with_all_nodes<T>(&self, work: impl AsyncFnOnce(&client::Client) -> CliResult<T>) -> CliResult<T> {
+        self.check_access().await?;
+        self.client().learn_members(self.deadline().min(Instant::now() + LEADER_TIMEOUT)).await;
+        self.with_tree(work).await
+    }
+
     /// [Choose the cluster](choose_cluster). From then on, only that one is used.
     pub async fn check_access(&self) -> CliResult {
         if self.found.get().is_none()

@@ -7,6 +7,7 @@
 //! executed when it arrives again.
 
 use crate::bugs::{self, Bug};
+use crate::fs::state::events::Events;
 use crate::fs::state::locks::TOKENS_FORMAT;
 use crate::fs::state::{Entry, State};
 use crate::fs::{Command, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
@@ -20,6 +21,7 @@ impl State {
     /// The applied index becomes `stamp.index` whatever the result. If `stamp.index` is not above the applied index,
     /// the request is refused with `Invalid` and nothing changes.
     pub fn apply(&mut self, stamp: Stamp, request: &Request, body_length: u64) -> Outcome {
+        self.events = Events::default();
         if stamp.index <= self.applied {
             return Err(Refusal::Invalid);
         }
@@ -78,6 +80,9 @@ impl State {
             return Err(Refusal::TooManyOutstanding);
         }
         let outcome = self.execute(entry, &request.command, body_length);
+        if let Ok(reply) = &outcome {
+            self.record_success(&request.command, reply);
+        }
         self.keep_reply(request.session, request.sequence, &outcome);
         outcome
     }
@@ -138,6 +143,10 @@ impl State {
             Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
             Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
             Command::Restore(step) => self.restore(entry, step),
+            Command::SetLifetime { ns } => self.set_lifetime(entry, *ns),
+            Command::Closed { inodes } => self.closed(inodes),
+            Command::Stage { length } => self.stage(entry, *length),
+            Command::Transaction(transaction) => self.transact(entry, transaction),
             Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {
                 self.apply_lock_command(entry, command)
             }

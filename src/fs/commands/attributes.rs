@@ -3,7 +3,7 @@
 use super::contents::checked_end;
 use crate::fs::state::inode::{Inode, MODE_BITS};
 use crate::fs::state::{Entry, State};
-use crate::fs::{AttributeChanges, Ino, NANOS_PER_SECOND, Outcome, Refusal, TimeChange, Timestamp};
+use crate::fs::{AttributeChanges, EventKind, Ino, NANOS_PER_SECOND, Outcome, Refusal, TimeChange, Timestamp};
 
 impl State {
     pub(super) fn set_attributes(&mut self, entry: &Entry, ino: Ino, changes: &AttributeChanges) -> Outcome {
@@ -22,6 +22,11 @@ impl State {
         }
         if changes.mode.is_some() {
             self.apply_mode_to_acl(ino);
+        }
+        // The times of a truncation belong to its write.
+        let sets_times = changes.size.is_none() && changes.atime.or(changes.mtime).is_some();
+        if sets_times || changes.mode.or(changes.uid).or(changes.gid).is_some() {
+            self.record(EventKind::Attributes, ino);
         }
         self.attributes_reply(ino)
     }

@@ -37,25 +37,37 @@ impl State {
         expiry: ExpiryChange,
         (mode, length): (u32, u32),
     ) -> Outcome {
+        let ino = self.file_to_put(entry, (parent, name), expected, expiry, (mode, length.into()))?;
+        self.rewrite(entry, ino, length);
+        self.attributes_reply(ino)
+    }
+
+    /// All of [`State::put`] but the new content, which has this length.
+    pub(super) fn file_to_put(
+        &mut self,
+        entry: &Entry,
+        (parent, name): (Ino, &Name),
+        expected: Expected,
+        expiry: ExpiryChange,
+        (mode, length): (u32, u64),
+    ) -> Result<Ino, Refusal> {
         let directory = self.linked_directory(parent)?.clone();
-        let ino = match (self.dentry(parent, name), expected) {
+        Ok(match (self.dentry(parent, name), expected) {
             (Some(dentry), _) => {
                 let file = self.file(dentry.ino)?;
                 check_version(file, expected)?;
-                self.check_data(dentry.ino, length.into(), file.allocated())?;
+                self.check_data(dentry.ino, length, file.allocated())?;
                 self.change_deadline(entry, dentry.ino, expiry);
                 dentry.ino
             }
             (None, Expected::Version(version)) if version != LogIndex(0) => return Err(Refusal::NoSuchName),
             (None, _) => {
-                self.check_new_name(parent, Total::file(length.into()))?;
+                self.check_new_name(parent, Total::file(length))?;
                 let ino = self.create(entry, (parent, &directory), name, InodeKind::EMPTY_FILE, (mode, 0));
                 self.set_first_deadline(entry, ino, expiry);
                 ino
             }
-        };
-        self.rewrite(entry, ino, length);
-        self.attributes_reply(ino)
+        })
     }
 }
 

@@ -9,7 +9,7 @@
 use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::state::records::Extent;
 use crate::fs::state::{Entry, State};
-use crate::fs::{Ino, Outcome, Refusal};
+use crate::fs::{EventKind, Ino, Outcome, Refusal};
 use crate::limits::FILE_BYTES_MAX;
 
 impl State {
@@ -63,6 +63,7 @@ impl State {
         });
         if before.size() == size {
             self.update_inode(ino, |inode| inode.version = before.version);
+            self.update_recorded_versions();
         }
     }
 
@@ -82,6 +83,7 @@ impl State {
             drop_privileges(inode, entry);
         });
         self.drop_capabilities(ino);
+        self.record(EventKind::Write, ino);
     }
 
     /// Allocation of space for a write. No space is reserved, but privileges are dropped as by the write.

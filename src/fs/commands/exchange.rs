@@ -12,7 +12,7 @@ use crate::fs::state::inode::{Inode, RareFields};
 use crate::fs::state::records::Dentry;
 use crate::fs::state::touched::Object;
 use crate::fs::state::{Entry, State};
-use crate::fs::{Ino, Name, Outcome, Refusal, Reply};
+use crate::fs::{EventKind, Ino, Name, Outcome, Refusal, Reply};
 use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES};
 use bytes::Bytes;
 
@@ -39,6 +39,7 @@ impl State {
         if let Some(totals) = &mut self.derived.totals {
             totals.set(inner, beside);
         }
+        self.record(EventKind::Rescan, outer);
     }
 
     /// What an exchange may touch: each name in one of the directories may appear in the other one.

@@ -11,8 +11,8 @@ use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::fs::state::records::Dentry;
 use crate::fs::state::totals::Total;
 use crate::fs::state::{Entry, State};
-use crate::fs::{ClusterTime, Ino, Name, NewNode, Outcome, Refusal, Reply};
-use crate::limits::SYMLINK_BYTES_MAX;
+use crate::fs::{ClusterTime, EventKind, Ino, Name, NewNode, Outcome, Refusal, Reply};
+use crate::limits::{PATH_BYTES_MAX, SYMLINK_BYTES_MAX};
 use bytes::Bytes;
 
 /// Permission bits of every symlink.
@@ -49,6 +49,7 @@ impl State {
     ) -> Ino {
         let ino = self.create_unlinked(entry, (parent, directory), kind, permissions);
         self.add_name(entry, parent, name, ino);
+        self.record_at(EventKind::Create, (parent, name), ino, None);
         ino
     }
 
@@ -62,11 +63,15 @@ impl State {
         (mode, umask): (u32, u32),
     ) -> Ino {
         let inherited = self.inherit(parent, &kind, mode, umask);
-        let inode = new_inode(entry, directory, kind, inherited.mode);
+        let ino = self.allocate_inode(new_inode(entry, directory, kind, inherited.mode));
+        self.put_inherited_acls(ino, &inherited);
+        ino
+    }
+
+    pub(super) fn allocate_inode(&mut self, inode: Inode) -> Ino {
         let ino = Ino(self.next_ino);
         self.next_ino = self.next_ino.saturating_add(1);
         self.put_inode(ino, inode);
-        self.put_inherited_acls(ino, &inherited);
         ino
     }
 
@@ -109,6 +114,7 @@ impl State {
         self.remove_holders(ino);
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
+        self.record_at(EventKind::Create, (parent, name), ino, None);
         self.attributes_reply(ino)
     }
 
@@ -117,6 +123,7 @@ impl State {
         if inode.is_directory() {
             return Err(Refusal::IsDirectory);
         }
+        self.record_removal((parent, name), ino);
         self.remove_name(entry, parent, name);
         self.drop_link(entry, parent, ino);
         Ok(Reply::Done)
@@ -136,6 +143,7 @@ impl State {
         if inode.entries() > 0 {
             return Err(Refusal::NotEmpty);
         }
+        self.record_removal((parent, name), ino);
         self.remove_name(entry, parent, name);
         self.drop_link(entry, parent, ino);
         Ok(Reply::Done)
@@ -210,6 +218,7 @@ impl State {
     /// Remove all names of an inode.
     pub(super) fn remove_all_names(&mut self, entry: &Entry, ino: Ino) {
         let links: Vec<_> = self.links_of(ino).collect();
+        self.record_removals(&links, ino);
         if self.has_quotas() {
             self.derived.recount_names(&self.derived.names_below(ino), self.weight(ino), Total::ZERO);
         }
@@ -223,6 +232,18 @@ impl State {
         links.filter_map(|link| self.derived.cookies.get(&link).map(|name| (link.0, name.clone())))
     }
 
+    /// One path of an inode, with a slash before each name. `None`: it has no name, or the path is too long.
+    pub(in crate::fs) fn path_to(&self, mut ino: Ino) -> Option<Vec<u8>> {
+        let (mut names, mut left) = (Vec::new(), PATH_BYTES_MAX);
+        while ino != Ino::ROOT {
+            let (parent, name) = self.links_of(ino).next()?;
+            left = left.checked_sub(name.as_bytes().len().saturating_add(1))?;
+            names.push(name);
+            ino = parent;
+        }
+        Some(names.iter().rev().flat_map(|name| b"/".iter().chain(name.as_bytes())).copied().collect())
+    }
+
     /// The parent of a directory. The root is its own parent. `None` for a directory without a name.
     pub(in crate::fs) fn parent_of(&self, ino: Ino) -> Option<Ino> {
         if ino == Ino::ROOT { Some(ino) } else { self.derived.parent(ino) }
@@ -234,7 +255,7 @@ impl State {
 }
 
 /// A new inode that inherits from a directory. Its link count includes one name, which the caller adds.
-fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> Inode {
+pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode: u32) -> Inode {
     let inherits = directory.mode & SETGID != 0;
     let is_directory = matches!(kind, InodeKind::Directory { .. });
     let mode = match kind {

@@ -7,7 +7,7 @@
 
 use crate::fs::state::inode::{Inode, InodeKind};
 use crate::fs::state::{Entry, State};
-use crate::fs::{Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
+use crate::fs::{EventKind, Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
 
 /// The format since which a directory knows when it was moved ([`Inode::moved`]).
 pub(in crate::fs) const MOVES_FORMAT: u32 = 5;
@@ -88,6 +88,7 @@ impl State {
         (to, replaced): (&Location, Option<Ino>),
         whiteout_in: Option<Inode>,
     ) {
+        let (deleted, has_whiteout) = (replaced.filter(|ino| self.has_one_name(*ino)), whiteout_in.is_some());
         match whiteout_in {
             Some(directory) => {
                 let ino = self.create_unlinked(entry, (from.parent, &directory), WHITEOUT, (0, 0));
@@ -104,6 +105,12 @@ impl State {
         }
         let moves = self.format >= MOVES_FORMAT;
         self.update_metadata(entry, moved, |inode| finish_move(inode, entry, replaced.is_some(), moves));
+        if let Some(from) = self.site((from.parent, &from.name)) {
+            self.record_at(EventKind::Rename { from }, (to.parent, &to.name), moved, deleted);
+        }
+        if has_whiteout && let Some(left) = self.dentry(from.parent, &from.name) {
+            self.record_at(EventKind::Create, (from.parent, &from.name), left.ino, None);
+        }
     }
 
     fn exchange(&mut self, entry: &Entry, (from, moved): (&Location, Ino), (to, other): (&Location, Ino)) {
@@ -121,6 +128,10 @@ impl State {
                 inode.version = entry.index;
             }
         });
+        // What was below a directory is gone if a file has taken its name.
+        let named = [moved, other].into_iter().find(|ino| self.directory(*ino).is_ok());
+        self.record_at(EventKind::Rescan, (from.parent, &from.name), named.unwrap_or(other), None);
+        self.record_at(EventKind::Rescan, (to.parent, &to.name), named.unwrap_or(moved), None);
     }
 
     /// `user.keelfs.replace-if`; `None` clears it.

@@ -7,7 +7,7 @@
 use crate::fs::state::records::Session;
 use crate::fs::state::{Entry, State};
 use crate::fs::{ClusterTime, Command, Ino, Outcome, Refusal, Reply, Request, Sequence, SessionId};
-use crate::limits::{SESSION_LABEL_BYTES_MAX, SESSION_TTL_NS, SESSIONS_MAX};
+use crate::limits::{SESSION_LABEL_BYTES_MAX, SESSION_LIFETIMES_NS, SESSIONS_MAX};
 
 impl State {
     pub fn session_exists(&self, session: SessionId) -> bool {
@@ -68,6 +68,16 @@ impl State {
         Ok(Reply::Done)
     }
 
+    pub(super) fn set_lifetime(&mut self, entry: &Entry, ns: u64) -> Outcome {
+        if !SESSION_LIFETIMES_NS.contains(&ns) {
+            return Err(Refusal::Invalid);
+        }
+        let session = self.remove_session(entry.session).ok_or(Refusal::SessionEnded)?;
+        self.lifetimes.insert(entry.session, ns);
+        self.put_session(entry.session, session);
+        Ok(Reply::Done)
+    }
+
     pub(super) fn close_session(&mut self, entry: &Entry) -> Outcome {
         self.end_session(entry, entry.session);
         Ok(Reply::Done)
@@ -75,7 +85,7 @@ impl State {
 
     /// End an idle session, as proposed by the leader, unless it has been active since `last_seen`.
     pub(super) fn end_idle_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
-        let is_idle = |session: &Session| session.last_seen == last_seen && session_deadline(last_seen) <= entry.now;
+        let is_idle = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         if self.sessions.get(&id).is_some_and(is_idle) {
             self.end_session(entry, id);
         }
@@ -96,23 +106,19 @@ impl State {
     /// The session ends and expiries that a leader should propose at cluster time `now`. Within each kind, the oldest
     /// first.
     pub fn due(&self, now: ClusterTime) -> impl Iterator<Item = Command> {
-        let idle =
-            self.derived.sessions_by_last_seen.iter().take_while(move |(seen, _)| session_deadline(*seen) <= now);
+        let idle = self.derived.session_deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
         let expired = self.derived.deadlines.iter().take_while(move |(deadline, _)| *deadline <= now);
-        let ends = idle.map(|(seen, id)| Command::EndSession { session: *id, last_seen: *seen });
+        let ends = idle.filter_map(|(_, id)| {
+            Some(Command::EndSession { session: *id, last_seen: self.sessions.get(id)?.last_seen })
+        });
         let expiries = expired.map(|(deadline, ino)| Command::Expire { ino: *ino, deadline: *deadline });
         ends.chain(expiries)
     }
 
     /// The earliest deadline of an expiry or a session, if any.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
-        let session = self.derived.sessions_by_last_seen.get_min().map(|(seen, _)| session_deadline(*seen));
+        let session = self.derived.session_deadlines.get_min().map(|(deadline, _)| *deadline);
         let expiry = self.derived.deadlines.get_min().map(|(deadline, _)| *deadline);
         session.into_iter().chain(expiry).min()
     }
-}
-
-/// When a session ends if it stays idle.
-fn session_deadline(last_seen: ClusterTime) -> ClusterTime {
-    ClusterTime(last_seen.0.saturating_add(SESSION_TTL_NS))
 }

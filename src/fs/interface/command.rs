@@ -5,7 +5,10 @@
 //! [`Refusal::Raced`](crate::fs::Refusal::Raced). The data bytes of a command (its *body*) are stored beside it; the
 //! command holds only their length.
 
-use super::types::{ClusterTime, Credentials, FORMAT_MIN, Ino, LogIndex, Name, Sequence, SessionId, Timestamp};
+use super::transaction::{Step, Transaction};
+use super::types::{
+    ClusterTime, Credentials, FORMAT_MIN, Ino, Location, LogIndex, Name, Sequence, SessionId, Timestamp,
+};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
@@ -252,6 +255,22 @@ pub enum Command {
     },
     /// Only for root.
     Restore(RestoreStep),
+
+    // --- since format 7
+    /// Set how long the session of this request may be idle, in nanoseconds.
+    SetLifetime {
+        ns: u64,
+    },
+    /// Programs have closed these files after changing them. Its only effects are events.
+    Closed {
+        inodes: Vec<Ino>,
+    },
+    /// Keep the body for a transaction of this session, as a *piece*: a file without a name.
+    Stage {
+        length: u32,
+    },
+    /// The reply is `Committed` or `Aborted`. Refused as `Raced` if the versions of its pieces are too old.
+    Transaction(Box<Transaction>),
 }
 
 /// A step of a restore. Quotas judge only the last one, which makes the tree visible (see `restore`).
@@ -347,6 +366,7 @@ impl Command {
             Command::MakeNameless { .. } | Command::LinkNameless { .. } => 3,
             Command::SetQuota { .. } | Command::ExchangeEntries { .. } => 5,
             Command::Overwrite { .. } | Command::Restore(_) => 6,
+            Command::SetLifetime { .. } | Command::Closed { .. } | Command::Stage { .. } | Command::Transaction(_) => 7,
             _ => FORMAT_MIN,
         }
     }
@@ -364,6 +384,7 @@ impl Command {
             | Command::Append { length, .. }
             | Command::Replace { length, .. }
             | Command::Put { length, .. }
+            | Command::Stage { length }
             | Command::Restore(RestoreStep::Make { length, .. } | RestoreStep::Write { length, .. }) => {
                 u64::from(*length)
             }
@@ -381,6 +402,8 @@ impl Command {
             Command::Overwrite { length, .. } | Command::Replace { length, .. } => *length > 0,
             // Even without content it may create the file.
             Command::Put { .. } => true,
+            Command::Transaction(all) => all.steps.iter().any(|step| matches!(step, Step::Write { .. })),
+            Command::Stage { length } => *length > 0,
             Command::Allocate { mode, .. } => !matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse),
             Command::Rename { mode, .. } => matches!(mode, RenameMode::Whiteout),
             Command::SetAcl { acl, .. } => acl.is_some(),
@@ -388,6 +411,8 @@ impl Command {
             Command::OpenSession { .. }
             | Command::KeepAlive { .. }
             | Command::CloseSession
+            | Command::SetLifetime { .. }
+            | Command::Closed { .. }
             | Command::EndSession { .. }
             | Command::Expire { .. }
             | Command::Tick
@@ -407,13 +432,6 @@ impl Command {
             | Command::ExchangeEntries { .. } => false,
         }
     }
-}
-
-/// A directory and a name in it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Location {
-    pub parent: Ino,
-    pub name: Name,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

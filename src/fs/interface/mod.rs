@@ -1,9 +1,11 @@
-//! The interface of the state machine, as plain data: basic types, commands, replies, queries, and the syntax of
-//! virtual attributes.
+//! The interface of the state machine, as plain data: basic types, commands, replies, queries, events, and the
+//! syntax of virtual attributes.
 
 pub mod command;
+pub mod event;
 pub mod query;
 pub mod reply;
 pub mod syntax;
+pub mod transaction;
 pub mod types;
 pub mod values;

@@ -50,6 +50,8 @@ pub enum Query {
     Quotas { below: Ino, after: Ino, limit: u32 },
     /// → [`Answer::Details`]
     Details { ino: Ino },
+    /// One path of an inode, in the form of [`Site::path`](crate::fs::Site::path). → [`Answer::Bytes`]
+    Path { ino: Ino },
 }
 
 impl Query {
@@ -63,7 +65,8 @@ impl Query {
             | Query::Sessions { .. }
             | Query::Locks { .. }
             | Query::Space { .. }
-            | Query::Quotas { .. } => true,
+            | Query::Quotas { .. }
+            | Query::Path { .. } => true,
             Query::Lookup { .. }
             | Query::Attributes { .. }
             | Query::Parent { .. }
@@ -87,6 +90,7 @@ impl Query {
                 | Query::Space { .. }
                 | Query::Quotas { .. }
                 | Query::Details { .. }
+                | Query::Path { .. }
         )
     }
 }

@@ -23,6 +23,17 @@ pub enum Reply {
     Waiting,
     /// A new node id.
     Node(u64),
+    /// A transaction was executed by this entry. For each step, the version at the name that it has written or renamed
+    /// to, after all steps; otherwise 0.
+    Committed {
+        index: LogIndex,
+        versions: Vec<LogIndex>,
+    },
+    /// A transaction has changed nothing. `position` counts its checks, and then its steps.
+    Aborted {
+        position: u32,
+        why: Refusal,
+    },
 }
 
 /// The state machine refused a command or a query. Nothing changed.

@@ -20,10 +20,12 @@ pub use super::values::{
 
 use super::command::{Command, ExpiryChange, Quota, XattrMode};
 use super::reply::Refusal;
-use super::types::{Ino, LogIndex};
+use super::transaction::{Check, Step, Transaction};
+use super::types::{Ino, Location, LogIndex, Name};
 use super::values::{parse_decimal, split_where, value_of};
-use crate::limits::XATTR_VALUE_BYTES_MAX;
+use crate::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use bytes::Bytes;
+use serde::Deserialize;
 
 /// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +43,7 @@ pub enum Virtual {
     LockGen,
     Locks,
     Info,
+    Txn,
 }
 
 impl Virtual {
@@ -60,6 +63,7 @@ impl Virtual {
             b"lock-gen" => Virtual::LockGen,
             b"locks" => Virtual::Locks,
             b"info" => Virtual::Info,
+            b"txn" => Virtual::Txn,
             _ => return None,
         })
     }
@@ -77,8 +81,13 @@ pub fn advice(name: &[u8]) -> &'static str {
         }
         Some(Virtual::Ephemeral) => "use the word session",
         Some(Virtual::Quota) => "use a size, a number of files, or both, such as 10G files=100000",
+        Some(Virtual::Txn) => {
+            r#"use a list of entries of this directory in JSON, such as [{"if":"a","version":912},{"mv":"b","to":"a"},{"rm":"c"}]"#
+        }
         Some(_) => "it can only be read",
-        None => "the attributes that can be set are cas, replace-if, ttl, expires, default-ttl, ephemeral and quota",
+        None => {
+            "the attributes that can be set are cas, replace-if, ttl, expires, default-ttl, ephemeral, quota and txn"
+        }
     }
 }
 
@@ -111,6 +120,7 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         }
         Virtual::Ephemeral => return Err(Refusal::Invalid),
         Virtual::Quota => Command::SetQuota { ino, quota: parse_quota(value)? },
+        Virtual::Txn => Command::Transaction(Box::new(transaction(ino, value)?)),
         Virtual::Version | Virtual::Change | Virtual::Owner | Virtual::LockGen | Virtual::Locks | Virtual::Info => {
             return Err(Refusal::NotPermitted);
         }
@@ -133,6 +143,7 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
         Virtual::Version
         | Virtual::Change
         | Virtual::Cas
+        | Virtual::Txn
         | Virtual::Owner
         | Virtual::LockGen
         | Virtual::Locks
@@ -153,6 +164,32 @@ fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal>
     let expected = parse_version(version)?;
     let length = u32::try_from(content.len()).map_err(|_| Refusal::XattrTooLarge)?;
     Ok((Command::Replace { ino, expected, expiry, length }, Bytes::copy_from_slice(content)))
+}
+
+/// One item in the value of `txn`.
+#[derive(Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+enum Item {
+    Version { r#if: String, version: u64 },
+    Token { r#if: String, token: u64 },
+    Rename { mv: String, to: String },
+    Remove { rm: String },
+}
+
+fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
+    let at = |name: String| Name::new(name.as_bytes()).map(|name| Location { parent, name }).or(Err(Refusal::Invalid));
+    let mut all = Transaction::default();
+    for item in serde_json::from_slice::<Vec<Item>>(value).or(Err(Refusal::Invalid))? {
+        match item {
+            Item::Version { r#if, version } => {
+                all.checks.push(Check::Version { at: at(r#if)?, version: LogIndex(version) })
+            }
+            Item::Token { r#if, token } => all.checks.push(Check::Token { at: at(r#if)?, token }),
+            Item::Rename { mv, to } => all.steps.push(Step::Rename { from: at(mv)?, to: at(to)? }),
+            Item::Remove { rm } => all.steps.push(Step::Remove { at: at(rm)? }),
+        }
+    }
+    if all.checks.len().max(all.steps.len()) > TRANSACTION_STEPS_MAX { Err(Refusal::Invalid) } else { Ok(all) }
 }
 
 fn parse_version(text: &[u8]) -> Result<LogIndex, Refusal> {

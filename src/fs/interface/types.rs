@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines the items of an export and the rules by
 /// which entries are applied.
-pub const FORMAT: u32 = 6;
+pub const FORMAT: u32 = 7;
 /// The format of a new state, and the oldest that this build supports.
 pub(in crate::fs) const FORMAT_MIN: u32 = 2;
 
@@ -154,6 +154,13 @@ impl fmt::Debug for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "\"{}\"", self.as_bytes().escape_ascii())
     }
+}
+
+/// A directory and a name in it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Location {
+    pub parent: Ino,
+    pub name: Name,
 }
 
 /// The caller's user and group, as reported by the kernel of its machine. That kernel checks access

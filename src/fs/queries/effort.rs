@@ -28,7 +28,9 @@ impl State {
                 self.locks.held(*ino).chain(self.locks.waiting(*ino)).nth(ITEMS_MAX).is_some()
             }
             Command::KeepAlive { closed } => !closed.is_empty(),
+            Command::Closed { inodes } => inodes.len() > ITEMS_MAX,
             Command::CloseSession
+            | Command::Transaction(_)
             | Command::EndSession { .. }
             | Command::Expire { .. }
             | Command::ExchangeEntries { .. }
@@ -53,6 +55,8 @@ impl State {
             | Command::SetDefaultTtl { .. }
             | Command::SetEphemeral { .. }
             | Command::OpenSession { .. }
+            | Command::SetLifetime { .. }
+            | Command::Stage { .. }
             | Command::Tick
             | Command::Node(_) => false,
         }

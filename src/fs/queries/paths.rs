@@ -1,8 +1,7 @@
 //! Paths of inodes, for messages and lists.
 
 use crate::fs::state::State;
-use crate::fs::{Ino, LogIndex, Name};
-use crate::limits::PATH_BYTES_MAX;
+use crate::fs::{Ino, LogIndex};
 use std::collections::BTreeSet;
 
 impl State {
@@ -16,18 +15,9 @@ impl State {
 
     /// One path of an inode; `<inode N>` if it has no name, or the path is too long.
     pub(super) fn path_of(&self, ino: Ino) -> Vec<u8> {
-        let (mut names, mut bytes) = (Vec::new(), 0);
-        let mut at = ino;
-        while bytes <= PATH_BYTES_MAX {
-            if at == Ino::ROOT {
-                let joined = names.iter().rev().flat_map(|name: &Name| [b"/", name.as_bytes()].concat());
-                return if names.is_empty() { b"/".into() } else { joined.collect() };
-            }
-            let Some((parent, name)) = self.links_of(at).next() else { break };
-            bytes = bytes.saturating_add(name.as_bytes().len()).saturating_add(1);
-            names.push(name);
-            at = parent;
+        match self.path_to(ino) {
+            Some(path) if path.is_empty() => b"/".into(),
+            path => path.unwrap_or_else(|| format!("<inode {}>", ino.0).into_bytes()),
         }
-        format!("<inode {}>", ino.0).into_bytes()
     }
 }

@@ -25,7 +25,7 @@ use crate::fs::{
     Answer, Attributes, Command, Details, FileKind, Ino, LockHolder, LockMode, LogIndex, Name, Query, QuotaUse,
     Refusal, Request, RestoreStep, SessionId, Space, Usage,
 };
-use crate::limits::OBJECTS_MAX;
+use crate::limits::{OBJECTS_MAX, PATH_BYTES_MAX};
 use bytes::Bytes;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -85,9 +85,13 @@ impl State {
     pub fn admit(&self, command: &Command, path: &[u8], orphans: Orphans) -> Dependent<Result<Command, Refusal>> {
         match (self.subtree(path, orphans), command) {
             // These need no place. They can end only what their own session has.
-            (_, Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession) => {
-                Dependent { value: Ok(command.clone()), dependencies: Some(Vec::new()) }
-            }
+            (
+                _,
+                Command::OpenSession { .. }
+                | Command::KeepAlive { .. }
+                | Command::SetLifetime { .. }
+                | Command::CloseSession,
+            ) => Dependent { value: Ok(command.clone()), dependencies: Some(Vec::new()) },
             (Ok(subtree), _) => subtree.admit(command),
             (Err(refusal), _) => Dependent::refused(refusal),
         }
@@ -193,6 +197,7 @@ impl Subtree<'_> {
                 Ok(Answer::Quotas(quotas.into_iter().map(|quota| self.shown_quota(quota)).collect()))
             }
             Query::Details { ino } if *ino == self.root => self.root_details().map(Answer::Details),
+            Query::Path { ino } => self.path_inside(*ino).map(Answer::Bytes).ok_or(Refusal::NoSuchName),
             Query::Space { .. } => match self.state.answer(query)? {
                 Answer::Space(space) => Ok(Answer::Space(Space { usage: Usage::default(), ..space })),
                 other => Ok(other),
@@ -209,6 +214,14 @@ impl Subtree<'_> {
             | Query::LockStanding { .. }
             | Query::Details { .. } => self.state.answer(query),
         }
+    }
+
+    fn path_inside(&self, ino: Ino) -> Option<Bytes> {
+        let names = self.names_to(ino)?.into_iter().rev().flat_map(|object| match object {
+            Object::Name(_, name) => [b"/", name.as_bytes()].concat(),
+            Object::Inode(_) => Vec::new(),
+        });
+        Some(names.collect::<Bytes>()).filter(|path| path.len() <= PATH_BYTES_MAX)
     }
 
     /// The number of the inode stays, because the client continues its list after it.
@@ -291,6 +304,10 @@ impl Subtree<'_> {
         {
             return Dependent::refused(Refusal::QuotaExceeded);
         }
+        // One file that was moved out or deleted must not take the others with it.
+        if let Command::Closed { inodes } = &mut command {
+            inodes.retain(|ino| self.state.links_of(*ino).any(|(parent, _)| self.branch.contains(parent)));
+        }
         let releases = releases_locks(&command);
         for ino in inodes_of(&mut command) {
             // A file that was moved out may still be locked.
@@ -312,6 +329,7 @@ pub fn only_reads(request: &Request) -> bool {
         Command::OpenSession { .. }
         | Command::KeepAlive { .. }
         | Command::CloseSession
+        | Command::SetLifetime { .. }
         | Command::CancelLock { .. }
         | Command::ReleaseOwner { .. } => true,
         Command::Lock { mode, .. } => *mode != LockMode::Exclusive,
@@ -343,7 +361,10 @@ pub fn only_reads(request: &Request) -> bool {
         | Command::MakeNameless { .. }
         | Command::LinkNameless { .. }
         | Command::ExchangeEntries { .. }
-        | Command::Restore(_) => false,
+        | Command::Restore(_)
+        | Command::Closed { .. }
+        | Command::Stage { .. }
+        | Command::Transaction(_) => false,
     }
 }
 
@@ -373,6 +394,7 @@ fn inode_of(query: &mut Query) -> Option<&mut Ino> {
         | Query::Locks { under: ino, .. }
         | Query::Space { ino }
         | Query::Details { ino }
+        | Query::Path { ino }
         | Query::Quotas { below: ino, .. } => Some(ino),
         Query::Resolve { .. } | Query::Usage | Query::Sessions { .. } => None,
     }
@@ -416,6 +438,10 @@ fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::ReleaseOwner { ino, .. } => vec![ino],
         // `KeepAlive` names orphans that this session does not have open. It can release only its own.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
+        Command::SetLifetime { .. } | Command::Stage { .. } => Vec::new(),
+        Command::Closed { inodes } => inodes.iter_mut().collect(),
+        // The state machine accepts only pieces of the same session.
+        Command::Transaction(transaction) => transaction.directories_mut(),
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
     }
@@ -435,7 +461,8 @@ fn names_sessions(name: &[u8]) -> bool {
             | Virtual::DefaultTtl
             | Virtual::Ephemeral
             | Virtual::LockGen
-            | Virtual::Quota,
+            | Virtual::Quota
+            | Virtual::Txn,
         )
         | None => false,
     }

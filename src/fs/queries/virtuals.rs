@@ -23,7 +23,7 @@ impl State {
         let text = match Virtual::named(part).ok_or(Refusal::Invalid)? {
             Virtual::Version => Some(inode.version.0.to_string()),
             Virtual::Change => Some(inode.change.0.to_string()),
-            Virtual::Cas => None,
+            Virtual::Cas | Virtual::Txn => None,
             Virtual::ReplaceIf => inode.replace_if().map(|version| version.0.to_string()),
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),

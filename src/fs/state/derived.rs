@@ -7,7 +7,7 @@
 use super::hashed_map::HashedMap;
 use super::inode::Inode;
 use super::packed_map::PackedMap;
-use super::records::{Dentry, Extent, Session};
+use super::records::{Dentry, Extent};
 use super::totals::{Total, Totals};
 use crate::fs::{ClusterTime, Ino, LogIndex, Name, SessionId};
 use imbl::OrdSet;
@@ -31,7 +31,7 @@ pub(in crate::fs) struct Derived {
     /// Inodes with an effective deadline.
     pub(in crate::fs) deadlines: OrdSet<(ClusterTime, Ino)>,
     pub(in crate::fs) ephemerals: OrdSet<(SessionId, Ino)>,
-    pub(in crate::fs) sessions_by_last_seen: OrdSet<(ClusterTime, SessionId)>,
+    pub(in crate::fs) session_deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// Bytes covered by all extents.
     pub(in crate::fs) allocated: u64,
     /// Exists only while there are quotas, because it costs every change of a file or name about 10 µs, and every
@@ -179,14 +179,6 @@ impl Derived {
             _ => drop(self.bodies.remove(&extent.index)),
         }
         self.allocated = self.allocated.saturating_sub(u64::from(extent.length));
-    }
-
-    pub(super) fn add_session(&mut self, id: SessionId, session: &Session) {
-        self.sessions_by_last_seen.insert((session.last_seen, id));
-    }
-
-    pub(super) fn drop_session(&mut self, id: SessionId, session: &Session) {
-        self.sessions_by_last_seen.remove(&(session.last_seen, id));
     }
 }
 

@@ -1,7 +1,8 @@
 //! Export of the whole state as a sequence of bounded items, and import.
 //!
 //! ```text
-//! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?, End
+//! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
+//! Lifetimes*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -16,7 +17,7 @@ use super::inode::Inode;
 use super::locks::InodeLocks;
 use super::records::{Dentry, Extent, NodeRecord, Session};
 use crate::fs::{
-    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Name, Outcome, Quota, Sequence, SessionId, Timestamp,
+    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Name, Outcome, Quota, Reply, Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -46,6 +47,8 @@ pub enum Item {
     Quotas(Vec<(Ino, Quota)>),
     /// The fencing token of the next exclusive lock. Since format 6.
     NextToken(u64),
+    /// Since format 7.
+    Lifetimes(Vec<(SessionId, u64)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,13 +83,14 @@ impl State {
             .chain(batches(extents, |_| 0).map(Item::Extents))
             .chain(batches(xattrs, |(_, name, value)| name.len().saturating_add(value.len())).map(Item::Xattrs))
             .chain(batches(sessions, |(_, session)| session.label.len()).map(Item::Sessions))
-            .chain(batches(replies, |_| 0).map(Item::Replies))
+            .chain(batches(replies, |(_, _, outcome)| versions_bytes(outcome)).map(Item::Replies))
             .chain(batches(orphans, |_| 0).map(Item::Orphans))
             .chain(batches(holds, |_| 0).map(Item::Holds))
             .chain(batches(nodes, |_| 0).map(Item::Nodes))
             .chain(batches(locks, |(_, locks)| locks_bytes(locks)).map(Item::Locks))
             .chain(batches(quotas, |_| 0).map(Item::Quotas))
             .chain(next_token.map(Item::NextToken))
+            .chain(batches(self.lifetimes.iter().map(|(id, ns)| (*id, *ns)), |_| 0).map(Item::Lifetimes))
             .chain(once(Item::End))
     }
 
@@ -108,6 +112,13 @@ const LOCK_BYTES: usize = 64;
 
 fn locks_bytes(locks: &InodeLocks) -> usize {
     locks.held().len().saturating_add(locks.waiting().len()).saturating_mul(LOCK_BYTES)
+}
+
+fn versions_bytes(outcome: &Outcome) -> usize {
+    match outcome {
+        Ok(Reply::Committed { versions, .. }) => size_of_val(&versions[..]),
+        _ => 0,
+    }
 }
 
 /// Group elements into batches of about `ITEM_BYTES`. `bytes` returns the size of an element without its fixed part.
@@ -211,6 +222,7 @@ impl State {
             Item::Holds(items) => self.holds.extend(items.into_iter().map(|key| (key, ()))),
             Item::Nodes(items) => self.nodes.extend(items.into_iter()),
             Item::Quotas(items) => self.quotas.extend(items.into_iter()),
+            Item::Lifetimes(items) => self.lifetimes.extend(items.into_iter()),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

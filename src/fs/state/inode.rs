@@ -116,7 +116,7 @@ impl InodeKind {
 }
 
 impl Inode {
-    pub(super) fn file_kind(&self) -> FileKind {
+    pub(in crate::fs) fn file_kind(&self) -> FileKind {
         match self.kind {
             InodeKind::File { .. } => FileKind::File,
             InodeKind::Directory { .. } => FileKind::Directory,

@@ -9,6 +9,7 @@
 //! each; and an export is a plain iteration. Cost: a lookup compares pairs, and its depth is that of the whole tree.
 
 pub mod derived;
+pub mod events;
 pub mod export;
 pub mod hash;
 pub mod hashed_map;
@@ -24,8 +25,10 @@ use crate::fs::{
     Attributes, ClusterTime, Credentials, FORMAT_MIN, FileKind, Ino, LogIndex, Name, Outcome, Quota, Refusal, Reply,
     Sequence, SessionId, Timestamp,
 };
+use crate::limits::SESSION_TTL_NS;
 use bytes::Bytes;
 use derived::Derived;
+use events::Events;
 use hash::hash_of;
 use hashed_map::HashedMap;
 use inode::{Inode, InodeKind, Rare};
@@ -60,6 +63,7 @@ use totals::{Counted, Total, Totals};
 /// I17 Every allocated node id is below `next_node`, which only rises.
 /// I18 No two regular files have the same version.
 /// I19 Quotas belong to existing directories, and limit something.
+/// I20 Lifetimes belong to existing sessions.
 #[derive(Clone)]
 pub struct State {
     /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that
@@ -87,8 +91,11 @@ pub struct State {
     pub(super) locks: Locks,
     /// Since format 5.
     pub(super) quotas: HashedMap<Ino, Quota>,
+    /// In nanoseconds, of the sessions that have chosen one. Since format 7.
+    pub(super) lifetimes: HashedMap<SessionId, u64>,
     pub(super) derived: Derived,
     pub(super) last_parents: LastParents,
+    pub(super) events: Events,
 }
 
 /// The log entry that is being applied: its position, its times, and who sent the request.
@@ -156,6 +163,8 @@ impl State {
             nodes: HashedMap::default(),
             locks: Locks::default(),
             quotas: HashedMap::default(),
+            lifetimes: HashedMap::default(),
+            events: Events::default(),
             derived: Derived::default(),
             last_parents: LastParents::default(),
         }
@@ -193,7 +202,11 @@ impl State {
             FORMAT_MIN => self.hash_of_items(),
             format @ 3..=4 => hash_of(&(self.hash_of_items(), format)),
             format @ 5 => hash_of(&(self.hash_of_items(), format, self.quotas.digest())),
-            format => hash_of(&(self.hash_of_items(), format, self.quotas.digest(), self.locks.next_token())),
+            format @ 6 => hash_of(&(self.hash_of_items(), format, self.quotas.digest(), self.locks.next_token())),
+            format => {
+                let maps = [self.quotas.digest(), self.lifetimes.digest()];
+                hash_of(&(self.hash_of_items(), format, maps, self.locks.next_token()))
+            }
         }
     }
 
@@ -275,7 +288,9 @@ impl State {
     pub(super) fn compute_derived(&self) -> Derived {
         let mut derived = Derived::new(&self.dentries, &self.extents);
         self.inodes.iter().for_each(|(ino, inode)| derived.add_inode(*ino, inode));
-        self.sessions.iter().for_each(|(id, session)| derived.add_session(*id, session));
+        self.sessions
+            .iter()
+            .for_each(|(id, session)| _ = derived.session_deadlines.insert((self.deadline_of(*id, session), *id)));
         derived.totals = (self.quotas.len() > 0).then(|| self.count_totals());
         derived
     }
@@ -388,24 +403,35 @@ impl State {
         }
     }
 
-    pub(super) fn put_session(&mut self, id: SessionId, session: Session) {
-        let last_seen = session.last_seen;
-        match self.sessions.insert(id, session) {
-            Some(old) if old.last_seen == last_seen => return,
-            Some(old) => self.derived.drop_session(id, &old),
-            None => {}
-        }
-        self.derived.sessions_by_last_seen.insert((last_seen, id));
+    /// When a session ends if it stays idle.
+    pub(super) fn deadline_of(&self, id: SessionId, session: &Session) -> ClusterTime {
+        ClusterTime(session.last_seen.0.saturating_add(self.lifetime(id).unwrap_or(SESSION_TTL_NS)))
     }
 
-    pub(super) fn remove_session(&mut self, id: SessionId) {
-        if let Some(session) = self.sessions.remove(&id) {
-            self.derived.drop_session(id, &session);
+    /// The lifetime that a session has chosen, in nanoseconds.
+    pub fn lifetime(&self, id: SessionId) -> Option<u64> {
+        self.lifetimes.get(&id).copied()
+    }
+
+    pub(super) fn put_session(&mut self, id: SessionId, session: Session) {
+        let deadline = self.deadline_of(id, &session);
+        match self.sessions.insert(id, session).map(|old| self.deadline_of(id, &old)) {
+            Some(old) if old == deadline => return,
+            Some(old) => drop(self.derived.session_deadlines.remove(&(old, id))),
+            None => {}
         }
+        self.derived.session_deadlines.insert((deadline, id));
+    }
+
+    pub(super) fn remove_session(&mut self, id: SessionId) -> Option<Session> {
+        let session = self.sessions.remove(&id)?;
+        self.derived.session_deadlines.remove(&(self.deadline_of(id, &session), id));
+        self.lifetimes.remove(&id);
+        Some(session)
     }
 }
 
-fn root() -> Inode {
+pub(super) fn root() -> Inode {
     Inode {
         kind: InodeKind::EMPTY_DIRECTORY,
         mode: 0o755,

@@ -9,7 +9,9 @@
 
 use super::State;
 use crate::fs::syntax::{self, Virtual};
-use crate::fs::{Answer, Attributes, Command, FileKind, Ino, Name, Query, Refusal, Request, RestoreStep, SessionId};
+use crate::fs::{
+    Answer, Attributes, Command, FileKind, Ino, Name, Query, Refusal, Request, RestoreStep, SessionId, Step,
+};
 use crate::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, OBJECTS_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -39,7 +41,14 @@ impl Command {
             | Command::Lock { .. }
             | Command::CancelLock { .. }
             | Command::ReleaseOwner { .. }
-            | Command::MakeNameless { .. } => Vec::new(),
+            | Command::MakeNameless { .. }
+            | Command::SetLifetime { .. }
+            | Command::Closed { .. }
+            | Command::Stage { .. } => Vec::new(),
+            Command::Transaction(all) => {
+                let names = all.steps.iter().flat_map(Step::locations).flat_map(|at| named(&at.parent, &at.name));
+                names.chain(all.pieces().map(Object::Inode)).collect()
+            }
             Command::KeepAlive { closed } => closed.iter().map(|ino| Object::Inode(*ino)).collect(),
             Command::Make { parent, name, .. }
             | Command::Unlink { parent, name, .. }

@@ -215,11 +215,33 @@ fn restore_step() -> impl Strategy<Value = RestoreStep> {
     ]
 }
 
+/// Mostly in the root and without pieces, so that many of them succeed.
+fn transaction() -> impl Strategy<Value = Transaction> {
+    let location =
+        || (prop_oneof![5 => Just(Ino::ROOT), 1 => ino()], at()).prop_map(|(parent, name)| Location { parent, name });
+    let pieces = || prop_oneof![4 => Just(Vec::new()), 1 => proptest::collection::vec(ino(), 1..3)];
+    let check = prop_oneof![
+        (location(), number()).prop_map(|(at, version)| Check::Version { at, version: LogIndex(version) }),
+        (location(), number()).prop_map(|(at, token)| Check::Token { at, token }),
+    ];
+    let step =
+        prop_oneof![
+            (location(), pieces(), any::<u32>(), any::<bool>())
+                .prop_map(|(at, pieces, mode, is_ephemeral)| Step::Write { at, pieces, mode, is_ephemeral }),
+            (location(), location()).prop_map(|(from, to)| Step::Rename { from, to }),
+            location().prop_map(|at| Step::Remove { at }),
+        ];
+    (proptest::option::weighted(0.2, check), proptest::collection::vec(step, 0..4), pieces())
+        .prop_map(|(check, steps, spares)| Transaction { checks: Vec::from_iter(check), steps, spares })
+}
+
 fn sessions_and_nodes() -> Vec<BoxedStrategy<Command>> {
     vec![
         Just(Command::OpenSession { label: "x".into() }).boxed(),
         proptest::collection::vec(ino(), 0..5).prop_map(|closed| Command::KeepAlive { closed }).boxed(),
         Just(Command::CloseSession).boxed(),
+        number().prop_map(|seconds| Command::SetLifetime { ns: seconds.saturating_mul(SECOND) }).boxed(),
+        proptest::collection::vec(ino(), 0..5).prop_map(|inodes| Command::Closed { inodes }).boxed(),
         (number(), number())
             .prop_map(|(id, seen)| Command::EndSession { session: SessionId(id), last_seen: ClusterTime(seen) })
             .boxed(),
@@ -247,21 +269,23 @@ fn nodes() -> impl Strategy<Value = NodeCommand> {
 
 /// One entry of an arbitrary log.
 #[derive(Clone, Debug)]
-struct Entry {
-    request: Request,
+pub struct Entry {
+    pub request: Request,
     length: u64,
-    advance_ns: u64,
+    pub advance_ns: u64,
     /// Apply due expiries and session ends first.
     apply_due: bool,
 }
 
-fn entry() -> impl Strategy<Value = Entry> {
+pub fn entry() -> impl Strategy<Value = Entry> {
     let command = prop_oneof![
         12 => Union::new(names()),
         10 => Union::new(contents()),
         8 => Union::new(attributes_and_locks()),
         3 => Union::new(sessions_and_nodes()),
         4 => restore_step().prop_map(Command::Restore),
+        4 => transaction().prop_map(|transaction| Command::Transaction(Box::new(transaction))),
+        1 => (0..12_u32).prop_map(|length| Command::Stage { length }),
         1 => Just(Command::Node(NodeCommand::Raise { format: FORMAT })),
     ];
     let session = prop_oneof![1 => Just(0_u64), 12 => 1..4_u64, 1 => number()];
@@ -295,7 +319,8 @@ fn apply(fs: &mut TestFs, entry: &Entry) -> Outcome {
     }
     let before = tree(&fs.state);
     let outcome = fs.apply(&entry.request, entry.length);
-    if outcome.is_err() {
+    if matches!(outcome, Err(_) | Ok(Reply::Aborted { .. })) {
+        assert_eq!(fs.state.take_events(), [], "{entry:?}");
         assert_eq!(tree(&fs.state), before, "a refused command changed something: {entry:?}");
     }
     outcome
@@ -315,7 +340,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(96))]
     #[test]
     fn arbitrary_logs_keep_all_invariants_and_replicas_equal(entries in proptest::collection::vec(entry(), 1..150)) {
-        let (mut one, mut kept) = (TestFs::new(), None);
+        let (mut one, mut kept) = (if entries.len() % 2 == 0 { TestFs::new() } else { TestFs::with_newest_format() }, None);
         one.open_session();
         one.open_session();
         let mut other = one.clone();
@@ -366,7 +391,7 @@ proptest! {
     fn an_answer_changes_only_if_an_entry_touches_what_it_depends_on(
         entries in proptest::collection::vec(entry(), 1..100)
     ) {
-        let (mut fs, queries) = (TestFs::new(), queries());
+        let (mut fs, queries) = (TestFs::with_newest_format(), queries());
         fs.open_session();
         for entry in entries {
             fs.now = fs.now.saturating_add(entry.advance_ns);

@@ -13,6 +13,8 @@ const ITEMS_3: &str = include_str!("items-3.hex");
 const ITEMS_4: &str = include_str!("items-4.hex");
 const ITEMS_5: &str = include_str!("items-5.hex");
 const ITEMS_6: &str = include_str!("items-6.hex");
+const ITEMS_7: &str = include_str!("items-7.hex");
+const STATE_HASH_7: &str = "f405f09276a9887eaa8f291323b7ed2c";
 const STATE_HASH_6: &str = "8dc4f7803e4a6237b687c29db5eb16c9";
 const STATE_HASH_5: &str = "d6f22ecf4277ef4db56273a8978310ad";
 const STATE_HASH_4: &str = "f2577b6a6305830579783253733d39a8";
@@ -165,6 +167,22 @@ fn since_format_6() -> Vec<Command> {
     [Command::Overwrite { ino, offset: 7, length: 5 }].into_iter().chain(steps.map(Command::Restore)).collect()
 }
 
+fn since_format_7() -> Vec<Command> {
+    let at = |name| location((Ino(2), name));
+    let checks = vec![Check::Version { at: at("a"), version: LogIndex(3) }, Check::Token { at: at("b"), token: 4 }];
+    let steps = vec![
+        Step::Write { at: at("c"), pieces: vec![Ino(5), Ino(6)], mode: 0o600, is_ephemeral: true },
+        Step::Rename { from: at("d"), to: at("e") },
+        Step::Remove { at: at("f") },
+    ];
+    vec![
+        Command::SetLifetime { ns: 5 * SECOND },
+        Command::Closed { inodes: vec![Ino(2), Ino(3)] },
+        Command::Stage { length: 9 },
+        Command::Transaction(Box::new(Transaction { checks, steps, spares: vec![Ino(7)] })),
+    ]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -177,6 +195,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_3(),
         since_format_5(),
         since_format_6(),
+        since_format_7(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -246,7 +265,10 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let (owner, range) = (LockOwner::Flock(1), LockRange { start: 0, end: u64::MAX });
     let lock = Command::Lock { ino: Ino::ROOT, owner, range, mode: LockMode::Exclusive, pid: 4, wait: false };
     compare_state(&apply(request(SessionId(1), 101, 101, USER, lock)), ITEMS_6, STATE_HASH_6);
-    assert_eq!(apply(raise(2)).format(), 6, "the format never falls");
+    apply(raise(7));
+    let lifetime = Command::SetLifetime { ns: 5 * SECOND };
+    compare_state(&apply(request(SessionId(1), 102, 102, USER, lifetime)), ITEMS_7, STATE_HASH_7);
+    assert_eq!(apply(raise(2)).format(), 7, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");
@@ -295,6 +317,11 @@ fn old_replies_can_be_read() {
         Refusal::ReadOnly,
         Refusal::QuotaExceeded,
     ];
-    let outcomes: Vec<Outcome> = replies.into_iter().map(Ok).chain(refusals.into_iter().map(Err)).collect();
+    let since_format_7 = [
+        Reply::Committed { index: LogIndex(9), versions: vec![LogIndex(8), LogIndex(0)] },
+        Reply::Aborted { position: 2, why: Refusal::NoSuchName },
+    ];
+    let outcomes = replies.into_iter().map(Ok).chain(refusals.into_iter().map(Err));
+    let outcomes: Vec<Outcome> = outcomes.chain(since_format_7.map(Ok)).collect();
     compare(OUTCOMES, &outcomes);
 }

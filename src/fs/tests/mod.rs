@@ -13,6 +13,7 @@ mod acl;
 mod anything;
 mod bytes;
 mod endings;
+mod events;
 mod exactly_once;
 mod exchange;
 mod formats;
@@ -21,6 +22,7 @@ mod nodes;
 mod scale;
 mod subtree;
 mod tokens;
+mod transactions;
 mod tree;
 mod versions;
 mod virtuals;
@@ -54,6 +56,12 @@ impl TestFs {
             who: Credentials::default(),
         };
         fs.session = fs.open_session();
+        fs
+    }
+
+    fn with_newest_format() -> TestFs {
+        let mut fs = TestFs::new();
+        fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })).unwrap();
         fs
     }
 

@@ -15,7 +15,7 @@ pub mod root;
 pub mod table;
 
 use options::MountOptions;
-use rustix::mount::{MountFlags, UnmountFlags};
+use rustix::mount::{FsPickFlags, MountFlags, UnmountFlags, fsconfig_reconfigure, fsconfig_set_flag, fspick};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use std::ffi::CString;
 use std::fs::File;
@@ -159,7 +159,21 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
             other => refused(&other),
         }
     })?;
+    if options.read_only
+        && options.notify
+        && let Err(errno) = keep_only_mount_read_only(path)
+    {
+        warn_without_effect("notify", &format!("the whole file system stays read-only ({errno})"));
+    }
     Ok(device.into())
+}
+
+/// `mount(2)` makes both the file system and its mount read-only. Bind mounts inherit the flag of the mount, so it is
+/// enough for programs. Events need a file system that can be written through a private copy of the mount.
+fn keep_only_mount_read_only(path: &Path) -> rustix::io::Result<()> {
+    let picked = fspick(rustix::fs::CWD, path, FsPickFlags::FSPICK_CLOEXEC)?;
+    fsconfig_set_flag(&picked, "rw")?;
+    fsconfig_reconfigure(&picked)
 }
 
 /// The SELinux labels of the options. Without SELinux the kernel would refuse them, so they are left out.

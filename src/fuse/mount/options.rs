@@ -50,6 +50,8 @@ pub struct MountOptions {
     pub memory_bytes: u64,
     /// The kernel's page cache serves files that are open only for reading.
     pub pages: bool,
+    /// inotify reports the changes of other mounts too.
+    pub notify: bool,
     /// The largest write request, in bytes. The kernel splits larger writes.
     pub write_bytes_max: u32,
     /// What to do if no node responds.
@@ -89,6 +91,7 @@ impl Default for MountOptions {
             freshness: Freshness::Linearizable,
             memory_bytes: 256 << 20,
             pages: false,
+            notify: false,
             write_bytes_max: BODY_BYTES_MAX as u32,
             retry: Retry::default(),
             metrics: None,
@@ -99,7 +102,7 @@ impl Default for MountOptions {
 }
 
 /// Options that are applied.
-const APPLIED: [&str; 30] = [
+const APPLIED: [&str; 31] = [
     "ro",
     "rw",
     "allow_other",
@@ -122,6 +125,7 @@ const APPLIED: [&str; 30] = [
     "consistency",
     "memory",
     "pages",
+    "notify",
     "max_write",
     "retry",
     "metrics",
@@ -224,7 +228,7 @@ fn suggestion(option: &str) -> String {
         known().map(|known| (strsim::osa_distance(key(option), known), known)).min_by_key(|(distance, _)| *distance);
     match near {
         Some((distance, known)) if distance <= 1 + key(option).len() / 5 => format!("; did you mean '{known}'?"),
-        _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, consistency=, memory=, pages, max_write=, retry=, bg, tls=, \
+        _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
               or an option of mount(8)"
             .to_owned(),
     }
@@ -284,6 +288,7 @@ impl MountOptions {
             "exec" | "noexec" => self.execute = option == "exec",
             "symfollow" | "nosymfollow" => self.follow_links = option == "symfollow",
             "pages" => self.pages = true,
+            "notify" => self.notify = true,
             "bg" | "fg" => self.retry.background = Some(option == "bg"),
             "_netdev" => self.retry.at_boot = true,
             "nofail" => self.retry.may_be_missing = true,
@@ -389,7 +394,7 @@ mod tests {
 
     #[test]
     fn options_are_applied() {
-        let text = "ro,allow_other,allow_dev,allow_suid,noexec,nosymfollow,timeout=1m30s,consistency=local,memory=1M,pages,max_write=64K,\
+        let text = "ro,allow_other,allow_dev,allow_suid,noexec,nosymfollow,timeout=1m30s,consistency=local,memory=1M,pages,notify,max_write=64K,\
                      fsname=shared,bg,retry=3,metrics=127.0.0.1:9,metrics_password=/p,context=\"u:r:t:s0:c1,c2\"";
         let expected = MountOptions {
             source: "shared".into(),
@@ -404,6 +409,7 @@ mod tests {
             freshness: Freshness::Nearest,
             memory_bytes: 1 << 20,
             pages: true,
+            notify: true,
             write_bytes_max: 65536,
             retry: Retry { time: Some(Duration::from_secs(180)), background: Some(true), ..Retry::default() },
             metrics: Some(([127, 0, 0, 1], 9).into()),

@@ -12,6 +12,7 @@ use crate::fuse::state::handles::Handles;
 use crate::fuse::state::lock_table::LockTable;
 use crate::fuse::state::overlay::Overlay;
 use crate::fuse::state::prefetch::Prefetch;
+use crate::fuse::state::scene::Stage;
 use crate::telemetry::repeated::Repeated;
 use crate::volume::ask::{self, Ask, Within};
 use crate::volume::{Failure, Freshness, Volume};
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
+use tokio::sync::mpsc::UnboundedSender;
 
 /// What all requests of one mount share.
 pub struct Mounted {
@@ -44,6 +46,9 @@ pub struct Mounted {
     pub warnings: Repeated,
     /// The mount option `pages`.
     pub reads_pages: bool,
+    /// Takes the files that were closed after a change.
+    pub closes: UnboundedSender<Ino>,
+    pub stage: Stage,
 }
 
 impl Mounted {

@@ -134,6 +134,7 @@ impl Call {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
             WriteAt::Pages(offset) => {
+                self.mounted.handles.note_written(ino);
                 let pages = ticket.with_newer_writes(offset, data);
                 let written = self.write_back(Position { ino, offset }, pages).await;
                 return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
@@ -218,6 +219,9 @@ impl Call {
             Some(handle) => self.lock_session(ino, handle).await?,
             None => None,
         };
+        if handle.is_some() {
+            self.mounted.handles.note_written(ino);
+        }
         match lock_session {
             Some(session) => self.submit_within(session, command, body).await,
             None => self.submit_with(command, body).await,

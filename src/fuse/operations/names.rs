@@ -84,7 +84,7 @@ impl Call {
 
     /// Count a lookup of this inode. The volume opens the session that this needs in the background, so a lookup does
     /// not wait for it.
-    async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
+    pub async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
         let lookup = self.mounted.handles.count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
         Ok(Entry {
@@ -193,6 +193,7 @@ impl Call {
                 self.mounted.locks.indexes.record(made.ino, location.name.as_bytes());
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
+                self.mounted.handles.note_written(made.ino);
                 Ok(Created { entry: self.entry(made).await?, open })
             }
         }

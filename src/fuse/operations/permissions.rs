@@ -41,11 +41,28 @@ impl Call {
         }
         let changed = self.mounted.inodes.with(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
         let Some(inode) = changed.flatten() else { return Ok(()) };
-        let list = match self.xattr(ino, OsStr::new("system.posix_acl_access")).await {
+        self.check_access(&inode, wanted).await
+    }
+
+    /// Check that the caller may rename and remove any entry of a directory. For an attribute, the kernel has checked
+    /// only that the caller may write to it.
+    pub async fn check_entries_change(&self, ino: Ino) -> Result<(), Errno> {
+        let directory = self.ask_for_change(ask::attributes(ino)).await?;
+        if directory.kind != FileKind::Directory {
+            return Err(Errno::ENOTDIR);
+        }
+        if directory.mode & libc::S_ISVTX != 0 {
+            self.check_owner(&directory)?;
+        }
+        self.check_access(&directory, WRITE | EXECUTE).await
+    }
+
+    async fn check_access(&self, inode: &Attributes, wanted: u32) -> Result<(), Errno> {
+        let list = match self.xattr(inode.ino, OsStr::new("system.posix_acl_access")).await {
             Err(Errno::NO_XATTR) => None,
             list => Some(list?),
         };
-        if caller::may_access(self.tid, self.credentials, &inode, list.as_deref(), wanted) {
+        if caller::may_access(self.tid, self.credentials, inode, list.as_deref(), wanted) {
             Ok(())
         } else {
             Err(Errno::EACCES)

@@ -12,16 +12,16 @@
 
 use super::call::Call;
 use crate::fs::syntax;
-use crate::fs::{AclKind, Command, Ino, Refusal};
+use crate::fs::{AclKind, Command, Ino, Refusal, Reply, Transaction};
 use crate::fuse::abi::caller;
-use crate::fuse::abi::errno::of_refusal;
+use crate::fuse::abi::errno::{Kind, of_failure, of_refusal};
 use crate::fuse::abi::translate;
-use crate::volume::ask;
+use crate::volume::{Sender, ask};
 use bytes::Bytes;
 use fuser::Errno;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::time::UNIX_EPOCH;
+use std::time::{Instant, UNIX_EPOCH};
 
 /// The log shows at most so much of a value that was refused, in bytes.
 const SHOWN_BYTES_MAX: usize = 60;
@@ -51,7 +51,24 @@ impl Call {
         let (command, body) = set.map_err(|refusal| of_refusal(&refusal))?;
         self.check_quota_change(&command)?;
         self.check_xattr_change(ino, name).await?;
-        self.submit_with(command, body).await.map(drop)
+        match command {
+            Command::Transaction(transaction) => self.transact(ino, *transaction).await,
+            command => self.submit_with(command, body).await.map(drop),
+        }
+    }
+
+    /// `user.keelfs.txn`: a failed check is `EBUSY`, as with `cas`.
+    async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
+        self.check_entries_change(directory).await?;
+        let failed = |failure| of_failure(&failure, Kind::Change);
+        let session = self.volume().session(self.deadline).await.map_err(failed)?;
+        let timeout = self.deadline.saturating_duration_since(Instant::now());
+        let (sender, checks) = (Sender { session, credentials: self.credentials, timeout }, transaction.checks.len());
+        match self.volume().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
+            Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),
+            Reply::Aborted { why, .. } => Err(of_refusal(&why)),
+            _ => Ok(()),
+        }
     }
 
     /// The caller gets only an error number.

@@ -76,6 +76,8 @@ struct Held {
     is_removed_here: bool,
     /// It was created without a name and has not got one yet.
     is_nameless: bool,
+    /// It was changed through a handle, and no writable one was closed since.
+    is_written: bool,
     /// The volume counts it as in use.
     is_counted: bool,
 }
@@ -107,6 +109,22 @@ impl Handles {
 
     pub fn is_open(&self, ino: Ino) -> bool {
         self.held.lock().get(&ino).is_some_and(|held| held.opens > 0)
+    }
+
+    /// Whether the kernel knows the inode. It never forgets one that is watched.
+    pub fn is_known(&self, ino: Ino) -> bool {
+        self.held.lock().contains_key(&ino)
+    }
+
+    pub fn note_written(&self, ino: Ino) {
+        if let Some(held) = self.held.lock().get_mut(&ino) {
+            held.is_written = held.opens > 0;
+        }
+    }
+
+    /// Whether the file was written since the last call.
+    pub fn take_written(&self, ino: Ino) -> bool {
+        self.held.lock().get_mut(&ino).is_some_and(|held| std::mem::take(&mut held.is_written))
     }
 
     /// The inodes that the kernel knows.

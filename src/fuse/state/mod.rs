@@ -6,3 +6,4 @@ pub mod handles;
 pub mod lock_table;
 pub mod overlay;
 pub mod prefetch;
+pub mod scene;

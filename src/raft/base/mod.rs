@@ -1,8 +1,9 @@
-//! What all other parts use: openraft's type parameters, formats, times, errors, and the published states.
+//! What all other parts use: openraft's type parameters, formats, times, errors, the published states and their events.
 
 pub mod blocking;
 pub mod clock;
 pub mod errors;
+pub mod history;
 pub mod pauses;
 pub mod payload;
 pub mod published;

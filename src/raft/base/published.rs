@@ -3,6 +3,7 @@
 //! Order: first the state is replaced, then the applied index is announced, then the proposers get their replies. So
 //! after an index was announced, or a reply received, readers find a state at that index or a later one.
 
+use super::history::History;
 use crate::fs::{ClusterTime, LogIndex, State};
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -15,6 +16,7 @@ use tokio::sync::watch;
 const HASHES_KEPT: usize = 65_536;
 
 pub struct Published {
+    pub history: History,
     root: ArcSwap<State>,
     applied: watch::Sender<LogIndex>,
     stamped: Mutex<Option<Stamped>>,
@@ -38,6 +40,7 @@ impl Published {
         let applied = state.applied();
         let hashes = Mutex::new(BTreeMap::from([(applied, state.hash())]));
         Published {
+            history: History::new(applied),
             root: ArcSwap::from_pointee(state),
             applied: watch::Sender::new(applied),
             stamped: Mutex::default(),

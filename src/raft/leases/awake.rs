@@ -31,12 +31,18 @@ impl Awake {
 /// The time that this machine has slept since it booted. If the process is interrupted in between, the result is too
 /// small.
 fn slept() -> Duration {
-    let since_boot = |clock| {
-        let mut time = libc::timespec::default();
-        // SAFETY: the pointer is valid. The C library is asked, as for `Instant`, so that the simulation can replace
-        // the clocks.
-        unsafe { libc::clock_gettime(clock, &mut time) };
-        Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
-    };
-    since_boot(libc::CLOCK_BOOTTIME).saturating_sub(since_boot(libc::CLOCK_MONOTONIC))
+    since_boot().saturating_sub(read_clock(libc::CLOCK_MONOTONIC))
+}
+
+/// The time since this machine booted, including the time that it has slept.
+pub fn since_boot() -> Duration {
+    read_clock(libc::CLOCK_BOOTTIME)
+}
+
+fn read_clock(clock: libc::clockid_t) -> Duration {
+    let mut time = libc::timespec::default();
+    // SAFETY: the pointer is valid. The C library is asked, as for `Instant`, so that the simulation can replace the
+    // clocks.
+    unsafe { libc::clock_gettime(clock, &mut time) };
+    Duration::new(time.tv_sec as u64, time.tv_nsec as u32)
 }

@@ -26,7 +26,7 @@ mod tasks;
 mod touches;
 mod trust;
 
-pub use awake::Awake;
+pub use awake::{Awake, since_boot};
 pub use clients::Invalidation;
 pub use trust::Trust;
 

@@ -10,6 +10,7 @@ pub mod term;
 use super::base::blocking::blocking;
 use super::base::clock::{self, Clock};
 use super::base::errors::{Ending, STOPPING, TryError, unless_stopped};
+use super::base::history::History;
 use super::base::payload;
 use super::base::types::*;
 use super::base::views::Views;
@@ -227,6 +228,11 @@ impl Replica {
     /// The newest published state. This never waits.
     pub fn state(&self) -> Arc<State> {
         self.parts.published.root()
+    }
+
+    /// The latest events.
+    pub fn history(&self) -> &History {
+        &self.parts.published.history
     }
 
     /// The states that this node keeps for backups.

@@ -10,7 +10,7 @@
 //! ([`leases`](crate::raft::leases)).
 
 use super::snapshot::{self, Received, SnapshotData};
-use crate::fs::{FORMAT, LogIndex, Stamp, State};
+use crate::fs::{Command, FORMAT, LogIndex, Request, SessionId, Stamp, State};
 use crate::log::{Log, StorageError};
 use crate::raft::base::blocking::{blocking, compute, durable, in_background, io_error, is_full};
 use crate::raft::base::errors::storage_error;
@@ -107,7 +107,7 @@ impl Machine {
     }
 
     fn apply_while(&mut self, batch: &mut Batch, goes_on: impl Fn(&Machine, &Entry) -> bool) -> io::Result<()> {
-        let (mut replies, mut hashes) = (Vec::new(), Vec::new());
+        let (mut replies, mut hashes, mut events) = (Vec::new(), Vec::new(), Vec::new());
         while let Some((entry, responder)) = batch.pop_front_if(|(entry, _)| goes_on(self, entry)) {
             let applied = self.apply_entry(&entry);
             // The cluster may have been upgraded while this node was down.
@@ -118,10 +118,12 @@ impl Machine {
                 )));
             }
             hashes.push((self.state.applied(), self.state.hash()));
+            events.extend(self.state.take_events().into_iter().map(|event| (raised_by(&entry), event)));
             replies.extend(responder.map(|responder| (responder, applied)));
         }
         if !hashes.is_empty() {
             self.parts.published.publish(&self.state, &hashes);
+            self.parts.published.history.add(events, self.state.applied());
             self.parts.leases.apply();
         }
         replies.into_iter().for_each(|(responder, applied)| responder.send(applied));
@@ -204,6 +206,7 @@ impl RaftStateMachine<Types> for Machine {
         };
         let before = self.state.applied().0;
         self.parts.published.publish(&state, &[(state.applied(), state.hash())]);
+        self.parts.published.history.restart(state.applied());
         if let Some(last) = &meta.last_log_id {
             self.parts.leases.replace(entry_id(*last));
         }
@@ -225,6 +228,15 @@ impl RaftStateMachine<Types> for Machine {
             }
             newest => newest?.map(|meta| on_disk(&self.parts.log, Some(&meta))).transpose(),
         }
+    }
+}
+
+/// The session whose kernel raises the events of this entry itself. It knows nothing of what an attribute has done.
+fn raised_by(entry: &Entry) -> SessionId {
+    let EntryPayload::Normal(proposal) = &entry.payload else { return SessionId(0) };
+    match &proposal.stamped.request {
+        Request { command: Command::Replace { .. } | Command::Transaction(_), .. } => SessionId(0),
+        request => request.session,
     }
 }
 

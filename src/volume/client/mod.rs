@@ -9,6 +9,7 @@
 
 pub mod ahead;
 pub mod cache;
+pub mod events;
 pub mod lease;
 pub mod nodes;
 pub mod view;
@@ -173,6 +174,11 @@ impl Client {
     /// release.
     pub async fn metrics_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<String> {
         self.ask_member(node, address, GetMetrics {}, deadline).await
+    }
+
+    /// The newest format of the state that this member reads. `None`: it does not answer, or runs an earlier release.
+    pub(crate) async fn format_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<u32> {
+        self.ask_member(node, address, GetFormat {}, deadline).await
     }
 
     /// Ask one member, once. The node of this process answers through memory.

@@ -34,6 +34,10 @@ impl Nodes {
         self.addresses.get(self.at).copied()
     }
 
+    pub(super) fn all(&self) -> Vec<SocketAddr> {
+        self.addresses.clone()
+    }
+
     /// Use the next node, unless another request has already left this one.
     pub(super) fn leave(&mut self, failed: SocketAddr) {
         if self.current() != Some(failed) {

@@ -16,7 +16,7 @@ use crate::limits::{
     SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 use crate::net::{Message, NodeAddress, NodeId};
-use crate::raft::{Invalidation, MemberChange, MemberChanged, Roster, TryError};
+use crate::raft::{Events, Gap, Invalidation, MemberChange, MemberChanged, Roster, TryError};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
@@ -210,6 +210,11 @@ requests! {
     ReadView { at: LogIndex, range: FileRange, wait_ms: u32 } -> Contents(Result<Head, Refusal>);
     /// From a client with a lease: it need not be told about the commands of its session, from this one on.
     NameSession { client: u64, session: SessionId, first: Sequence } -> Body(());
+    /// The events at or below a path after an entry; `None`: after the newest one. Without those that the kernel of
+    /// `except` has raised. The node waits for some for half of the time.
+    AwaitEvents { path: Bytes, after: Option<LogIndex>, except: SessionId, wait_ms: u32 } -> Events(Result<Events, Gap>);
+    /// The newest format of the state that the node reads.
+    GetFormat {} -> Format(u32);
 }
 
 /// What a client that keeps answers has to drop, and how long it may keep the others.
@@ -271,6 +276,8 @@ pub(super) enum Response {
     Clock(u64),
     Metrics(String),
     View(Option<LogIndex>),
+    Events(Result<Events, Gap>),
+    Format(u32),
 }
 
 /// The response to [`Submit`] on the wire.
@@ -396,6 +403,9 @@ impl Request {
             | Request::LeasedQuery(LeasedQuery { query: Query::Content { .. }, .. })
             | Request::QueryView(QueryView { query: Query::Content { .. }, .. }) => {
                 Err("clients cannot query where the bytes of a file are")
+            }
+            Request::AwaitEvents(AwaitEvents { path, .. }) if path.len() > PATH_BYTES_MAX => {
+                Err("the path is too long")
             }
             Request::Propose(_) | Request::Submit(_) => Ok(()),
             _ if !body.is_empty() => Err("this request has no body"),

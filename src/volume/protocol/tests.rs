@@ -79,6 +79,13 @@ fn quota() -> QuotaUse {
     QuotaUse { ino: Ino(2), path: Bytes::from_static(b"/a"), quota, bytes: 3, files: 4 }
 }
 
+fn events() -> Vec<fs::Event> {
+    use fs::EventKind::*;
+    let from = fs::Site { directory: Ino(2), path: Bytes::from_static(b"/a") };
+    let kinds = [Create, Write, Close, Attributes, Rename { from }, Remove, Rescan];
+    kinds.map(|kind| fs::Event { kind, deleted: Some(Ino(5)), ..fs::Event::rescan(LogIndex(8)) }).into()
+}
+
 fn requests() -> Vec<Request> {
     let (wait_ms, node_address) = (1000, "keel1:7700".parse().unwrap());
     vec![
@@ -117,6 +124,9 @@ fn requests() -> Vec<Request> {
         QueryView { at: LogIndex(8), query: Query::Details { ino: Ino(2) } }.into(),
         ReadView { at: LogIndex(8), range: range(4), wait_ms }.into(),
         NameSession { client: 6, session: SessionId(7), first: Sequence(3) }.into(),
+        AwaitEvents { path: Bytes::from_static(b"/a"), after: Some(LogIndex(8)), except: SessionId(7), wait_ms }.into(),
+        GetFormat {}.into(),
+        query(Query::Path { ino: Ino(2) }),
     ]
 }
 
@@ -172,6 +182,10 @@ fn responses() -> Vec<Response> {
             xattrs: vec![(Bytes::from_static(b"user.a"), Bytes::from_static(b"b"))],
             moved: LogIndex(3),
         }))),
+        Response::Events(Ok(Events { events: events(), through: LogIndex(9) })),
+        Response::Events(Err(Gap::Gone { oldest: LogIndex(3) })),
+        Response::Events(Err(Gap::Future { newest: LogIndex(4) })),
+        Response::Format(7),
     ]
 }
 

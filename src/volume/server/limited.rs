@@ -109,7 +109,16 @@ impl View<'_> {
             | Request::AwaitChange(_)
             | Request::GetStatus(_)
             | Request::GetRoster(_)
+            | Request::GetFormat(_)
             | Request::GetClock(_) => return Ok(server.answer(None, request, body).await),
+            Request::AwaitEvents(watch) => {
+                let names = self.limit.path.split(|byte| *byte == b'/').chain(watch.path.split(|byte| *byte == b'/'));
+                let path = names.filter(|name| !name.is_empty()).flat_map(|name| [b"/", name].concat()).collect();
+                // Otherwise the events that are missing would show who has made them.
+                let is_own = self.owns(&server.inner.replica.state(), watch.except);
+                let except = if is_own { watch.except } else { SessionId(0) };
+                return Ok(server.answer(None, AwaitEvents { path, except, ..watch }.into(), body).await);
+            }
             Request::KeepView(keep) => self.keep_view(keep).await,
             Request::EndView(EndView { at }) => respond::<EndView>(Ok(self.end_view(at))),
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(Ok(self.query_view(at, &query))),

@@ -16,7 +16,7 @@ use super::status::NodeStatus;
 use crate::fs::{self, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State};
 use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use crate::net::{Identity, Message, NodeId, reaches};
-use crate::raft::{MemberError, Replica, TryError};
+use crate::raft::{Events, Gap, MemberError, Replica, TryError};
 use crate::telemetry::timings::Timings;
 use bytes::Bytes;
 use futures_util::{FutureExt, TryFutureExt};
@@ -235,6 +235,8 @@ impl Server {
                 replica.views().end(at);
                 respond::<EndView>(Ok(Some(at)))
             }
+            Request::AwaitEvents(request) => respond::<AwaitEvents>(self.await_events(request).boxed().await),
+            Request::GetFormat(_) => respond::<GetFormat>(Ok(fs::FORMAT)),
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::ReadView(ReadView { at, range, wait_ms }) => {
                 return self
@@ -268,6 +270,22 @@ impl Server {
     ) -> Result<T, TryError> {
         let look = self.inner.reader.look(freshness, self.patience(deadline), look).boxed();
         self.unless_leaderless(freshness, look).await
+    }
+
+    /// Each request begins as a linearizable read. So a watcher leaves a node that is cut off, and the node keeps its
+    /// lease, with which it learns of commits at once.
+    async fn await_events(&self, request: AwaitEvents) -> Result<Result<Events, Gap>, TryError> {
+        let AwaitEvents { path, after, except, wait_ms } = request;
+        let (until, deadline) = (deadline(wait_ms / 2), deadline(wait_ms));
+        // Without dependencies, a node with a lease need not wait for the entries that it has heard of.
+        let is_enough = |applied| after.is_some_and(|after| after <= applied);
+        let look = |state: &Arc<State>| (state.applied(), is_enough(state.applied()).then(Vec::new));
+        let newest = self.look(Freshness::Linearizable, deadline, look).await?;
+        Ok(match after {
+            None => Ok(Events { events: Vec::new(), through: newest }),
+            Some(after) if after > newest => Err(Gap::Future { newest }),
+            Some(after) => self.inner.replica.history().wait(&path, after, except, until).await,
+        })
     }
 
     /// How long a client waits for an answer from this node's state. The time is short while the node lags behind, so

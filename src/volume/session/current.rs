@@ -17,7 +17,7 @@ use tokio::time::timeout_at;
 pub(in crate::volume) struct CurrentSession {
     client: Client,
     /// Describes the session to people.
-    label: String,
+    pub(in crate::volume) label: String,
     state: Mutex<State>,
     /// Held while a session is being opened, so that only one is.
     opening: tokio::sync::Mutex<()>,

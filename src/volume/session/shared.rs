@@ -89,6 +89,12 @@ impl Shared {
             }
             // This comes before the log, and says nothing about an earlier try.
             Ok(Executed { outcome: Err(Refusal::NoSpace), uncertain: true }) => Err(Failure::Unknown),
+            // So does this refusal for a limited key, if an earlier try has removed a directory of the transaction.
+            Ok(Executed { outcome: Err(Refusal::NoSuchInode), uncertain: true })
+                if matches!(command, Command::Transaction(_)) =>
+            {
+                Err(Failure::Unknown)
+            }
             // The first copy of the request may have been executed.
             Ok(Executed { outcome: Err(Refusal::GivenUp), .. }) => Err(Failure::Unknown),
             Ok(Executed { outcome, .. }) => outcome.map(Some).map_err(Failure::Refused),

@@ -3,9 +3,11 @@
 mod append;
 mod create;
 mod expiry;
+mod holder;
 mod large;
 mod lock;
 mod names;
+mod pair;
 mod register;
 mod token;
 mod tree;
@@ -14,8 +16,10 @@ mod warm;
 use crate::client::Worker;
 use crate::final_tree::FinalTree;
 use crate::history::{History, Op, Outcome};
+use rustix::io::Errno;
 use std::io;
 use std::path::Path;
+use std::process::Output;
 
 pub use expiry::{by_clock as expiries_by_clock, latest as latest_expiry};
 pub use large::pattern;
@@ -46,6 +50,8 @@ pub const ALL: &[Workload] = &[
     Workload { name: "names", prepare: only_directory, run: names::run, check: no_more_checks },
     Workload { name: "tree", prepare: only_directory, run: tree::run, check: tree::check },
     Workload { name: "large", prepare: only_directory, run: large::run, check: large::check },
+    Workload { name: "holder", prepare: only_directory, run: holder::run, check: no_more_checks },
+    Workload { name: "pair", prepare: pair::prepare, run: pair::run, check: pair::check },
 ];
 
 fn only_directory(_: &Path) -> io::Result<()> {
@@ -55,6 +61,16 @@ fn only_directory(_: &Path) -> io::Result<()> {
 /// The clients themselves check everything.
 fn no_more_checks(_: &History, _: &FinalTree) -> Vec<String> {
     Vec::new()
+}
+
+/// The error that a mount would return, for a subcommand that has failed.
+fn error_of(output: &Output) -> io::Error {
+    let message = String::from_utf8_lossy(&output.stderr);
+    match output.status.code() {
+        Some(5) => Errno::TIMEDOUT.into(),
+        _ if message.contains("no space left") => Errno::NOSPC.into(),
+        _ => io::Error::other(format!("{}: {message}", output.status)),
+    }
 }
 
 /// An error that is neither a timeout nor in `also`.

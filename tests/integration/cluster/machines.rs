@@ -21,6 +21,7 @@ const PAGES: &[&str] = &[
     "docs/keys.md",
     "docs/mounting.md",
     "docs/attributes.md",
+    "docs/coordination.md",
     "docs/quotas.md",
     "docs/disks.md",
     "docs/performance.md",
@@ -30,9 +31,11 @@ const PAGES: &[&str] = &[
     "docs/membership.md",
     "docs/recovery.md",
 ];
+/// Its examples run in a test of their own.
+pub const RECIPES: &str = "docs/recipes.md";
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 /// The machine on which the administrator enters the commands. The others are `keel1`, `keel2`, …
-const ADMIN: u8 = 0;
+pub const ADMIN: u8 = 0;
 const PROGRAMS: &str = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 const SSH: &str = r#"#!/bin/sh
@@ -215,6 +218,17 @@ impl Machines {
         run(&mut self.command(machine, &["sh", "-euxc", &script]), None, COMMAND_LIMIT)
     }
 
+    /// The same. Later scripts get the variables that it exports.
+    pub fn enter(&mut self, machine: u8, script: &str) {
+        self.run(machine, script).expect_success();
+        self.variables.extend(script.lines().filter(|line| line.starts_with("export ")).flat_map(|line| [line, "\n"]));
+    }
+
+    /// Pull the cable of a machine, or plug it in again.
+    pub fn set_connected(&self, machine: u8, is_connected: bool) {
+        ip(&format!("-n {} link set to{machine} {}", self.network(ADMIN), if is_connected { "up" } else { "down" }));
+    }
+
     fn command(&self, machine: u8, words: &[&str]) -> Command {
         let holder = self.holders[usize::from(machine)].id().to_string();
         let mut command = Command::new("nsenter");
@@ -223,7 +237,7 @@ impl Machines {
         command
     }
 
-    fn wait_for_voters(&self, wanted: &[u64]) {
+    pub fn wait_for_voters(&self, wanted: &[u64]) {
         wait_for(&format!("the voters {wanted:?} to answer"), || {
             let told = self.run(ADMIN, "keelfs member list --json");
             let rows: Vec<Value> = serde_json::from_str(&told.stdout).ok()?;
@@ -263,9 +277,14 @@ impl Drop for Machines {
                 let log = fs::read(self.files(machine).join("lib/keelfs.log")).unwrap_or_default();
                 println!("--- machine {machine}\n{}", String::from_utf8_lossy(&log));
             }
-            let running = run(Command::new("ip").args(["netns", "pids", &self.network(machine)]), None, COMMAND_LIMIT);
-            for pid in running.stdout.lines().filter_map(|line| rustix::process::Pid::from_raw(line.parse().ok()?)) {
-                let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+            // Twice, because a shell may start a process meanwhile.
+            for _ in 0..2 {
+                let running =
+                    run(Command::new("ip").args(["netns", "pids", &self.network(machine)]), None, COMMAND_LIMIT);
+                for pid in running.stdout.lines().filter_map(|line| rustix::process::Pid::from_raw(line.parse().ok()?))
+                {
+                    let _ = rustix::process::kill_process(pid, rustix::process::Signal::KILL);
+                }
             }
         }
         for holder in &mut self.holders {
@@ -318,7 +337,8 @@ fn refused(finished: &Finished, says: &[&str]) {
 fn machines_are_set_up_upgraded_and_replaced_as_the_manual_says() {
     let Some(mut machines) = Machines::start(7) else { return };
     let mut is_lost = false;
-    let missing = pages().find(|name| !PAGES.contains(&name.as_str()) && !examples(&page(name), "sh").is_empty());
+    let is_run = |name: &str| PAGES.contains(&name) || name == RECIPES;
+    let missing = pages().find(|name| !is_run(name) && !examples(&page(name), "sh").is_empty());
     assert_eq!(missing, None, "no test runs the examples of this page");
     for Example { heading, text: script } in PAGES.iter().flat_map(|name| examples(&page(name), "sh")) {
         println!("{heading}:\n{script}");
@@ -358,13 +378,10 @@ fn machines_are_set_up_upgraded_and_replaced_as_the_manual_says() {
             _ => {}
         }
         let writers = (heading == "Upgrades").then(|| Writers::start(&machines, 5));
-        machines.run(ADMIN, &script).expect_success();
+        machines.enter(ADMIN, &script);
         if let Some(writers) = writers {
             writers.stop(&machines);
         }
-        machines
-            .variables
-            .extend(script.lines().filter(|line| line.starts_with("export ")).flat_map(|line| [line, "\n"]));
     }
     machines.wait_for_voters(&[1, 2]);
     for machine in [1, 2] {

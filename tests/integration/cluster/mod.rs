@@ -13,6 +13,7 @@ mod churn;
 mod client;
 mod coherence;
 mod contention;
+mod coordinate;
 mod costs;
 mod crowd;
 mod cs733;

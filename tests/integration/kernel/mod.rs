@@ -7,7 +7,7 @@
 //! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
 //! | [`model`] | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
-//! The observing mount is a default one, one with `pages`, one of a subdirectory, or one with a limited key.
+//! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.
 //! `scripts/kernels` runs this test on older kernels. It needs root, to be another user.
 //!
 //! | variable | meaning |

@@ -37,6 +37,7 @@ impl Mounts {
         mounts.mount("default", 2, "/", &client, "rw");
         mounts.mount("pages", 3, "/", &client, "pages");
         mounts.mount("subdirectory", 1, &top, &client, "rw");
+        mounts.mount("notify", 3, "/", &client, "notify");
         mounts.mount("limited", 2, "/", &limited, "rw");
         mounts
     }

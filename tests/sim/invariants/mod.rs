@@ -7,6 +7,7 @@ mod acknowledged;
 mod durable;
 mod election_safety;
 mod equal_hashes;
+mod events;
 mod exactly_once;
 pub mod expiry;
 mod file_system;
@@ -168,6 +169,7 @@ impl Invariants {
     /// Check what the clients have seen so far. Calls in progress have an unknown outcome.
     pub fn so_far(&self, history: &History) -> Check {
         exactly_once::holds(history)?;
+        events::are_complete(history)?;
         locks::hold(history)?;
         linearizability::holds(history)
     }
@@ -176,6 +178,7 @@ impl Invariants {
     pub fn in_the_end(&self, history: &History, replicas: &[(NodeId, Replica)]) -> Check {
         acknowledged::hold(history, &self.state_machine_safety)?;
         exactly_once::holds(history)?;
+        events::are_complete(history)?;
         expiry::holds(history)?;
         locks::hold(history)?;
         linearizability::holds(history)?;

@@ -176,6 +176,12 @@ impl Locks {
         self.get(ino).map_or(0, InodeLocks::generation)
     }
 
+    /// Whether the exclusive lock with this fencing token is held on the inode.
+    pub fn is_held(&self, ino: Ino, token: u64) -> bool {
+        let mut held = self.get(ino).into_iter().flat_map(InodeLocks::held);
+        held.any(|held| held.generation == token && held.lock.mode == LockMode::Exclusive)
+    }
+
     /// Held locks on the inode, by start.
     pub fn held(&self, ino: Ino) -> impl Iterator<Item = LockHolder> + '_ {
         self.get(ino).into_iter().flat_map(|locks| locks.held().iter().map(|h| h.lock))

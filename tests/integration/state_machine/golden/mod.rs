@@ -689,6 +689,7 @@ fn answered(outcome: &Outcome) -> String {
         Ok(Reply::Waiting) => "waiting".to_owned(),
         Ok(Reply::Node(node)) => format!("node {node}"),
         Ok(Reply::Session(id)) => format!("ok: session {}", id.0),
+        Ok(other @ (Reply::Committed { .. } | Reply::Aborted { .. })) => format!("{other:?}"),
         Err(refusal) => refused(refusal),
     }
 }

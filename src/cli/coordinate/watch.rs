@@ -1,0 +1,150 @@
+//! `keelfs watch`
+
+use crate::cli::args::WatchArgs;
+use crate::cli::error::{CliResult, Context};
+use crate::cli::output::{self, Output, hex, warn};
+use crate::cli::remote::Remote;
+use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
+use crate::text::printable;
+use serde_json::json;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{Seek, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+use tokio::time::{Instant, timeout_at};
+
+/// A burst of changes ends after so long without events, or else after the longer time.
+const QUIET_TIME: Duration = Duration::from_millis(100);
+const BURST_TIME: Duration = Duration::from_secs(2);
+/// The pause after no node has answered.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+pub async fn watch(args: WatchArgs, output: Output) -> CliResult {
+    let options = match args.since {
+        Some(index) => WatchOptions::new().since(index),
+        None if args.initial => WatchOptions::new().initial(),
+        None => WatchOptions::new(),
+    };
+    let watch = async |tree: &Client| {
+        let mut watcher = tree.watch(&args.path, options).await?;
+        if let Some(command) = &args.exec {
+            return execute(tree, watcher, &args, (command, output)).await;
+        }
+        let mut reader_ended = std::pin::pin!(output::reader_ended());
+        loop {
+            let events = tokio::select! {
+                events = next(&mut watcher) => events?,
+                () = &mut reader_ended => return Ok(()),
+            };
+            if !output::raw(&lines(&events, output))? {
+                return Ok(());
+            }
+        }
+    };
+    Remote::new(&args.remote)?.with_all_nodes(watch).await
+}
+
+/// The next events, however long the cluster is out of reach.
+async fn next(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
+    let mut has_warned = false;
+    loop {
+        match watcher.next().await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => {
+                if !std::mem::replace(&mut has_warned, true) {
+                    warn(&format!("no majority answers; waiting for the events after entry {}", watcher.index()));
+                }
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            events => return events,
+        }
+    }
+}
+
+/// Nothing is read while the command runs: the nodes keep the events. If they no longer do, a rescan stands for them.
+async fn execute(
+    tree: &Client,
+    mut watcher: Watcher,
+    args: &WatchArgs,
+    (command, output): (&OsStr, Output),
+) -> CliResult {
+    // Something may have changed before the start.
+    let mut events = match args.since {
+        Some(_) => next(&mut watcher).await?,
+        None if args.initial => watcher.take_initial(),
+        None => vec![rescan(&watcher, &args.path)],
+    };
+    loop {
+        run(command, &lines(&events, output))?;
+        events = match burst(&mut watcher).await {
+            Err(error) if matches!(error.kind(), ErrorKind::HistoryGone { .. }) => {
+                watcher = tree.watch(&args.path, WatchOptions::new()).await?;
+                vec![rescan(&watcher, &args.path)]
+            }
+            events => events?,
+        };
+    }
+}
+
+async fn burst(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
+    let (mut events, end) = (next(watcher).await?, Instant::now() + BURST_TIME);
+    while let Ok(more) = timeout_at(end.min(Instant::now() + QUIET_TIME), next(watcher)).await {
+        events.extend(more?);
+    }
+    Ok(events)
+}
+
+/// A command that fails runs again after the next change.
+fn run(command: &OsStr, input: &[u8]) -> CliResult {
+    let run = || {
+        // A file instead of a pipe, so that the command need not read it.
+        let mut file = File::from(rustix::fs::memfd_create("events", rustix::fs::MemfdFlags::CLOEXEC)?);
+        file.write_all(input).and_then(|()| file.rewind())?;
+        Command::new("/bin/sh").arg("-c").arg(command).stdin(file).status()
+    };
+    let status = run().context(|| format!("cannot run {}", command.display()))?;
+    if !status.success() {
+        warn(&format!("{} has failed with {status}", command.display()));
+    }
+    Ok(())
+}
+
+fn rescan(watcher: &Watcher, path: &TreePath) -> Event {
+    Event { index: watcher.index(), kind: EventKind::Rescan, path: path.as_ref().into(), version: 0 }
+}
+
+fn lines(events: &[Event], output: Output) -> Vec<u8> {
+    events.iter().flat_map(|event| (line(event, output) + "\n").into_bytes()).collect()
+}
+
+fn line(Event { index, kind, path, version }: &Event, output: Output) -> String {
+    let (word, from) = match kind {
+        EventKind::Create => ("create", None),
+        EventKind::Write => ("write", None),
+        EventKind::Close => ("close", None),
+        EventKind::Attributes => ("attributes", None),
+        EventKind::Rename { from } => ("rename", Some(from)),
+        EventKind::Remove => ("remove", None),
+        EventKind::Rescan => ("rescan", None),
+    };
+    let paths = [("path", path)].into_iter().chain(from.map(|from| ("from", from)));
+    if !output.json {
+        return paths.fold(format!("{index}\t{word}"), |line, (_, path)| line + "\t" + &escaped(path));
+    }
+    let mut object = json!({ "index": index, "event": word, "version": version });
+    for (field, path) in paths {
+        match path.to_str() {
+            Some(text) => object[field] = text.into(),
+            None => object[format!("{field}_hex")] = hex(path.as_os_str().as_bytes()).into(),
+        }
+    }
+    object.to_string()
+}
+
+/// No name can imitate a line or a field.
+fn escaped(path: &Path) -> String {
+    let parts = path.as_os_str().as_bytes().split(|byte| *byte == b'\\');
+    parts.map(printable).collect::<Vec<_>>().join(r"\\")
+}

@@ -1,0 +1,324 @@
+//! Locks that exclude `flock` on all mounts.
+//!
+//! Each lock has a session of its own. So its lifetime is its own, and one entry ends the lock and its published files.
+//!
+//! The cluster ends a session no earlier than one lifetime after its last request arrived. The holder counts from when
+//! it *sent* the last request that was acknowledged, on a clock that includes sleep, and in sixths of the lifetime:
+//!
+//! | after | |
+//! |---|---|
+//! | 1/6 | it sends the next request |
+//! | 4/6 | the lock counts as lost: the holder begins to stop |
+//! | 5/6 | the holder must have stopped. The rest is a margin for the rates of the clocks |
+
+use super::calls::Client;
+use super::error::{Error, ErrorKind, Result};
+use super::path::TreePath;
+use super::read::check_is_file;
+use super::transaction::Transaction;
+use super::write::MODE;
+use crate::bugs::{self, Bug};
+use crate::fs::{
+    Attributes, Command, ExpiryChange, Ino, Location, LockMode, LockOwner, LockRange, LockStatus, LogIndex, NewNode,
+    Refusal, Reply,
+};
+use crate::limits::{SESSION_LIFETIMES_NS, SESSION_TTL_NS};
+use crate::volume::{Failure, Sender, ask, since_boot};
+use bytes::Bytes;
+use parking_lot::Mutex;
+use std::fmt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout_at};
+use tokio_util::task::AbortOnDropHandle;
+
+const OWNER: LockOwner = LockOwner::Flock(0);
+const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
+/// The time limits of the tries of a renewal. The first ones are short, so that a silent node is left soon.
+const TRY_TIMES: [Duration; 4] =
+    [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
+/// The longest time between two renewals.
+const RENEW_EVERY_MAX: Duration = Duration::from_secs(5);
+/// The shortest time between two questions whether the lock was granted, however often the tree changes.
+const ASK_PAUSE: Duration = Duration::from_millis(10);
+/// How often the clock is read. Timers do not count sleep.
+const CLOCK_PAUSE: Duration = Duration::from_millis(50);
+/// The pause before a waiter that has lost its place in the queue asks again.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// How to lock. By default the lock is exclusive, and is waited for without a limit.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LockOptions {
+    is_shared: bool,
+    wait: Option<Duration>,
+    ttl: Option<Duration>,
+}
+
+impl LockOptions {
+    /// The defaults.
+    pub fn new() -> LockOptions {
+        LockOptions::default()
+    }
+
+    /// Exclude only exclusive locks.
+    pub fn shared(self) -> LockOptions {
+        LockOptions { is_shared: true, ..self }
+    }
+
+    /// Fail with [`ErrorKind::LockBusy`] after this time; with zero, at once.
+    pub fn wait(self, wait: Duration) -> LockOptions {
+        LockOptions { wait: Some(wait), ..self }
+    }
+
+    /// How long a holder that has died blocks others: from 2 seconds to an hour. Default: 30 seconds. Below 10 seconds,
+    /// the election of a leader may end the lock.
+    pub fn ttl(self, ttl: Duration) -> LockOptions {
+        LockOptions { ttl: Some(ttl), ..self }
+    }
+}
+
+/// A lock that is held. Dropping it releases it in the background.
+pub struct Lock {
+    holder: Arc<Holder>,
+    ino: Ino,
+    token: u64,
+    _keeper: Keeper,
+}
+
+/// The session of a lock.
+struct Holder {
+    client: Client,
+    sender: Sender,
+    ttl: Duration,
+    /// Since the machine booted: when the holder must have stopped. Zero: the session has ended.
+    deadline: Mutex<Duration>,
+}
+
+/// Renews a session, and ends it when it is dropped. The holder itself lives on until the aborted task is gone, which
+/// may be after [`Client::close`].
+struct Keeper {
+    client: Client,
+    _renewing: AbortOnDropHandle<()>,
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        let volume = self.client.volume.clone();
+        self.client.release(async move { volume.close().await });
+    }
+}
+
+impl Client {
+    /// Lock a file, as `flock` on a mount does. The file is created if it is missing. Waiters get the lock in order.
+    ///
+    /// Watch [`Lock::lost`] while you hold it. If the future is dropped, the request is withdrawn.
+    pub async fn lock(&self, path: impl AsRef<Path>, options: LockOptions) -> Result<Lock> {
+        TreePath::with(path.as_ref(), "lock", |path| async move {
+            match Box::pin(self.lock_path(&path, options)).await {
+                Err(error) => Err(self.name_old_nodes(error).await),
+                lock => lock,
+            }
+        })
+        .await
+    }
+
+    async fn lock_path(&self, path: &TreePath, options: LockOptions) -> Result<Lock> {
+        let ttl = options.ttl.unwrap_or(Duration::from_nanos(SESSION_TTL_NS));
+        if !u64::try_from(ttl.as_nanos()).is_ok_and(|ns| SESSION_LIFETIMES_NS.contains(&ns)) {
+            return Err(Error::new(ErrorKind::InvalidInput, "the ttl of a lock must be from 2 seconds to an hour"));
+        }
+        let until = options.wait.and_then(|wait| Instant::now().checked_add(wait));
+        let (has_time, mut has_queued) = (|| until.is_none_or(|until| Instant::now() < until), false);
+        loop {
+            match self.try_lock(path, (options.is_shared, ttl), until, &mut has_queued).await {
+                Ok(Some(lock)) => return Ok(lock),
+                Ok(None) => {}
+                // A waiter outlasts any failure of the cluster.
+                Err(error) if has_queued && has_time() && is_passing(&error) => sleep(RETRY_PAUSE).await,
+                Err(error) if error.kind() == ErrorKind::LockBusy => {
+                    return Err(Error::new(ErrorKind::LockBusy, "somebody else holds it; `keelfs locks` shows who"));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    /// One attempt, in a new session. `None`: the locked file is no longer the one at the path.
+    async fn try_lock(
+        &self,
+        path: &TreePath,
+        (is_shared, ttl): (bool, Duration),
+        until: Option<Instant>,
+        has_queued: &mut bool,
+    ) -> Result<Option<Lock>> {
+        let client = self.sibling();
+        let holder = Arc::new(Holder { sender: client.sender().await?, client, ttl, deadline: Mutex::default() });
+        let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
+        let _keeper = Keeper { client: holder.client.clone(), _renewing };
+        holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
+        let Some(ino) = holder.client.lock_file(path).await? else { return Ok(None) };
+        let mode = if is_shared { LockMode::Shared } else { LockMode::Exclusive };
+        let wait = until.is_none_or(|until| Instant::now() < until);
+        let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
+        let generation = match holder.renew(request, self.deadline()).await {
+            Err(Failure::Refused(Refusal::NoSuchInode)) => return Ok(None),
+            Err(failure) => return Err(of_session(failure)),
+            Ok(Reply::Locked { generation }) => generation,
+            Ok(_) => {
+                *has_queued = true;
+                let granted = match until {
+                    Some(until) => timeout_at(until.into(), holder.await_grant(ino)).await,
+                    None => Ok(holder.await_grant(ino).await),
+                };
+                granted.unwrap_or(Err(Refusal::LockConflict.into())).map_err(of_session)?
+            }
+        };
+        // The former holder may have removed the file, and the next one would lock a new one.
+        let Some(file) = self.find(path).await?.filter(|file| file.ino == ino) else { return Ok(None) };
+        // So that the holder begins with its whole time.
+        holder.renew(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(of_session)?;
+        // A new file has had no exclusive lock, but its version is above the tokens of the file before it.
+        let token = if is_shared { generation.max(file.version.0) } else { generation };
+        Ok(Some(Lock { holder, ino, token, _keeper }))
+    }
+
+    /// The file at a path, or a new one. `None`: somebody else is creating or removing it.
+    async fn lock_file(&self, path: &TreePath) -> Result<Option<Ino>> {
+        if let Some(file) = self.find(path).await? {
+            return check_is_file(&file).map(|()| Some(file.ino));
+        }
+        let Location { parent, name } = self.locate(path).await?;
+        let make = Command::Make { parent, name, node: NewNode::File, mode: MODE, umask: 0 };
+        let made = async {
+            let Attributes { ino, .. } = self.execute(make, Bytes::new()).await?;
+            // The default of its directory would remove it under its holder.
+            if self.seconds_left(ino).await?.is_some() {
+                self.run(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }).await?;
+            }
+            Ok(ino)
+        };
+        match made.await {
+            Err(Failure::Refused(Refusal::NameTaken | Refusal::NoSuchInode)) => Ok(None),
+            made => made.map(Some).map_err(of_session),
+        }
+    }
+}
+
+impl Holder {
+    /// Execute a command in the session, which gives it a new lifetime.
+    async fn renew(&self, command: Command, until: Instant) -> Result<Reply, Failure> {
+        let (Sender { session, credentials, .. }, sent) = (self.sender, since_boot());
+        let reply =
+            Box::pin(self.client.volume.submit_within(session, credentials, command, Bytes::new(), until)).await;
+        let ttl =
+            if bugs::is_enabled(Bug::LockOutlastsSession) { Duration::from_nanos(SESSION_TTL_NS) } else { self.ttl };
+        let mut deadline = self.deadline.lock();
+        match reply {
+            Ok(_) => *deadline = deadline.max(sent + ttl * 5 / 6),
+            Err(Failure::Refused(Refusal::SessionEnded)) => *deadline = Duration::ZERO,
+            Err(_) => {}
+        }
+        reply
+    }
+
+    async fn keep_renewing(self: Arc<Self>) {
+        loop {
+            sleep((self.ttl / 6).min(RENEW_EVERY_MAX)).await;
+            for time in TRY_TIMES.into_iter().cycle() {
+                match self.renew(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time).await {
+                    Ok(_) => break,
+                    Err(Failure::Refused(Refusal::SessionEnded)) => return,
+                    Err(_) => sleep(ASK_PAUSE).await,
+                }
+            }
+        }
+    }
+
+    /// Wait until the queued request is granted. Returns its generation.
+    async fn await_grant(&self, ino: Ino) -> Result<u64, Failure> {
+        let (client, mut seen) = (&self.client, LogIndex(0));
+        let status = || ask::lock_status(ino, self.sender.session, OWNER, WHOLE_FILE);
+        loop {
+            // The nearest node may be behind, so only "still waiting" is taken from it.
+            if client.peek(status()).await? != LockStatus::Waiting {
+                match client.ask(status()).await? {
+                    LockStatus::Held { generation } => return Ok(generation),
+                    LockStatus::Gone => return Err(Refusal::SessionEnded.into()),
+                    LockStatus::Waiting => {}
+                }
+            }
+            sleep(ASK_PAUSE).await;
+            seen = client.volume.changed_since(seen, Instant::now() + TRY_TIMES[0]).await;
+        }
+    }
+}
+
+impl Lock {
+    /// The fencing token: larger than that of every earlier exclusive lock in the cluster. That of a shared lock is at
+    /// least that of the last exclusive one on its path.
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// How long the lock is certainly still held, even if the cluster cannot be reached any more.
+    pub fn time_left(&self) -> Duration {
+        self.deadline().saturating_sub(since_boot())
+    }
+
+    /// Resolves when the lock could not be renewed in time. Then stop using it within [`Lock::time_left`], which is at
+    /// most a sixth of its ttl.
+    pub async fn lost(&self) {
+        while !self.is_lost() {
+            sleep(CLOCK_PAUSE).await;
+        }
+    }
+
+    /// Create a file that is removed in the same step in which the lock ends. It replaces a file at this path.
+    pub async fn publish(&self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>) -> Result {
+        let (path, contents, Holder { client, sender, .. }) = (path.as_ref(), contents.into().into(), &*self.holder);
+        let is_other = |path| async move {
+            match client.find(&path).await? {
+                Some(file) if file.ino == self.ino => {
+                    Err(Error::new(ErrorKind::InvalidInput, "it is the locked file; use another path"))
+                }
+                _ => Ok(()),
+            }
+        };
+        TreePath::with(path, "publish", is_other).await?;
+        client.commit_as(*sender, &Transaction::new().publish(path, contents)).await.map(drop)
+    }
+
+    /// Release the lock, and remove its published files. Without a majority this gives up after five seconds, and the
+    /// lock ends after its ttl.
+    pub async fn unlock(self) {
+        self.holder.client.volume.close().await;
+    }
+
+    pub(crate) fn is_lost(&self) -> bool {
+        self.time_left() <= self.holder.ttl / 6
+    }
+
+    /// Since the machine booted: when the holder must have stopped.
+    pub(crate) fn deadline(&self) -> Duration {
+        *self.holder.deadline.lock()
+    }
+}
+
+impl fmt::Debug for Lock {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Lock").field("token", &self.token).finish_non_exhaustive()
+    }
+}
+
+/// The error of an attempt. Its session is closed afterwards, so nothing remains of it.
+fn of_session(failure: Failure) -> Error {
+    match failure {
+        Failure::Unknown | Failure::Refused(Refusal::SessionEnded) => Failure::NoMajority.into(),
+        failure => failure.into(),
+    }
+}
+
+fn is_passing(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::Unavailable | ErrorKind::Unknown)
+}

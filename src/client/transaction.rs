@@ -1,0 +1,225 @@
+//! Changing several files in one step.
+
+use super::calls::Client;
+use super::error::{Error, ErrorKind, Result};
+use super::path::TreePath;
+use super::write::MODE;
+use crate::fs::{self, Check, Location, LogIndex, Refusal, Reply, Step, path_below};
+use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_STEPS_MAX};
+use crate::text::printable;
+use crate::volume::{Failure, Sender};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+/// Checks, and changes that are made in one step if all checks hold. See [`Client::commit`].
+///
+/// The checks see the tree before the first change. The changes are made in order.
+#[derive(Clone, Debug, Default)]
+pub struct Transaction {
+    checks: Vec<(PathBuf, Condition)>,
+    changes: Vec<(PathBuf, Change)>,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Condition {
+    Version(u64),
+    Token(u64),
+}
+
+#[derive(Clone, Debug)]
+enum Change {
+    Write { contents: Bytes, mode: u32, is_ephemeral: bool },
+    RenameTo(PathBuf),
+    Remove,
+}
+
+/// The result of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Committed {
+    /// Its entry in the log, which is the index of its [events](super::Event).
+    pub index: u64,
+    /// For each change in order, the version that the written or renamed-to path has now. 0: there is none.
+    pub versions: Vec<u64>,
+}
+
+impl Transaction {
+    /// A transaction without checks and changes.
+    pub fn new() -> Transaction {
+        Transaction::default()
+    }
+
+    /// Only if the file has this version; with 0, only if it does not exist.
+    pub fn if_version(self, path: impl AsRef<Path>, version: u64) -> Transaction {
+        self.check(path.as_ref(), Condition::Version(version))
+    }
+
+    /// Only if the exclusive lock with this [token](super::Lock::token) is still held on the file.
+    pub fn if_token(self, path: impl AsRef<Path>, token: u64) -> Transaction {
+        self.check(path.as_ref(), Condition::Token(token))
+    }
+
+    /// Create a file or replace its contents. An existing file keeps its owner, permissions, attributes and other
+    /// names, but no longer expires.
+    pub fn write(self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>) -> Transaction {
+        self.write_with_mode(path, contents, MODE)
+    }
+
+    /// The same, with the permissions that the file gets if it is created, instead of `0o644`.
+    pub fn write_with_mode(self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>, mode: u32) -> Transaction {
+        self.change(path.as_ref(), Change::Write { contents: contents.into().into(), mode, is_ephemeral: false })
+    }
+
+    /// Replace a file with one that is removed when the session ends.
+    pub(super) fn publish(self, path: &Path, contents: Bytes) -> Transaction {
+        self.change(path, Change::Write { contents, mode: MODE, is_ephemeral: true })
+    }
+
+    /// Rename a file or a directory. It replaces a file or an empty directory at `to`.
+    pub fn rename(self, from: impl AsRef<Path>, to: impl AsRef<Path>) -> Transaction {
+        self.change(from.as_ref(), Change::RenameTo(to.as_ref().into()))
+    }
+
+    /// Remove a file or an empty directory. It must exist.
+    pub fn remove(self, path: impl AsRef<Path>) -> Transaction {
+        self.change(path.as_ref(), Change::Remove)
+    }
+
+    fn check(mut self, path: &Path, condition: Condition) -> Transaction {
+        self.checks.push((path.into(), condition));
+        self
+    }
+
+    fn change(mut self, path: &Path, change: Change) -> Transaction {
+        self.changes.push((path.into(), change));
+        self
+    }
+
+    fn contents(&self) -> impl Iterator<Item = &Bytes> {
+        self.changes.iter().filter_map(|(_, change)| match change {
+            Change::Write { contents, .. } => Some(contents),
+            Change::RenameTo(_) | Change::Remove => None,
+        })
+    }
+
+    fn validate(&self) -> Result {
+        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why).during("commit", &"the transaction"));
+        if self.checks.len().max(self.changes.len()) > TRANSACTION_STEPS_MAX {
+            let limit = TRANSACTION_STEPS_MAX;
+            return invalid(format!("it has more than {limit} checks or changes; rename a whole directory instead"));
+        }
+        if self.contents().map(Bytes::len).sum::<usize>() > TRANSACTION_BYTES_MAX {
+            return invalid(format!(
+                "it writes more than {TRANSACTION_BYTES_MAX} bytes; copy the files first, and rename them"
+            ));
+        }
+        // Directories are looked up before the first change, so such a path would mean something else than it says.
+        let mut renamed: Vec<TreePath> = Vec::new();
+        for (path, change) in &self.changes {
+            let to = if let Change::RenameTo(to) = change { Some(to) } else { None };
+            let paths = [path].into_iter().chain(to).filter_map(|path| TreePath::new(path.as_os_str().as_bytes()).ok());
+            let paths: Vec<TreePath> = paths.collect();
+            for (path, above) in paths.iter().flat_map(|path| renamed.iter().map(move |above| (path, above))) {
+                if path_below(path.as_bytes(), above.as_bytes()).is_some_and(|rest| !rest.is_empty()) {
+                    return invalid(format!("{path} is changed after {above} is renamed; change it before"));
+                }
+            }
+            renamed.extend(paths.into_iter().filter(|_| to.is_some()));
+        }
+        Ok(())
+    }
+
+    /// The error for the check or change at this position.
+    fn refused(&self, position: usize, why: Refusal) -> Error {
+        let shown = |path: &Path| printable(path.as_os_str().as_bytes());
+        let error = match (self.checks.get(position), why) {
+            (Some((path, Condition::Version(wanted))), Refusal::VersionMismatch { current: LogIndex(current) }) => {
+                let why = match (wanted, current) {
+                    (0, _) => format!("exists with version {current}, and version 0 requires that it does not"),
+                    (_, 0) => format!("does not exist, and version {wanted} was expected"),
+                    _ => format!("has version {current}, not {wanted}"),
+                };
+                Error::new(ErrorKind::VersionMismatch { current }, format!("{} {why}", shown(path)))
+            }
+            (Some((path, Condition::Token(token))), _) => {
+                Error::new(ErrorKind::LockLost, format!("{} has no exclusive lock with token {token}", shown(path)))
+            }
+            (_, why) => {
+                let error = Error::from(Failure::from(why)).and("nothing was changed");
+                return match self.changes.get(position.wrapping_sub(self.checks.len())) {
+                    Some((from, Change::RenameTo(to))) => {
+                        error.during("move", &format!("{} to {}", shown(from), shown(to)))
+                    }
+                    Some((path, change)) => error.during(change.action(), &shown(path)),
+                    None => error,
+                };
+            }
+        };
+        error.and("nothing was changed").during("commit", &"the transaction")
+    }
+}
+
+impl Change {
+    fn action(&self) -> &'static str {
+        match self {
+            Change::Write { .. } => "write",
+            Change::RenameTo(_) => "move",
+            Change::Remove => "remove",
+        }
+    }
+}
+
+impl Client {
+    /// Make all changes of a transaction in one step, or none. It may have 128 checks and 128 changes, and write 1 GiB.
+    ///
+    /// A check that fails is [`ErrorKind::VersionMismatch`] or [`ErrorKind::LockLost`]. The error names the file.
+    pub async fn commit(&self, transaction: &Transaction) -> Result<Committed> {
+        transaction.validate()?;
+        let sender = self.sender().await.map_err(|failure| Error::call("commit", &"the transaction", &failure))?;
+        self.commit_as(sender, transaction).await
+    }
+
+    pub(super) async fn commit_as(&self, sender: Sender, transaction: &Transaction) -> Result<Committed> {
+        let checks = try_join_all(transaction.checks.iter().map(|(path, condition)| self.to_check(path, *condition)));
+        let steps = try_join_all(transaction.changes.iter().map(|(path, change)| self.to_step(path, change)));
+        let (checks, steps) = tokio::try_join!(checks, steps)?;
+        let (all, contents) =
+            (fs::Transaction { checks, steps, spares: Vec::new() }, transaction.contents().cloned().collect());
+        let failure = match Box::pin(self.volume.transact(sender, all, contents)).await {
+            Ok(Reply::Committed { index, versions }) => {
+                return Ok(Committed { index: index.0, versions: versions.iter().map(|version| version.0).collect() });
+            }
+            Ok(Reply::Aborted { position, why }) => return Err(transaction.refused(position as usize, why)),
+            Err(Failure::Refused(Refusal::Raced)) => {
+                Error::new(ErrorKind::Changed, "others changed its files during each attempt; nothing was changed")
+            }
+            // A command reads no data, so it is the response that was unreadable.
+            Ok(_) | Err(Failure::Damaged(_)) => Failure::Unknown.into(),
+            Err(failure) => self.name_old_nodes(failure.into()).await,
+        };
+        Err(failure.during("commit", &"the transaction"))
+    }
+
+    async fn to_check(&self, path: &Path, condition: Condition) -> Result<Check> {
+        let at = self.location(path, "check").await?;
+        Ok(match condition {
+            Condition::Version(version) => Check::Version { at, version: LogIndex(version) },
+            Condition::Token(token) => Check::Token { at, token },
+        })
+    }
+
+    async fn to_step(&self, path: &Path, change: &Change) -> Result<Step> {
+        let at = self.location(path, change.action()).await?;
+        Ok(match *change {
+            Change::Write { mode, is_ephemeral, .. } => Step::Write { at, pieces: Vec::new(), mode, is_ephemeral },
+            Change::RenameTo(ref to) => Step::Rename { from: at, to: self.location(to, "create").await? },
+            Change::Remove => Step::Remove { at },
+        })
+    }
+
+    async fn location(&self, path: &Path, action: &str) -> Result<Location> {
+        TreePath::with(path, action, |path| async move { self.locate(&path).await }).await
+    }
+}

@@ -1,0 +1,30 @@
+//! Which nodes keep the cluster from using a feature.
+
+use super::calls::Client;
+use super::error::{Error, ErrorKind};
+use crate::fs::FORMAT;
+use futures_util::future::join_all;
+use std::time::{Duration, Instant};
+
+/// How long the nodes may take to say what they run.
+const ANSWER_TIME: Duration = Duration::from_secs(3);
+
+impl Client {
+    /// If the error says that the cluster lacks a feature, add which nodes to upgrade.
+    pub(super) async fn name_old_nodes(&self, error: Error) -> Error {
+        if error.kind() != ErrorKind::Unsupported {
+            return error;
+        }
+        let (nodes, deadline) = (self.volume.nodes(), Instant::now() + ANSWER_TIME);
+        let members = nodes.members(deadline).await.unwrap_or_default();
+        let asked = members.into_iter().map(async |(node, address)| {
+            let format = nodes.format_of(node, address, deadline).await;
+            format.is_none_or(|format| format < FORMAT).then(|| format!("node {node} ({address})"))
+        });
+        let old: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
+        error.and(&match old[..] {
+            [] => "the cluster is completing its upgrade: try again in a few seconds".into(),
+            _ => format!("all nodes must run this release: upgrade or start {}", old.join(", ")),
+        })
+    }
+}

@@ -1,0 +1,210 @@
+//! Events: what changes at or below a path.
+
+use super::calls::{Client, Pages};
+use super::error::{Error, ErrorKind, Result};
+use super::moment::of_view;
+use super::path::TreePath;
+use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SessionId};
+use crate::limits::PATH_BYTES_MAX;
+use crate::volume::{Events, Failure, Gap};
+use bytes::Bytes;
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStringExt;
+use std::path::{Path, PathBuf};
+
+/// One change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Event {
+    /// Its entry in the log. The events of one step, such as a transaction, have the same index.
+    pub index: u64,
+    /// What has happened.
+    pub kind: EventKind,
+    /// From the root of the tree, as it was then.
+    pub path: PathBuf,
+    /// Of the file after the change. 0 for [`EventKind::Remove`] and [`EventKind::Rescan`].
+    pub version: u64,
+}
+
+/// What has happened at a path.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum EventKind {
+    /// A file or a directory has got this name: it is new, was linked, or was moved here from outside the watched path.
+    Create,
+    /// The contents have changed.
+    Write,
+    /// A writer has finished: it has closed the file, or has replaced the contents in one step.
+    Close,
+    /// Mode, owner, times, expiry or extended attributes have changed.
+    Attributes,
+    /// It was moved here, with all that is below it, and has replaced what was here.
+    Rename {
+        /// Its former path.
+        from: PathBuf,
+    },
+    /// It was removed, has expired, or was moved out of the watched path.
+    Remove,
+    /// Anything at or below the path may have changed: read it again.
+    Rescan,
+}
+
+/// Where a watcher begins. By default, it gets the changes from now on.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct WatchOptions {
+    start: Start,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+enum Start {
+    #[default]
+    Now,
+    Since(u64),
+    Initial,
+}
+
+impl WatchOptions {
+    /// The defaults.
+    pub fn new() -> WatchOptions {
+        WatchOptions::default()
+    }
+
+    /// Begin after the entry with this index.
+    pub fn since(self, index: u64) -> WatchOptions {
+        WatchOptions { start: Start::Since(index) }
+    }
+
+    /// Instead, begin with an [`EventKind::Create`] for all that exists now.
+    pub fn initial(self) -> WatchOptions {
+        WatchOptions { start: Start::Initial }
+    }
+}
+
+/// The events at or below a path: in order, complete and never repeated, also if nodes fail.
+///
+/// The cluster keeps nothing for it, so it may be dropped at any time.
+#[derive(Debug)]
+pub struct Watcher {
+    client: Client,
+    path: TreePath,
+    /// As the nodes expect it.
+    top: Bytes,
+    through: LogIndex,
+    initial: Vec<Event>,
+}
+
+impl Client {
+    /// Watch a path, which need not exist. Every change that begins after this call has returned is reported.
+    pub async fn watch(&self, path: impl AsRef<Path>, options: WatchOptions) -> Result<Watcher> {
+        TreePath::with(path.as_ref(), "watch", |path| self.begin_watch(path, options.start)).await
+    }
+
+    async fn begin_watch(&self, path: TreePath, start: Start) -> Result<Watcher> {
+        if path.as_bytes().len() > PATH_BYTES_MAX {
+            return Err(Error::new(ErrorKind::InvalidInput, format!("its path has more than {PATH_BYTES_MAX} bytes")));
+        }
+        let top = if path.is_root() { Bytes::new() } else { Bytes::copy_from_slice(path.as_bytes()) };
+        let (through, initial) = match start {
+            Start::Now => (self.events(&top, None).await?.through, Vec::new()),
+            Start::Since(index) => (LogIndex(index), Vec::new()),
+            Start::Initial => {
+                let path = &path;
+                self.at_one_moment(|client, view| async move {
+                    Ok((view.at(), client.all_below(path, view.at()).await.map_err(of_view)?))
+                })
+                .await?
+            }
+        };
+        Ok(Watcher { client: self.clone(), path, top, through, initial })
+    }
+
+    async fn events(&self, top: &Bytes, after: Option<LogIndex>) -> Result<Events> {
+        match Box::pin(self.volume.nodes().events(top, after, SessionId(0), self.deadline())).await {
+            Ok(Ok(events)) => Ok(events),
+            Ok(Err(Gap::Gone { oldest: LogIndex(oldest) })) => Err(Error::new(
+                ErrorKind::HistoryGone { oldest },
+                format!(
+                    "the nodes have only the events after entry {oldest}; list the files again, and watch from there"
+                ),
+            )),
+            Ok(Err(Gap::Future { newest: LogIndex(newest) })) => Err(Error::new(
+                ErrorKind::InvalidInput,
+                format!("the log ends at entry {newest}; is the index of another cluster?"),
+            )),
+            Err(failure) => Err(self.name_old_nodes(failure.into()).await),
+        }
+    }
+
+    /// Each directory comes before its entries.
+    async fn all_below(&self, top: &TreePath, index: LogIndex) -> Result<Vec<Event>, Failure> {
+        let mut waiting: Vec<(TreePath, Attributes)> = match self.resolve(top).await {
+            Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)) => Vec::new(),
+            found => vec![(top.clone(), found?)],
+        };
+        let mut events = Vec::new();
+        while let Some((path, found)) = waiting.pop() {
+            let (mut pages, first) = (Pages::of(found.ino), waiting.len());
+            while found.kind == FileKind::Directory
+                && let Some(page) = self.next_page(&mut pages).await?
+            {
+                waiting.extend(page.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes)));
+            }
+            waiting[first..].sort_by(|(one, _), (other, _)| other.as_bytes().cmp(one.as_bytes()));
+            events.push(Event {
+                index: index.0,
+                kind: EventKind::Create,
+                path: path.as_ref().into(),
+                version: found.version.0,
+            });
+        }
+        Ok(events)
+    }
+}
+
+impl Watcher {
+    /// Wait for the next events. They are those of whole entries, and at least one. A read that begins afterwards sees
+    /// at least these changes.
+    ///
+    /// Nothing is lost if the future is dropped, or after [`ErrorKind::Unavailable`]: call it again.
+    pub async fn next(&mut self) -> Result<Vec<Event>> {
+        let mut events = self.take_initial();
+        while events.is_empty() {
+            events = self.poll().await?;
+        }
+        Ok(events)
+    }
+
+    /// All events up to this entry have been returned, unless the initial ones are still to come.
+    pub fn index(&self) -> u64 {
+        self.through.0
+    }
+
+    pub(crate) fn take_initial(&mut self) -> Vec<Event> {
+        std::mem::take(&mut self.initial)
+    }
+
+    /// One request. Without events, it returns after a second or two.
+    async fn poll(&mut self) -> Result<Vec<Event>> {
+        let found = self.client.events(&self.top, Some(self.through)).await;
+        let Events { events, through } = found.map_err(|error| error.during("watch", &self.path))?;
+        self.through = through;
+        Ok(events.into_iter().map(|event| self.shown(event)).collect())
+    }
+
+    fn shown(&self, event: fs::Event) -> Event {
+        let whole = |rest: &[u8]| match [&self.top, rest].concat() {
+            path if path.is_empty() => PathBuf::from("/"),
+            path => OsString::from_vec(path).into(),
+        };
+        let (kind, version) = match event.kind {
+            fs::EventKind::Create => (EventKind::Create, event.version.0),
+            fs::EventKind::Write => (EventKind::Write, event.version.0),
+            fs::EventKind::Close => (EventKind::Close, event.version.0),
+            fs::EventKind::Attributes => (EventKind::Attributes, event.version.0),
+            fs::EventKind::Rename { from } => (EventKind::Rename { from: whole(&from.path) }, event.version.0),
+            fs::EventKind::Remove => (EventKind::Remove, 0),
+            fs::EventKind::Rescan => (EventKind::Rescan, 0),
+        };
+        Event { index: event.index.0, kind, path: whole(&event.site.path), version }
+    }
+}

@@ -1,0 +1,125 @@
+//! Transactions, and the lifetimes of sessions. `anything` checks that an aborted transaction changes nothing.
+
+use super::*;
+
+fn at(name: &str) -> Location {
+    location((Ino::ROOT, name))
+}
+
+fn write(name: &str, pieces: &[Ino]) -> Step {
+    Step::Write { at: at(name), pieces: pieces.into(), mode: 0o600, is_ephemeral: false }
+}
+
+fn rename(from: &str, to: &str) -> Step {
+    Step::Rename { from: at(from), to: at(to) }
+}
+
+impl TestFs {
+    fn stage(&mut self, length: u32) -> Ino {
+        attributes(self.run(Command::Stage { length })).ino
+    }
+
+    fn transact(&mut self, checks: &[Check], steps: &[Step], spares: &[Ino]) -> Outcome {
+        let transaction = Transaction { checks: checks.into(), steps: steps.into(), spares: spares.into() };
+        self.run(Command::Transaction(Box::new(transaction)))
+    }
+
+    fn version(&self, path: &str) -> LogIndex {
+        self.at(path).unwrap().version
+    }
+}
+
+#[test]
+fn contents_are_joined_from_their_pieces_in_the_same_inode() {
+    let mut fs = TestFs::with_newest_format();
+    let ino = fs.file("a");
+    fs.write(ino, 100, 100);
+    let pieces = [3, 4, 5].map(|length| fs.stage(length));
+    let [first, second, _] = pieces.map(|ino| fs.stat(ino).version);
+    let reply = fs.transact(&[], &[write("a", &pieces[..2]), write("b", &pieces[2..])], &[]);
+    assert_eq!(
+        reply,
+        Ok(Reply::Committed { index: LogIndex(fs.index), versions: vec![fs.version("a"), fs.version("b")] })
+    );
+    let Ok(Answer::Content(content)) = fs.state.answer(&Query::Content { ino, offset: 0, length: 999 }) else {
+        panic!()
+    };
+    assert_eq!(
+        content.pieces,
+        [(first, 3), (second, 4)].map(|(index, length)| Piece::Body { index, offset: 0, length })
+    );
+    assert_eq!((fs.at("a").unwrap().mode, fs.at("b").unwrap().mode, fs.state.inodes.len()), (0o755, 0o600, 3));
+}
+
+#[test]
+fn the_version_at_a_name_never_falls() {
+    let mut fs = TestFs::with_newest_format();
+    let (a, b, old) = (fs.file("a"), fs.file("b"), fs.stage(0));
+    fs.write(a, 0, 1);
+    let newest = fs.write(b, 0, 1).version;
+    let swap = [rename("a", "t"), rename("b", "a"), rename("t", "b")];
+    assert_eq!(
+        [fs.transact(&[], &swap, &[]), fs.transact(&[], &swap, &[old])],
+        [Err(Refusal::Raced), Err(Refusal::Raced)]
+    );
+    let spare = fs.stage(0);
+    assert!(matches!(fs.transact(&[], &swap, &[spare]), Ok(Reply::Committed { .. })));
+    assert!(fs.at("a").unwrap().ino == b && fs.version("a").min(fs.version("b")) > newest);
+    // The name is free in between, but nobody sees that.
+    let newest = fs.write(b, 0, 1).version;
+    fs.transact(&[], &[Step::Remove { at: at("a") }, rename("b", "a")], &[]).unwrap();
+    assert!(fs.version("a") > newest);
+}
+
+#[test]
+fn a_token_holds_only_while_its_exclusive_lock_does() {
+    let mut fs = TestFs::with_newest_format();
+    let (ino, owner, range) = (fs.file("lock"), LockOwner::Flock(1), LockRange { start: 0, end: u64::MAX });
+    let lock = |mode| Command::Lock { ino, owner, range, mode, pid: 1, wait: false };
+    let Ok(Reply::Locked { generation: token }) = fs.run(lock(LockMode::Exclusive)) else { panic!("no lock") };
+    let checks = [Check::Version { at: at("free"), version: LogIndex(0) }, Check::Token { at: at("lock"), token }];
+    assert!(matches!(fs.transact(&checks, &[], &[]), Ok(Reply::Committed { .. })));
+    for mode in [LockMode::Shared, LockMode::Unlock, LockMode::Exclusive] {
+        fs.run(lock(mode)).unwrap();
+        assert_eq!(fs.transact(&checks, &[], &[]), Ok(Reply::Aborted { position: 1, why: Refusal::LockConflict }));
+    }
+}
+
+#[test]
+fn no_other_file_can_be_a_piece() {
+    let mut fs = TestFs::with_newest_format();
+    let (foreign, own) = (fs.stage(1), fs.open_session());
+    fs.session = own;
+    let (named, deleted, piece) = (fs.file("named"), fs.stage(1), fs.stage(1));
+    fs.run(Command::LinkNameless { ino: deleted, parent: Ino::ROOT, name: name("deleted") }).unwrap();
+    fs.unlink("deleted").unwrap();
+    for pieces in [&[foreign][..], &[named], &[deleted], &[piece, piece]] {
+        assert_eq!(fs.transact(&[], &[write("copy", pieces)], &[]), Err(Refusal::Invalid), "{pieces:?}");
+    }
+}
+
+#[test]
+fn a_quota_judges_all_steps_together() {
+    let mut fs = TestFs::with_newest_format();
+    fs.run(Command::SetQuota { ino: Ino::ROOT, quota: Quota { bytes: Some(10), files: None } }).unwrap();
+    let steps = [write("a", &[fs.stage(6)]), write("b", &[fs.stage(6)])];
+    assert_eq!(fs.transact(&[], &steps, &[]), Ok(Reply::Aborted { position: 1, why: Refusal::QuotaExceeded }));
+    assert_eq!(fs.names(Ino::ROOT), []);
+}
+
+#[test]
+fn a_published_file_ends_with_its_session_after_the_chosen_lifetime() {
+    let mut fs = TestFs::with_newest_format();
+    let ino = fs.file("other");
+    fs.run(Command::Link { ino, parent: Ino::ROOT, name: name("leader") }).unwrap();
+    fs.run(Command::SetDefaultTtl { ino: Ino::ROOT, ttl_ns: Some(SECOND) }).unwrap();
+    assert_eq!(fs.run(Command::SetLifetime { ns: SECOND }), Err(Refusal::Invalid));
+    fs.run(Command::SetLifetime { ns: 5 * SECOND }).unwrap();
+    fs.transact(&[], &[Step::Write { at: at("leader"), pieces: Vec::new(), mode: 0, is_ephemeral: true }], &[])
+        .unwrap();
+    let end = fs.now + 5 * SECOND;
+    fs.expire_until(end - 1);
+    assert!(fs.at("leader").is_ok());
+    fs.expire_until(end);
+    assert!(fs.at("leader").is_err() && fs.at("other").is_ok() && !fs.state.session_exists(fs.session));
+}

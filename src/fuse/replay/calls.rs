@@ -1,0 +1,123 @@
+//! The replay process: it executes orders as system calls on the mount.
+//!
+//! It is a process without the FUSE device, because a thread that waits for its own mount could never be killed. On any
+//! other file system its calls would be real. So each order begins with a lookup that only its mount answers in a
+//! certain way, and no path may leave that mount. Nothing stays open between orders, so that the mount can end.
+
+use rustix::fs::{
+    AtFlags, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, open,
+    openat2, renameat, unlinkat, utimensat,
+};
+use rustix::io::{Errno, Result};
+use rustix::mount::{OpenTreeFlags, open_tree};
+use serde::{Deserialize, Serialize};
+use std::io::{BufRead, Write, stdin, stdout};
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::Path;
+
+/// The mount answers a lookup of this name by its replay process with this error, which no other lookup has.
+pub const PROBE: &str = ".keelfs-replay";
+pub const PROBE_ERROR: i32 = libc::EDOM;
+/// The result of an order if the directory is not that mount, or the mount cannot see the id of this process.
+pub const NOT_THE_MOUNT: i32 = libc::ENODEV;
+
+const WITHIN_THE_MOUNT: ResolveFlags =
+    ResolveFlags::BENEATH.union(ResolveFlags::NO_XDEV).union(ResolveFlags::NO_SYMLINKS);
+const ONLY_PATH: OFlags = OFlags::PATH.union(OFlags::CLOEXEC).union(OFlags::NOFOLLOW);
+
+/// A name in a directory. Paths begin at the root of the mount, with a dot.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct At {
+    pub directory: Vec<u8>,
+    pub name: Vec<u8>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum Order {
+    Create {
+        at: At,
+        is_directory: bool,
+    },
+    Remove {
+        at: At,
+        is_directory: bool,
+    },
+    Rename {
+        from: At,
+        to: At,
+    },
+    /// Raises `IN_MODIFY`.
+    Modify(Vec<u8>),
+    /// Raises `IN_ATTRIB`.
+    Touch(Vec<u8>),
+    /// Raises `IN_OPEN` and `IN_CLOSE_WRITE`.
+    Close(Vec<u8>),
+    /// Raises nothing, and gives the kernel the present inode of a name.
+    Look(Vec<u8>),
+}
+
+impl At {
+    pub fn path(&self) -> Vec<u8> {
+        [&self.directory, &b"/"[..], &self.name].concat()
+    }
+}
+
+/// Execute the orders on standard input, one line of JSON each, and print the error number of each, or 0.
+pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
+    for line in stdin().lock().lines() {
+        let result = execute(mount_point, &serde_json::from_str(&line?)?);
+        writeln!(stdout(), "{}", result.err().map_or(0, Errno::raw_os_error))?;
+    }
+    Ok(())
+}
+
+fn execute(mount_point: &Path, order: &Order) -> Result<()> {
+    let root = open(mount_point, ONLY_PATH, Mode::empty()).or(Err(Errno::from_raw_os_error(NOT_THE_MOUNT)))?;
+    match execute_in(&root, order) {
+        Err(Errno::ROFS) => execute_in(&writable_copy(&root).or(Err(Errno::ROFS))?, order),
+        result => result,
+    }
+}
+
+fn execute_in(root: &OwnedFd, order: &Order) -> Result<()> {
+    let reach = |path: &[u8], flags| openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT);
+    if reach(PROBE.as_bytes(), ONLY_PATH).err().map(Errno::raw_os_error) != Some(PROBE_ERROR) {
+        return Err(Errno::from_raw_os_error(NOT_THE_MOUNT));
+    }
+    let directory = |at: &At| reach(&at.directory, ONLY_PATH | OFlags::DIRECTORY);
+    let set_times = |path, access| {
+        let [last_access, last_modification] = [access, UTIME_NOW].map(|tv_nsec| Timespec { tv_sec: 0, tv_nsec });
+        utimensat(reach(path, ONLY_PATH)?, "", &Timestamps { last_access, last_modification }, AtFlags::EMPTY_PATH)
+    };
+    match order {
+        Order::Create { at, is_directory: true } => mkdirat(directory(at)?, &at.name[..], Mode::empty()),
+        Order::Create { at, .. } => mknodat(directory(at)?, &at.name[..], FileType::RegularFile, Mode::empty(), 0),
+        Order::Remove { at, is_directory: true } => unlinkat(directory(at)?, &at.name[..], AtFlags::REMOVEDIR),
+        Order::Remove { at, .. } => unlinkat(directory(at)?, &at.name[..], AtFlags::empty()),
+        Order::Rename { from, to } => renameat(directory(from)?, &from.name[..], directory(to)?, &to.name[..]),
+        Order::Modify(path) => set_times(path, UTIME_OMIT),
+        Order::Touch(path) => set_times(path, UTIME_NOW),
+        Order::Close(path) => reach(path, OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NONBLOCK).map(drop),
+        Order::Look(path) => reach(path, ONLY_PATH).map(drop),
+    }
+}
+
+/// A copy of a read-only mount that only this process has.
+fn writable_copy(root: &OwnedFd) -> Result<OwnedFd> {
+    let flags = OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC | OpenTreeFlags::AT_EMPTY_PATH;
+    let copy = open_tree(root, "", flags)?;
+    // `struct mount_attr`: the flags to set, those to clear, the propagation, and a user namespace.
+    let change: [u64; 4] = [0, libc::MOUNT_ATTR_RDONLY, 0, 0];
+    // SAFETY: the pointers are valid, and the size is that of the structure.
+    let result = unsafe {
+        libc::syscall(
+            libc::SYS_mount_setattr,
+            copy.as_raw_fd(),
+            c"".as_ptr(),
+            libc::AT_EMPTY_PATH,
+            &change,
+            size_of_val(&change),
+        )
+    };
+    if result == 0 { Ok(copy) } else { Err(Errno::ROFS) }
+}

@@ -1,0 +1,192 @@
+//! Gets the events of the cluster, and has them replayed one after the other.
+//!
+//! The nodes keep the events, so a mount that is behind needs no queue. If events are lost, all that the kernel knows
+//! gets one, which tells its watchers to look again.
+
+use super::calls::NOT_THE_MOUNT;
+use super::plan::{Act, Planner};
+use super::process::Process;
+use crate::fs::{Event, EventKind, FileKind, Ino, LogIndex, Refusal};
+use crate::fuse::operations::call::Mounted;
+use crate::volume::{Events, Failure};
+use bytes::Bytes;
+use std::collections::HashMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::sleep;
+
+/// How long a mount waits for the newest entry before it serves programs.
+const START_TIME: Duration = Duration::from_secs(2);
+const REQUEST_TIME: Duration = Duration::from_secs(10);
+/// The pause after events. Those of a busy file are merged meanwhile.
+const GATHER_TIME: Duration = Duration::from_millis(20);
+/// The pause after a failure.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// After so long, programs may be using a new name.
+const LATE_AFTER: Duration = Duration::from_secs(1);
+
+pub struct Follower {
+    mounted: Arc<Mounted>,
+    mount_point: PathBuf,
+    top: Bytes,
+    /// The last entry whose events were replayed. `None`: unknown.
+    through: Option<LogIndex>,
+    /// Events are missing.
+    has_gap: bool,
+    process: Option<Process>,
+}
+
+/// Why an event was not raised.
+enum Missed {
+    /// The tree has changed meanwhile, or the cluster or the process has failed.
+    ForNow,
+    /// This mount cannot raise it.
+    ForGood,
+}
+
+impl Follower {
+    /// Call this before the mount serves programs, so that no change after their first watch is missed.
+    pub async fn new(mounted: Arc<Mounted>, mount_point: PathBuf) -> Follower {
+        let top = mounted.root.path.iter().flat_map(|name| [b"/", name.as_bytes()].concat()).collect();
+        let mut follower = Follower { mounted, mount_point, top, through: None, has_gap: false, process: None };
+        follower.has_gap = follower.next(START_TIME).await.is_none();
+        follower
+    }
+
+    pub async fn run(mut self, ended: impl Future) {
+        tokio::select! {
+            () = self.follow() => {}
+            _ = ended => {}
+        }
+        self.stop_process().await;
+    }
+
+    async fn follow(&mut self) {
+        let mut answered = Instant::now();
+        loop {
+            // The next events may have waited at the node for so long.
+            let behind = answered.elapsed();
+            let Some(events) = self.next(REQUEST_TIME).await else {
+                sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            answered = Instant::now();
+            for event in merged(&events) {
+                self.has_gap |= !self.replay(event, behind + answered.elapsed() > LATE_AFTER).await;
+            }
+            if self.has_gap {
+                self.has_gap = !self.rescan(b"").await;
+                sleep(RETRY_PAUSE).await;
+            } else if !events.is_empty() {
+                sleep(GATHER_TIME).await;
+            }
+        }
+    }
+
+    /// `None`: no answer.
+    async fn next(&mut self, within: Duration) -> Option<Vec<Event>> {
+        let volume = &self.mounted.volume;
+        match volume.nodes().events(&self.top, self.through, volume.live_session(), Instant::now() + within).await {
+            Ok(Ok(Events { events, through })) => {
+                self.through = Some(through);
+                return Some(events);
+            }
+            Ok(Err(_)) => (self.through, self.has_gap) = (None, true),
+            Err(Failure::Refused(Refusal::Unsupported)) => self.warn("all nodes run earlier releases; upgrade them"),
+            Err(_) => {}
+        }
+        None
+    }
+
+    /// `false`: watchers may have missed it.
+    async fn replay(&mut self, event: &Event, is_late: bool) -> bool {
+        let replaces_root = event.site.path.is_empty() && event.kind != EventKind::Attributes;
+        if replaces_root || (event.kind == EventKind::Rescan && event.file == FileKind::Directory) {
+            return self.rescan(&event.site.path).await;
+        }
+        // The tree may change between a plan and its acts, as during `rm -r`.
+        for is_last_try in [false, false, true] {
+            let Ok(acts) = self.planner().plan(event, is_late, is_last_try).await else { return false };
+            if !matches!(self.execute(acts).await, Err(Missed::ForNow)) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Tell all watchers at or below a path to look again. `false`: the cluster has not answered.
+    async fn rescan(&mut self, below: &[u8]) -> bool {
+        let root = self.mounted.root.ino();
+        for ino in [root].into_iter().chain(self.mounted.handles.known().into_iter().filter(|ino| *ino != root)) {
+            let Ok(act) = self.planner().rescan(ino, below).await else { return false };
+            // If the inode has moved meanwhile, that has its own event.
+            if self.execute(Vec::from_iter(act)).await.is_err() && self.process.is_none() {
+                return false;
+            }
+        }
+        true
+    }
+
+    fn planner(&self) -> Planner<'_> {
+        let deadline = Instant::now() + REQUEST_TIME;
+        Planner { mounted: &self.mounted, mount_point: &self.mount_point, top: &self.top, deadline }
+    }
+
+    async fn execute(&mut self, acts: Vec<Act>) -> Result<(), Missed> {
+        for Act { order, scene } in acts {
+            self.mounted.stage.set_scene(scene);
+            let result = match self.process() {
+                Ok(process) => process.execute(&order).await,
+                Err(why) => Err(why),
+            };
+            match result {
+                Ok(0) => {}
+                Ok(NOT_THE_MOUNT) => {
+                    self.warn("the mount is no longer at its place, or cannot see the ids of processes");
+                    return Err(Missed::ForGood);
+                }
+                Ok(libc::EACCES | libc::EPERM | libc::EROFS) => {
+                    self.warn("the mount's user may not change some files; mount as root");
+                    return Err(Missed::ForGood);
+                }
+                // Another file system is mounted there, or the file is being executed.
+                Ok(libc::EXDEV | libc::EBUSY | libc::ETXTBSY) => return Err(Missed::ForGood),
+                Ok(_) => return Err(Missed::ForNow),
+                Err(why) => {
+                    self.warn(&format!("the replay process has failed, and is started again: {why}"));
+                    self.stop_process().await;
+                    return Err(Missed::ForNow);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn process(&mut self) -> std::io::Result<&mut Process> {
+        let process =
+            self.process.take().map_or_else(|| Process::start(self.mounted.clone(), &self.mount_point), Ok)?;
+        Ok(self.process.insert(process))
+    }
+
+    async fn stop_process(&mut self) {
+        if let Some(process) = self.process.take() {
+            process.stop().await;
+        }
+    }
+
+    fn warn(&self, why: &str) {
+        self.mounted.warnings.warn(why, format!("inotify misses changes of other mounts: {why}"));
+    }
+}
+
+/// Without writes that follow a write to the same file. All of them have happened before the first one is replayed.
+fn merged(events: &[Event]) -> impl Iterator<Item = &Event> {
+    let mut last: HashMap<Ino, &Event> = HashMap::new();
+    events.iter().filter(move |event| {
+        let before = last.insert(event.ino, event);
+        !before.is_some_and(|before| {
+            event.kind == EventKind::Write && (&before.kind, &before.site) == (&event.kind, &event.site)
+        })
+    })
+}

@@ -1,0 +1,17 @@
+//! The mount option `notify`: inotify reports the changes of other mounts.
+//!
+//! FUSE has no message for that. So a child process repeats each change as a system call on the mount, the mount
+//! answers it without changing anything, and the kernel raises the events. docs/kernel.md has the rules.
+//!
+//! | layer | modules | contents |
+//! |---|---|---|
+//! | 1 | `calls` | the replay process, and the orders that it executes |
+//! | 2 | `process` `answers` | the mount starts that process and sends it orders; it answers its requests |
+//! | 3 | `plan` | which order raises an event, and what the process is shown meanwhile |
+//! | 4 | `follow` | gets the events of the cluster, one after the other |
+
+pub mod answers;
+pub mod calls;
+pub mod follow;
+mod plan;
+mod process;

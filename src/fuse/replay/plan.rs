@@ -1,0 +1,206 @@
+//! Which orders raise an event, and what the replay process is shown meanwhile.
+//!
+//! A watch belongs to an inode, so a directory is reached by its present path. Only the names in it are of the past.
+//! The kernel really unlinks or moves what it is shown. So it gets an inode of the tree only if the result is true now:
+//! the inode has no name left, or it is at the target of the rename. Otherwise it gets a stand-in.
+//!
+//! A name that is shown as free loses the inode that the kernel has there: what is mounted on it is unmounted, and an
+//! open file appears as deleted in `/proc`. So names that are in use get `IN_ATTRIB` instead of late events.
+
+use super::calls::{At, Order, PROBE};
+use crate::fs::{Attributes, Event, EventKind, FileKind, Ino, Location, Name, Query, Refusal, Site, path_below};
+use crate::fuse::mount::table;
+use crate::fuse::operations::call::Mounted;
+use crate::volume::{Failure, ask};
+use bytes::Bytes;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+use std::time::Instant;
+
+/// An order, and the names that are not those of the present while it is executed.
+pub struct Act {
+    pub order: Order,
+    pub scene: Vec<(Location, Option<Ino>)>,
+}
+
+impl From<Order> for Act {
+    fn from(order: Order) -> Act {
+        Act { order, scene: Vec::new() }
+    }
+}
+
+pub struct Planner<'a> {
+    pub mounted: &'a Mounted,
+    pub mount_point: &'a Path,
+    /// The mounted directory, in the form of [`Site::path`].
+    pub top: &'a [u8],
+    pub deadline: Instant,
+}
+
+/// A name of an event, as it is now.
+struct Place {
+    at: At,
+    location: Location,
+    present: Option<Attributes>,
+    /// If the directory is gone, a made-up name in the root leads to it.
+    detour: Option<(Location, Option<Ino>)>,
+}
+
+impl Planner<'_> {
+    /// `is_late`: programs have had time to use the new names. `is_last_try`: the kernel could not move the inode.
+    pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<Act>, Failure> {
+        let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
+        if !inodes.any(|ino| self.is_known(ino)) {
+            return Ok(Vec::new());
+        }
+        if event.site.path.is_empty() {
+            return Ok(vec![Order::Touch(b".".into()).into()]);
+        }
+        let place = self.place(&event.site).await?;
+        let from = match &event.kind {
+            EventKind::Create | EventKind::Remove => None,
+            EventKind::Rename { from } => Some(self.place(from).await?),
+            _ => return self.change_inode(event, place).await,
+        };
+        let places: Vec<&Place> = from.iter().chain([&place]).collect();
+        let in_use: Vec<&Place> = places.iter().copied().filter(|place| self.used(place).is_some()).collect();
+        if !in_use.is_empty() && (is_late || in_use.iter().any(|place| self.is_mounted_on(&place.location.name))) {
+            let directories = places.iter().filter(|place| place.detour.is_none());
+            let directories = directories.map(|place| Order::Touch(place.at.directory.clone()));
+            let files = in_use.iter().filter_map(|place| Some(look_again(place.at.path(), place.present?.kind)));
+            return Ok(directories.chain(files).map(Act::from).collect());
+        }
+        let mut acts = self.change_names(event, (from.as_ref(), &place), is_last_try);
+        // So that a working directory gets its path back.
+        let directories = in_use.iter().filter(|place| place.present.is_some_and(|it| it.kind == FileKind::Directory));
+        acts.extend(directories.map(|place| Order::Look(place.at.path()).into()));
+        Ok(acts)
+    }
+
+    /// The order that tells the watchers of an inode to look again, if it is at or below this path of the mount.
+    pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<Act>, Failure> {
+        let Some(path) = self.path_of(ino).await?.filter(|path| path_below(&path[1..], below).is_some()) else {
+            return Ok(None);
+        };
+        let found = self.find(Query::Attributes { ino }).await?;
+        Ok(found.map(|found| look_again(path, found.kind).into()))
+    }
+
+    fn change_names(&self, event: &Event, (from, place): (Option<&Place>, &Place), is_last_try: bool) -> Vec<Act> {
+        let (at, is_directory) = (place.at.clone(), event.file == FileKind::Directory);
+        let real_or_stand_in = |ino: Option<Ino>| {
+            ino.filter(|ino| !is_last_try && self.is_known(*ino))
+                .unwrap_or_else(|| self.mounted.stage.stand_in(is_directory))
+        };
+        let remove =
+            || place.act(Order::Remove { at: at.clone(), is_directory }, Some(real_or_stand_in(event.deleted)));
+        let replaced = event.deleted.filter(|ino| !is_last_try && self.is_known(*ino));
+        match (from, &event.kind) {
+            (Some(from), _) => {
+                let moved = real_or_stand_in(place.present.map(|it| it.ino).filter(|ino| *ino == event.ino));
+                let mut act = place.act(Order::Rename { from: from.at.clone(), to: at.clone() }, replaced);
+                act.scene.extend(from.detour.iter().cloned().chain([(from.location.clone(), Some(moved))]));
+                vec![act]
+            }
+            (None, EventKind::Remove) => vec![remove()],
+            // A file from outside the mount may have replaced another one.
+            (None, _) => replaced
+                .map(|_| remove())
+                .into_iter()
+                .chain([place.act(Order::Create { at: at.clone(), is_directory }, None)])
+                .collect(),
+        }
+    }
+
+    /// The watchers of the directory get the event with the name of that time, those of the inode wherever it is now.
+    async fn change_inode(&self, event: &Event, place: Place) -> Result<Vec<Act>, Failure> {
+        let order = |path, found: Option<Attributes>| match event.kind {
+            // While it is open for writing, nobody could execute it.
+            EventKind::Close if found.is_some_and(|it| it.kind != FileKind::File || it.mode & 0o111 != 0) => None,
+            EventKind::Close => Some(Order::Close(path)),
+            EventKind::Attributes => Some(Order::Touch(path)),
+            _ => Some(look_again(path, found.map_or(event.file, |it| it.kind))),
+        };
+        let shown =
+            place.present.map_or_else(|| self.mounted.stage.stand_in(event.file == FileKind::Directory), |it| it.ino);
+        let mut acts = Vec::from_iter(order(place.at.path(), place.present).map(|order| place.act(order, Some(shown))));
+        if shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino) {
+            acts.extend(self.path_of(event.ino).await?.and_then(|path| order(path, None)).map(Act::from));
+        }
+        Ok(acts)
+    }
+
+    async fn place(&self, site: &Site) -> Result<Place, Failure> {
+        let (parent, name) = (self.directory(site), site.path.rsplit(|byte| *byte == b'/').next().unwrap_or_default());
+        let location =
+            |parent, name: &[u8]| Name::new(name).map(|name| Location { parent, name }).or(Err(Refusal::Invalid));
+        if let Some(directory) = self.path_of(parent).await? {
+            let location = location(parent, name)?;
+            let present = self.find(Query::Lookup { parent, name: location.name.clone() }).await?;
+            return Ok(Place { at: At { directory, name: name.into() }, location, present, detour: None });
+        }
+        let made_up = format!("{PROBE}-{}", parent.0);
+        let parent = if self.is_known(parent) { parent } else { self.mounted.stage.stand_in(true) };
+        let detour = Some((location(self.mounted.root.ino(), made_up.as_bytes())?, Some(parent)));
+        Ok(Place {
+            at: At { directory: made_up.into(), name: name.into() },
+            location: location(parent, name)?,
+            present: None,
+            detour,
+        })
+    }
+
+    /// A client with a limited key knows its root by another number than events do.
+    fn directory(&self, site: &Site) -> Ino {
+        if site.path.iter().skip(1).any(|byte| *byte == b'/') { site.directory } else { self.mounted.root.ino() }
+    }
+
+    /// The present path of an inode in the mount, after a dot.
+    async fn path_of(&self, ino: Ino) -> Result<Option<Vec<u8>>, Failure> {
+        if ino == self.mounted.root.ino() {
+            return Ok(Some(b".".into()));
+        }
+        let path: Option<Bytes> =
+            found(self.mounted.volume.peek(ask::path(ino).query, self.deadline).await.and_then(ask::typed))?;
+        Ok(path.and_then(|path| Some([b".", path_below(&path, self.top)?].concat())))
+    }
+
+    async fn find(&self, query: Query) -> Result<Option<Attributes>, Failure> {
+        found(self.mounted.volume.query(query, self.deadline).await.and_then(ask::typed))
+    }
+
+    fn is_known(&self, ino: Ino) -> bool {
+        ino == self.mounted.root.ino() || self.mounted.handles.is_known(ino)
+    }
+
+    /// The present inode at a name, if programs may be using it.
+    fn used(&self, place: &Place) -> Option<Attributes> {
+        place.present.filter(|present| self.is_known(present.ino))
+    }
+
+    /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount.
+    fn is_mounted_on(&self, name: &Name) -> bool {
+        let mounts = table::mounts();
+        let own = mounts.iter().rfind(|entry| entry.path == self.mount_point).map(|entry| &entry.device);
+        let tops = mounts.iter().filter(|entry| Some(&entry.device) == own);
+        let mut below = tops.flat_map(|top| mounts.iter().filter_map(|entry| entry.path.strip_prefix(&top.path).ok()));
+        below.any(|path| path.iter().any(|part| part.as_bytes() == name.as_bytes()))
+    }
+}
+
+impl Place {
+    fn act(&self, order: Order, shown: Option<Ino>) -> Act {
+        Act { order, scene: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
+    }
+}
+
+fn look_again(path: Vec<u8>, kind: FileKind) -> Order {
+    if kind == FileKind::File { Order::Modify(path) } else { Order::Touch(path) }
+}
+
+fn found<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match answer {
+        Err(Failure::Refused(Refusal::NoSuchName | Refusal::NoSuchInode)) => Ok(None),
+        answer => answer.map(Some),
+    }
+}

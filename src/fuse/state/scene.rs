@@ -1,0 +1,48 @@
+//! What the [replay process](crate::fuse::replay) is shown instead of the present, while it repeats one change.
+
+use crate::fs::{Ino, Location, Name};
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
+
+/// Inodes of the tree never get numbers from this one on.
+const STAND_INS: u64 = 1 << 62;
+
+#[derive(Default)]
+pub struct Stage {
+    /// The replay process; 0: there is none.
+    pid: AtomicU32,
+    /// Some names, each with the inode that is shown there, if any.
+    scene: Mutex<Vec<(Location, Option<Ino>)>>,
+    stand_ins: AtomicU64,
+}
+
+impl Stage {
+    /// Take the id back before the process is reaped: then another one may get it.
+    pub fn set_process(&self, pid: Option<u32>) {
+        self.pid.store(pid.unwrap_or(0), SeqCst);
+    }
+
+    /// The id is 0 for all processes that the mount cannot see.
+    pub fn is_replay(&self, tid: u32) -> bool {
+        tid != 0 && tid == self.pid.load(SeqCst)
+    }
+
+    pub fn set_scene(&self, names: Vec<(Location, Option<Ino>)>) {
+        *self.scene.lock() = names;
+    }
+
+    /// `None`: the name is not part of the scene.
+    pub fn shown(&self, parent: Ino, name: &Name) -> Option<Option<Ino>> {
+        self.scene.lock().iter().find(|(at, _)| at.parent == parent && at.name == *name).map(|(_, shown)| *shown)
+    }
+
+    /// A new inode that exists only in the kernel.
+    pub fn stand_in(&self, is_directory: bool) -> Ino {
+        Ino(STAND_INS + self.stand_ins.fetch_add(2, SeqCst) + u64::from(is_directory))
+    }
+}
+
+/// Whether a stand-in is a directory. `None`: it is an inode of the tree.
+pub fn stands_for_directory(ino: Ino) -> Option<bool> {
+    (ino.0 >= STAND_INS).then_some(ino.0 % 2 == 1)
+}

@@ -1,0 +1,210 @@
+//! The latest events, for watchers.
+//!
+//! A node keeps nothing for a watcher but its request in progress: each request says after which entry to continue. All
+//! nodes compute the same events, so a watcher may continue at any of them, and a slow one delays nobody.
+//!
+//! The history is only in memory. A start fills it again from the newest snapshot on.
+
+use crate::bugs::{self, Bug};
+use crate::fs::{Event, LogIndex, SessionId};
+use crate::limits::HISTORY_BYTES_MAX;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound::{Included, Unbounded};
+use std::time::Instant;
+use tokio::sync::watch;
+use tokio::time::timeout_at;
+
+/// An answer ends with the entry that reaches this size, in bytes, or this number of examined events.
+const ANSWER_BYTES: usize = 256 << 10;
+const EXAMINED_MAX: usize = 10_000;
+
+/// All events for one watcher, of whole entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Events {
+    pub events: Vec<Event>,
+    /// The last entry that was examined.
+    pub through: LogIndex,
+}
+
+/// Why a node has no events after an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Gap {
+    /// It has only those after this later entry.
+    Gone { oldest: LogIndex },
+    /// The log ends before it.
+    Future { newest: LogIndex },
+}
+
+pub struct History(Mutex<Kept>);
+
+struct Kept {
+    /// Each with the session whose kernel has raised it already, or 0.
+    events: VecDeque<(SessionId, Event)>,
+    bytes: usize,
+    /// The events of all entries in `oldest + 1..=through` are here.
+    oldest: LogIndex,
+    through: LogIndex,
+    /// By watched path, so that a change wakes only those whom it concerns. Dropping the sender wakes them.
+    waiting: BTreeMap<Vec<u8>, watch::Sender<()>>,
+}
+
+/// A request that waits.
+struct Waiter<'a> {
+    history: &'a History,
+    top: &'a [u8],
+    woken: Option<watch::Receiver<()>>,
+}
+
+impl Drop for Waiter<'_> {
+    fn drop(&mut self) {
+        self.woken = None;
+        let waiting = &mut self.history.0.lock().waiting;
+        if waiting.get(self.top).is_some_and(watch::Sender::is_closed) {
+            waiting.remove(self.top);
+        }
+    }
+}
+
+impl History {
+    pub fn new(applied: LogIndex) -> History {
+        let (events, waiting) = Default::default();
+        History(Mutex::new(Kept { events, bytes: 0, oldest: applied, through: applied, waiting }))
+    }
+
+    /// Add the events of the entries up to `through`, after their state was published.
+    pub fn add(&self, events: Vec<(SessionId, Event)>, through: LogIndex) {
+        let mut kept = self.0.lock();
+        for (session, event) in events {
+            kept.wake(&event);
+            kept.bytes += event.bytes();
+            kept.events.push_back((session, event));
+        }
+        kept.through = through;
+        while kept.bytes > HISTORY_BYTES_MAX
+            && let Some((_, event)) = kept.events.pop_front()
+        {
+            kept.bytes -= event.bytes();
+            kept.oldest = event.index;
+        }
+    }
+
+    /// A snapshot has replaced the state.
+    pub fn restart(&self, applied: LogIndex) {
+        let mut kept = self.0.lock();
+        let oldest = if bugs::is_enabled(Bug::HistoryWithGap) { kept.oldest } else { applied };
+        *kept = Kept { oldest, ..History::new(applied).0.into_inner() };
+    }
+
+    /// The events at or below `top` after an entry, but not those of one session. Waits for some until the deadline.
+    pub async fn wait(
+        &self,
+        top: &[u8],
+        mut after: LogIndex,
+        except: SessionId,
+        until: Instant,
+    ) -> Result<Events, Gap> {
+        let mut waiter = Waiter { history: self, top, woken: None };
+        loop {
+            let woken = {
+                let mut kept = self.0.lock();
+                let found = kept.read(top, after, except)?;
+                if !found.events.is_empty() || found.through < kept.through || Instant::now() >= until {
+                    return Ok(found);
+                }
+                after = found.through;
+                kept.waiting.entry(top.to_vec()).or_default().subscribe()
+            };
+            let _ = timeout_at(until.into(), waiter.woken.insert(woken).changed()).await;
+        }
+    }
+}
+
+impl Kept {
+    fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
+        if after < self.oldest {
+            return Err(Gap::Gone { oldest: self.oldest });
+        }
+        let first = self.events.partition_point(|(_, event)| event.index <= after);
+        let (mut events, mut bytes, mut through) = (Vec::new(), 0, after);
+        for (examined, (session, event)) in self.events.range(first..).enumerate() {
+            if event.index > through && (bytes >= ANSWER_BYTES || examined >= EXAMINED_MAX) {
+                return Ok(Events { events, through });
+            }
+            through = event.index;
+            if *session != except || except == SessionId(0) {
+                let before = events.len();
+                event.show_below(top, &mut events);
+                bytes += events[before..].iter().map(Event::bytes).sum::<usize>();
+            }
+        }
+        Ok(Events { events, through: self.through.max(after) })
+    }
+
+    fn wake(&mut self, event: &Event) {
+        for path in event.sites().map(|site| &site.path[..]) {
+            if self.waiting.is_empty() {
+                return;
+            }
+            for end in (0..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/'))) {
+                self.waiting.remove(&path[..end]);
+            }
+            while event.moves_subtree()
+                && let Some((next, _)) = self.waiting.range::<[u8], _>((Included(path), Unbounded)).next()
+                && next.starts_with(path)
+            {
+                self.waiting.remove(&next.clone());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fs::{EventKind, Ino, Site};
+    use futures_util::FutureExt;
+    use std::time::Duration;
+
+    const NOBODY: SessionId = SessionId(0);
+
+    fn event(index: u64, kind: EventKind, path: &str) -> (SessionId, Event) {
+        let site = Site { directory: Ino::ROOT, path: path.to_owned().into() };
+        (SessionId(7), Event { kind, site, ..Event::rescan(LogIndex(index)) })
+    }
+
+    #[tokio::test]
+    async fn answers_have_whole_entries_and_old_ones_are_dropped() {
+        let (history, long) = (History::new(LogIndex(0)), format!("/{}", "x".repeat(4000)));
+        for index in 1..=2000 {
+            history.add(vec![event(index, EventKind::Write, &long); 3], LogIndex(index));
+        }
+        let read = async |after| history.wait(b"", after, NOBODY, Instant::now()).await;
+        let Err(Gap::Gone { oldest }) = read(LogIndex(0)).await else { panic!("all is kept") };
+        assert!(history.0.lock().bytes <= HISTORY_BYTES_MAX && read(LogIndex(oldest.0 - 1)).await.is_err());
+        let mut after = oldest;
+        while after < LogIndex(2000) {
+            let Events { events, through } = read(after).await.unwrap();
+            let expected = (after.0 + 1..=through.0).flat_map(|index| [index; 3]);
+            assert!(events.iter().map(|event| event.index.0).eq(expected) && events.len() < 100);
+            after = through;
+        }
+        let own = history.wait(b"", LogIndex(1999), SessionId(7), Instant::now()).await;
+        assert_eq!(own, Ok(Events { events: Vec::new(), through: LogIndex(2000) }));
+    }
+
+    #[tokio::test]
+    async fn a_change_wakes_those_whom_it_concerns_and_nothing_is_kept_for_a_watcher() {
+        let (history, later) = (History::new(LogIndex(0)), Instant::now() + Duration::from_secs(60));
+        let tops = ["", "/a", "/a/b", "/a/b/c", "/a/bc", "/b"];
+        let wait = |top: &'static str| Box::pin(history.wait(top.as_bytes(), LogIndex(0), NOBODY, later));
+        let mut waiting = tops.map(wait);
+        assert!(waiting.iter_mut().all(|waiting| waiting.now_or_never().is_none()));
+        history.add(vec![event(1, EventKind::Rescan, "/a/b")], LogIndex(1));
+        let are_told = waiting.each_mut().map(|waiting| waiting.now_or_never().is_some());
+        assert_eq!(are_told, [true, true, true, true, false, false]);
+        drop(waiting);
+        assert!(history.0.lock().waiting.is_empty());
+    }
+}
