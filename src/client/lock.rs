@@ -274,9 +274,10 @@ impl Lock {
         }
     }
 
-    /// Create a file that is removed in the same step in which the lock ends. It replaces a file at this path.
-    pub async fn publish(&self, path: impl AsRef<Path>, contents: impl Into<Vec<u8>>) -> Result {
-        let (path, contents, Holder { client, sender, .. }) = (path.as_ref(), contents.into().into(), &*self.holder);
+    /// Create files, all or none, that are removed in the same step in which the lock ends. They replace files at their
+    /// paths.
+    pub async fn publish(&self, files: &[(impl AsRef<Path>, impl AsRef<[u8]>)]) -> Result {
+        let (Holder { client, sender, .. }, mut all) = (&*self.holder, Transaction::new());
         let is_other = |path| async move {
             match client.find(&path).await? {
                 Some(file) if file.ino == self.ino => {
@@ -285,8 +286,12 @@ impl Lock {
                 _ => Ok(()),
             }
         };
-        TreePath::with(path, "publish", is_other).await?;
-        client.commit_as(*sender, &Transaction::new().publish(path, contents)).await.map(drop)
+        for (path, contents) in files {
+            TreePath::with(path.as_ref(), "publish", is_other).await?;
+            all = all.publish(path.as_ref(), Bytes::copy_from_slice(contents.as_ref()));
+        }
+        all.validate()?;
+        client.commit_as(*sender, &all).await.map(drop)
     }
 
     /// Release the lock, and remove its published files. Without a majority this gives up after five seconds, and the

@@ -104,7 +104,7 @@ impl Transaction {
         })
     }
 
-    fn validate(&self) -> Result {
+    pub(super) fn validate(&self) -> Result {
         let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why).during("commit", &"the transaction"));
         if self.checks.len().max(self.changes.len()) > TRANSACTION_STEPS_MAX {
             let limit = TRANSACTION_STEPS_MAX;

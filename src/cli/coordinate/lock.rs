@@ -90,8 +90,8 @@ async fn acquire(tree: &Client, args: &LockArgs) -> CliResult<Lock> {
     let options = LockOptions::new().ttl(args.ttl);
     let options = if args.shared { options.shared() } else { options };
     let lock = tree.lock(&args.path, args.wait.map_or(options, |wait| options.wait(wait))).await?;
-    for (path, value) in &args.publish {
-        lock.publish(path, value.as_bytes()).await?;
+    if !args.publish.is_empty() {
+        lock.publish(&args.publish.iter().map(|(path, value)| (path, value.as_bytes())).collect::<Vec<_>>()).await?;
     }
     Ok(lock)
 }
@@ -112,6 +112,6 @@ impl Signals {
     }
 }
 
-fn listen(signal: Signal) -> CliResult<unix::Signal> {
+pub(super) fn listen(signal: Signal) -> CliResult<unix::Signal> {
     unix::signal(SignalKind::from_raw(signal.as_raw())).context(|| "cannot listen for signals".into())
 }

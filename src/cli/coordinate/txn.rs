@@ -1,8 +1,9 @@
 //! `keelfs txn`
 
+use super::watch::escaped;
 use crate::cli::args::{TxnArgs, TxnItem};
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::output::{Output, for_stdout, with_path};
+use crate::cli::output::{Output, with_path};
 use crate::cli::remote::Remote;
 use crate::client::{Client, Transaction, TreePath};
 use crate::limits::TRANSACTION_BYTES_MAX;
@@ -44,6 +45,10 @@ pub async fn txn(args: TxnArgs, output: Output) -> CliResult {
             TxnItem::Remove(path) => {
                 targets.push(path.clone());
                 transaction.remove(path)
+            }
+            TxnItem::Read(_, file) if file == Path::new("-") || reads.iter().any(|(_, other)| *other == file) => {
+                let why = format!("cannot read into {}: name a local file of its own for each path", file.display());
+                return Err(ExitError::usage(why));
             }
             TxnItem::Read(path, file) => {
                 reads.push((path, file));
@@ -101,7 +106,7 @@ fn show(index: Option<u64>, files: &[(&TreePath, u64)], output: Output) -> CliRe
     if !output.json {
         return files
             .iter()
-            .try_for_each(|(path, version)| output.print_text(&format!("{version}\t{}", for_stdout(path.as_bytes()))));
+            .try_for_each(|(path, version)| output.print_text(&format!("{version}\t{}", escaped(path.as_ref()))));
     }
     let files: Vec<_> = files.iter().map(|(path, version)| with_path(path, json!({ "version": version }))).collect();
     output.show(&json!({ "index": index, "files": files }), String::new)

@@ -1,11 +1,13 @@
 //! `keelfs watch`
 
+use super::lock::listen;
 use crate::cli::args::WatchArgs;
 use crate::cli::error::{CliResult, Context};
 use crate::cli::output::{self, Output, hex, warn};
 use crate::cli::remote::Remote;
 use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
 use crate::text::printable;
+use rustix::process::Signal;
 use serde_json::json;
 use std::ffi::OsStr;
 use std::fs::File;
@@ -76,9 +78,15 @@ async fn execute(
         None if args.initial => watcher.take_initial(),
         None => vec![rescan(&watcher, &args.path)],
     };
+    // The command may complete, so that it does not overlap with that of the next watcher.
+    let mut terminated = listen(Signal::TERM)?;
     loop {
         run(command, &lines(&events, output))?;
-        events = match burst(&mut watcher).await {
+        let next = tokio::select! {
+            next = burst(&mut watcher) => next,
+            _ = terminated.recv() => return Ok(()),
+        };
+        events = match next {
             Err(error) if matches!(error.kind(), ErrorKind::HistoryGone { .. }) => {
                 watcher = tree.watch(&args.path, WatchOptions::new()).await?;
                 vec![rescan(&watcher, &args.path)]
@@ -144,7 +152,7 @@ fn line(Event { index, kind, path, version }: &Event, output: Output) -> String 
 }
 
 /// No name can imitate a line or a field.
-fn escaped(path: &Path) -> String {
+pub(super) fn escaped(path: &Path) -> String {
     let parts = path.as_os_str().as_bytes().split(|byte| *byte == b'\\');
     parts.map(printable).collect::<Vec<_>>().join(r"\\")
 }

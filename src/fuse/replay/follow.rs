@@ -109,6 +109,8 @@ impl Follower {
         for is_last_try in [false, false, true] {
             let Ok(acts) = self.planner().plan(event, is_late, is_last_try).await else { return false };
             if !matches!(self.execute(acts).await, Err(Missed::ForNow)) {
+                // New kernels raise `IN_DELETE_SELF` only when they have dropped all former names of the inode.
+                self.mounted.notifier.prune(event.deleted.filter(|ino| self.mounted.handles.is_known(*ino)).as_slice());
                 return true;
             }
         }

@@ -51,6 +51,7 @@ pub(in crate::volume) async fn keep(volume: Weak<Shared>) {
         let (now, sign) = (Instant::now(), Command::KeepAlive { closed });
         match shared.submit(None, Credentials::default(), sign, Bytes::new(), now + ALIVE_TIME).await {
             Ok(_) => last_sign = now,
+            Err(_) if matches!(shared.current.state(), State::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");
                 after = Ino(0);

@@ -259,6 +259,11 @@ fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
     let mut half = File::options().append(true).open(directory.join("file-0")).expect("an open");
     refused(half.write_all(b"more"));
     fs::rename(directory.join("file-1"), directory.join("renamed")).expect("a rename");
+    let dir = format!("--dir={}", cluster.directory().display());
+    let write = cluster.keelfs(&["txn", &dir, "--rm=files/file-2", "--write=files/new=/etc/passwd"]);
+    assert!(write.stderr.contains("no space left"), "{}", write.stderr);
+    cluster.keelfs(&["txn", &dir, "--mv=files/file-2=files/two", "--mv=files/two=files/file-2"]).expect_success();
+    cluster.keelfs(&["lock", &dir, "/files/file-2", "--", "true"]).expect_success();
 
     // All nodes are restarted with full disks.
     setup.disks.values().for_each(Disk::fill);

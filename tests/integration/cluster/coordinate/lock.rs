@@ -41,6 +41,7 @@ fn a_lock_excludes_mounts_and_other_holders() {
     expect_exit(&finished(&cluster, "lock /missing/l -- true"), 4, "no such file");
     expect_exit(&finished(&cluster, "lock /l --ttl 1s -- true"), 2, "from 2 seconds");
     expect_exit(&finished(&cluster, "lock /l --publish /l=x -- true"), 2, "it is the locked file");
+    expect_exit(&finished(&cluster, "lock /k --publish /l=x --publish /missing/x=x -- true"), 4, "no such file");
 
     let file = File::open(cluster.at(1).join("l")).expect("an open");
     file.lock().expect("a lock");

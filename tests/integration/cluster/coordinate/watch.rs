@@ -105,7 +105,7 @@ fn a_command_runs_after_changes_but_never_twice_at_a_time() {
     let cluster = Cluster::start(1, [1]);
     let script =
         "mkdir running || echo twice; cat; until [ -e go ]; do sleep 0.05; done; rmdir running; echo end; false";
-    let watcher = Running::start(&cluster, "runs", command(&cluster, "watch / --exec").arg(script));
+    let mut watcher = Running::start(&cluster, "runs", command(&cluster, "watch / --exec").arg(script));
     watcher.lines_until("rescan");
     let names = ["a", "b", "$(touch injected)"];
     names.iter().for_each(|name| fs::create_dir(cluster.at(1).join(name)).expect("a directory"));
@@ -114,4 +114,11 @@ fn a_command_runs_after_changes_but_never_twice_at_a_time() {
     let lines: Vec<_> = lines.iter().map(|line| line.rsplit('\t').next().expect("a field")).collect();
     assert_eq!(lines, ["/", "end", "/a", "/b", "/$(touch injected)", "end"]);
     assert!(!cluster.outside("injected").exists());
+
+    fs::remove_file(cluster.outside("go")).expect("an unlink");
+    fs::create_dir(cluster.at(1).join("last")).expect("a directory");
+    watcher.lines_until("/last");
+    watcher.signal(Signal::TERM);
+    fs::write(cluster.outside("go"), "").expect("a file");
+    assert_eq!((watcher.exit_code(), cluster.outside("running").exists()), (Some(0), false));
 }
