@@ -1,8 +1,9 @@
-//! Replaces the functions of the C library that return something else in each run: the time and random bytes.
+//! Replaces the functions of the C library that return something else in each run: the time, random bytes and the
+//! process id.
 //!
 //! A symbol that the program defines replaces the one of the C library, for the standard library and for every crate.
 //! So the keys of hash maps, random election timeouts, `Instant` and `SystemTime` all depend on the seed and the
-//! simulated clock. Until a simulation begins, both functions ask the kernel.
+//! simulated clock. Until a simulation begins, these functions ask the kernel.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -91,6 +92,12 @@ pub unsafe extern "C" fn getrandom(buffer: *mut u8, length: usize, flags: libc::
         unsafe { buffer.add(at).write(splitmix(RANDOM.fetch_add(GOLDEN, Relaxed)) as u8) };
     }
     length as isize
+}
+
+#[unsafe(no_mangle)]
+pub extern "C" fn getpid() -> libc::pid_t {
+    // SAFETY: the call has no arguments.
+    if SIMULATING.load(Relaxed) { 1000 } else { unsafe { libc::syscall(libc::SYS_getpid) as libc::pid_t } }
 }
 
 pub const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;

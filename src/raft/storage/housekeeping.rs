@@ -13,11 +13,13 @@
 //! that distance.
 
 use super::machine::Raft;
+use super::snapshot::newest;
 use super::turns::Turns;
 use crate::fs::{Answer, LogIndex, Query, State};
 use crate::raft::base::blocking::{blocking, io_error};
 use crate::raft::base::pauses::until_next;
 use crate::raft::base::settings::Tuning;
+use crate::raft::base::types::Member;
 use crate::raft::members::disks::{Decision, SILENT_AFTER};
 use crate::raft::members::progress;
 use crate::raft::members::voters::Voters;
@@ -133,7 +135,7 @@ impl Housekeeping {
         self.parts.views.end_idle();
         let report = self.parts.reports.now();
         let (snapshot, purged) = (report.snapshot.map_or(0, |id| id.index), report.purged.map_or(0, |id| id.index));
-        if self.snapshot_is_due(snapshot, done) {
+        if self.snapshot_is_due(snapshot, done) || self.leads_with_stale_snapshot(snapshot) {
             done.snapshot_at = Instant::now();
             // openraft ignores this while it builds a snapshot. An error means that it has stopped.
             let _ = self.raft.trigger().snapshot().await;
@@ -199,6 +201,21 @@ impl Housekeeping {
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
         let overdue = done.full && since > 0 && done.snapshot_at.elapsed() >= SHORT_SNAPSHOT_INTERVAL;
         (since >= enough || overdue) && free >= needed
+    }
+
+    /// The receiver of a snapshot fetches the bodies from the members that the snapshot names. All of them may have left,
+    /// so a leader needs a snapshot that names itself.
+    fn leads_with_stale_snapshot(&self, snapshot: u64) -> bool {
+        let (Parts { own, log, published, reports, .. }, address) = (&*self.parts, |it: &Member| it.address.clone());
+        let report = reports.now();
+        let changed = report.membership_config.log_id().map_or(0, |id| id.index);
+        if !report.state.is_leader() || !(snapshot + 1..=published.applied().0).contains(&changed) {
+            return false;
+        }
+        let Some(meta) = newest(log).ok().flatten().and_then(|meta| meta.snapshot_meta().ok()) else { return false };
+        let (free, needed) = log.space_for_snapshot();
+        let [then, now] = [&meta.last_membership, &*report.membership_config].map(|it| it.get_node(own).map(address));
+        then != now && free >= needed
     }
 
     fn turns(&self, root: &State) -> Turns {
