@@ -1,11 +1,11 @@
 //! Housekeeping of one replica: snapshots, purging, reclaiming.
 //!
-//! A snapshot is due after a number of bytes or entries, because a restart replays the entries after it. If the state is
-//! large, the nodes write their snapshots one after the other ([`super::turns`]). The entries that a snapshot covers
-//! are purged from the log, except for the last ones, so that a follower that was down for a short time can catch up
-//! with entries. Purging removes only the headers. Bodies remain until no file refers to them; then their space is
-//! reclaimed. A backup protects the bodies of the state that it reads ([`crate::raft::base::views`]), unless the disk
-//! is full.
+//! A snapshot is due after a number of bytes or entries, because a restart replays the entries after it. A leader also
+//! writes one if the last one does not name it. If the state is large, the nodes write their snapshots one after the
+//! other ([`super::turns`]). The entries that a snapshot covers are purged from the log, except for the last ones, so
+//! that a follower that was down for a short time can catch up with entries. Purging removes only the headers. Bodies
+//! remain until no file refers to them; then their space is reclaimed. A backup protects the bodies of the state that
+//! it reads ([`crate::raft::base::views`]), unless the disk is full.
 //!
 //! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In alpha.37 a purge waits
 //! for the snapshot that covers it (`Condition::Snapshot`), replies for purged entries are dropped first, and a
