@@ -106,6 +106,10 @@ pub const EVENT_NAMES_MAX: usize = 16;
 pub const ENTRY_EVENTS_BYTES_MAX: usize = 1 << 20;
 /// Memory in which a node keeps the latest events, in bytes.
 pub const HISTORY_BYTES_MAX: usize = 16 << 20;
+/// Memory for the listing with which a watcher may begin, in bytes. Each name counts for its path and
+/// [`INITIAL_EVENT_BYTES`] more.
+pub const INITIAL_EVENTS_BYTES_MAX: usize = 1 << 30;
+pub const INITIAL_EVENT_BYTES: usize = 100;
 /// Highest number of files whose close one entry reports.
 pub const CLOSED_FILES_MAX: usize = 1000;
 

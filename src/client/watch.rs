@@ -5,7 +5,7 @@ use super::error::{Error, ErrorKind, Result};
 use super::moment::of_view;
 use super::path::TreePath;
 use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SessionId};
-use crate::limits::PATH_BYTES_MAX;
+use crate::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
 use crate::volume::{Events, Failure, Gap};
 use bytes::Bytes;
 use std::ffi::OsString;
@@ -74,7 +74,7 @@ impl WatchOptions {
         WatchOptions { start: Start::Since(index) }
     }
 
-    /// Instead, begin with an [`EventKind::Create`] for all that exists now.
+    /// Instead, begin with an [`EventKind::Create`] for all that exists now. These events may take 1 GiB.
     pub fn initial(self) -> WatchOptions {
         WatchOptions { start: Start::Initial }
     }
@@ -109,9 +109,9 @@ impl Client {
             Start::Since(index) => (LogIndex(index), Vec::new()),
             Start::Initial => {
                 let path = &path;
-                self.at_one_moment(|client, view| async move {
-                    Ok((view.at(), client.all_below(path, view.at()).await.map_err(of_view)?))
-                })
+                self.at_one_moment(
+                    |client, view| async move { Ok((view.at(), client.all_below(path, view.at()).await?)) },
+                )
                 .await?
             }
         };
@@ -136,18 +136,26 @@ impl Client {
     }
 
     /// Each directory comes before its entries.
-    async fn all_below(&self, top: &TreePath, index: LogIndex) -> Result<Vec<Event>, Failure> {
+    async fn all_below(&self, top: &TreePath, index: LogIndex) -> Result<Vec<Event>> {
         let mut waiting: Vec<(TreePath, Attributes)> = match self.resolve(top).await {
             Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)) => Vec::new(),
-            found => vec![(top.clone(), found?)],
+            found => vec![(top.clone(), found.map_err(of_view)?)],
         };
-        let mut events = Vec::new();
+        let (mut events, mut bytes) = (Vec::new(), 0);
         while let Some((path, found)) = waiting.pop() {
             let (mut pages, first) = (Pages::of(found.ino), waiting.len());
             while found.kind == FileKind::Directory
-                && let Some(page) = self.next_page(&mut pages).await?
+                && let Some(page) = self.next_page(&mut pages).await.map_err(of_view)?
             {
-                waiting.extend(page.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes)));
+                for entry in page {
+                    let below = path.join(entry.name.as_bytes());
+                    bytes += below.as_bytes().len() + INITIAL_EVENT_BYTES;
+                    if bytes > INITIAL_EVENTS_BYTES_MAX {
+                        let why = "its listing takes more than 1 GiB; watch the directories in it one by one";
+                        return Err(Error::new(ErrorKind::InvalidInput, why));
+                    }
+                    waiting.push((below, entry.attributes));
+                }
             }
             waiting[first..].sort_by(|(one, _), (other, _)| other.as_bytes().cmp(one.as_bytes()));
             events.push(Event {

@@ -9,8 +9,13 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+/// How long one order may take. Its requests may wait for an election.
+const ORDER_TIME: Duration = Duration::from_secs(20);
 
 /// It ends with its input, so also when the mount's process is killed.
 pub struct Process {
@@ -32,12 +37,14 @@ impl Process {
         Ok(Process { mounted, child, orders })
     }
 
-    /// Returns the error number of the order, or 0. `Err`: the process has ended.
+    /// Returns the error number of the order, or 0. `Err`: the process has ended, or hangs.
     pub async fn execute(&mut self, order: &Order) -> Result<i32> {
         let mut line = serde_json::to_string(order)? + "\n";
         self.orders.write_all(line.as_bytes()).await?;
         line.clear();
-        self.orders.read_line(&mut line).await?;
+        timeout(ORDER_TIME, self.orders.read_line(&mut line))
+            .await
+            .map_err(|_| Error::other("it does not answer"))??;
         line.trim().parse().map_err(|_| Error::other("it has ended"))
     }
 

@@ -201,6 +201,17 @@ fn the_replay_process_ends_with_a_killed_mount_and_lost_events_are_made_up_for()
 }
 
 #[test]
+fn a_replay_process_that_hangs_is_replaced() {
+    let Some(pair) = Pair::plain() else { return };
+    pair.change(": >f");
+    pair.settle();
+    let mut watches = Watches::of(&pair.point, &["f"]);
+    kill_process(pair.replay_process(), Signal::STOP).expect("a signal");
+    pair.change("echo more >>f");
+    watches.until("f MODIFY");
+}
+
+#[test]
 fn a_replay_changes_nothing_in_the_tree() {
     let Some(pair) = Pair::plain() else { return };
     pair.delayed(|| {

@@ -101,6 +101,20 @@ async fn no_event_is_lost_or_repeated_when_nodes_fail_and_history_that_is_gone_i
 }
 
 #[test]
+fn an_initial_listing_has_a_limit() {
+    use rustix::fs::{Mode, OFlags, mkdirat, openat};
+    let cluster = Cluster::start(1, [1]);
+    // The paths of nested directories take the square of their number.
+    let (name, mut directory) = ("x".repeat(255), File::open(cluster.at(1)).expect("the root").into());
+    for _ in 0..3000 {
+        let parent: std::os::fd::OwnedFd = directory;
+        mkdirat(&parent, &name, Mode::RWXU).expect("a directory");
+        directory = openat(&parent, &name, OFlags::CLOEXEC, Mode::empty()).expect("that directory");
+    }
+    expect_exit(&finished(&cluster, "watch / --initial"), 2, "watch the directories in it one by one");
+}
+
+#[test]
 fn a_command_runs_after_changes_but_never_twice_at_a_time() {
     let cluster = Cluster::start(1, [1]);
     let script =
