@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 /// How long a thread is given to process a reply, where a mistake costs one answer of `access(2)`.
 pub const PROCESS_TIME: Duration = Duration::from_millis(20);
-/// The same, where a mistake would leave old pages.
-const LATE_TIME: Duration = Duration::from_secs(1);
+/// The same, where a mistake would leave old pages, or where the mount learns that it has.
+pub const LATE_TIME: Duration = Duration::from_secs(1);
 /// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier
 /// replies.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
@@ -46,6 +46,8 @@ pub struct KernelInode {
     overtaking: Unprocessed,
     /// Replies that the kernel must not discard.
     pub protected: Unprocessed,
+    /// The last reply that the kernel takes even after newer ones. The kernel locks the inode for such a request.
+    forced: Unprocessed,
     /// Replies after which the kernel lowers the number of links.
     pub unlinking: Unprocessed,
     /// Held while the kernel is being updated, and while a link is being removed.
@@ -136,6 +138,7 @@ impl KernelInode {
             pages: None,
             overtaking: Unprocessed::default(),
             protected: Unprocessed::default(),
+            forced: Unprocessed::default(),
             unlinking: Unprocessed::default(),
             turn: Arc::default(),
         }
@@ -235,6 +238,37 @@ impl KernelInode {
     /// The kernel is about to get these attributes in a reply that it never discards.
     pub fn accept(&mut self, replied: &Attributes) {
         self.accepted = Accepted::of(replied);
+    }
+
+    /// The same for the newest attributes. Returns the notification that must precede the reply. `found`: those that
+    /// the request has found.
+    pub fn force(&mut self, found: &Attributes, asker: Asker, is_open: bool) -> Option<Update> {
+        let new = Accepted::of(&self.newest);
+        let update = self.update(asker, is_open, Purpose::SeekEnd).filter(|_| new.size > self.accepted.size);
+        let update = update.or(self.update_before_growth(new.size));
+        update.inspect(|update| self.note_update(*update, asker));
+        self.note_change(new.size, asker);
+        self.has_new_permissions |= Accepted::of(found).permissions != new.permissions;
+        self.accepted = new;
+        self.note_forced(asker.tid, LATE_TIME);
+        update
+    }
+
+    /// This thread gets a reply that the kernel never discards, and is given this time to process it.
+    pub fn note_forced(&mut self, tid: u32, time: Duration) {
+        self.forced = Unprocessed { until: Some(Instant::now() + time), tid };
+    }
+
+    /// This thread has processed its replies.
+    pub fn end_forced(&mut self, tid: u32) {
+        self.forced.until.take_if(|_| self.forced.tid == tid);
+    }
+
+    /// Whether a reply to another thread may still take back the newest size, if the kernel got that now.
+    pub fn would_lose_growth(&self, asker: Asker) -> bool {
+        let now = Instant::now();
+        Accepted::of(&self.newest).size > self.accepted.size
+            && self.forced.until(asker).is_some_and(|until| until > now && now < asker.arrived + 2 * LATE_TIME)
     }
 
     /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the

@@ -12,8 +12,9 @@
 //! | an open file has grown | a notification raises the size. Nothing can discard that |
 //! | mode, owner, links, a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
 //! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
+//! | a file grows while this mount changes its attributes | the reply to that change sets the size, however old. Replies with a larger one wait until it is processed |
 //!
-//! The last two rows rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed its
+//! The last three rows rely on time ([`PROCESS_TIME`]), because the kernel does not say when a thread has processed its
 //! reply. So the mount [checks permissions again](super::permissions) where they have changed.
 //!
 //! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs
@@ -21,7 +22,7 @@
 
 use super::call::Call;
 use crate::fs::{Attributes, FileKind, Ino};
-use crate::fuse::kernel_cache::inodes::{Asker, PROCESS_TIME, Purpose, Update};
+use crate::fuse::kernel_cache::inodes::{Asker, KernelInode, PROCESS_TIME, Purpose, Update};
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -31,7 +32,7 @@ const PAGE_READS_TIME: Duration = Duration::from_millis(100);
 /// How long a truncation waits for a notification that raises the size. One that takes longer has done so, and waits
 /// for a page.
 const EXTEND_TIME: Duration = Duration::from_millis(200);
-const EXTEND_POLL: Duration = Duration::from_millis(1);
+const POLL_PAUSE: Duration = Duration::from_millis(1);
 /// How long a reply or a notification gives way to protected replies.
 const GIVE_WAY_TIME: Duration = PROCESS_TIME.saturating_mul(3);
 
@@ -45,18 +46,26 @@ impl Call {
 
     /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones.
     pub async fn for_kernel(&self, found: Attributes, purpose: Purpose) -> Attributes {
-        let (inodes, asker) = (&self.mounted.inodes, self.asker());
-        let is_open = found.kind == FileKind::File && self.mounted.handles.is_open(found.ino);
+        let (inodes, asker, is_open) = (&self.mounted.inodes, self.asker(), self.is_open(&found));
         let (turn, update) = inodes.learn(&found, |it| (it.turn.clone(), it.update(asker, is_open, purpose)));
         if update.is_some() {
             self.give_way(found.ino).await;
         }
-        let turn = turn.lock_owned().await;
-        let (newest, update, until) = inodes.learn(&found, |inode| {
+        let prepare = |inode: &mut KernelInode| {
+            if inode.would_lose_growth(asker) {
+                return None;
+            }
             let update = inode.update(asker, is_open, purpose);
             update.inspect(|update| inode.note_update(*update, asker));
-            (inode.newest, update, inode.note_reply(asker, update.is_some()).max(inode.unlinking.until(asker)))
-        });
+            Some((inode.newest, update, inode.note_reply(asker, update.is_some()).max(inode.unlinking.until(asker))))
+        };
+        let (turn, (newest, update, until)) = loop {
+            match (turn.clone().lock_owned().await, inodes.learn(&found, prepare)) {
+                (turn, Some(prepared)) => break (turn, prepared),
+                (turn, None) => drop(turn),
+            }
+            sleep(POLL_PAUSE).await;
+        };
         self.notify(found.ino, update, turn).await;
         if let Some(until) = until {
             sleep_until(until.into()).await;
@@ -78,22 +87,30 @@ impl Call {
         self.notify(ino, update.flatten(), turn).await;
     }
 
-    /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns those to reply
-    /// with.
-    pub async fn after_set_attributes(&self, changed: Attributes, is_truncation: bool) -> Attributes {
-        let inodes = &self.mounted.inodes;
-        let (newest, end) = (inodes.learn(&changed, |inode| inode.newest), Instant::now() + EXTEND_TIME);
-        let replied = if is_truncation { changed } else { newest };
-        if is_truncation {
-            // Not the turn: its holder may wait for pages, and the kernel writes none back during a truncation.
-            while inodes.learn(&changed, |inode| inode.is_extending) && Instant::now() < end {
-                sleep(EXTEND_POLL).await;
-            }
-        } else {
-            self.after_change(changed.ino, None, replied.size).await;
+    /// Prepare the kernel for a reply that it never discards: to a change of attributes, or to a link. Returns the
+    /// attributes to reply with. `time`: how long the thread is given to process the reply.
+    pub async fn before_forced_reply(&self, found: Attributes, time: Duration) -> Attributes {
+        let (inodes, asker, is_open) = (&self.mounted.inodes, self.asker(), self.is_open(&found));
+        let turn = inodes.learn(&found, |inode| inode.turn.clone());
+        self.give_way(found.ino).await;
+        let turn = turn.lock_owned().await;
+        let (newest, update) = inodes.learn(&found, |inode| (inode.newest, inode.force(&found, asker, is_open)));
+        self.notify(found.ino, update, turn).await;
+        inodes.with(found.ino, |inode| inode.note_forced(self.tid, time));
+        newest
+    }
+
+    /// The same for a truncation, whose reply must have its own size.
+    pub async fn after_truncation(&self, changed: &Attributes) {
+        let (inodes, end) = (&self.mounted.inodes, Instant::now() + EXTEND_TIME);
+        // Not the turn: its holder may wait for pages, and the kernel writes none back during a truncation.
+        while inodes.learn(changed, |inode| inode.is_extending) && Instant::now() < end {
+            sleep(POLL_PAUSE).await;
         }
-        inodes.learn(&changed, |inode| inode.accept(&replied));
-        replied
+        inodes.learn(changed, |inode| {
+            inode.accept(changed);
+            inode.note_forced(self.tid, PROCESS_TIME);
+        });
     }
 
     /// Prepare the kernel for the reply to a read of pages after the end of the file. It takes their offset for the end,
@@ -129,6 +146,10 @@ impl Call {
         let changed = change.await?;
         self.mounted.inodes.with(seen.ino, |inode| inode.unlinking.add(self.tid, Instant::now() + PROCESS_TIME));
         Ok(changed)
+    }
+
+    fn is_open(&self, inode: &Attributes) -> bool {
+        inode.kind == FileKind::File && self.mounted.handles.is_open(inode.ino)
     }
 
     /// `None`: the kernel does not know the inode.

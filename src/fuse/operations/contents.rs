@@ -11,7 +11,7 @@ use crate::fs::{
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::translate;
-use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
+use crate::fuse::kernel_cache::inodes::{Asker, PROCESS_TIME, Purpose};
 use crate::fuse::state::overlay::{Overlay, PageRead, Ticket};
 use crate::volume::ask::{self, Ask, Copied, Within};
 use crate::volume::{Capacity, Failure};
@@ -207,10 +207,10 @@ impl Call {
         }
         let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
         let attributes: Attributes = typed(changed)?;
-        if let Some(size) = size {
-            self.mounted.overlay.cleared(ino, size..u64::MAX, attributes.version);
-        }
-        Ok(self.after_set_attributes(attributes, size.is_some()).await)
+        let Some(size) = size else { return Ok(self.before_forced_reply(attributes, PROCESS_TIME).await) };
+        self.mounted.overlay.cleared(ino, size..u64::MAX, attributes.version);
+        self.after_truncation(&attributes).await;
+        Ok(attributes)
     }
 
     /// Submit a change that came through a handle. It fails if locks that were taken through the handle have been lost.

@@ -13,7 +13,7 @@ use crate::fs::{
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::translate::{self, CreateMode, RenameOptions};
-use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
+use crate::fuse::kernel_cache::inodes::{Asker, PROCESS_TIME, Purpose};
 use crate::fuse::state::handles::{LookupGuard, OpenGuard};
 use crate::volume::ask;
 use crate::volume::{Failure, Freshness};
@@ -117,7 +117,8 @@ impl Call {
         };
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.mounted.handles.set_named(ino);
-        self.entry(linked).await
+        let entry = self.entry(linked).await?;
+        Ok(Entry { attributes: self.before_forced_reply(entry.attributes, PROCESS_TIME).await, ..entry })
     }
 
     /// `O_TMPFILE`.

@@ -6,7 +6,7 @@
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
 use crate::fuse::abi::translate;
-use crate::fuse::kernel_cache::inodes::Purpose;
+use crate::fuse::kernel_cache::inodes::{LATE_TIME, Purpose};
 use crate::fuse::operations::call::Call;
 use crate::fuse::operations::contents::Reported;
 use crate::fuse::operations::names::Entry;
@@ -59,7 +59,9 @@ impl Replayed {
 
     pub async fn set_attributes(self, ino: Ino) -> Result<Reported, Errno> {
         let found = self.0.for_kernel(self.attributes(ino).await?, Purpose::Unknown).await;
-        Ok(Reported { attributes: with_a_name(self.0.after_set_attributes(found, false).await), asker: self.0.asker() })
+        self.0.mounted.stage.note_changed(ino);
+        let attributes = with_a_name(self.0.before_forced_reply(found, LATE_TIME).await);
+        Ok(Reported { attributes, asker: self.0.asker() })
     }
 
     /// The kernel keeps an access list for all processes, so it must be the real one.

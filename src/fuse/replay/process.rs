@@ -45,6 +45,10 @@ impl Process {
         timeout(ORDER_TIME, self.orders.read_line(&mut line))
             .await
             .map_err(|_| Error::other("it does not answer"))??;
+        // The kernel has processed the reply, so those with a larger size need not wait any longer.
+        if let Some(ino) = self.mounted.stage.take_changed() {
+            self.mounted.inodes.with(ino, |inode| inode.end_forced(self.child.id()));
+        }
         line.trim().parse().map_err(|_| Error::other("it has ended"))
     }
 

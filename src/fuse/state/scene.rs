@@ -14,6 +14,8 @@ pub struct Stage {
     /// Some names, each with the inode that is shown there, if any.
     scene: Mutex<Vec<(Location, Option<Ino>)>>,
     stand_ins: AtomicU64,
+    /// The inode whose attributes the process is setting.
+    changed: Mutex<Option<Ino>>,
 }
 
 impl Stage {
@@ -34,6 +36,14 @@ impl Stage {
     /// `None`: the name is not part of the scene.
     pub fn shown(&self, parent: Ino, name: &Name) -> Option<Option<Ino>> {
         self.scene.lock().iter().find(|(at, _)| at.parent == parent && at.name == *name).map(|(_, shown)| *shown)
+    }
+
+    pub fn note_changed(&self, ino: Ino) {
+        *self.changed.lock() = Some(ino);
+    }
+
+    pub fn take_changed(&self) -> Option<Ino> {
+        self.changed.lock().take()
     }
 
     /// A new inode that exists only in the kernel.

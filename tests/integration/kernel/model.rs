@@ -27,13 +27,15 @@ enum Rule {
     Extend,
     /// The pages are dropped before that.
     DropPagesFirst,
+    /// A larger size waits until the reply to a change of attributes is processed.
+    AwaitForced,
     /// Replies to writes give way to replies with new permissions.
     GiveWay,
     /// The mount checks the permissions of an open again.
     CheckAgain,
 }
 
-const RULES: [Rule; 9] = {
+const RULES: [Rule; 10] = {
     use Rule::*;
     [
         Notify,
@@ -43,6 +45,7 @@ const RULES: [Rule; 9] = {
         SettleOnlyUndisturbed,
         Extend,
         DropPagesFirst,
+        AwaitForced,
         GiveWay,
         CheckAgain,
     ]
@@ -108,6 +111,8 @@ struct World {
     /// The size that the file had when its last page was read.
     page: Option<u8>,
     has_write_reply: bool,
+    /// The size in a reply to a change of attributes, which the kernel never discards.
+    forced: Option<u8>,
     threads: [Thread; 2],
     is_wrong: bool,
 }
@@ -177,10 +182,20 @@ impl Model {
             next.has_write_reply = false;
             next.notify();
         });
+        let may_force = call == Call::SeekEnd && !has_writer && world.forced.is_none();
+        step(may_force, "the mount replies to a change of attributes", &|next| {
+            self.prepare(next);
+            next.forced = Some(next.value);
+        });
+        step(world.forced.is_some(), "that reply is processed", &|next| {
+            next.copy = next.forced.take().unwrap_or(next.copy);
+            next.notify();
+        });
+        let awaits_forced = self.has(Rule::AwaitForced) && world.forced.is_some_and(|size| size < world.value);
         for (at, thread) in world.threads.into_iter().enumerate() {
             step(thread.requests == 0, &format!("{at} begins"), &|next| self.begin(next, at));
             // A protected reply waits until the writer has processed its own.
-            let waits = self.protects(&world) && world.has_write_reply;
+            let waits = (self.protects(&world) && world.has_write_reply) || awaits_forced;
             let may_reply = thread.requests > 0 && thread.reply.is_none() && !waits;
             step(may_reply, &format!("the mount replies to {at}"), &|next| self.reply(next, at));
             step(thread.reply.is_some(), &format!("{at} processes its reply"), &|next| self.process(next, at));
@@ -200,8 +215,7 @@ impl Model {
         }
     }
 
-    fn reply(&self, world: &mut World, at: usize) {
-        world.threads[at].is_protected |= self.protects(world);
+    fn prepare(&self, world: &mut World) {
         if world.sent != world.value {
             (world.sent, world.is_settling, world.is_settled) = (world.value, false, false);
             if self.setting.call == Call::SeekEnd && self.has(Rule::DropPagesFirst) {
@@ -212,6 +226,11 @@ impl Model {
                 world.notify();
             }
         }
+    }
+
+    fn reply(&self, world: &mut World, at: usize) {
+        world.threads[at].is_protected |= self.protects(world);
+        self.prepare(world);
         let is_disturbed = world.threads[at].is_overtaken || world.has_replies();
         world.is_settling |= !is_disturbed || !self.has(Rule::SettleOnlyUndisturbed);
         let grants =

@@ -38,13 +38,15 @@ struct Race<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
-    let races: [fn(&mut Race); 10] = [
+    let races: [fn(&mut Race); 12] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
         |race| race.permissions_change_under_writers(false),
         |race| race.permissions_change_under_writers(true),
         |race| race.a_mapped_file_is_truncated(),
         |race| race.a_file_shrinks(),
+        |race| race.a_file_is_rewritten(false),
+        |race| race.a_file_is_rewritten(true),
         |race| race.writers_take_turns(),
         |race| race.links_come_and_go(),
         |race| race.a_name_moves_on(),
@@ -177,6 +179,28 @@ impl Race<'_> {
                 }
             });
         }
+    }
+
+    /// Setting the times of a file, as the replay of `notify` does, never brings back the size of its truncation.
+    fn a_file_is_rewritten(&mut self, is_touched_here: bool) {
+        let (view, third) = (View::holding(&self.here), View::holding(&self.here));
+        let open = |scene: &Path| File::options().write(true).open(scene.join("d/f")).expect("d/f");
+        let (here, there, mut rng) = (open(&self.here), open(&self.there), Rng::with_seed(self.rng.u64(..)));
+        let round = |_| {
+            there.set_len(0).expect("a truncation");
+            std::thread::sleep(Duration::from_micros(rng.u64(..20_000)));
+            there.write_all_at(b"content", 0).expect("a write");
+            let end = Instant::now() + Duration::from_millis(25);
+            let seek = || view.observe(Way::SeekEnd).filter(|seen| !matches!(seen, Seen::Sized(7, _)));
+            let wrong = std::iter::repeat_with(seek).take_while(|_| Instant::now() < end).flatten().next();
+            let difference = wrong.map(|seen| format!("{seen:?}"));
+            self.check("the end of a rewritten file", is_touched_here.then_some("V13"), difference);
+        };
+        let touch = || match is_touched_here {
+            true => here.set_times(fs::FileTimes::new().set_accessed(std::time::UNIX_EPOCH)).expect("a time"),
+            false => std::thread::sleep(Duration::from_millis(10)),
+        };
+        beside(touch, || beside(|| drop(third.observe(Way::Fstat)), || (0..self.changes / 4).for_each(round)));
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.
