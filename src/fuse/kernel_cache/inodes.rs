@@ -36,6 +36,8 @@ pub struct KernelInode {
     /// The kernel may cache them. This is the end of the lease under which it got them.
     pub granted: Option<Instant>,
     accepted: Accepted,
+    /// The kernel's size is at least this. It is below the accepted one after a reply that may have been discarded.
+    least_size: u64,
     /// Somebody else has changed the mode or the owner since the kernel first got the inode.
     pub has_new_permissions: bool,
     /// A notification that raises the size is being sent.
@@ -133,6 +135,7 @@ impl KernelInode {
             is_settled: false,
             granted: None,
             accepted: Accepted::of(found),
+            least_size: Accepted::of(found).size,
             has_new_permissions: false,
             is_extending: false,
             pages: None,
@@ -204,11 +207,13 @@ impl KernelInode {
             Purpose::SeekEnd => size < self.accepted.size,
             Purpose::ReadPages => size < self.accepted.size && leaves_no_old_pages,
         };
-        if is_reply_enough && self.overtaking.until(asker).is_none() {
+        let has_grown = is_open && size > self.least_size;
+        let has_grown_again = has_grown && size <= self.accepted.size;
+        if is_reply_enough && !has_grown_again && self.overtaking.until(asker).is_none() {
             return None;
         }
         let drop_from = self.has_outdated_pages().then_some(0);
-        let is_needed = drop_from.is_some() || (is_open && size > self.accepted.size);
+        let is_needed = drop_from.is_some() || has_grown;
         is_needed.then_some(Update { drop_from, extend_to: Some(size) })
     }
 
@@ -231,25 +236,27 @@ impl KernelInode {
     /// The kernel is about to discard the replies in flight, and to take the file to have at least this size.
     pub fn note_change(&mut self, size: u64, asker: Asker) {
         self.accepted.size = self.accepted.size.max(size);
+        self.least_size = self.least_size.max(size);
         self.overtaking.add(asker.tid, Instant::now() + PROCESS_TIME);
         self.replies.add(asker.tid, Instant::now() + LATE_TIME);
     }
 
-    /// The kernel is about to get these attributes in a reply that it never discards.
+    /// The kernel is about to take these attributes.
     pub fn accept(&mut self, replied: &Attributes) {
         self.accepted = Accepted::of(replied);
+        self.least_size = self.accepted.size;
     }
 
-    /// The same for the newest attributes. Returns the notification that must precede the reply. `found`: those that
-    /// the request has found.
+    /// The newest attributes are about to be sent in a reply that the kernel never discards. Returns the notification
+    /// that must precede it. `found`: those that the request has found.
     pub fn force(&mut self, found: &Attributes, asker: Asker, is_open: bool) -> Option<Update> {
-        let new = Accepted::of(&self.newest);
-        let update = self.update(asker, is_open, Purpose::SeekEnd).filter(|_| new.size > self.accepted.size);
+        let (newest, new) = (self.newest, Accepted::of(&self.newest));
+        let update = self.update(asker, is_open, Purpose::SeekEnd).filter(|_| new.size > self.least_size);
         let update = update.or(self.update_before_growth(new.size));
         update.inspect(|update| self.note_update(*update, asker));
         self.note_change(new.size, asker);
         self.has_new_permissions |= Accepted::of(found).permissions != new.permissions;
-        self.accepted = new;
+        self.accept(&newest);
         self.note_forced(asker.tid, LATE_TIME);
         update
     }
@@ -267,7 +274,7 @@ impl KernelInode {
     /// Whether a reply to another thread may still take back the newest size, if the kernel got that now.
     pub fn would_lose_growth(&self, asker: Asker) -> bool {
         let now = Instant::now();
-        Accepted::of(&self.newest).size > self.accepted.size
+        Accepted::of(&self.newest).size > self.least_size
             && self.forced.until(asker).is_some_and(|until| until > now && now < asker.arrived + 2 * LATE_TIME)
     }
 
@@ -275,16 +282,17 @@ impl KernelInode {
     /// time after which it will accept the reply to the asker's next request.
     pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
         self.replies.add(asker.tid, Instant::now() + LATE_TIME);
-        let new = Accepted::of(&self.newest);
+        let (newest, new) = (self.newest, Accepted::of(&self.newest));
         if !self.needs_reply() {
-            self.accepted = new;
+            self.accept(&newest);
             return None;
         }
+        self.least_size = self.least_size.min(new.size);
         self.has_new_permissions |= self.accepted.permissions != new.permissions;
         let quiet = self.overtaking.until(asker);
         self.protected.add(asker.tid, Instant::now().max(quiet.unwrap_or(asker.arrived)) + PROCESS_TIME);
         if quiet.is_none() && !is_discarded {
-            self.accepted = new;
+            self.accept(&newest);
         }
         quiet
     }

@@ -183,24 +183,29 @@ impl Race<'_> {
 
     /// Setting the times of a file, as the replay of `notify` does, never brings back the size of its truncation.
     fn a_file_is_rewritten(&mut self, is_touched_here: bool) {
-        let (view, third) = (View::holding(&self.here), View::holding(&self.here));
-        let open = |scene: &Path| File::options().write(true).open(scene.join("d/f")).expect("d/f");
+        let open = |scene: &Path| File::options().read(true).write(true).open(scene.join("d/f")).expect("d/f");
         let (here, there, mut rng) = (open(&self.here), open(&self.there), Rng::with_seed(self.rng.u64(..)));
+        let sink = File::create("/dev/null").expect("/dev/null");
         let round = |_| {
-            there.set_len(0).expect("a truncation");
-            std::thread::sleep(Duration::from_micros(rng.u64(..20_000)));
-            there.write_all_at(b"content", 0).expect("a write");
-            let end = Instant::now() + Duration::from_millis(25);
-            let seek = || view.observe(Way::SeekEnd).filter(|seen| !matches!(seen, Seen::Sized(7, _)));
-            let wrong = std::iter::repeat_with(seek).take_while(|_| Instant::now() < end).flatten().next();
-            let difference = wrong.map(|seen| format!("{seen:?}"));
+            there.set_len(0).and_then(|()| here.metadata()).expect("a truncation");
+            std::thread::sleep(Duration::from_micros(rng.u64(..15_000)));
+            there.write_all_at(b"content", 0).and_then(|()| here.metadata()).expect("a write");
+            // This call asks for no attributes, which would mend the size.
+            let send = |_| {
+                std::thread::sleep(Duration::from_millis(1));
+                rustix::fs::sendfile(&sink, &here, Some(&mut 0), 100)
+            };
+            let difference = (0..30).map(send).find(|sent| *sent != Ok(7)).map(|sent| format!("{sent:?}"));
             self.check("the end of a rewritten file", is_touched_here.then_some("V13"), difference);
+            std::thread::sleep(Duration::from_millis(30));
         };
-        let touch = || match is_touched_here {
-            true => here.set_times(fs::FileTimes::new().set_accessed(std::time::UNIX_EPOCH)).expect("a time"),
-            false => std::thread::sleep(Duration::from_millis(10)),
+        let touch = || {
+            if is_touched_here {
+                here.set_modified(std::time::UNIX_EPOCH).expect("a time");
+            }
+            std::thread::sleep(Duration::from_millis(3));
         };
-        beside(touch, || beside(|| drop(third.observe(Way::Fstat)), || (0..self.changes / 4).for_each(round)));
+        beside(touch, || (0..self.changes / 8).for_each(round));
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.
