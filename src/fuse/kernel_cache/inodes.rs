@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 /// How long a thread is given to process a reply, where a mistake costs one answer of `access(2)`.
 pub const PROCESS_TIME: Duration = Duration::from_millis(20);
-/// The same, where a mistake would leave old pages, or where the mount learns that it has.
+/// The same, where a mistake would leave old pages, and for the replay process, which says when it is done.
 pub const LATE_TIME: Duration = Duration::from_secs(1);
 /// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier
 /// replies.
