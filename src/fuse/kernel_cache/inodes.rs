@@ -208,8 +208,9 @@ impl KernelInode {
             Purpose::ReadPages => size < self.accepted.size && leaves_no_old_pages,
         };
         let has_grown = is_open && size > self.least_size;
-        let has_grown_again = has_grown && size <= self.accepted.size;
-        if is_reply_enough && !has_grown_again && self.overtaking.until(asker).is_none() {
+        // The kernel may take another thread's reply with a smaller size, and discard this one.
+        let may_seem_shorter = has_grown && size <= self.accepted.size && self.protected.until(asker).is_some();
+        if is_reply_enough && !may_seem_shorter && self.overtaking.until(asker).is_none() {
             return None;
         }
         let drop_from = self.has_outdated_pages().then_some(0);

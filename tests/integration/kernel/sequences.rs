@@ -197,6 +197,8 @@ impl<'a> Scene<'a> {
             let (Some(seen), Some(expected)) = (self.view.observe(way), self.oracle.observe(way)) else { continue };
             let row = match exception(way, &expected, &seen) {
                 Some(_) if way == Way::SeekEnd && self.observer.kind == "pages" => Some("V11"),
+                // The replay process is another program on the mount.
+                Some(row) if way == Way::SeekEnd && self.observer.kind == "notify" => Some(row),
                 row => row.filter(|_| state == State::Busy),
             };
             let difference = (seen != expected).then(|| format!("{}: {seen:?}, not {expected:?}", self.story));
