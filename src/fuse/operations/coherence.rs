@@ -87,7 +87,7 @@ impl Call {
         self.notify(ino, update.flatten(), turn).await;
     }
 
-    /// Prepare the kernel for a reply that it never discards: to a change of attributes, or to a link. Returns the
+    /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns the
     /// attributes to reply with. `time`: how long the thread is given to process the reply.
     pub async fn before_forced_reply(&self, found: Attributes, time: Duration) -> Attributes {
         let (inodes, asker, is_open) = (&self.mounted.inodes, self.asker(), self.is_open(&found));

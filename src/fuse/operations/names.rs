@@ -118,7 +118,8 @@ impl Call {
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.mounted.handles.set_named(ino);
         let entry = self.entry(linked).await?;
-        Ok(Entry { attributes: self.before_forced_reply(entry.attributes, PROCESS_TIME).await, ..entry })
+        self.mounted.inodes.with(ino, |inode| inode.note_forced(self.tid, PROCESS_TIME));
+        Ok(entry)
     }
 
     /// `O_TMPFILE`.
