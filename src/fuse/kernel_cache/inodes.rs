@@ -95,8 +95,16 @@ pub struct Unprocessed {
 pub struct Update {
     /// Drop the pages from this offset on.
     pub drop_from: Option<u64>,
+    /// Discard the replies in flight, even if the kernel has no pages and a larger size.
+    pub discards: bool,
     /// Then raise the size to this.
     pub extend_to: Option<u64>,
+}
+
+impl Update {
+    pub fn drop_pages(from: u64) -> Update {
+        Update { drop_from: Some(from), discards: false, extend_to: None }
+    }
 }
 
 impl KernelInodes {
@@ -171,6 +179,16 @@ impl KernelInode {
         self.pages.get_or_insert(self.newest.version);
     }
 
+    /// The reply to a read of pages is about to end at this offset, which the kernel takes for the end of the file.
+    /// `false`: the file has grown beyond it since this version.
+    pub fn note_short_read(&mut self, end: u64, version: LogIndex, asker: Asker) -> bool {
+        if end < self.accepted.size {
+            self.least_size = self.least_size.min(end);
+            self.replies.add(asker.tid, Instant::now() + LATE_TIME);
+        }
+        version >= self.newest.version || end >= self.newest.size
+    }
+
     /// The kernel has pages with bytes that the file does not have.
     pub fn note_lost_pages(&mut self) {
         self.pages = Some(LogIndex(0));
@@ -208,14 +226,17 @@ impl KernelInode {
             Purpose::ReadPages => size < self.accepted.size && leaves_no_old_pages,
         };
         let has_grown = is_open && size > self.least_size;
-        // The kernel may take another thread's reply with a smaller size, and discard this one.
-        let may_seem_shorter = has_grown && size <= self.accepted.size && self.protected.until(asker).is_some();
-        if is_reply_enough && !may_seem_shorter && self.overtaking.until(asker).is_none() {
+        // The kernel may yet take another thread's reply with a smaller size, and discard this one.
+        let discards = has_grown && self.outdated.until(asker).is_some();
+        let may_seem_shorter = discards && size < self.accepted.size;
+        // A seek needs no pages, so a notification helps it only by raising the size.
+        let is_overtaken = self.overtaking.until(asker).is_some() && (has_grown || purpose != Purpose::SeekEnd);
+        if is_reply_enough && !may_seem_shorter && !is_overtaken {
             return None;
         }
         let drop_from = self.has_outdated_pages().then_some(0);
         let is_needed = drop_from.is_some() || has_grown;
-        is_needed.then_some(Update { drop_from, extend_to: Some(size) })
+        is_needed.then_some(Update { drop_from, discards, extend_to: Some(size) })
     }
 
     /// The notification that must precede the reply to a change, after which the kernel takes the file to have at least
@@ -223,7 +244,7 @@ impl KernelInode {
     pub fn update_before_growth(&self, size: u64) -> Option<Update> {
         let end = self.accepted.size;
         let is_needed = self.has_pages() && size > end && !end.is_multiple_of(PAGE_BYTES);
-        is_needed.then_some(Update { drop_from: Some(end), extend_to: None })
+        is_needed.then_some(Update::drop_pages(end))
     }
 
     /// This notification is about to be sent.
@@ -284,16 +305,20 @@ impl KernelInode {
     pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
         self.replies.add(asker.tid, Instant::now() + LATE_TIME);
         let (newest, new) = (self.newest, Accepted::of(&self.newest));
-        if !self.needs_reply() {
-            self.accept(&newest);
-            return None;
+        let needs_reply = self.needs_reply();
+        let quiet = self.overtaking.until(asker).filter(|_| needs_reply);
+        if needs_reply {
+            self.has_new_permissions |= self.accepted.permissions != new.permissions;
+            self.protected.add(asker.tid, Instant::now().max(quiet.unwrap_or(asker.arrived)) + PROCESS_TIME);
         }
-        self.least_size = self.least_size.min(new.size);
-        self.has_new_permissions |= self.accepted.permissions != new.permissions;
-        let quiet = self.overtaking.until(asker);
-        self.protected.add(asker.tid, Instant::now().max(quiet.unwrap_or(asker.arrived)) + PROCESS_TIME);
-        if quiet.is_none() && !is_discarded {
+        let least_size = self.least_size.min(new.size);
+        let is_accepted = !needs_reply || (quiet.is_none() && !is_discarded);
+        if is_accepted {
             self.accept(&newest);
+        }
+        // An older reply that is still unprocessed may make the kernel discard this one.
+        if !is_accepted || self.outdated.until(asker).is_some() {
+            self.least_size = least_size;
         }
         quiet
     }

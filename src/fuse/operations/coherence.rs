@@ -9,7 +9,7 @@
 //! | what has changed | how the kernel learns it |
 //! |---|---|
 //! | the content | a notification drops the pages, before anything raises the size |
-//! | an open file has grown | a notification raises the size. Nothing can discard that |
+//! | an open file has grown | a notification raises the size, and discards the replies with a smaller one |
 //! | mode, owner, links, a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
 //! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
 //! | a file grows while this mount changes its attributes | the reply to that change sets the size, however old. Replies with a larger one wait until it is processed |
@@ -23,6 +23,7 @@
 use super::call::Call;
 use crate::fs::{Attributes, FileKind, Ino};
 use crate::fuse::kernel_cache::inodes::{Asker, KernelInode, PROCESS_TIME, Purpose, Update};
+use crate::volume::Head;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -113,13 +114,18 @@ impl Call {
         });
     }
 
-    /// Prepare the kernel for the reply to a read of pages after the end of the file. It takes their offset for the end,
-    /// and then discards the replies in flight that contain an earlier one. So these go first: those with attributes,
-    /// and then the reads of earlier pages.
-    pub async fn before_false_end(&self, ino: Ino, offset: u64) {
-        sleep(PROCESS_TIME).await;
-        self.give_way(ino).await;
-        let _ = timeout(PAGE_READS_TIME, self.mounted.overlay.page_reads_ended(ino, offset)).await;
+    /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. It lowers its size to
+    /// where the reply ends. `false`: the file has grown meanwhile, so the pages should be read again.
+    pub async fn before_short_read(&self, ino: Ino, offset: u64, head: &Head) -> bool {
+        // The kernel takes this offset for the end, and then discards the replies in flight that contain an earlier
+        // one. So these go first: those with attributes, and then the reads of earlier pages.
+        if offset > head.size {
+            sleep(PROCESS_TIME).await;
+            self.give_way(ino).await;
+            let _ = timeout(PAGE_READS_TIME, self.mounted.overlay.page_reads_ended(ino, offset)).await;
+        }
+        let end = offset.max(head.size);
+        self.mounted.inodes.with(ino, |inode| inode.note_short_read(end, head.version, self.asker())) != Some(false)
     }
 
     /// Have the kernel write back what programs have stored through mappings of this file.
@@ -127,7 +133,7 @@ impl Call {
         // First the turn: its holder may be writing them back.
         let Some(turn) = self.turn(ino).await else { return };
         let update = self.mounted.inodes.with(ino, |inode| {
-            let update = inode.has_pages().then_some(Update { drop_from: Some(0), extend_to: None });
+            let update = inode.has_pages().then_some(Update::drop_pages(0));
             update.inspect(|update| inode.note_update(*update, self.asker()))
         });
         self.notify(ino, update.flatten(), turn).await;
@@ -169,10 +175,14 @@ impl Call {
     /// The notification is already recorded as sent, so it has a task of its own: this one ends if its caller is
     /// killed.
     async fn notify(&self, ino: Ino, update: Option<Update>, turn: Turn) {
-        let Some(Update { drop_from, extend_to }) = update else { return };
+        let Some(Update { drop_from, discards, extend_to }) = update else { return };
         let (overlay, mounted, asker) = (self.mounted.overlay.clone(), self.mounted.clone(), self.asker());
         let send = move || {
-            drop_from.inspect(|offset| mounted.notifier.drop_pages(ino, *offset));
+            match drop_from {
+                Some(offset) => mounted.notifier.drop_pages(ino, offset),
+                None if discards => _ = mounted.notifier.drop_attributes(ino),
+                None => {}
+            }
             // The file may have been truncated meanwhile.
             let size = mounted.inodes.with(ino, |inode| {
                 inode.is_extending = extend_to.is_some();

@@ -29,6 +29,8 @@ const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
 /// How long `statfs(2)` waits for a majority. This is longer than a read takes. It is short because `df` is often used
 /// to examine a cluster that has failed.
 const STATFS_TIME: Duration = Duration::from_secs(2);
+/// How often pages are read at most, if the file grows each time before the reply is sent.
+const PAGE_READ_TRIES: u32 = 3;
 /// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in
 /// flight, so that other requests can proceed.
 pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
@@ -91,15 +93,18 @@ impl Call {
     ) -> Result<Bytes, Errno> {
         let Position { ino, offset } = from;
         self.lock_session(ino, handle).await?;
-        let read = self.volume().read_as(ino, offset, length, self.mounted.freshness, self.deadline).await;
-        let (head, bytes) = read.map_err(|failure| of_failure(&failure, Kind::Query))?;
-        if let Some(page_read) = page_read {
-            page_read.completed(u64::from(length), &bytes, head.version);
-            if offset > head.size {
-                self.before_false_end(ino, offset).await;
+        let mut tries = 0;
+        loop {
+            let read = self.volume().read_as(ino, offset, length, self.mounted.freshness, self.deadline).await;
+            let (head, bytes) = read.map_err(|failure| of_failure(&failure, Kind::Query))?;
+            let Some(page_read) = &page_read else { return Ok(bytes) };
+            tries += 1;
+            let is_short = bytes.len() < length as usize;
+            if !is_short || self.before_short_read(ino, offset, &head).await || tries == PAGE_READ_TRIES {
+                page_read.completed(u64::from(length), &bytes, head.version);
+                return Ok(bytes);
             }
         }
-        Ok(bytes)
     }
 
     /// `handle`: the kernel is about to use the size or the pages of this open file.

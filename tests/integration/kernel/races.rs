@@ -8,12 +8,13 @@ use super::observe::{Mapping, Seen, View, Way};
 use super::sequences::{beside, exception, with_own_directory};
 use crate::common::random::{Choose, Rng};
 use rustix::process::{Signal, kill_process};
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use std::fs::{self, File};
 use std::io::{Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 /// The size of `d/f` in a new scene.
@@ -38,7 +39,7 @@ struct Race<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
-    let races: [fn(&mut Race); 12] = [
+    let races: [fn(&mut Race); 14] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
         |race| race.permissions_change_under_writers(false),
@@ -47,6 +48,8 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
         |race| race.a_file_shrinks(),
         |race| race.a_file_is_rewritten(false),
         |race| race.a_file_is_rewritten(true),
+        |race| race.a_truncation_is_seen_late(),
+        |race| race.pages_are_read_during_a_rewrite(),
         |race| race.writers_take_turns(),
         |race| race.links_come_and_go(),
         |race| race.a_name_moves_on(),
@@ -86,6 +89,12 @@ fn appender<'a>(scene: &Path, size: &'a AtomicU64, calls: &'a AtomicU64) -> impl
 impl Race<'_> {
     fn check(&self, what: impl std::fmt::Display, row: Option<&str>, difference: Option<String>) {
         self.findings.check(format_args!("{what}, {}", self.observer.kind), row, difference);
+    }
+
+    /// `d/f`, here and there.
+    fn open_both(&self) -> (File, File) {
+        let open = |scene: &Path| File::options().read(true).write(true).open(scene.join("d/f")).expect("d/f");
+        (open(&self.here), open(&self.there))
     }
 
     /// Whoever looks sees at least the appends that have completed, and no byte that nobody wrote.
@@ -134,8 +143,7 @@ impl Race<'_> {
 
     /// Writing a dirty page back never undoes a truncation.
     fn a_mapped_file_is_truncated(&mut self) {
-        let open = |scene: &Path| File::options().read(true).write(true).open(scene.join("d/f")).expect("d/f");
-        let (here, there) = (open(&self.here), open(&self.there));
+        let (here, there) = self.open_both();
         here.set_len(100).expect("a truncation");
         let Some(mapping) = Mapping::to_write(&here, 1) else {
             return crate::common::skip("kernel: no shared mappings of files without cached pages before Linux 6.6");
@@ -183,8 +191,7 @@ impl Race<'_> {
 
     /// Setting the times of a file, as the replay of `notify` does, never brings back the size of its truncation.
     fn a_file_is_rewritten(&mut self, is_touched_here: bool) {
-        let open = |scene: &Path| File::options().read(true).write(true).open(scene.join("d/f")).expect("d/f");
-        let (here, there, mut rng) = (open(&self.here), open(&self.there), Rng::with_seed(self.rng.u64(..)));
+        let ((here, there), mut rng) = (self.open_both(), Rng::with_seed(self.rng.u64(..)));
         let sink = File::create("/dev/null").expect("/dev/null");
         let round = |_| {
             there.set_len(0).and_then(|()| here.metadata()).expect("a truncation");
@@ -206,6 +213,68 @@ impl Race<'_> {
             std::thread::sleep(Duration::from_millis(3));
         };
         beside(touch, || (0..self.changes / 8).for_each(round));
+    }
+
+    /// A thread asks for the size of a file that is being rewritten, and gets no processor until another one waits in
+    /// `SEEK_END`. That may return the old end (V13), but never 0: the next write would overwrite data.
+    fn a_truncation_is_seen_late(&mut self) {
+        let (here, there) = self.open_both();
+        for _ in 0..self.changes / 16 {
+            there.write_all_at(b"longer content", 0).and_then(|()| here.metadata()).expect("a write");
+            there.set_len(0).expect("a truncation");
+            let (is_asking, is_written) = (AtomicBool::new(false), AtomicBool::new(false));
+            let wait_until_asking = || {
+                while !is_asking.load(SeqCst) {
+                    std::thread::sleep(Duration::from_micros(10));
+                }
+            };
+            let ask = || {
+                // SAFETY: the pointer is valid, and all fields of its structure are numbers.
+                unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
+                is_asking.store(true, SeqCst);
+                here.metadata().expect("its size");
+            };
+            let end = std::thread::scope(|scope| {
+                let seeker = scope.spawn(|| {
+                    let mut one = CpuSet::new();
+                    one.set(sched_getcpu());
+                    sched_setaffinity(None, &one).expect("one processor for both threads");
+                    scope.spawn(ask);
+                    wait_until_asking();
+                    while !is_written.load(SeqCst) {
+                        std::hint::spin_loop();
+                    }
+                    (&here).seek(SeekFrom::End(0)).expect("the end")
+                });
+                wait_until_asking();
+                // Longer than the mount waits for a thread.
+                std::thread::sleep(Duration::from_millis(50));
+                let written = there.write_all_at(b"content", 0);
+                is_written.store(true, SeqCst);
+                written.map(|()| seeker.join().expect("the seeker")).expect("a write")
+            });
+            self.check("the end of a file that was empty", None, (end < 7).then(|| format!("{end}")));
+        }
+    }
+
+    /// The same, with readers of pages: the kernel takes the end of a short one for the end of the file.
+    fn pages_are_read_during_a_rewrite(&mut self) {
+        let (mut here, there) = self.open_both();
+        let (read, sink) =
+            (File::open(self.here.join("d/f")).expect("d/f"), File::create("/dev/null").expect("a sink"));
+        let reader = |mut offset: u64| {
+            let _ = rustix::fs::fadvise(&read, 0, None, rustix::fs::Advice::DontNeed);
+            let _ = rustix::fs::sendfile(&sink, &read, Some(&mut offset), 4096);
+            std::thread::sleep(Duration::from_micros(500));
+        };
+        let round = |_| {
+            let size = self.rng.u64(1..20_000);
+            there.set_len(0).and_then(|()| there.write_all_at(&vec![b'x'; size as usize], 0)).expect("a rewrite");
+            let end = here.seek(SeekFrom::End(0)).expect("the end");
+            let what = format_args!("the end after a rewrite, {}", self.observer.kind);
+            self.findings.check(what, None, (end < size).then(|| format!("{end}, not {size}")));
+        };
+        beside(|| reader(0), || beside(|| reader(8192), || (0..self.changes / 2).for_each(round)));
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.
