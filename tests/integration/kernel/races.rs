@@ -232,6 +232,10 @@ impl Race<'_> {
                 // SAFETY: the pointer is valid, and all fields of its structure are numbers.
                 unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
                 is_asking.store(true, SeqCst);
+                // The scheduler makes it wait in proportion to the time that it has taken from the seeker.
+                std::thread::sleep(Duration::from_micros(200));
+                let start = Instant::now();
+                while start.elapsed() < Duration::from_micros(200) {}
                 here.metadata().expect("its size");
             };
             let end = std::thread::scope(|scope| {
