@@ -266,7 +266,7 @@ impl Filesystem for Adapter {
         self.run(request, size as usize, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
             let page_read = is_page_read.then(|| {
-                call.mounted.inodes.with(from.ino, |inode| inode.note_page_read());
+                call.mounted.inodes.with(from.ino, |inode| inode.note_page_read(call.asker()));
                 call.mounted.overlay.page_read_arrived(from.ino, offset)
             });
             async move { call.read(from, handle.0, size, page_read).await }

@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 pub const PROCESS_TIME: Duration = Duration::from_millis(20);
 /// The same, where a mistake would leave old pages, and for the replay process, which says when it is done.
 pub const LATE_TIME: Duration = Duration::from_secs(1);
+/// The same, where the thread then clears a part of a page, which a store through a mapping would write back.
+const CLEAR_TIME: Duration = Duration::from_secs(10);
 /// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier
 /// replies.
 const SETTLE_TIME: Duration = Duration::from_millis(250);
@@ -50,6 +52,8 @@ pub struct KernelInode {
     pub protected: Unprocessed,
     /// The last reply that the kernel takes even after newer ones. The kernel locks the inode for such a request.
     forced: Unprocessed,
+    /// Replies after which the kernel clears a range of the cached pages, whatever they contain by then.
+    clearing: Unprocessed,
     /// Replies after which the kernel lowers the number of links.
     pub unlinking: Unprocessed,
     /// Held while the kernel is being updated, and while a link is being removed.
@@ -150,6 +154,7 @@ impl KernelInode {
             overtaking: Unprocessed::default(),
             protected: Unprocessed::default(),
             forced: Unprocessed::default(),
+            clearing: Unprocessed::default(),
             unlinking: Unprocessed::default(),
             turn: Arc::default(),
         }
@@ -175,8 +180,20 @@ impl KernelInode {
         self.is_settled && !self.has_outdated_pages()
     }
 
-    pub fn note_page_read(&mut self) {
+    pub fn note_page_read(&mut self, asker: Asker) {
         self.pages.get_or_insert(self.newest.version);
+        if self.clearing.until(asker).is_some() {
+            self.note_lost_pages();
+        }
+    }
+
+    /// This thread is about to get the reply to a request that has made a hole. Until it has processed that, no page
+    /// counts as current.
+    pub fn note_hole(&mut self, tid: u32) {
+        self.clearing.add(tid, Instant::now() + CLEAR_TIME);
+        if self.has_pages() {
+            self.note_lost_pages();
+        }
     }
 
     /// The reply to a read of pages is about to end at this offset, which the kernel takes for the end of the file.
@@ -189,7 +206,7 @@ impl KernelInode {
         version >= self.newest.version || end >= self.newest.size
     }
 
-    /// The kernel has pages with bytes that the file does not have.
+    /// The kernel may have pages with bytes that the file does not have.
     pub fn note_lost_pages(&mut self) {
         self.pages = Some(LogIndex(0));
     }

@@ -241,6 +241,7 @@ impl Call {
         let allocated: Attributes = typed(self.change(ino, Some(handle), command, Bytes::new()).await?)?;
         if matches!(mode, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. }) {
             self.mounted.overlay.cleared(ino, offset..offset.saturating_add(length), allocated.version);
+            self.mounted.inodes.with(ino, |inode| inode.note_hole(self.tid));
         }
         self.after_change(ino, Some(&allocated), end).await;
         Ok(())

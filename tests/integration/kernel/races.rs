@@ -7,6 +7,7 @@ use super::mounts::{Mounts, Observer};
 use super::observe::{Mapping, Seen, View, Way};
 use super::sequences::{beside, exception, with_own_directory};
 use crate::common::random::{Choose, Rng};
+use rustix::fs::FallocateFlags;
 use rustix::process::{Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use std::fs::{self, File};
@@ -39,7 +40,7 @@ struct Race<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
-    let races: [fn(&mut Race); 14] = [
+    let races: [fn(&mut Race); 15] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
         |race| race.permissions_change_under_writers(false),
@@ -50,6 +51,7 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
         |race| race.a_file_is_rewritten(true),
         |race| race.a_truncation_is_seen_late(),
         |race| race.pages_are_read_during_a_rewrite(),
+        |race| race.a_hole_is_cleared_late(),
         |race| race.writers_take_turns(),
         |race| race.links_come_and_go(),
         |race| race.a_name_moves_on(),
@@ -84,6 +86,50 @@ fn appender<'a>(scene: &Path, size: &'a AtomicU64, calls: &'a AtomicU64) -> impl
         size.fetch_add(length, SeqCst);
         calls.fetch_add(1, SeqCst);
     }
+}
+
+/// Make the call `late` in a thread that gets no processor after its request until `meanwhile` has run and `then`
+/// waits, as far as the scheduler obeys. `None`: `meanwhile` took too long.
+fn with_a_late_thread<T: Send>(
+    late: impl FnOnce() + Send,
+    meanwhile: impl FnOnce(),
+    then: impl FnOnce() -> T + Send,
+) -> Option<T> {
+    let (has_begun, is_due) = (AtomicBool::new(false), AtomicBool::new(false));
+    let wait_until_begun = || {
+        while !has_begun.load(SeqCst) {
+            std::thread::sleep(Duration::from_micros(10));
+        }
+    };
+    let late = || {
+        // SAFETY: the pointer is valid, and all fields of its structure are numbers.
+        unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
+        has_begun.store(true, SeqCst);
+        // The scheduler makes it wait in proportion to the time that it has taken from the busy thread.
+        std::thread::sleep(Duration::from_micros(200));
+        let start = Instant::now();
+        while start.elapsed() < Duration::from_micros(200) {}
+        late();
+    };
+    std::thread::scope(|scope| {
+        let busy = scope.spawn(|| {
+            let mut one = CpuSet::new();
+            one.set(sched_getcpu());
+            sched_setaffinity(None, &one).expect("one processor for both threads");
+            scope.spawn(late);
+            wait_until_begun();
+            // Bounded, because `meanwhile` may fail, or wait for the late thread.
+            let start = Instant::now();
+            while !is_due.load(SeqCst) && start.elapsed() < Duration::from_secs(1) {}
+            is_due.load(SeqCst).then(then)
+        });
+        wait_until_begun();
+        // Longer than the mount waits for a thread.
+        std::thread::sleep(Duration::from_millis(50));
+        meanwhile();
+        is_due.store(true, SeqCst);
+        busy.join().expect("the busy thread")
+    })
 }
 
 impl Race<'_> {
@@ -222,42 +268,12 @@ impl Race<'_> {
         for _ in 0..self.changes / 16 {
             there.write_all_at(b"longer content", 0).and_then(|()| here.metadata()).expect("a write");
             there.set_len(0).expect("a truncation");
-            let (is_asking, is_written) = (AtomicBool::new(false), AtomicBool::new(false));
-            let wait_until_asking = || {
-                while !is_asking.load(SeqCst) {
-                    std::thread::sleep(Duration::from_micros(10));
-                }
-            };
-            let ask = || {
-                // SAFETY: the pointer is valid, and all fields of its structure are numbers.
-                unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
-                is_asking.store(true, SeqCst);
-                // The scheduler makes it wait in proportion to the time that it has taken from the seeker.
-                std::thread::sleep(Duration::from_micros(200));
-                let start = Instant::now();
-                while start.elapsed() < Duration::from_micros(200) {}
-                here.metadata().expect("its size");
-            };
-            let end = std::thread::scope(|scope| {
-                let seeker = scope.spawn(|| {
-                    let mut one = CpuSet::new();
-                    one.set(sched_getcpu());
-                    sched_setaffinity(None, &one).expect("one processor for both threads");
-                    scope.spawn(ask);
-                    wait_until_asking();
-                    while !is_written.load(SeqCst) {
-                        std::hint::spin_loop();
-                    }
-                    (&here).seek(SeekFrom::End(0)).expect("the end")
-                });
-                wait_until_asking();
-                // Longer than the mount waits for a thread.
-                std::thread::sleep(Duration::from_millis(50));
-                let written = there.write_all_at(b"content", 0);
-                is_written.store(true, SeqCst);
-                written.map(|()| seeker.join().expect("the seeker")).expect("a write")
-            });
-            self.check("the end of a file that was empty", None, (end < 7).then(|| format!("{end}")));
+            let end = with_a_late_thread(
+                || drop(here.metadata()),
+                || there.write_all_at(b"content", 0).expect("a write"),
+                || (&here).seek(SeekFrom::End(0)).expect("the end"),
+            );
+            self.check("the end of a file that was empty", None, end.filter(|end| *end < 7).map(|end| end.to_string()));
         }
     }
 
@@ -279,6 +295,22 @@ impl Race<'_> {
             self.findings.check(what, None, (end < size).then(|| format!("{end}, not {size}")));
         };
         beside(|| reader(0), || beside(|| reader(8192), || (0..self.changes / 2).for_each(round)));
+    }
+
+    /// A thread makes a hole, and gets no processor until another mount has filled it and this one has read that.
+    fn a_hole_is_cleared_late(&mut self) {
+        let ((here, there), view) = (self.open_both(), View::holding(&self.here));
+        let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+        for _ in 0..self.changes / 16 {
+            let punch = || rustix::fs::fallocate(&here, hole, 100, 1000).expect("a hole");
+            let fill = || {
+                there.write_all_at(&[b'x'; 3000], 0).expect("a write");
+                view.observe(Way::Sendfile);
+            };
+            with_a_late_thread(punch, fill, || ());
+            let (seen, expected) = (view.observe(Way::Sendfile), View::holding(&self.there).observe(Way::Read));
+            self.check("a filled hole", None, (seen != expected).then(|| format!("{seen:?}, not {expected:?}")));
+        }
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.
