@@ -107,8 +107,7 @@ fn with_a_late_thread<T: Send>(
         has_begun.store(true, SeqCst);
         // The scheduler makes it wait in proportion to the time that it has taken from the busy thread.
         std::thread::sleep(Duration::from_micros(200));
-        let start = Instant::now();
-        while start.elapsed() < Duration::from_micros(200) {}
+        spin(Duration::from_micros(500), || false);
         late();
     };
     std::thread::scope(|scope| {
@@ -119,8 +118,7 @@ fn with_a_late_thread<T: Send>(
             scope.spawn(late);
             wait_until_begun();
             // Bounded, because `meanwhile` may fail, or wait for the late thread.
-            let start = Instant::now();
-            while !is_due.load(SeqCst) && start.elapsed() < Duration::from_secs(1) {}
+            spin(Duration::from_secs(1), || is_due.load(SeqCst));
             is_due.load(SeqCst).then(then)
         });
         wait_until_begun();
@@ -130,6 +128,14 @@ fn with_a_late_thread<T: Send>(
         is_due.store(true, SeqCst);
         busy.join().expect("the busy thread")
     })
+}
+
+/// Use the processor for this time at most.
+fn spin(time: Duration, is_done: impl Fn() -> bool) {
+    let start = Instant::now();
+    while !is_done() && start.elapsed() < time {
+        std::hint::spin_loop();
+    }
 }
 
 impl Race<'_> {
@@ -304,6 +310,12 @@ impl Race<'_> {
         for _ in 0..self.changes / 16 {
             let punch = || rustix::fs::fallocate(&here, hole, 100, 1000).expect("a hole");
             let fill = || {
+                // The call needs several requests.
+                let (mut byte, start) = ([b'x'], Instant::now());
+                while byte != [0] && start.elapsed() < Duration::from_secs(10) {
+                    there.read_exact_at(&mut byte, 100).expect("a read");
+                    std::thread::sleep(Duration::from_micros(200));
+                }
                 there.write_all_at(&[b'x'; 3000], 0).expect("a write");
                 view.observe(Way::Sendfile);
             };
