@@ -97,7 +97,9 @@ fn with_a_late_thread<T: Send>(
 ) -> Option<T> {
     let (has_begun, is_due) = (AtomicBool::new(false), AtomicBool::new(false));
     let wait_until_begun = || {
+        let start = Instant::now();
         while !has_begun.load(SeqCst) {
+            assert!(start.elapsed() < Duration::from_secs(120), "the late thread does not begin");
             std::thread::sleep(Duration::from_micros(10));
         }
     };
@@ -279,7 +281,9 @@ impl Race<'_> {
                 || there.write_all_at(b"content", 0).expect("a write"),
                 || (&here).seek(SeekFrom::End(0)).expect("the end"),
             );
-            self.check("the end of a file that was empty", None, end.filter(|end| *end < 7).map(|end| end.to_string()));
+            if let Some(end) = end {
+                self.check("the end of a file that was empty", None, (end < 7).then(|| end.to_string()));
+            }
         }
     }
 
