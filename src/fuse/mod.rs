@@ -57,6 +57,7 @@ use fuser::{Config, Session, SessionACL};
 use kernel_cache::attributes::CachedAttributes;
 use kernel_cache::inodes::KernelInodes;
 use kernel_cache::notifier::Notifier;
+use kernel_cache::refresher::Refresher;
 use mount::root::Root;
 use operations::call::Mounted;
 use replay::follow::Follower;
@@ -93,6 +94,8 @@ pub fn mount(
 /// limit, and can be killed. Dropping it unmounts.
 pub struct Unserved {
     at: MountedAt,
+    /// Also of a mount in another namespace.
+    device_numbers: Option<(u32, u32)>,
     options: MountOptions,
     /// The device that delivers the kernel's requests; `None` after the mount is served or has ended.
     requests: Option<OwnedFd>,
@@ -108,11 +111,12 @@ impl Unserved {
         let made = namespace.run(|| {
             let path = mount::canonical(at)?;
             mount::clear(&path)?;
-            Ok((mount::mount(&path, &options, device)?, path))
+            Ok((mount::mount(&path, &options, device)?, table::mounted_at(&path), path))
         });
-        let (requests, path) = made.map_err(|error| mount::refused(&error))??;
+        let (requests, entry, path) = made.map_err(|error| mount::refused(&error))??;
         let at = if namespace.is_ours() { MountedAt::new(path) } else { MountedAt { path, device: None } };
-        Ok(Unserved { at, options, requests: Some(requests) })
+        let device_numbers = entry.and_then(|entry| entry.device_numbers());
+        Ok(Unserved { at, device_numbers, options, requests: Some(requests) })
     }
 
     /// Wait until it has been unmounted and no process uses it any more. Must be called within a tokio runtime.
@@ -155,6 +159,7 @@ impl Unserved {
             inodes,
             handles,
             notifier,
+            refresher: start_refresher(self.device_numbers),
             locks: Arc::new(LockTable::default()),
             overlay,
             freshness: self.options.freshness,
@@ -219,6 +224,18 @@ impl MountedAt {
         let uppermost = table::mounted_at(&self.path).map(|entry| entry.device);
         if self.device.is_some() && uppermost == self.device { mount::unmount(&self.path) } else { Ok(()) }
     }
+}
+
+fn start_refresher(device: Option<(u32, u32)>) -> Option<Refresher> {
+    let started =
+        device.ok_or_else(|| std::io::Error::other("/proc does not show the mount")).and_then(Refresher::start);
+    let warn = |error: &_| {
+        tracing::warn!(
+            "cannot check the kernel's file sizes ({error}), so a file that has just shrunk may seem longer: use Linux 5.9 or \
+             later, with /proc"
+        );
+    };
+    started.inspect_err(warn).ok()
 }
 
 /// The function that invalidates in the kernel what the volume drops.

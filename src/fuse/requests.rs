@@ -25,7 +25,7 @@ use std::ffi::OsStr;
 use std::future::ready;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 impl Adapter {
     /// `mknod`, `mkdir` and `symlink`.
@@ -350,6 +350,13 @@ impl Filesystem for Adapter {
     fn getattr(&self, request: &Request, inode: INodeNo, handle: Option<FileHandle>, reply: ReplyAttr) {
         if self.is_replay(request) {
             return self.run_replayed(request, reply, |past| past.get_attributes(inode));
+        }
+        // At once: the requests that wait for this one may have used up the limit of those in flight.
+        if self.mounted.refresher.as_ref().is_some_and(|refresher| refresher.tid == request.pid()) {
+            return match self.mounted.inodes.with(self.mounted.ino(inode), |inode| inode.refreshing).flatten() {
+                Some(attributes) => reply.attr(&Duration::ZERO, &translate::file_attr(&attributes)),
+                None => reply.error(Errno::EAGAIN),
+            };
         }
         let handle = handle.map(|handle| handle.0);
         self.run(request, 0, reply, move |call| async move {

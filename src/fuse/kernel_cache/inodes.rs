@@ -40,6 +40,10 @@ pub struct KernelInode {
     accepted: Accepted,
     /// The kernel's size is at least this. It is below the accepted one after a reply that may have been discarded.
     least_size: u64,
+    /// And at most this, also after the replies in flight.
+    most_size: u64,
+    /// The reply to the [refresher](super::refresher), while it is at work.
+    pub refreshing: Option<Attributes>,
     /// Somebody else has changed the mode or the owner since the kernel first got the inode.
     pub has_new_permissions: bool,
     /// A notification that raises the size is being sent.
@@ -52,6 +56,7 @@ pub struct KernelInode {
     pub protected: Unprocessed,
     /// The last reply that the kernel takes even after newer ones. The kernel locks the inode for such a request.
     forced: Unprocessed,
+    forced_size: u64,
     /// Replies after which the kernel clears a range of the cached pages, whatever they contain by then.
     clearing: Unprocessed,
     /// Replies after which the kernel lowers the number of links.
@@ -148,12 +153,15 @@ impl KernelInode {
             granted: None,
             accepted: Accepted::of(found),
             least_size: Accepted::of(found).size,
+            most_size: Accepted::of(found).size,
+            refreshing: None,
             has_new_permissions: false,
             is_extending: false,
             pages: None,
             overtaking: Unprocessed::default(),
             protected: Unprocessed::default(),
             forced: Unprocessed::default(),
+            forced_size: 0,
             clearing: Unprocessed::default(),
             unlinking: Unprocessed::default(),
             turn: Arc::default(),
@@ -176,6 +184,9 @@ impl KernelInode {
         if self.outdated.until(asker).or(self.overtaking.until(asker)).is_none() && !self.needs_reply() {
             let sent = *self.sent.get_or_insert_with(Instant::now);
             self.is_settled |= drops_acls && asker.arrived >= sent + SETTLE_TIME;
+        }
+        if self.is_settled {
+            self.most_size = self.accepted.size;
         }
         self.is_settled && !self.has_outdated_pages()
     }
@@ -276,14 +287,59 @@ impl KernelInode {
     pub fn note_change(&mut self, size: u64, asker: Asker) {
         self.accepted.size = self.accepted.size.max(size);
         self.least_size = self.least_size.max(size);
+        self.most_size = self.most_size.max(size);
         self.overtaking.add(asker.tid, Instant::now() + PROCESS_TIME);
         self.replies.add(asker.tid, Instant::now() + LATE_TIME);
     }
 
     /// The kernel is about to take these attributes.
-    pub fn accept(&mut self, replied: &Attributes) {
+    fn accept(&mut self, replied: &Attributes) {
         self.accepted = Accepted::of(replied);
         self.least_size = self.accepted.size;
+    }
+
+    /// This thread gets the reply to a truncation, after which the kernel discards all others in flight.
+    pub fn note_truncation(&mut self, changed: &Attributes, tid: u32) {
+        self.accept(changed);
+        (self.most_size, self.forced_size, self.refreshing) = (changed.size, changed.size, None);
+        self.note_forced(tid, PROCESS_TIME);
+    }
+
+    /// Whether the kernel may have, or may yet take, a larger size than the newest one.
+    pub fn may_seem_longer(&self) -> bool {
+        self.most_size > Accepted::of(&self.newest).size
+    }
+
+    /// Whether a reply to another thread, which the kernel never discards, may still bring a larger size back.
+    pub fn would_lose_shrinking(&self, asker: Asker) -> bool {
+        self.forced_size > self.newest.size && self.awaits_forced(asker)
+    }
+
+    /// When other threads will have processed the replies after which the kernel changes its copy by itself.
+    pub fn changes_until(&self, asker: Asker) -> Option<Instant> {
+        self.overtaking.until(asker).max(self.unlinking.until(asker))
+    }
+
+    /// The refresher is about to bring the kernel the newest attributes. Returns whether the pages must be dropped
+    /// first.
+    pub fn begin_refresh(&mut self) -> bool {
+        let new = Accepted::of(&self.newest);
+        self.refreshing = Some(self.newest);
+        self.has_new_permissions |= self.accepted.permissions != new.permissions;
+        self.least_size = self.least_size.min(new.size);
+        self.pages.take_if(|version| *version < self.newest.version).is_some()
+    }
+
+    pub fn end_refresh(&mut self, is_taken: bool, asker: Asker) {
+        let Some(replied) = self.refreshing.take().filter(|_| is_taken) else {
+            // The refresher may still process a reply.
+            return self.note_change(0, Asker { tid: 0, ..asker });
+        };
+        self.accept(&replied);
+        self.most_size = if self.awaits_forced(asker) { self.forced_size } else { 0 };
+        self.note_change(replied.size, asker);
+        // The reply to an append would bring back the size at which it began.
+        self.protected.add(asker.tid, Instant::now() + PROCESS_TIME);
     }
 
     /// The newest attributes are about to be sent in a reply that the kernel never discards. Returns the notification
@@ -296,6 +352,7 @@ impl KernelInode {
         self.note_change(new.size, asker);
         self.has_new_permissions |= Accepted::of(found).permissions != new.permissions;
         self.accept(&newest);
+        self.forced_size = new.size;
         self.note_forced(asker.tid, LATE_TIME);
         update
     }
@@ -312,9 +369,12 @@ impl KernelInode {
 
     /// Whether a reply to another thread may still take back the newest size, if the kernel got that now.
     pub fn would_lose_growth(&self, asker: Asker) -> bool {
+        Accepted::of(&self.newest).size > self.least_size && self.awaits_forced(asker)
+    }
+
+    fn awaits_forced(&self, asker: Asker) -> bool {
         let now = Instant::now();
-        Accepted::of(&self.newest).size > self.least_size
-            && self.forced.until(asker).is_some_and(|until| until > now && now < asker.arrived + 2 * LATE_TIME)
+        self.forced.until(asker).is_some_and(|until| until > now && now < asker.arrived + 2 * LATE_TIME)
     }
 
     /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the
@@ -322,6 +382,7 @@ impl KernelInode {
     pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
         self.replies.add(asker.tid, Instant::now() + LATE_TIME);
         let (newest, new) = (self.newest, Accepted::of(&self.newest));
+        self.most_size = self.most_size.max(new.size);
         let needs_reply = self.needs_reply();
         let quiet = self.overtaking.until(asker).filter(|_| needs_reply);
         if needs_reply {

@@ -4,3 +4,4 @@ pub mod attributes;
 pub mod expiring;
 pub mod inodes;
 pub mod notifier;
+pub mod refresher;

@@ -25,6 +25,12 @@ impl MountEntry {
         self.fs_type == FILE_SYSTEM_TYPE
     }
 
+    /// The major and minor device number.
+    pub fn device_numbers(&self) -> Option<(u32, u32)> {
+        let (major, minor) = self.device.split_once(':')?;
+        major.parse().ok().zip(minor.parse().ok())
+    }
+
     /// The mount point of an automounter, at which the real mount appears on first access.
     fn is_automount_point(&self) -> bool {
         self.fs_type == "autofs"

@@ -6,6 +6,7 @@ use crate::fuse::kernel_cache::attributes::CachedAttributes;
 use crate::fuse::kernel_cache::expiring::Expiring;
 use crate::fuse::kernel_cache::inodes::KernelInodes;
 use crate::fuse::kernel_cache::notifier::Notifier;
+use crate::fuse::kernel_cache::refresher::Refresher;
 use crate::fuse::mount::root::Root;
 use crate::fuse::state::activity::Activity;
 use crate::fuse::state::handles::Handles;
@@ -30,6 +31,8 @@ pub struct Mounted {
     pub root: Arc<Root>,
     pub handles: Arc<Handles>,
     pub notifier: Arc<Notifier>,
+    /// `None`: this system lacks what it needs.
+    pub refresher: Option<Refresher>,
     pub cached_attributes: CachedAttributes,
     pub inodes: Arc<KernelInodes>,
     /// Directory, thread and user: the kernel may have checked this search with old permissions.

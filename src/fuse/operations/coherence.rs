@@ -10,7 +10,8 @@
 //! |---|---|
 //! | the content | a notification drops the pages, before anything raises the size |
 //! | an open file has grown | a notification raises the size, and discards the replies with a smaller one |
-//! | mode, owner, links, a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
+//! | a file has shrunk before `SEEK_END` or a read of pages | the [refresher](crate::fuse::kernel_cache::refresher) asks until the kernel has taken the size |
+//! | mode, owner, links, otherwise a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
 //! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
 //! | a file grows while this mount changes its attributes | the reply to that change sets the size, however old. Replies with a larger one wait until it is processed |
 //!
@@ -20,10 +21,11 @@
 //! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs
 //! until `umount -f`. So they are sent when no page is being read, if possible.
 
-use super::call::Call;
+use super::call::{Call, Mounted};
 use crate::fs::{Attributes, FileKind, Ino};
-use crate::fuse::kernel_cache::inodes::{Asker, KernelInode, PROCESS_TIME, Purpose, Update};
+use crate::fuse::kernel_cache::inodes::{Asker, KernelInode, LATE_TIME, PROCESS_TIME, Purpose, Update};
 use crate::volume::Head;
+use fuser::Errno;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, sleep_until, timeout};
@@ -74,11 +76,39 @@ impl Call {
         newest
     }
 
+    /// Bring the kernel the size of a file that has shrunk, and that the caller has open. If that fails, only the reply
+    /// to the caller can.
+    pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
+        let (inodes, asker, mounted) = (&self.mounted.inodes, self.asker(), self.mounted.clone());
+        let find = move || mounted.refresher.as_ref()?.find(asker.tid, ino);
+        let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else { return Ok(()) };
+        while inodes.with(ino, |inode| inode.would_lose_shrinking(asker)) == Some(true) {
+            sleep(POLL_PAUSE).await;
+        }
+        let Some(turn) = self.turn_after_protected(ino).await else { return Ok(()) };
+        let until = inodes.with(ino, |inode| inode.changes_until(asker).filter(|_| inode.may_seem_longer()));
+        if let Some(until) = until.flatten() {
+            sleep_until(until.into()).await;
+        }
+        // The kernel takes the refresher's reply also after a later change of this mount, so it must contain that.
+        let found = self.attributes(ino).await?;
+        let begun = inodes.learn(&found, |inode| inode.may_seem_longer().then(|| inode.begin_refresh()));
+        let Some(drops_pages) = begun else { return Ok(()) };
+        let refresh = move |mounted: &Mounted| {
+            if drops_pages {
+                mounted.notifier.drop_pages(ino, 0);
+            }
+            let is_taken = mounted.refresher.as_ref().is_some_and(|refresher| refresher.refresh(file, LATE_TIME));
+            mounted.inodes.with(ino, |inode| inode.end_refresh(is_taken, asker));
+        };
+        self.in_turn(ino, turn, refresh).await;
+        Ok(())
+    }
+
     /// Prepare the kernel for the reply to a change of a file, after which it takes the file to have at least this
     /// size.
     pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
-        self.give_way(ino).await;
-        let Some(turn) = self.turn(ino).await else { return };
+        let Some(turn) = self.turn_after_protected(ino).await else { return };
         let update = self.mounted.inodes.with(ino, |inode| {
             changed.inspect(|changed| inode.learn(changed));
             let update = inode.update_before_growth(size);
@@ -108,10 +138,7 @@ impl Call {
         while inodes.learn(changed, |inode| inode.is_extending) && Instant::now() < end {
             sleep(POLL_PAUSE).await;
         }
-        inodes.learn(changed, |inode| {
-            inode.accept(changed);
-            inode.note_forced(self.tid, PROCESS_TIME);
-        });
+        inodes.learn(changed, |inode| inode.note_truncation(changed, self.tid));
     }
 
     /// Prepare the kernel for the reply to a read of pages that reaches the end of the file. It lowers its size to
@@ -163,21 +190,35 @@ impl Call {
         Some(self.mounted.inodes.with(ino, |inode| inode.turn.clone())?.lock_owned().await)
     }
 
+    /// The same, when no reply is protected: not even that of the request which had the turn before.
+    async fn turn_after_protected(&self, ino: Ino) -> Option<Turn> {
+        self.give_way(ino).await;
+        let turn = self.turn(ino).await?;
+        if self.protected_until(ino).is_none() {
+            return Some(turn);
+        }
+        drop(turn);
+        self.give_way(ino).await;
+        self.turn(ino).await
+    }
+
     /// Wait until the kernel has processed the replies that it must not discard.
     async fn give_way(&self, ino: Ino) {
         let end = Instant::now() + GIVE_WAY_TIME;
-        let protected = || self.mounted.inodes.with(ino, |inode| inode.protected.until(self.asker())).flatten();
-        while let Some(until) = protected().map(|until| until.min(end)).filter(|until| *until > Instant::now()) {
-            sleep_until(until.into()).await;
+        while let Some(until) = self.protected_until(ino).filter(|_| end > Instant::now()) {
+            sleep_until(until.min(end).into()).await;
         }
     }
 
-    /// The notification is already recorded as sent, so it has a task of its own: this one ends if its caller is
-    /// killed.
+    fn protected_until(&self, ino: Ino) -> Option<Instant> {
+        let until = self.mounted.inodes.with(ino, |inode| inode.protected.until(self.asker())).flatten();
+        until.filter(|until| *until > Instant::now())
+    }
+
     async fn notify(&self, ino: Ino, update: Option<Update>, turn: Turn) {
         let Some(Update { drop_from, discards, extend_to }) = update else { return };
-        let (overlay, mounted, asker) = (self.mounted.overlay.clone(), self.mounted.clone(), self.asker());
-        let send = move || {
+        let asker = self.asker();
+        let send = move |mounted: &Mounted| {
             match drop_from {
                 Some(offset) => mounted.notifier.drop_pages(ino, offset),
                 None if discards => _ = mounted.notifier.drop_attributes(ino),
@@ -193,11 +234,21 @@ impl Call {
                 inode.is_extending = false;
                 inode.note_change(size.unwrap_or(0), asker);
             });
-            drop(turn);
         };
+        self.in_turn(ino, turn, send).await;
+    }
+
+    /// Run an update of the kernel that may wait for pages. It is already recorded, so it has a task of its own: this
+    /// one ends if its caller is killed.
+    async fn in_turn(&self, ino: Ino, turn: Turn, update: impl FnOnce(&Mounted) + Send + 'static) {
+        let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
-            let _ = timeout(PAGE_READS_TIME, overlay.page_reads_ended(ino, u64::MAX)).await;
-            tokio::task::spawn_blocking(send).await
+            let _ = timeout(PAGE_READS_TIME, mounted.overlay.page_reads_ended(ino, u64::MAX)).await;
+            let run = move || {
+                update(&mounted);
+                drop(turn);
+            };
+            tokio::task::spawn_blocking(run).await
         });
         // An error means that the mount is ending.
         let _ = sent.await;

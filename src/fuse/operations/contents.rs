@@ -118,7 +118,12 @@ impl Call {
                 Purpose::ReadPages
             }
         };
-        let attributes = self.for_kernel(self.attributes(ino).await?, purpose).await;
+        let found = self.attributes(ino).await?;
+        if handle.is_some() && self.mounted.inodes.learn(&found, |inode| inode.may_seem_longer()) {
+            // Boxed: most requests do not need this future.
+            Box::pin(self.lower_size(ino)).await?;
+        }
+        let attributes = self.for_kernel(found, purpose).await;
         self.note_doubt(&attributes);
         Ok(Reported { attributes, asker: self.asker() })
     }

@@ -1,11 +1,11 @@
 //! A model of the kernel's copy of one inode (docs/kernel.md) and of the mount's rules for it
 //! (`src/fuse/operations/coherence.rs` and `cached_attributes.rs`), searched for a call that uses an old value.
 //!
-//! The inode has one value that only grows: its size, or the number of changes of its mode. Two threads use it. With
-//! all rules, the search finds nothing. Without any one of them, it finds a wrong result, and prints the steps that
-//! lead to it. Whoever changes a rule should change it here first.
+//! The inode has one value that only grows: its size, the bytes that were cut off, or the number of changes of its
+//! mode. Two threads use it. With all rules, the search finds nothing. Without any one of them, it finds a wrong
+//! result, and prints the steps that lead to it. Whoever changes a rule should change it here first.
 //!
-//! Absent: access lists, links, and files that shrink. The test of real mounts covers them.
+//! Absent: access lists, links, and files that shrink and grow in turn. The test of real mounts covers them.
 
 use std::collections::HashSet;
 
@@ -29,13 +29,17 @@ enum Rule {
     DropPagesFirst,
     /// A larger size waits until the reply to a change of attributes is processed.
     AwaitForced,
+    /// The refresher brings a smaller size before the reply.
+    Refresh,
+    /// It asks again if the copy differs from its reply.
+    CompareCopy,
     /// Replies to writes give way to replies with new permissions.
     GiveWay,
     /// The mount checks the permissions of an open again.
     CheckAgain,
 }
 
-const RULES: [Rule; 10] = {
+const RULES: [Rule; 12] = {
     use Rule::*;
     [
         Notify,
@@ -46,6 +50,8 @@ const RULES: [Rule; 10] = {
         Extend,
         DropPagesFirst,
         AwaitForced,
+        Refresh,
+        CompareCopy,
         GiveWay,
         CheckAgain,
     ]
@@ -55,6 +61,8 @@ const RULES: [Rule; 10] = {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Call {
     SeekEnd,
+    /// The same in a file that shrinks.
+    SeekBack,
     Open,
     /// A check of permissions after one request, as of a working directory.
     AccessByHandle,
@@ -72,9 +80,10 @@ struct Setting {
 }
 
 /// What is promised. V13 names the rest: the checks of the kernel alone, if a thread is late or a writer is busy.
-const SETTINGS: [Setting; 6] = [
+const SETTINGS: [Setting; 7] = [
     Setting { call: Call::SeekEnd, has_writer: false, is_prompt: false },
     Setting { call: Call::SeekEnd, has_writer: true, is_prompt: false },
+    Setting { call: Call::SeekBack, has_writer: false, is_prompt: false },
     Setting { call: Call::Open, has_writer: true, is_prompt: false },
     Setting { call: Call::AccessByHandle, has_writer: false, is_prompt: true },
     Setting { call: Call::AccessByPath, has_writer: false, is_prompt: true },
@@ -114,12 +123,16 @@ struct World {
     /// The size in a reply to a change of attributes, which the kernel never discards.
     forced: Option<u8>,
     threads: [Thread; 2],
+    /// The value in the reply to the refresher, and whether the copy was updated since it asked.
+    refreshing: Option<(u8, bool)>,
+    refreshed: u8,
     is_wrong: bool,
 }
 
 impl World {
     fn overtake(&mut self) {
         self.threads.iter_mut().for_each(|thread| thread.is_overtaken = thread.requests > 0);
+        self.refreshing = self.refreshing.map(|(value, _)| (value, true));
     }
 
     fn notify(&mut self) {
@@ -192,10 +205,15 @@ impl Model {
             next.notify();
         });
         let awaits_forced = self.has(Rule::AwaitForced) && world.forced.is_some_and(|size| size < world.value);
+        let needs_refresh = call == Call::SeekBack && self.has(Rule::Refresh) && world.refreshed < world.value;
+        step(needs_refresh && world.refreshing.is_none(), "the refresher asks", &|next| {
+            next.refreshing = Some((next.value, false));
+        });
+        step(world.refreshing.is_some(), "the refresher processes its reply", &|next| self.refresh(next));
         for (at, thread) in world.threads.into_iter().enumerate() {
             step(thread.requests == 0, &format!("{at} begins"), &|next| self.begin(next, at));
             // A protected reply waits until the writer has processed its own.
-            let waits = (self.protects(&world) && world.has_write_reply) || awaits_forced;
+            let waits = (self.protects(&world) && world.has_write_reply) || awaits_forced || needs_refresh;
             let may_reply = thread.requests > 0 && thread.reply.is_none() && !waits;
             step(may_reply, &format!("the mount replies to {at}"), &|next| self.reply(next, at));
             step(thread.reply.is_some(), &format!("{at} processes its reply"), &|next| self.process(next, at));
@@ -248,6 +266,17 @@ impl Model {
         world.threads[at] = Thread { requests: requests - 1, reply: None, is_overtaken: false, ..world.threads[at] };
         if requests == 1 || world.is_cached {
             self.end(world, at);
+        }
+    }
+
+    fn refresh(&self, world: &mut World) {
+        let Some((value, is_overtaken)) = world.refreshing.take() else { return };
+        if !is_overtaken {
+            world.copy = value;
+            world.notify();
+        }
+        if world.copy == value || !self.has(Rule::CompareCopy) {
+            world.refreshed = value;
         }
     }
 

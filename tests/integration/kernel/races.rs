@@ -40,7 +40,7 @@ struct Race<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
-    let races: [fn(&mut Race); 15] = [
+    let races: [fn(&mut Race); 16] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
         |race| race.permissions_change_under_writers(false),
@@ -49,7 +49,8 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
         |race| race.a_file_shrinks(),
         |race| race.a_file_is_rewritten(false),
         |race| race.a_file_is_rewritten(true),
-        |race| race.a_truncation_is_seen_late(),
+        |race| race.a_former_size_is_seen_late(0),
+        |race| race.a_former_size_is_seen_late(3000),
         |race| race.pages_are_read_during_a_rewrite(),
         |race| race.a_hole_is_cleared_late(),
         |race| race.writers_take_turns(),
@@ -189,7 +190,7 @@ impl Race<'_> {
             let way = *rng.pick(&OF_STRANGERS);
             let (Some(seen), Some(expected)) = (view.observe(way), oracle.observe(way)) else { return };
             let difference = (seen != expected).then(|| format!("{seen:?} after {:?}", change.kind));
-            self.check(format_args!("{way:?} of a busy file"), exception(way, &expected, &seen), difference);
+            self.check(format_args!("{way:?} of a busy file"), exception(way, &seen), difference);
         };
         let look = || drop(third.observe(Way::Fstat));
         beside(writer(), || beside(writer(), || beside(look, || (0..self.changes).for_each(round))));
@@ -233,7 +234,7 @@ impl Race<'_> {
                 start.wait();
                 let length = here.read_at(&mut bytes, offset as u64).expect("a read");
                 let difference = (length != SIZES[1].saturating_sub(offset)).then(|| format!("{length} at {offset}"));
-                self.check("a read after a truncation", (self.observer.kind == "pages").then_some("V11"), difference);
+                self.check("a read after a truncation", None, difference);
             };
             std::thread::scope(|scope| {
                 for offset in [0, 3 << 16, 4 << 16] {
@@ -270,19 +271,22 @@ impl Race<'_> {
     }
 
     /// A thread asks for the size of a file that is being rewritten, and gets no processor until another one waits in
-    /// `SEEK_END`. That may return the old end (V13), but never 0: the next write would overwrite data.
-    fn a_truncation_is_seen_late(&mut self) {
-        let (here, there) = self.open_both();
-        for _ in 0..self.changes / 16 {
+    /// `SEEK_END` or `read`. After a smaller end, the next write would overwrite data; after a larger one, leave a hole.
+    fn a_former_size_is_seen_late(&mut self, former: u64) {
+        let ((here, there), read) = (self.open_both(), File::open(self.here.join("d/f")).expect("d/f"));
+        for round in 0..self.changes / 16 {
             there.write_all_at(b"longer content", 0).and_then(|()| here.metadata()).expect("a write");
-            there.set_len(0).expect("a truncation");
+            there.set_len(former).expect("a truncation");
             let end = with_a_late_thread(
                 || drop(here.metadata()),
-                || there.write_all_at(b"content", 0).expect("a write"),
-                || (&here).seek(SeekFrom::End(0)).expect("the end"),
+                || there.set_len(0).and_then(|()| there.write_all_at(b"content", 0)).expect("a rewrite"),
+                || match round % 3 {
+                    2 => read.read_at(&mut [0; 4096], 0).expect("a read") as u64,
+                    _ => (&here).seek(SeekFrom::End(0)).expect("the end"),
+                },
             );
             if let Some(end) = end {
-                self.check("the end of a file that was empty", None, (end < 7).then(|| end.to_string()));
+                self.check(format_args!("the end after a size of {former}"), None, (end != 7).then(|| end.to_string()));
             }
         }
     }
@@ -302,7 +306,7 @@ impl Race<'_> {
             there.set_len(0).and_then(|()| there.write_all_at(&vec![b'x'; size as usize], 0)).expect("a rewrite");
             let end = here.seek(SeekFrom::End(0)).expect("the end");
             let what = format_args!("the end after a rewrite, {}", self.observer.kind);
-            self.findings.check(what, None, (end < size).then(|| format!("{end}, not {size}")));
+            self.findings.check(what, None, (end != size).then(|| format!("{end}, not {size}")));
         };
         beside(|| reader(0), || beside(|| reader(8192), || (0..self.changes / 2).for_each(round)));
     }

@@ -91,14 +91,13 @@ pub fn with_own_directory<T>(value: T) -> T {
 }
 
 /// The row of SEMANTICS.md that allows this difference while other programs on the mount use the inode. Nothing allows
-/// that a file is opened without permission, or that it seems shorter than it is.
-pub fn exception(way: Way, expected: &Seen, seen: &Seen) -> Option<&'static str> {
-    let may_differ = match (way, expected, seen) {
-        (Way::Access, ..) => true,
-        (Way::OpenToRead | Way::OpenToWrite | Way::Execute | Way::OpenInDirectory | Way::Reopen, ..) => {
+/// that a file is opened without permission, or that it ends elsewhere than it does.
+pub fn exception(way: Way, seen: &Seen) -> Option<&'static str> {
+    let may_differ = match way {
+        Way::Access => true,
+        Way::OpenToRead | Way::OpenToWrite | Way::Execute | Way::OpenInDirectory | Way::Reopen => {
             *seen == Seen::Failed(Errno::ACCESS)
         }
-        (Way::SeekEnd, Seen::Sized(expected, _), Seen::Sized(seen, _)) => seen >= expected,
         _ => false,
     };
     may_differ.then_some("V13")
@@ -195,12 +194,7 @@ impl<'a> Scene<'a> {
         let others = self.rng.sample(&WAYS, WAYS.len()).into_iter().filter(|way| way.is_passive());
         for way in [first].into_iter().chain(others) {
             let (Some(seen), Some(expected)) = (self.view.observe(way), self.oracle.observe(way)) else { continue };
-            let row = match exception(way, &expected, &seen) {
-                Some(_) if way == Way::SeekEnd && self.observer.kind == "pages" => Some("V11"),
-                // The replay process is another program on the mount.
-                Some(row) if way == Way::SeekEnd && self.observer.kind == "notify" => Some(row),
-                row => row.filter(|_| state == State::Busy),
-            };
+            let row = exception(way, &seen).filter(|_| state == State::Busy);
             let difference = (seen != expected).then(|| format!("{}: {seen:?}, not {expected:?}", self.story));
             self.findings.check(format_args!("{way:?}, {state:?}, {}", self.observer.kind), row, difference);
         }
