@@ -294,9 +294,12 @@ impl Race<'_> {
     /// The same, with readers of pages: the kernel takes the end of a short one for the end of the file.
     fn pages_are_read_during_a_rewrite(&mut self) {
         let (mut here, there) = self.open_both();
-        let (read, sink) =
-            (File::open(self.here.join("d/f")).expect("d/f"), File::create("/dev/null").expect("a sink"));
+        let (path, sink) = (self.here.join("d/f"), File::create("/dev/null").expect("a sink"));
+        let read = File::open(&path).expect("d/f");
+        // So the descriptors that come and go are listed before the one that seeks.
+        here = here.try_clone().expect("a higher descriptor");
         let reader = |mut offset: u64| {
+            let _passing = File::open(&path).expect("d/f");
             let _ = rustix::fs::fadvise(&read, 0, None, rustix::fs::Advice::DontNeed);
             let _ = rustix::fs::sendfile(&sink, &read, Some(&mut offset), 4096);
             std::thread::sleep(Duration::from_micros(500));
