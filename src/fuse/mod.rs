@@ -159,7 +159,7 @@ impl Unserved {
             inodes,
             handles,
             notifier,
-            refresher: start_refresher(self.device_numbers),
+            refresher: self.device_numbers.and_then(|device| Refresher::start(device).ok()),
             locks: Arc::new(LockTable::default()),
             overlay,
             freshness: self.options.freshness,
@@ -224,18 +224,6 @@ impl MountedAt {
         let uppermost = table::mounted_at(&self.path).map(|entry| entry.device);
         if self.device.is_some() && uppermost == self.device { mount::unmount(&self.path) } else { Ok(()) }
     }
-}
-
-fn start_refresher(device: Option<(u32, u32)>) -> Option<Refresher> {
-    let started =
-        device.ok_or_else(|| std::io::Error::other("/proc does not show the mount")).and_then(Refresher::start);
-    let warn = |error: &_| {
-        tracing::warn!(
-            "cannot check the kernel's file sizes ({error}), so a file that has just shrunk may seem longer: use Linux 5.9 or \
-             later, with /proc"
-        );
-    };
-    started.inspect_err(warn).ok()
 }
 
 /// The function that invalidates in the kernel what the volume drops.

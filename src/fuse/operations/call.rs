@@ -31,7 +31,7 @@ pub struct Mounted {
     pub root: Arc<Root>,
     pub handles: Arc<Handles>,
     pub notifier: Arc<Notifier>,
-    /// `None`: this system lacks what it needs.
+    /// `None`: before Linux 5.9, or without `/proc`.
     pub refresher: Option<Refresher>,
     pub cached_attributes: CachedAttributes,
     pub inodes: Arc<KernelInodes>,

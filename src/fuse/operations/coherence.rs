@@ -81,7 +81,12 @@ impl Call {
     pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
         let (inodes, asker, mounted) = (&self.mounted.inodes, self.asker(), self.mounted.clone());
         let find = move || mounted.refresher.as_ref()?.find(asker.tid, ino);
-        let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else { return Ok(()) };
+        let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else {
+            let message = "a file that has just shrunk may seem longer, because this mount cannot see the caller's descriptors in \
+                           /proc: it needs Linux 5.9, the machine's pid namespace, and the capability SYS_PTRACE";
+            self.mounted.warnings.warn("descriptors", message);
+            return Ok(());
+        };
         while inodes.with(ino, |inode| inode.would_lose_shrinking(asker)) == Some(true) {
             sleep(POLL_PAUSE).await;
         }

@@ -1,5 +1,5 @@
-//! Where a mount in the background writes its log. Each case runs in its own mount namespace, in which the test
-//! provides the journal and syslog. Only root can make such a namespace.
+//! Where a mount in the background writes its log, and what it warns of. Each case runs in its own mount namespace, in
+//! which the test provides the journal and syslog. Only root can make such a namespace.
 
 use super::commands::Cluster;
 use std::fs;
@@ -18,6 +18,15 @@ const MOUNT: &str = r#"
     "$KEELFS" mount "$NODE" "$DIR/m" -o strictatime --background
     "$KEELFS" umount "$DIR/m"
 "#;
+/// Shortens a file through one mount, and prints its end on another, which may not look at the caller.
+const WITHOUT_PTRACE: &str = r#"
+    trap '"$KEELFS" umount "$DIR/m"; "$KEELFS" umount "$DIR/other"' EXIT
+    "$KEELFS" mount "$NODE" "$DIR/other" --background --log "$DIR/log/other"
+    setpriv --bounding-set=-sys_ptrace "$KEELFS" mount "$NODE" "$DIR/m" --background --log "$DIR/log/m"
+    cd "$DIR"
+    echo "longer content" >other/file
+    perl -e 'open F, "m/file" or die; truncate "other/file", 7 or die; print "end: ", sysseek(F, 0, 2), ".\n"'
+"#;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Machine {
@@ -34,7 +43,7 @@ impl Machine {
         let mut cluster = Cluster::new();
         cluster.start();
         let directory = cluster.directory.path().to_owned();
-        for name in ["run/systemd/journal", "log", "dev", "m"] {
+        for name in ["run/systemd/journal", "log", "dev", "m", "other"] {
             fs::create_dir_all(directory.join(name)).expect("a directory");
         }
         let devices = ["/dev/fuse", "/dev/null", "/dev/urandom"];
@@ -44,9 +53,13 @@ impl Machine {
     }
 
     fn mount(&self) -> String {
+        self.run(MOUNT)
+    }
+
+    fn run(&self, commands: &str) -> String {
         let mut script = Command::new("unshare");
         script
-            .args(["-m", "sh", "-eux", "-c", MOUNT])
+            .args(["-m", "sh", "-eux", "-c", commands])
             .env("DIR", &self.directory)
             .env("KEELFS", env!("CARGO_BIN_EXE_keelfs"));
         script.env("NODE", self.cluster.address.to_string()).env_remove("JOURNAL_STREAM");
@@ -99,4 +112,14 @@ fn without_journal_and_syslog_each_mount_point_has_one_log_file() {
     let text = fs::read_to_string(file).expect("the log");
     assert_eq!(text.matches("'strictatime'").count(), 2, "{text}");
     assert!(Path::new(file).file_name().is_some_and(|name| name.to_string_lossy().ends_with("-m.log")), "{files:?}");
+}
+
+/// Holds [V13].
+#[test]
+fn a_mount_that_cannot_see_descriptors_says_so_and_still_lowers_a_size() {
+    let Some(machine) = Machine::new() else { return };
+    let output = machine.run(WITHOUT_PTRACE);
+    assert!(output.contains("end: 7."), "{output}");
+    let log = fs::read_to_string(machine.directory.join("log/m")).expect("the log");
+    assert!(log.contains("SYS_PTRACE"), "{log}");
 }
