@@ -56,6 +56,7 @@ pub struct KernelInode {
     pub protected: Unprocessed,
     /// The last reply that the kernel takes even after newer ones. The kernel locks the inode for such a request.
     forced: Unprocessed,
+    /// The size in that reply.
     forced_size: u64,
     /// Replies after which the kernel clears a range of the cached pages, whatever they contain by then.
     clearing: Unprocessed,
