@@ -51,7 +51,7 @@ impl CachedAttributes {
         let (mut dependents, now) = (self.dependents.lock(), Instant::now());
         let is_recorded = dependencies.len() <= DEPENDENCIES_MAX
             && dependencies.iter().all(|object| dependents.insert(object.clone(), ino, now + RECORD_TIME))
-            && self.inodes.with(ino, |inode| inode.granted = Some(now + *time)).is_some();
+            && self.inodes.with(ino, |inode| inode.note_grant(now + *time)).is_some();
         if is_recorded { time.saturating_sub(SCHEDULING_TIME).min(CACHE_TIME) } else { Duration::ZERO }
     }
 

@@ -1,6 +1,7 @@
 //! What the kernel has of each inode, as far as the mount can tell. [`coherence`](crate::fuse::operations::coherence)
 //! explains why that matters, and acts on it.
 
+use super::readers::Readers;
 use crate::fs::{Attributes, FileKind, Ino, LogIndex};
 use crate::fuse::mount::root::Root;
 use parking_lot::Mutex;
@@ -50,6 +51,7 @@ pub struct KernelInode {
     pub is_extending: bool,
     /// No cached page is older than this version. `None`: there are no pages.
     pages: Option<LogIndex>,
+    pub readers: Readers,
     /// Replies and notifications that make the kernel discard the replies in flight.
     overtaking: Unprocessed,
     /// Replies that the kernel must not discard.
@@ -105,16 +107,12 @@ pub struct Unprocessed {
 pub struct Update {
     /// Drop the pages from this offset on.
     pub drop_from: Option<u64>,
+    /// The last of them may end in zeros, so wait for its [readers](super::readers).
+    pub awaits_readers: bool,
     /// Discard the replies in flight, even if the kernel has no pages and a larger size.
     pub discards: bool,
     /// Then raise the size to this.
     pub extend_to: Option<u64>,
-}
-
-impl Update {
-    pub fn drop_pages(from: u64) -> Update {
-        Update { drop_from: Some(from), discards: false, extend_to: None }
-    }
 }
 
 impl KernelInodes {
@@ -159,6 +157,7 @@ impl KernelInode {
             has_new_permissions: false,
             is_extending: false,
             pages: None,
+            readers: Readers::default(),
             overtaking: Unprocessed::default(),
             protected: Unprocessed::default(),
             forced: Unprocessed::default(),
@@ -192,8 +191,15 @@ impl KernelInode {
         self.is_settled && !self.has_outdated_pages()
     }
 
+    /// The kernel may cache the attributes until this time. Threads then read pages without a request.
+    pub fn note_grant(&mut self, lease_end: Instant) {
+        self.granted = Some(lease_end);
+        self.readers.note(0);
+    }
+
     pub fn note_page_read(&mut self, asker: Asker) {
         self.pages.get_or_insert(self.newest.version);
+        self.readers.note(asker.tid);
         if self.clearing.until(asker).is_some() {
             self.note_lost_pages();
         }
@@ -265,15 +271,25 @@ impl KernelInode {
         }
         let drop_from = self.has_outdated_pages().then_some(0);
         let is_needed = drop_from.is_some() || has_grown;
-        is_needed.then_some(Update { drop_from, discards, extend_to: Some(size) })
+        let awaits_readers = drop_from.is_some() && self.ends_within_page();
+        is_needed.then_some(Update { drop_from, awaits_readers, discards, extend_to: Some(size) })
+    }
+
+    /// The notification that drops the pages from this offset on, if there are any.
+    pub fn drop_pages(&self, from: u64) -> Option<Update> {
+        let awaits_readers = self.ends_within_page();
+        self.has_pages().then_some(Update { drop_from: Some(from), awaits_readers, discards: false, extend_to: None })
+    }
+
+    fn ends_within_page(&self) -> bool {
+        [self.least_size, self.accepted.size].iter().any(|size| !size.is_multiple_of(PAGE_BYTES))
     }
 
     /// The notification that must precede the reply to a change, after which the kernel takes the file to have at least
     /// this size. The page at the former end has zeros in place of what others have appended since.
     pub fn update_before_growth(&self, size: u64) -> Option<Update> {
         let end = self.accepted.size;
-        let is_needed = self.has_pages() && size > end && !end.is_multiple_of(PAGE_BYTES);
-        is_needed.then_some(Update::drop_pages(end))
+        self.drop_pages(end).filter(|_| size > end && !end.is_multiple_of(PAGE_BYTES))
     }
 
     /// This notification is about to be sent.

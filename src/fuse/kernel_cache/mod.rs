@@ -4,4 +4,5 @@ pub mod attributes;
 pub mod expiring;
 pub mod inodes;
 pub mod notifier;
+pub mod readers;
 pub mod refresher;

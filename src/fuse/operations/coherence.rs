@@ -8,7 +8,7 @@
 //!
 //! | what has changed | how the kernel learns it |
 //! |---|---|
-//! | the content | a notification drops the pages, before anything raises the size |
+//! | the content | a notification drops the pages. Nothing raises the size until their [readers](crate::fuse::kernel_cache::readers) have let go |
 //! | an open file has grown | a notification raises the size, and discards the replies with a smaller one |
 //! | a file has shrunk before `SEEK_END` or a read of pages | the [refresher](crate::fuse::kernel_cache::refresher) asks until the kernel has taken the size |
 //! | mode, owner, links, otherwise a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
@@ -57,6 +57,9 @@ impl Call {
         let prepare = |inode: &mut KernelInode| {
             if inode.would_lose_growth(asker) {
                 return None;
+            }
+            if is_open {
+                inode.readers.note(asker.tid);
             }
             let update = inode.update(asker, is_open, purpose);
             update.inspect(|update| inode.note_update(*update, asker));
@@ -164,10 +167,10 @@ impl Call {
     pub async fn write_back_pages(&self, ino: Ino) {
         // First the turn: its holder may be writing them back.
         let Some(turn) = self.turn(ino).await else { return };
-        let update = self.mounted.inodes.with(ino, |inode| {
-            let update = inode.has_pages().then_some(Update::drop_pages(0));
-            update.inspect(|update| inode.note_update(*update, self.asker()))
-        });
+        let update = self
+            .mounted
+            .inodes
+            .with(ino, |inode| inode.drop_pages(0).inspect(|update| inode.note_update(*update, self.asker())));
         self.notify(ino, update.flatten(), turn).await;
         // Older kernels write copies of pages back, and do not wait for those that were on their way already.
         let ticket = self.mounted.overlay.write_arrived(ino, None);
@@ -221,13 +224,16 @@ impl Call {
     }
 
     async fn notify(&self, ino: Ino, update: Option<Update>, turn: Turn) {
-        let Some(Update { drop_from, discards, extend_to }) = update else { return };
+        let Some(Update { drop_from, awaits_readers, discards, extend_to }) = update else { return };
         let asker = self.asker();
         let send = move |mounted: &Mounted| {
             match drop_from {
                 Some(offset) => mounted.notifier.drop_pages(ino, offset),
                 None if discards => _ = mounted.notifier.drop_attributes(ino),
                 None => {}
+            }
+            if awaits_readers {
+                mounted.inodes.with(ino, |inode| inode.readers.take_others(asker.tid)).unwrap_or_default().wait();
             }
             // The file may have been truncated meanwhile.
             let size = mounted.inodes.with(ino, |inode| {

@@ -1,5 +1,5 @@
 //! A model of the kernel's copy of one inode (docs/kernel.md) and of the mount's rules for it
-//! (`src/fuse/operations/coherence.rs` and `cached_attributes.rs`), searched for a call that uses an old value.
+//! (`src/fuse/operations/coherence.rs` and `src/fuse/kernel_cache`), searched for a call that uses an old value.
 //!
 //! The inode has one value that only grows: its size, the bytes that were cut off, or the number of changes of its
 //! mode. Two threads use it. With all rules, the search finds nothing. Without any one of them, it finds a wrong
@@ -27,6 +27,8 @@ enum Rule {
     Extend,
     /// The pages are dropped before that.
     DropPagesFirst,
+    /// And threads that have found one of them look at the size before that.
+    AwaitReaders,
     /// A larger size waits until the reply to a change of attributes is processed.
     AwaitForced,
     /// The refresher brings a smaller size before the reply.
@@ -39,7 +41,7 @@ enum Rule {
     CheckAgain,
 }
 
-const RULES: [Rule; 12] = {
+const RULES: [Rule; 13] = {
     use Rule::*;
     [
         Notify,
@@ -49,6 +51,7 @@ const RULES: [Rule; 12] = {
         SettleOnlyUndisturbed,
         Extend,
         DropPagesFirst,
+        AwaitReaders,
         AwaitForced,
         Refresh,
         CompareCopy,
@@ -119,6 +122,8 @@ struct World {
     is_cached: bool,
     /// The size that the file had when its last page was read.
     page: Option<u8>,
+    /// The same for a page that a reader has found. It looks at the size next, also if the page is dropped meanwhile.
+    held: Option<u8>,
     has_write_reply: bool,
     /// The size in a reply to a change of attributes, which the kernel never discards.
     forced: Option<u8>,
@@ -161,7 +166,7 @@ impl Model {
             if is_possible {
                 let mut next = world;
                 change(&mut next);
-                next.is_wrong |= next.page.is_some_and(|page| page < next.copy);
+                next.is_wrong |= [next.page, next.held].into_iter().flatten().any(|page| page < next.copy);
                 steps.push((what.to_owned(), next));
             }
         };
@@ -189,13 +194,16 @@ impl Model {
         });
         step(world.is_settling && !has_writer && !world.has_replies(), "time passes", &|next| next.is_settled = true);
         step(call == Call::SeekEnd, "the last page is read", &|next| next.page = next.page.or(Some(next.value)));
+        step(world.held.is_none(), "a reader finds it", &|next| next.held = next.page);
+        step(world.held.is_some(), "the reader looks at the size", &|next| next.held = None);
+        let awaits_reader = self.has(Rule::AwaitReaders) && world.held.is_some() && world.sent != world.value;
         let is_protected = world.threads.iter().any(|thread| thread.is_protected);
         step(has_writer && !is_protected, "the mount replies to a write", &|next| next.has_write_reply = true);
         step(world.has_write_reply, "the writer processes its reply", &|next| {
             next.has_write_reply = false;
             next.notify();
         });
-        let may_force = call == Call::SeekEnd && !has_writer && world.forced.is_none();
+        let may_force = call == Call::SeekEnd && !has_writer && world.forced.is_none() && !awaits_reader;
         step(may_force, "the mount replies to a change of attributes", &|next| {
             self.prepare(next);
             next.forced = Some(next.value);
@@ -214,7 +222,7 @@ impl Model {
             step(thread.requests == 0, &format!("{at} begins"), &|next| self.begin(next, at));
             // A protected reply waits until the writer has processed its own.
             let waits = (self.protects(&world) && world.has_write_reply) || awaits_forced || needs_refresh;
-            let may_reply = thread.requests > 0 && thread.reply.is_none() && !waits;
+            let may_reply = thread.requests > 0 && thread.reply.is_none() && !waits && !awaits_reader;
             step(may_reply, &format!("the mount replies to {at}"), &|next| self.reply(next, at));
             step(thread.reply.is_some(), &format!("{at} processes its reply"), &|next| self.process(next, at));
         }

@@ -11,7 +11,8 @@ use rustix::fs::FallocateFlags;
 use rustix::process::{Signal, kill_process};
 use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use std::fs::{self, File};
-use std::io::{Seek, SeekFrom, Write};
+use std::io::{Read, Seek, SeekFrom, Write};
+use std::os::fd::{FromRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
@@ -40,9 +41,11 @@ struct Race<'a> {
 }
 
 pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
-    let races: [fn(&mut Race); 16] = [
+    let races: [fn(&mut Race); 18] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
+        |race| race.a_reader_holds_the_last_page(false),
+        |race| race.a_reader_holds_the_last_page(true),
         |race| race.permissions_change_under_writers(false),
         |race| race.permissions_change_under_writers(true),
         |race| race.a_mapped_file_is_truncated(),
@@ -133,6 +136,23 @@ fn with_a_late_thread<T: Send>(
     })
 }
 
+/// While the result exists, this thread records its stack many times whenever the kernel has found cached pages for it.
+/// That turns nanoseconds into a tenth of a millisecond. It does nothing without the tracepoint (Linux 6.12).
+fn linger_after_finding_pages() -> Vec<OwnedFd> {
+    let id = fs::read_to_string("/sys/kernel/tracing/events/filemap/mm_filemap_get_pages/id").unwrap_or_default();
+    let Ok(id) = id.trim().parse() else { return Vec::new() };
+    // `struct perf_event_attr`: a tracepoint, 64 bytes; its id, each time, with the stack.
+    let event =
+        [[2, 64].map(u32::to_ne_bytes).concat(), [id, 1, 32, 0, 0, 0, 0].map(u64::to_ne_bytes).concat()].concat();
+    const CLOSE_ON_EXEC: libc::c_ulong = 8;
+    // SAFETY: the kernel reads these 64 bytes, and returns a descriptor that nobody else has.
+    let open = |_| unsafe {
+        let descriptor = libc::syscall(libc::SYS_perf_event_open, event.as_ptr(), 0, -1, -1, CLOSE_ON_EXEC);
+        (descriptor >= 0).then(|| OwnedFd::from_raw_fd(descriptor as i32))
+    };
+    (0..30).map_while(open).collect()
+}
+
 /// Use the processor for this time at most.
 fn spin(time: Duration, is_done: impl Fn() -> bool) {
     let start = Instant::now();
@@ -174,6 +194,38 @@ impl Race<'_> {
         let mut grow = || (0..2 * self.changes).for_each(|_| append());
         let write = || if also_here { beside(appender(&self.here, &size, &calls), grow) } else { grow() };
         beside(observer(seeds[0]), || beside(observer(seeds[1]), write));
+    }
+
+    /// Threads find the last page of a growing file, and take their time before they look at its size. None gets the
+    /// zeros after the former end.
+    fn a_reader_holds_the_last_page(&mut self, sends: bool) {
+        let (size, calls) = (AtomicU64::new(FIRST_SIZE), AtomicU64::new(0));
+        let here = File::open(self.here.join("d/f")).expect("d/f");
+        let reader = || {
+            let ((mut output, input), mut bytes) = (std::io::pipe().expect("a pipe"), [0; 4096]);
+            let (race, here, mut delay) = (&*self, &here, None);
+            move || {
+                delay.get_or_insert_with(linger_after_finding_pages);
+                let last = here.metadata().expect("its size").len() - 1;
+                let has_zeros = (0..if sends { 500 } else { 10 }).any(|_| {
+                    let length = if sends {
+                        let sent = rustix::fs::sendfile(&input, here, Some(&mut { last }), bytes.len());
+                        output.read(&mut bytes[..sent.expect("its end")])
+                    } else {
+                        here.read_at(&mut bytes, last)
+                    };
+                    bytes[..length.expect("its end")].contains(&0)
+                });
+                race.check("the last page of a growing file", None, has_zeros.then(|| format!("zeros after {last}")));
+            }
+        };
+        let mut appenders = [&self.there, &self.here].map(|scene| appender(scene, &size, &calls));
+        let round = |round| {
+            appenders[round as usize % 2]();
+            here.metadata().expect("its size");
+            std::thread::sleep(Duration::from_millis(1));
+        };
+        beside(reader(), || beside(reader(), || (0..self.changes / 2).for_each(round)));
     }
 
     /// The permissions that were set last decide, however busy the file is.
