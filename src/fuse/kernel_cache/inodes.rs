@@ -2,6 +2,7 @@
 //! explains why that matters, and acts on it.
 
 use super::readers::Readers;
+use super::times::{CLEAR_TIME, LATE_TIME, PROCESS_TIME, SETTLE_TIME};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex};
 use crate::fuse::mount::root::Root;
 use parking_lot::Mutex;
@@ -9,15 +10,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// How long a thread is given to process a reply, where a mistake costs one answer of `access(2)`.
-pub const PROCESS_TIME: Duration = Duration::from_millis(20);
-/// The same, where a mistake would leave old pages, and for the replay process, which says when it is done.
-pub const LATE_TIME: Duration = Duration::from_secs(1);
-/// The same, where the thread then clears a part of a page, which a store through a mapping would write back.
-const CLEAR_TIME: Duration = Duration::from_secs(10);
-/// How long attributes must stay the same before the kernel may cache them. By then it has processed all earlier
-/// replies.
-const SETTLE_TIME: Duration = Duration::from_millis(250);
 const PAGE_BYTES: u64 = 4096;
 
 pub struct KernelInodes {

@@ -6,3 +6,4 @@ pub mod inodes;
 pub mod notifier;
 pub mod readers;
 pub mod refresher;
+pub mod times;

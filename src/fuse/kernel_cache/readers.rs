@@ -4,7 +4,7 @@
 //! the size has risen by then, it returns the zeros after the former end. No lock keeps it out, and it sends no request
 //! afterwards. But it does not sleep in between. So a thread that has slept or run since has no dropped page.
 
-use super::inodes::{LATE_TIME, PROCESS_TIME};
+use super::times::{LATE_TIME, PROCESS_TIME};
 use crate::fuse::abi::caller;
 use std::time::{Duration, Instant};
 

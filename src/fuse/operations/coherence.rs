@@ -23,7 +23,8 @@
 
 use super::call::{Call, Mounted};
 use crate::fs::{Attributes, FileKind, Ino};
-use crate::fuse::kernel_cache::inodes::{Asker, KernelInode, LATE_TIME, PROCESS_TIME, Purpose, Update};
+use crate::fuse::kernel_cache::inodes::{Asker, KernelInode, Purpose, Update};
+use crate::fuse::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use crate::volume::Head;
 use fuser::Errno;
 use std::time::{Duration, Instant};

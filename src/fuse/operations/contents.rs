@@ -11,7 +11,8 @@ use crate::fs::{
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::translate;
-use crate::fuse::kernel_cache::inodes::{Asker, PROCESS_TIME, Purpose};
+use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
+use crate::fuse::kernel_cache::times::PROCESS_TIME;
 use crate::fuse::state::overlay::{Overlay, PageRead, Ticket};
 use crate::volume::ask::{self, Ask, Copied, Within};
 use crate::volume::{Capacity, Failure};

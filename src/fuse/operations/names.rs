@@ -13,7 +13,8 @@ use crate::fs::{
 };
 use crate::fuse::abi::errno::{Kind, of_failure};
 use crate::fuse::abi::translate::{self, CreateMode, RenameOptions};
-use crate::fuse::kernel_cache::inodes::{Asker, PROCESS_TIME, Purpose};
+use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
+use crate::fuse::kernel_cache::times::PROCESS_TIME;
 use crate::fuse::state::handles::{LookupGuard, OpenGuard};
 use crate::volume::ask;
 use crate::volume::{Failure, Freshness};

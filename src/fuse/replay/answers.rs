@@ -6,7 +6,8 @@
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
 use crate::fuse::abi::translate;
-use crate::fuse::kernel_cache::inodes::{LATE_TIME, Purpose};
+use crate::fuse::kernel_cache::inodes::Purpose;
+use crate::fuse::kernel_cache::times::LATE_TIME;
 use crate::fuse::operations::call::Call;
 use crate::fuse::operations::contents::Reported;
 use crate::fuse::operations::names::Entry;
