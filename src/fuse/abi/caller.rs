@@ -32,6 +32,11 @@ pub fn status(tid: u32) -> Option<String> {
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
+/// The value after this key in a [`status`].
+pub fn field<'a>(status: &'a str, key: &str) -> Option<&'a str> {
+    status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim)
+}
+
 /// Whether the mode, the access list or a capability grants the caller the permission bits `wanted`. A caller whose
 /// groups and capabilities are unknown is admitted: the kernel knows them, and has admitted it.
 pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, list: Option<&[u8]>, wanted: u32) -> bool {
@@ -111,7 +116,7 @@ impl Thread {
     }
 
     fn parse(status: &str) -> Option<Thread> {
-        let value = |key: &str| status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
+        let value = |key| field(status, key);
         let groups = value("Groups:")?.split_whitespace().map(str::parse).collect::<Result<_, _>>().ok()?;
         // The fields are the real, effective, saved and file system uid.
         let uid = value("Uid:")?.split_whitespace().nth(3)?.parse().ok()?;

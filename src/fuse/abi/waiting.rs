@@ -81,8 +81,8 @@ impl Signals {
     }
 
     fn parse(status: &str) -> Option<Signals> {
-        let field = |key: &str| status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
-        let mask = |key: &str| u64::from_str_radix(field(key)?, 16).ok();
+        let field = |key| super::caller::field(status, key);
+        let mask = |key| u64::from_str_radix(field(key)?, 16).ok();
         Some(Signals {
             own: mask("SigPnd:")?,
             shared: mask("ShdPnd:")?,

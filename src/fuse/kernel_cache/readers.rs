@@ -68,7 +68,7 @@ struct Awake {
 impl Awake {
     fn of(tid: u32) -> Option<Awake> {
         let status = caller::status(tid)?;
-        let field = |key: &str| status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim);
+        let field = |key| caller::field(&status, key);
         field("State:").filter(|state| state.starts_with('R'))?;
         let counts = std::fs::read_to_string(format!("/proc/{tid}/schedstat")).unwrap_or_default();
         let nanoseconds = counts.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// How long a thread is given to process a reply, where a mistake costs one answer of `access(2)`.
+/// How long a thread is given to process a reply, where the mount cannot tell and so always waits that long.
 pub const PROCESS_TIME: Duration = Duration::from_millis(20);
 /// The same, where a mistake would leave old pages, and for the replay process, which says when it is done.
 pub const LATE_TIME: Duration = Duration::from_secs(1);

@@ -137,7 +137,7 @@ fn with_a_late_thread<T: Send>(
 }
 
 /// While the result exists, this thread records its stack many times whenever the kernel has found cached pages for it.
-/// That turns nanoseconds into a tenth of a millisecond. It does nothing without the tracepoint (Linux 6.12).
+/// That turns nanoseconds into a tenth of a millisecond. It is empty without the tracepoint (Linux 6.12).
 fn linger_after_finding_pages() -> Vec<OwnedFd> {
     let id = fs::read_to_string("/sys/kernel/tracing/events/filemap/mm_filemap_get_pages/id").unwrap_or_default();
     let Ok(id) = id.trim().parse() else { return Vec::new() };
@@ -201,6 +201,9 @@ impl Race<'_> {
     fn a_reader_holds_the_last_page(&mut self, sends: bool) {
         let (size, calls) = (AtomicU64::new(FIRST_SIZE), AtomicU64::new(0));
         let here = File::open(self.here.join("d/f")).expect("d/f");
+        if linger_after_finding_pages().is_empty() {
+            return crate::common::skip("kernel: no tracepoint that slows a reader of pages down; it needs Linux 6.12");
+        }
         let reader = || {
             let ((mut output, input), mut bytes) = (std::io::pipe().expect("a pipe"), [0; 4096]);
             let (race, here, mut delay) = (&*self, &here, None);
