@@ -1,6 +1,7 @@
 //! The time from the start of a write to its event, as docs/performance.md gives it.
 //!
-//! `KEELFS_NODES=… cargo bench --bench events` needs a cluster without keys, and uses its file `/bench-events`.
+//! `KEELFS_NODES=… cargo bench --profile dist --bench events` needs a cluster without keys, and uses its file
+//! `/bench-events`.
 //! Raise `ulimit -n` to 10,000 first.
 
 use futures_util::future::try_join_all;

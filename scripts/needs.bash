@@ -72,9 +72,9 @@ has_platform() {
     compgen -G "$(rustc --print target-libdir --target "$1")/libstd-*.rlib" >/dev/null
 }
 
-# Builds the release program. Cargo shows its progress only on a terminal; elsewhere this prints a line each minute.
-build_release() {
-    local build=(cargo build --release --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
+# build PROFILE: builds the program. Cargo shows its progress only on a terminal; elsewhere this prints a line each minute.
+build() {
+    local build=(cargo build --profile "$1" --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
     local reporter ended=0
     if [ -t 2 ]; then
         "${build[@]}"

@@ -22,36 +22,24 @@
 pub mod client;
 
 mod backup;
-mod text;
 
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod bugs;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod cli;
 #[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod codec;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod fs;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod fuse;
-#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod gateway;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod limits;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod log;
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod monitor;
 #[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod net;
-#[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod node;
+
+// The layers that are crates of their own.
+use {keelfs_archive as archive, keelfs_base::text};
 #[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod raft;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod telemetry;
-#[cfg_attr(not(internal_docs), doc(hidden))]
-pub mod volume;
+pub use {
+    keelfs_base::{bugs, codec, limits, telemetry},
+    keelfs_fs as fs, keelfs_fuse as fuse, keelfs_log as log, keelfs_net as net, keelfs_raft as raft,
+    keelfs_volume as volume,
+};
 
 // Released names.
 #[doc(hidden)]

@@ -31,12 +31,14 @@ pub enum Compression {
     Xz,
 }
 
+type Output<'a> = Box<dyn Write + Send + 'a>;
+
 /// Compresses what is written to it.
-pub enum Encoder<W: Write> {
-    None(W),
-    Gzip(GzEncoder<W>),
-    Zstd(zstd::Encoder<'static, W>),
-    Xz(Box<XzWriter<W>>),
+pub enum Encoder<'a> {
+    None(Output<'a>),
+    Gzip(GzEncoder<Output<'a>>),
+    Zstd(zstd::Encoder<'static, Output<'a>>),
+    Xz(Box<XzWriter<Output<'a>>>),
 }
 
 impl Compression {
@@ -51,7 +53,7 @@ impl Compression {
         }
     }
 
-    pub fn encoder<W: Write>(self, out: W) -> io::Result<Encoder<W>> {
+    pub fn encoder(self, out: Output<'_>) -> io::Result<Encoder<'_>> {
         Ok(match self {
             Compression::None => Encoder::None(out),
             Compression::Gzip => Encoder::Gzip(GzEncoder::new(out, flate2::Compression::default())),
@@ -65,9 +67,9 @@ impl Compression {
     }
 }
 
-impl<W: Write> Encoder<W> {
+impl<'a> Encoder<'a> {
     /// Write the end of the compressed stream.
-    pub fn finish(self) -> io::Result<W> {
+    pub fn finish(self) -> io::Result<Output<'a>> {
         match self {
             Encoder::None(out) => Ok(out),
             Encoder::Gzip(encoder) => encoder.finish(),
@@ -86,7 +88,7 @@ impl<W: Write> Encoder<W> {
     }
 }
 
-impl<W: Write> Write for Encoder<W> {
+impl Write for Encoder<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.inner().write(bytes)
     }

@@ -4,9 +4,9 @@ use super::acl::Ids;
 use super::header::{self, Field, Header};
 use super::record::{self, Record, number, parse_time};
 use super::types::{Content, DAMAGED, Kind, Listed, Member, PIECES, Result, Segment, XATTR};
-use crate::fs::{AclKind, Name, Timestamp};
-use crate::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
 use bytes::Bytes;
+use keelfs_base::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
+use keelfs_fs::{AclKind, Name, Timestamp};
 
 /// The longest path in an archive, in bytes. Longer ones cannot be created through a mount either, except step by step.
 const PATH_BYTES_MAX: usize = 1 << 20;

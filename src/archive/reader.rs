@@ -6,10 +6,10 @@ use super::header::{self, BLOCK_BYTES, Header, before_nul};
 use super::member::{Headers, Map};
 use super::record::{self, Record, number};
 use super::types::{DAMAGED, END, End, FORMAT, Kind, Member, Result, START, Segment, Start};
-use crate::limits::BODY_BYTES_MAX;
-use crate::text::plain;
-use crate::text::printable;
 use bytes::Bytes;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_base::text::plain;
+use keelfs_base::text::printable;
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{ErrorKind, Read};
 use xxhash_rust::xxh3::Xxh3;
@@ -90,7 +90,7 @@ impl Reader {
     }
 
     /// `None`: the archive has ended, and was intact.
-    pub fn next(&mut self) -> Result<Option<Item>> {
+    pub fn next_item(&mut self) -> Result<Option<Item>> {
         if let Some(data) = self.data()? {
             return Ok(Some(data));
         }

@@ -1,6 +1,6 @@
 //! Records of extended headers, `LENGTH KEY=VALUE\n`, and how single values are written there.
 
-use crate::fs::Timestamp;
+use keelfs_fs::Timestamp;
 
 const NANOS_PER_SECOND: u32 = 1_000_000_000;
 

@@ -2,7 +2,7 @@
 
 use super::header::{BLOCK_BYTES, Header, SIZE};
 use super::*;
-use crate::fs::Timestamp;
+use keelfs_fs::Timestamp;
 use std::io::{Cursor, Read};
 
 /// Both are backups of a directory with the file `holes`, which has `first` at 0 and `second` at 10,000, and a second
@@ -11,7 +11,7 @@ const FORMATS: [&[u8]; 2] = [include_bytes!("format-1.tar.gz"), include_bytes!("
 
 fn read(archive: impl Read + Send + 'static) -> Result<Vec<String>, String> {
     let (mut reader, mut items) = (Reader::open(Box::new(archive))?, Vec::new());
-    while let Some(item) = reader.next()? {
+    while let Some(item) = reader.next_item()? {
         items.push(match item {
             Item::Member(member, _) => member.path.escape_ascii().to_string(),
             Item::Data { offset, bytes } => format!("{offset} {}", bytes.escape_ascii()),
@@ -50,10 +50,12 @@ fn a_huge_header_is_refused_before_it_is_read() {
 #[test]
 fn a_size_that_no_file_can_have_is_refused() {
     let start = Start { format: FORMAT, cluster: uuid::Uuid::nil(), path: "/".into(), entry: 1, since: None };
-    let (mut writer, time) = (Writer::new(Vec::new(), &start).unwrap(), Timestamp::default());
+    let mut archive = Vec::new();
+    let (mut writer, time) = (Writer::new(&mut archive, &start).unwrap(), Timestamp::default());
     let (path, kind) = (b"file".to_vec(), Kind::File(Content { size: 1 << 62, segments: None }));
     writer
         .member(&Member { path, kind, mode: 0, uid: 0, gid: 0, atime: time, mtime: time, xattrs: Vec::new() })
         .unwrap();
-    assert!(read(Cursor::new(writer.finish().unwrap())).unwrap_err().contains("a file can have"));
+    writer.finish().unwrap();
+    assert!(read(Cursor::new(archive)).unwrap_err().contains("a file can have"));
 }

@@ -1,8 +1,8 @@
 //! What an archive contains.
 
 use super::header::BLOCK_BYTES;
-use crate::fs::Timestamp;
 use bytes::Bytes;
+use keelfs_fs::Timestamp;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 

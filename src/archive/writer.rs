@@ -4,7 +4,7 @@ use super::acl;
 use super::header::{self, BLOCK_BYTES, Field, Header};
 use super::record::{self, Record};
 use super::types::{Content, END, End, Kind, Listed, Member, PIECES, START, Segment, Start, XATTR};
-use crate::fs::AclKind;
+use keelfs_fs::AclKind;
 use serde::Serialize;
 use std::io::{self, Write};
 use xxhash_rust::xxh3::Xxh3;
@@ -13,15 +13,15 @@ use xxhash_rust::xxh3::Xxh3;
 const PIECES_BYTES_MAX: usize = 768 << 10;
 
 /// After a file, its [blocks](Content::blocks) must be written.
-pub struct Writer<W> {
-    out: W,
+pub struct Writer<'a> {
+    out: &'a mut (dyn Write + Send),
     hash: Box<Xxh3>,
     pub members: u64,
     pub bytes: u64,
 }
 
-impl<W: Write> Writer<W> {
-    pub fn new(out: W, start: &Start) -> io::Result<Writer<W>> {
+impl<'a> Writer<'a> {
+    pub fn new(out: &'a mut (dyn Write + Send), start: &Start) -> io::Result<Writer<'a>> {
         let mut writer = Writer { out, hash: Box::new(Xxh3::new()), members: 0, bytes: 0 };
         writer.comment(START, start)?;
         Ok(writer)
@@ -54,11 +54,10 @@ impl<W: Write> Writer<W> {
     }
 
     /// Write the end, without which the archive is not valid.
-    pub fn finish(mut self) -> io::Result<W> {
+    pub fn finish(mut self) -> io::Result<()> {
         self.write(&[0; 2 * BLOCK_BYTES])?;
         let end = End { members: self.members, checksum: format!("{:032x}", self.hash.digest128()) };
-        self.comment(END, &end)?;
-        Ok(self.out)
+        self.comment(END, &end)
     }
 
     fn comment(&mut self, mark: &str, value: &impl Serialize) -> io::Result<()> {

@@ -9,16 +9,17 @@
 //! * Everything below a directory that was moved, because the inodes there have not changed ([`Details::moved`]).
 //! * Each directory with such names, with the list of its entries. So a restore finds what was deleted.
 
-use super::archive::{Content, Kind, Listed, Member, Segment, Writer};
+use crate::archive::{Content, Kind, Listed, Member, Segment, Writer};
 use crate::client::{Client, Pages, TreePath};
 use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
 use crate::volume::{Failure, View, ask};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use std::collections::HashMap;
-use std::io::{self, Write};
+use std::io;
 use std::sync::Arc;
 use std::vec::IntoIter;
+use tokio_util::task::AbortOnDropHandle;
 
 /// Files whose attributes and contents are read ahead.
 const FILES_AHEAD: usize = 64;
@@ -40,11 +41,11 @@ impl From<io::Error> for Error {
     }
 }
 
-struct Walk<'a, W> {
+struct Walk<'a, 'w> {
     /// Answers as of the view.
     client: &'a Client,
-    view: &'a View,
-    writer: &'a mut Writer<W>,
+    view: &'a Arc<View>,
+    writer: &'a mut Writer<'w>,
     since: Option<LogIndex>,
     /// The first name of each file that may have more.
     linked: HashMap<Ino, First>,
@@ -81,10 +82,10 @@ struct Found {
 
 /// Write the directory `top` of a view, or what has changed there `since` an entry. Returns the number of sockets,
 /// which an archive cannot contain.
-pub async fn save<W: Write>(
+pub async fn save(
     (client, view): (&Client, &Arc<View>),
     (top, since): (&TreePath, Option<LogIndex>),
-    writer: &mut Writer<W>,
+    writer: &mut Writer<'_>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<u64, Error> {
     let client = &client.as_of(view.clone());
@@ -93,7 +94,7 @@ pub async fn save<W: Write>(
     Ok(walk.sockets)
 }
 
-impl<W: Write> Walk<'_, W> {
+impl Walk<'_, '_> {
     async fn run(&mut self) -> Result<(), Error> {
         let failed = |failure| Error::Call(self.top.clone(), failure);
         let top = self.client.resolve(self.top).await.map_err(failed)?;
@@ -172,7 +173,8 @@ impl<W: Write> Walk<'_, W> {
             }
         }
         let (client, view) = (self.client, self.view);
-        let mut ahead = stream::iter(wanted).map(|entry| find(client, view, entry)).buffered(FILES_AHEAD);
+        let find = |entry| in_task(find(client.clone(), view.clone(), entry));
+        let mut ahead = stream::iter(wanted).map(find).buffered(FILES_AHEAD);
         while let Some((entry, found)) = ahead.next().await {
             let path = join(&level.path, &entry);
             match found {
@@ -223,7 +225,10 @@ impl<W: Write> Walk<'_, W> {
             let starts = (offset..offset + length).step_by(PIECE_BYTES as usize);
             starts.map(move |start| (start, (offset + length - start).min(PIECE_BYTES) as u32))
         });
-        let read = |(offset, length)| view.read(ino, offset, length, client.deadline());
+        let read = |(offset, length)| {
+            let (view, deadline) = (view.clone(), client.deadline());
+            in_task(async move { view.read(ino, offset, length, deadline).await })
+        };
         let mut pieces = stream::iter(pieces).map(read).buffered(PIECES_AHEAD);
         while let Some(piece) = pieces.next().await {
             let piece = piece.map_err(|failure| self.failed(path, failure))?;
@@ -280,8 +285,14 @@ impl<W: Write> Walk<'_, W> {
     }
 }
 
+/// Nobody polls a read ahead while an earlier file is written. It would miss its deadline, or keep its place at the
+/// connection, for which the reads of that file wait.
+async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
+    AbortOnDropHandle::new(tokio::spawn(read)).await.expect("a read does not panic")
+}
+
 /// Read ahead what is needed to write this entry.
-async fn find(client: &Client, view: &View, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
+async fn find(client: Client, view: Arc<View>, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
     let found = async {
         let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
         let target = match kind {

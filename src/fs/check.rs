@@ -4,8 +4,8 @@ use super::commands::acl::{Acl, PERMISSIONS};
 use super::commands::xattrs;
 use super::state::State;
 use super::state::inode::{Inode, InodeKind};
-use crate::fs::{AclKind, Broken, Ino, Quota, Sequence, ensure};
-use crate::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_MAX};
+use crate::{AclKind, Broken, Ino, Quota, Sequence, ensure};
+use keelfs_base::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {

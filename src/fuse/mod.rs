@@ -50,10 +50,10 @@ pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use state::activity::Activity;
 
-use crate::fs::Ino;
-use crate::volume::{Freshness, OnDrop, Volume};
 use adapter::Adapter;
 use fuser::{Config, Session, SessionACL};
+use keelfs_fs::Ino;
+use keelfs_volume::{Freshness, OnDrop, Volume};
 use kernel_cache::attributes::CachedAttributes;
 use kernel_cache::inodes::KernelInodes;
 use kernel_cache::notifier::Notifier;

@@ -13,7 +13,6 @@ use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::replay::answers;
 use super::respond::{DirectoryReply, XattrReply};
-use crate::fs::{AttributeChanges, LockMode, LockOwner, NewNode};
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -21,6 +20,7 @@ use fuser::{
     ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
     ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask, TimeOrNow, WriteFlags,
 };
+use keelfs_fs::{AttributeChanges, LockMode, LockOwner, NewNode};
 use std::ffi::OsStr;
 use std::future::ready;
 use std::os::unix::ffi::OsStrExt;

@@ -5,14 +5,14 @@ use super::operations::call::Mounted;
 use super::operations::contents::{READS_PAGES, Reported};
 use super::operations::names::{Created, Entry, Opened};
 use super::state::handles::OpenGuard;
-use crate::fs::{Attributes, Ino, LockHolder, Query, Space};
-use crate::limits::NAME_BYTES_MAX;
-use crate::volume::Capacity;
 use bytes::Bytes;
 use fuser::{
     Errno, FileHandle, FopenFlags, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyLock,
     ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
 };
+use keelfs_base::limits::NAME_BYTES_MAX;
+use keelfs_fs::{Attributes, Ino, LockHolder, Query, Space};
+use keelfs_volume::Capacity;
 use std::time::Duration;
 
 /// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not

@@ -1,6 +1,6 @@
 //! What the tests of several files share.
 
-use crate::fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
+use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
 
 /// The attributes of an empty file of root.
 pub fn attributes() -> Attributes {

@@ -74,8 +74,8 @@ pub use space::FreeSpace;
 #[doc(hidden)]
 pub use {FreeSpace as Room, disk::read_only as untouched};
 
-use crate::telemetry::timings::Timings;
 use disk::{Disk, RealDisk};
+use keelfs_base::telemetry::timings::Timings;
 use memory::queue::{Job, Memory, Shared};
 use writer::Writer;
 
@@ -269,7 +269,7 @@ impl Log {
     }
 
     /// Let an empty log begin at this index. Only the storage tests of openraft write such logs.
-    #[cfg(test)]
+    #[doc(hidden)]
     pub fn begin_at(&self, index: u64) {
         let mut memory = self.shared.memory.lock();
         memory.index.begin_at(index);

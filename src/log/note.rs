@@ -55,7 +55,7 @@ fn checksum(length: [u8; 4], note: &[u8]) -> [u8; 4] {
 mod tests {
     use super::super::{Options, Threading};
     use super::*;
-    use crate::log::disk::simulated::{SimulatedDisk, Survival};
+    use crate::disk::simulated::{SimulatedDisk, Survival};
     use std::sync::Arc;
 
     fn open(disk: &SimulatedDisk) -> Log {

@@ -1,6 +1,6 @@
 //! Settings of a log.
 
-use crate::limits::SEGMENT_BYTES;
+use keelfs_base::limits::SEGMENT_BYTES;
 
 /// How a log is laid out and run.
 #[derive(Clone, Debug)]

@@ -2,8 +2,8 @@
 
 use super::keys::{Keys, Limit};
 use super::message::{KIND_REJECTED, Message, Purpose};
-use crate::codec;
 use bytes::Bytes;
+use keelfs_base::codec;
 use std::net::SocketAddr;
 use std::sync::Arc;
 

@@ -11,8 +11,8 @@ use super::message::{KIND_REFUSED, KIND_REJECTED, Message, NOTHING_LISTENS, NetE
 use super::tls;
 use super::wire::{self, Wire};
 use super::writer::Writer;
-use crate::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
-use crate::telemetry::repeated::Repeated;
+use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
+use keelfs_base::telemetry::repeated::Repeated;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::io::ErrorKind;
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{OwnedMutexGuard, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::JoinHandle;
 use tokio::time::timeout_at;
 
 /// Bytes of calls in flight on one link: queued, sent, or waiting for their responses.
@@ -156,7 +157,7 @@ impl Inner {
         if connection.as_ref().is_none_or(|connection| connection.queue.is_closed()) {
             // The attempt has its own task, which holds the lock. Otherwise calls whose deadline is shorter than the
             // time to connect would start it again and again.
-            let connecting = tokio::spawn(self.clone().connect_locked(connection));
+            let connecting = self.clone().spawn_connect(connection);
             connection = connecting.await.map_err(|e| broken(e.to_string()))??;
         }
         let Some(live) = &mut *connection else { return Err(broken("no connection".into())) };
@@ -201,6 +202,11 @@ impl Inner {
         if is_refusal && self.admission.is_some() && self.purpose == Purpose::Control {
             self.refused.warn("", why);
         }
+    }
+
+    #[inline(never)]
+    fn spawn_connect(self: Arc<Self>, connection: ConnectionGuard) -> JoinHandle<Result<ConnectionGuard, NetError>> {
+        tokio::spawn(self.connect_locked(connection))
     }
 
     async fn connect_locked(self: Arc<Self>, mut connection: ConnectionGuard) -> Result<ConnectionGuard, NetError> {

@@ -9,10 +9,10 @@ use super::message::{KIND_REJECTED, Message};
 use super::responses::{Call, Responses, permits};
 use super::tls;
 use super::wire::{Listener, Wire};
-use crate::limits::{BODY_BYTES_MAX, CLIENTS_MAX, COMMAND_BYTES_MAX, within_open_files};
-use crate::telemetry::repeated::Repeated;
 use futures_util::FutureExt;
 use futures_util::future::{Either, ready};
+use keelfs_base::limits::{BODY_BYTES_MAX, CLIENTS_MAX, COMMAND_BYTES_MAX, within_open_files};
+use keelfs_base::telemetry::repeated::Repeated;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result};
 use std::net::SocketAddr;
@@ -311,8 +311,8 @@ impl Handshakes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::net::frame::Direction;
-    use crate::net::{Link, Purpose};
+    use crate::frame::Direction;
+    use crate::{Link, Purpose};
 
     #[tokio::test(start_paused = true)]
     async fn real_callers_are_all_accepted_and_silent_ones_are_disconnected_when_others_wait() {

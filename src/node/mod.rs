@@ -23,6 +23,8 @@ pub mod notify;
 pub mod signals;
 mod superseded;
 
+#[doc(hidden)]
+pub use crate::volume::Dispatch;
 pub use exit::{Exit, ExitError};
 #[doc(hidden)]
 pub use expiry as upkeep;
@@ -31,14 +33,11 @@ pub use identity::{DataDirectory, InitOptions};
 use crate::gateway;
 use crate::log::{DirectoryLock, Log};
 use crate::monitor::{self, metrics::NodeMetrics};
-use crate::net::{
-    self, AdmissionCheck, Caller, Handler, Identity, Keys, Message, NodeAddress, NodeId, Rejection, Role, Start,
-};
+use crate::net::{Identity, Keys, NodeAddress, Role, Start};
 use crate::raft::{self, Replica, Timing, Tuning};
-use crate::volume::{Client, KIND_FIRST, Limited, NodeStatus, Server, Volume};
+use crate::volume::{Client, NodeStatus, Server, Volume};
 use fatal::Fatal;
-use futures_util::FutureExt;
-use futures_util::future::{join_all, ready};
+use futures_util::future::join_all;
 use members::ask_peers;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use signals::Signals;
@@ -53,7 +52,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use uuid::Uuid;
 
-/// The version of this build; in release builds with the commit.
+/// The version of this build; in the profile `dist` with the commit.
 pub const VERSION: &str = env!("KEELFS_VERSION");
 /// Enough for the connections, and for the log segments of a terabyte of live data.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
@@ -201,7 +200,7 @@ impl Claim {
             _lock: lock,
         };
         let dispatch = Arc::new(Dispatch::new(replica.clone(), server));
-        let serving = net::Server::run(listener, own.clone(), dispatch.clone(), node.back.clone());
+        let serving = dispatch.clone().serve(listener, own.clone(), node.back.clone());
         node.spawn_essential("the listener", node.back.clone(), serving);
         if options.listen.is_none() {
             let may_be_open = options.keys.is_some() || options.insecure_no_tls;
@@ -341,43 +340,6 @@ impl Node {
 async fn step<T>(what: &str, work: impl Future<Output = T>) {
     if timeout(STEP_TIMEOUT, work).await.is_err() {
         tracing::warn!("{what} takes more than {STEP_TIMEOUT:?}: continuing without it");
-    }
-}
-
-/// Passes Raft messages to the replica, and all others to the volume's server.
-pub struct Dispatch {
-    replica: Replica,
-    server: Server,
-    limited: Limited,
-}
-
-impl Dispatch {
-    pub fn new(replica: Replica, server: Server) -> Dispatch {
-        Dispatch { replica, limited: Limited::new(server.clone()), server }
-    }
-}
-
-impl Handler for Dispatch {
-    fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
-        // Boxed: these futures are large, and would be copied several times on their way into a task.
-        match (message.kind >= KIND_FIRST, from.node, &from.limit) {
-            (true, _, None) => self.server.handle(from.node, message).boxed(),
-            (true, _, Some(limit)) => self.limited.handle(from.key, limit.clone(), message).boxed(),
-            (false, Some(_), _) => self.replica.handle(from, message).boxed(),
-            (false, None, _) => ready(Message::refused("only nodes may send Raft messages")).boxed(),
-        }
-    }
-
-    fn answer_bytes(&self, message: &Message) -> usize {
-        if message.kind >= KIND_FIRST { self.server.answer_bytes(message) } else { 0 }
-    }
-
-    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
-        self.replica.admission().admit(node, start)
-    }
-
-    fn expelled(&self, rejection: Rejection) {
-        self.replica.admission().expelled(rejection);
     }
 }
 
@@ -526,7 +488,7 @@ fn status_of(
 ) -> Arc<dyn Fn() -> NodeStatus + Send + Sync> {
     let mounts: Vec<String> = options.mounts.iter().map(|path| path.display().to_string()).collect();
     let cs733 = cs733.and_then(|listener| listener.local_addr().ok());
-    let (cluster, node): (_, NodeId) = (directory.cluster, directory.node);
+    let (cluster, node) = (directory.cluster, directory.node);
     Arc::new(move || NodeStatus {
         cluster,
         node,

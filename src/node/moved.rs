@@ -8,10 +8,10 @@
 //! yet.
 
 use super::identity::DataDirectory;
-use crate::net::{Handler, Identity, Keys, NodeAddress, Server};
+use crate::net::{Identity, Keys, NodeAddress};
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
-use crate::volume::Client;
+use crate::volume::{Client, Dispatch};
 use futures_util::future::join_all;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -40,17 +40,17 @@ pub async fn new_address(directory: &DataDirectory, keys: Option<&Keys>) -> Opti
 }
 
 /// Listens at the addresses that a node gets while it runs.
-pub struct Follower<H> {
+pub struct Follower {
     pub replica: Replica,
     pub own: Identity,
-    pub handler: Arc<H>,
+    pub handler: Arc<Dispatch>,
     /// Where the node listens already.
     pub listening: Vec<SocketAddr>,
     /// Whether other machines may connect to this node.
     pub may_be_open: bool,
 }
 
-impl<H: Handler> Follower<H> {
+impl Follower {
     pub async fn run(mut self, stop: CancellationToken) {
         let (mut servers, mut reported) = (JoinSet::new(), None);
         while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
@@ -62,7 +62,7 @@ impl<H: Handler> Follower<H> {
             match self.listen(&node_address).await {
                 Ok(listener) => {
                     tracing::info!("the address of this node is {node_address} now: listening there too");
-                    servers.spawn(Server::run(listener, self.own.clone(), self.handler.clone(), stop.clone()));
+                    servers.spawn(self.handler.clone().serve(listener, self.own.clone(), stop.clone()));
                 }
                 // It may be the address of a router that forwards to this machine.
                 Err(why) if reported.as_ref() != Some(&node_address) => {

@@ -3,6 +3,7 @@
 use super::*;
 use crate::fs::{Answer, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Query, Refusal, Reply};
 use crate::log::disk::rot::rot;
+use crate::net::NodeId;
 use crate::volume::Failure;
 use bytes::Bytes;
 use std::collections::BTreeMap;

@@ -38,8 +38,6 @@ mod start;
 mod storage;
 mod transport;
 
-/// The error of [`Replica::read_body`].
-pub use crate::log::StorageError;
 pub use base::blocking::compute;
 pub use base::errors::{Ending, TryError};
 pub use base::history::{Events, Gap, History};
@@ -47,6 +45,8 @@ pub use base::pauses;
 pub use base::payload::{Recorded, StoredVote, decode_vote, recorded};
 pub use base::settings::{Timing, Tuning};
 pub use base::types::{Member, TargetRole};
+/// The error of [`Replica::read_body`].
+pub use keelfs_log::StorageError;
 pub use leases::{Awake, Invalidation, LeaseHolders, Local, since_boot};
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{
@@ -70,12 +70,12 @@ pub const LOG_FILTER: &str = "info,openraft=error,openraft::raft=off";
 /// For fuzz tests: whether these bytes are the command of an entry with a body of this length.
 #[doc(hidden)]
 pub fn fuzz_command(command: &bytes::Bytes, body_length: u32) -> bool {
-    base::payload::decode(command, crate::log::Body::Absent(body_length)).is_ok()
+    base::payload::decode(command, keelfs_log::Body::Absent(body_length)).is_ok()
 }
 
 /// For fuzz tests: whether this message of a peer can be decoded.
 #[doc(hidden)]
-pub fn fuzz_message(message: &crate::net::Message) -> bool {
+pub fn fuzz_message(message: &keelfs_net::Message) -> bool {
     peers::messages::is_sound(message)
 }
 

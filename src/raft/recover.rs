@@ -6,9 +6,9 @@
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
 use super::base::types::{Entry, Member, Membership, log_id};
-use crate::fs::Timestamp;
-use crate::log::{EntryId, Log};
-use crate::net::{NodeAddress, NodeId};
+use keelfs_fs::Timestamp;
+use keelfs_log::{EntryId, Log};
+use keelfs_net::{NodeAddress, NodeId};
 use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

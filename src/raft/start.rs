@@ -22,16 +22,19 @@ use super::storage::machine::{Machine, Raft};
 use super::storage::store::Store;
 use super::storage::{entries, snapshot};
 use super::transport::network::Network;
-use crate::fs::State;
-use crate::log::{Log, StorageError};
-use crate::net::{Identity, NodeAddress, NodeId};
 use anyhow::Context;
+use futures_util::future::BoxFuture;
+use keelfs_fs::State;
+use keelfs_log::{Log, StorageError};
+use keelfs_net::{Identity, NodeAddress, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio_util::sync::CancellationToken;
+
+type Addresses = BTreeMap<NodeId, NodeAddress>;
 
 impl Replica {
     /// Load the newest snapshot, replay the entries after it that are known to be committed, and start Raft. `members`
@@ -40,6 +43,29 @@ impl Replica {
         own: Identity,
         log: Log,
         members: BTreeMap<NodeId, A>,
+        timing: Timing,
+        tuning: Tuning,
+    ) -> anyhow::Result<Replica> {
+        let members = members.into_iter().map(|(node, address)| (node, address.into())).collect();
+        Replica::start_boxed(own, log, members, timing, tuning).await
+    }
+
+    /// Without this, each crate that starts a replica would compile all of openraft's tasks.
+    #[inline(never)]
+    fn start_boxed(
+        own: Identity,
+        log: Log,
+        members: Addresses,
+        timing: Timing,
+        tuning: Tuning,
+    ) -> BoxFuture<'static, anyhow::Result<Replica>> {
+        Box::pin(Replica::assemble(own, log, members, timing, tuning))
+    }
+
+    async fn assemble(
+        own: Identity,
+        log: Log,
+        members: Addresses,
         timing: Timing,
         tuning: Tuning,
     ) -> anyhow::Result<Replica> {

@@ -4,8 +4,8 @@
 //! names the type of its answer. [`typed`] is the only place that handles a result of another kind.
 
 use super::results::Failure;
-use crate::fs::*;
 use bytes::Bytes;
+use keelfs_fs::*;
 use std::marker::PhantomData;
 
 /// A query whose answer is a `T`.

@@ -1,10 +1,11 @@
 //! Connections to nodes, kept open while they are used.
 
 use super::protocol::{Call, Request, Response};
-use crate::net::{Identity, Link, Message, NetError, NodeId, Purpose};
-use crate::raft::TryError;
-use crate::telemetry::repeated::Repeated;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use keelfs_base::telemetry::repeated::Repeated;
+use keelfs_net::{Identity, Link, Message, NetError, NodeId, Purpose};
+use keelfs_raft::TryError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -89,20 +90,33 @@ impl Links {
         body: Bytes,
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
-        let request = request.into();
-        let to = if matches!(request, Request::AwaitEvents(_)) { To { lane: Lane::Events, ..to } } else { to };
-        let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
-        match self.call(to, message, deadline).await {
-            Ok((response, body)) => Ok((C::from_response(response)?, body)),
-            Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
-            Err(error) => {
-                // Waiting does not help, and the programs on a mount get only an error number.
-                if let (NetError::Handshake { why, .. }, None) = (&error, self.own.node) {
-                    self.refusals.warn(why, &error);
+        let (response, body) = self.send(to, request.into(), body, deadline).await?;
+        Ok((C::from_response(response)?, body))
+    }
+
+    #[inline(never)]
+    fn send(
+        &self,
+        to: To,
+        request: Request,
+        body: Bytes,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(Response, Bytes), TryError>> {
+        Box::pin(async move {
+            let to = if matches!(request, Request::AwaitEvents(_)) { To { lane: Lane::Events, ..to } } else { to };
+            let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
+            match self.call(to, message, deadline).await {
+                Ok(response) => Ok(response),
+                Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
+                Err(error) => {
+                    // Waiting does not help, and the programs on a mount get only an error number.
+                    if let (NetError::Handshake { why, .. }, None) = (&error, self.own.node) {
+                        self.refusals.warn(why, &error);
+                    }
+                    Err(lost(&error))
                 }
-                Err(lost(&error))
             }
-        }
+        })
     }
 }
 

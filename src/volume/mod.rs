@@ -21,7 +21,7 @@
 //!
 //! The design of sessions is from Ongaro's thesis, chapter 6.
 
-pub(crate) mod ask;
+pub mod ask;
 mod client;
 mod links;
 mod protocol;
@@ -36,19 +36,20 @@ pub use client::view::View;
 pub use client::{Client, NoAddress};
 pub use protocol::{Freshness, Head, KIND_FIRST};
 pub use results::{Capacity, Failure};
+pub use server::dispatch::Dispatch;
 pub use server::limited::Limited;
 pub use server::{Server, Traffic};
 pub use status::NodeStatus;
 
-pub(crate) use crate::raft::{Events, Gap, since_boot};
-pub(crate) use transaction::{InUse, Sender};
+pub use keelfs_raft::{Events, Gap, since_boot};
+pub use transaction::{InUse, Sender};
 
-use crate::fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId};
 use bytes::{Bytes, BytesMut};
 use client::Answered;
 use client::cache::Cache;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
+use keelfs_fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId};
 use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
 use session::shared::Shared;
 use std::sync::Arc;
@@ -124,20 +125,23 @@ impl Volume {
     }
 
     /// Run a linearizable query: the answer reflects every command that completed before this call began.
-    pub async fn query(&self, query: Query, deadline: Instant) -> Result<Answer, Failure> {
-        if let Some(cache) = self.shared.cache.get() {
-            if let Some(answer) = cache.answer(&query) {
-                return Ok(answer?);
-            }
-            if let Some(fill) = cache.ask() {
-                let ask = |wait_ms| LeasedQuery { query: query.clone(), wait_ms };
-                if let Some((leased, _)) = self.shared.client.ask_at(fill.node, ask, deadline).await {
-                    cache.keep(fill, &query, &leased);
-                    return Ok(leased.answer?);
+    #[inline(never)]
+    pub fn query(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
+        Box::pin(async move {
+            if let Some(cache) = self.shared.cache.get() {
+                if let Some(answer) = cache.answer(&query) {
+                    return Ok(answer?);
+                }
+                if let Some(fill) = cache.ask() {
+                    let ask = |wait_ms| LeasedQuery { query: query.clone(), wait_ms };
+                    if let Some((leased, _)) = self.shared.client.ask_at(fill.node, ask, deadline).await {
+                        cache.keep(fill, &query, &leased);
+                        return Ok(leased.answer?);
+                    }
                 }
             }
-        }
-        self.shared.client.query(&query, Freshness::Linearizable, deadline).await
+            self.shared.client.query(&query, Freshness::Linearizable, deadline).await
+        })
     }
 
     /// The same, after a majority has confirmed that the answer is the newest one.
@@ -169,44 +173,47 @@ impl Volume {
     /// The same with a choice of freshness. Also returns the version and size of the file. All bytes are of that
     /// version, even if they came in several responses. If the file changes during each attempt, this is refused as
     /// `VersionMismatch`.
-    pub async fn read_as(
+    #[inline(never)]
+    pub fn read_as(
         &self,
         ino: Ino,
         offset: u64,
         length: u32,
         freshness: Freshness,
         deadline: Instant,
-    ) -> Result<(Head, Bytes), Failure> {
-        if freshness == Freshness::Linearizable
-            && let Some(read) = self.read_kept(FileRange { ino, offset, length }, deadline).await
-        {
-            return Ok(read?);
-        }
-        let read = |offset, length| self.shared.client.read(FileRange { ino, offset, length }, freshness, deadline);
-        let read_all = || async {
-            let (head, first) = read(offset, length).await?;
-            let wanted = FileRange { ino, offset, length }.bytes_in(head);
-            if first.len() >= wanted {
-                return Ok((head, first));
+    ) -> BoxFuture<'_, Result<(Head, Bytes), Failure>> {
+        Box::pin(async move {
+            if freshness == Freshness::Linearizable
+                && let Some(read) = self.read_kept(FileRange { ino, offset, length }, deadline).await
+            {
+                return Ok(read?);
             }
-            let mut bytes = BytesMut::from(&first[..]);
-            while bytes.len() < wanted {
-                let (newer, more) = read(offset + bytes.len() as u64, length - bytes.len() as u32).await?;
-                if newer != head || more.is_empty() {
-                    return Err(Refusal::VersionMismatch { current: newer.version }.into());
+            let read = |offset, length| self.shared.client.read(FileRange { ino, offset, length }, freshness, deadline);
+            let read_all = || async {
+                let (head, first) = read(offset, length).await?;
+                let wanted = FileRange { ino, offset, length }.bytes_in(head);
+                if first.len() >= wanted {
+                    return Ok((head, first));
                 }
-                bytes.extend_from_slice(&more);
+                let mut bytes = BytesMut::from(&first[..]);
+                while bytes.len() < wanted {
+                    let (newer, more) = read(offset + bytes.len() as u64, length - bytes.len() as u32).await?;
+                    if newer != head || more.is_empty() {
+                        return Err(Refusal::VersionMismatch { current: newer.version }.into());
+                    }
+                    bytes.extend_from_slice(&more);
+                }
+                Ok((head, bytes.freeze()))
+            };
+            // The last attempt needs time to end. Otherwise a busy file would look like a cluster without a majority.
+            let last_attempt = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
+            loop {
+                match read_all().await {
+                    Err(Failure::Refused(Refusal::VersionMismatch { .. })) if Instant::now() < last_attempt => {}
+                    read => return read,
+                }
             }
-            Ok((head, bytes.freeze()))
-        };
-        // The last attempt needs time to end. Otherwise a busy file would look like a cluster without a majority.
-        let last_attempt = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
-        loop {
-            match read_all().await {
-                Err(Failure::Refused(Refusal::VersionMismatch { .. })) if Instant::now() < last_attempt => {}
-                read => return read,
-            }
-        }
+        })
     }
 
     /// Read from memory, or read whole pieces to keep them. `None`: there is no lease, or the file is too busy.
@@ -288,7 +295,7 @@ impl Volume {
     }
 
     /// The session that is open now; 0: none.
-    pub(crate) fn live_session(&self) -> SessionId {
+    pub fn live_session(&self) -> SessionId {
         match self.shared.current.state() {
             session::current::State::Live(session) => session.id,
             _ => SessionId(0),
@@ -296,11 +303,11 @@ impl Volume {
     }
 
     /// A volume with the same connections and another session.
-    pub(crate) fn sibling(&self) -> Volume {
+    pub fn sibling(&self) -> Volume {
         Volume::new(self.nodes(), &self.shared.current.label)
     }
 
-    pub(crate) fn nodes(&self) -> &Client {
+    pub fn nodes(&self) -> &Client {
         &self.shared.client
     }
 
@@ -363,7 +370,7 @@ impl Volume {
 
 /// For fuzz tests: whether this is a request or a response of this module.
 #[doc(hidden)]
-pub fn fuzz_message(message: &crate::net::Message) -> bool {
+pub fn fuzz_message(message: &keelfs_net::Message) -> bool {
     protocol::Request::from_message(message).is_ok() || protocol::Response::from_message(message).is_ok()
 }
 

@@ -1,7 +1,7 @@
 //! What front ends get instead of a result, and what they ask about the disks.
 
-use crate::fs::Refusal;
-use crate::raft::TryError;
+use keelfs_fs::Refusal;
+use keelfs_raft::TryError;
 use serde::{Deserialize, Serialize};
 
 /// Why a call returned no result.

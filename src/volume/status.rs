@@ -1,7 +1,7 @@
 //! The status of a node, for people and programs (`--json`).
 
-use crate::net::NodeId;
-use crate::raft::ReplicaStatus;
+use keelfs_net::NodeId;
+use keelfs_raft::ReplicaStatus;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use uuid::Uuid;

@@ -3,10 +3,10 @@
 use super::Volume;
 use super::ask::typed;
 use super::results::Failure;
-use crate::fs::{Attributes, Command, Credentials, Ino, Refusal, Reply, SessionId, Step, Transaction};
-use crate::limits::BODY_BYTES_MAX;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::{Attributes, Command, Credentials, Ino, Refusal, Reply, SessionId, Step, Transaction};
 use std::time::{Duration, Instant};
 
 /// Pieces that are sent at the same time.
@@ -35,12 +35,12 @@ impl Drop for InUse {
 
 impl Volume {
     /// [`Volume::opened`], until the result is dropped.
-    pub(crate) fn keep_open(&self, ino: Ino) -> Option<InUse> {
+    pub fn keep_open(&self, ino: Ino) -> Option<InUse> {
         self.opened(ino).then(|| InUse { volume: self.clone(), ino })
     }
 
     /// Execute a transaction that has no pieces yet. `contents` has one item for each of its writes.
-    pub(crate) async fn transact(
+    pub async fn transact(
         &self,
         sender: Sender,
         mut transaction: Transaction,

@@ -23,7 +23,6 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
@@ -91,6 +90,17 @@ impl Cluster {
     /// The mount point of a node.
     pub fn at(&self, node: u64) -> &Path {
         &self.mounts[&node]
+    }
+
+    /// One more mount, at [`Cluster::outside`]`(name)`, with these options.
+    pub fn mount(&self, name: &str, node: u64, options: &str) -> ManualMount {
+        let point = self.outside(name);
+        std::fs::create_dir_all(&point).expect("a directory to mount at");
+        let mut command = keelfs();
+        command.args(["mount", &self.address(node)]).arg(&point);
+        command.args(["-o", options, "--background", "--log"]).arg(point.with_extension("log"));
+        run(&mut command, None, COMMAND_LIMIT).expect_success();
+        ManualMount(point)
     }
 
     pub fn mounted(&self) -> Vec<u64> {
@@ -207,6 +217,23 @@ impl Cluster {
             checked.succeeded().then_some(checked)
         });
         println!("keelfs check: {}", checked.stdout.trim());
+    }
+}
+
+/// The path of a mount that `cluster start` does not manage. Dropping it unmounts it.
+pub struct ManualMount(PathBuf);
+
+impl std::ops::Deref for ManualMount {
+    type Target = Path;
+
+    fn deref(&self) -> &Path {
+        &self.0
+    }
+}
+
+impl Drop for ManualMount {
+    fn drop(&mut self) {
+        run(keelfs().args(["umount", "--lazy"]).arg(&self.0), None, COMMAND_LIMIT);
     }
 }
 
@@ -366,15 +393,16 @@ fn demand_fuse() {
     }
 }
 
-/// The first of 40 free ports in a row, below the range from which the kernel assigns ports. Each call in this process
-/// returns another range, so that no test takes the ports of a node that is being restarted.
+/// The first of 40 free ports in a row, below the range from which the kernel assigns ports. The port after them stays
+/// bound, so that no test in any process takes the ports of a node that is being restarted.
 pub fn free_ports() -> u16 {
-    static TRIED: AtomicU16 = AtomicU16::new(0);
-    let own = (std::process::id() % 300) as u16;
-    std::iter::repeat_with(|| 12_000 + (own + TRIED.fetch_add(1, Ordering::Relaxed)) % 300 * 50)
-        .take(300)
-        .find(|base| (*base..*base + 40).all(|port| TcpListener::bind(("127.0.0.1", port)).is_ok()))
-        .expect("40 free ports in a row")
+    static CLAIMS: parking_lot::Mutex<Vec<TcpListener>> = parking_lot::Mutex::new(Vec::new());
+    let bind = |port| TcpListener::bind(("127.0.0.1", port)).ok();
+    let mut claims = (12_000..27_000).step_by(50).filter_map(|base| Some((base, bind(base + 40)?)));
+    let free = claims.find(|(base, _)| (*base..*base + 40).all(|port| bind(port).is_some()));
+    let (base, claim) = free.expect("40 free ports in a row");
+    CLAIMS.lock().push(claim);
+    base
 }
 
 fn watchdog(directory: PathBuf) -> Sender<()> {

@@ -1,8 +1,7 @@
-//! All tests that use the default harness. They are one program, so that what they share is compiled and linked once. A
+//! The tests of the whole program. They are one program, so that what they share is compiled and linked once. A
 //! module's name selects its tests: `scripts/test --test integration cluster::`.
 //!
-//! The tests share the process and the machine. One that cannot tolerate this uses
-//! [`machine::alone`](common::machine::alone).
+//! The tests share the process and the machine. One that cannot tolerate this uses [`common::machine`].
 
 #[path = "../common/mod.rs"]
 mod common;
@@ -14,11 +13,9 @@ mod gateway;
 mod kernel;
 mod mount;
 
-// Single parts, and models of them.
+// Single parts.
 mod hostile;
-mod leases;
 mod linearizability;
-mod state_machine;
 
 // The source, the scripts and the manual.
 mod faults;

@@ -43,7 +43,8 @@ fn the_readme_starts_a_cluster_and_runs_all_tests() {
     ]);
     let output = stand_ins.command("sh").args(["-euc", &script]).output().expect("a shell");
     let printed = String::from_utf8_lossy(&output.stdout);
-    let commands: Vec<&str> = printed.lines().filter(|line| !line.starts_with("cargo build --release")).collect();
+    let commands: Vec<&str> =
+        printed.lines().filter(|line| !line.starts_with("cargo build --profile release")).collect();
     assert!(output.status.success(), "{output:?}");
     assert_eq!(commands[0], "keelfs cluster start");
     assert!(commands.len() == 2 && commands[1].starts_with("cargo test --locked"), "{printed}");
@@ -60,18 +61,29 @@ fn a_long_build_reports_progress_without_a_terminal() {
     ]);
     let log = stand_ins.0.path().join("log");
     let mut command = stand_ins.command("scripts/cluster");
-    command.args(["--no-install", "status"]).env("LOG", &log).stderr(fs::File::create(&log).expect("a file"));
+    command.args(["--no-install", "start"]).env("LOG", &log).stderr(fs::File::create(&log).expect("a file"));
     let output = command.output().expect("the script runs");
     let logged = fs::read_to_string(&log).expect("the log");
     assert!(output.status.success(), "{logged}");
-    assert_eq!(output.stdout, b"cluster status\n", "{logged}");
+    assert_eq!(output.stdout, b"cluster start\n", "{logged}");
+}
+
+#[test]
+fn a_cluster_stops_although_the_source_does_not_build() {
+    let stand_ins = StandIns::new(&[("cargo", "false"), ("release/keelfs", "echo \"$@\"")]);
+    let run = |verb| stand_ins.command("scripts/cluster").args(["--no-install", verb]).output().expect("the script");
+    assert_eq!(run("stop").stdout, b"cluster stop\n");
+    assert!(!run("restart").status.success());
 }
 
 /// `cargo install --git URL` needs exactly one package with a program. It searches all directories except hidden ones.
 #[test]
 fn cargo_install_finds_exactly_one_package() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    assert_eq!(packages(root), [root.join("Cargo.toml")]);
+    let has_program = |manifest: &PathBuf| {
+        manifest.with_file_name("src").exists() || fs::read_to_string(manifest).expect("its text").contains("[[bin]]")
+    };
+    assert_eq!(packages(root).into_iter().filter(has_program).collect::<Vec<_>>(), [root.join("Cargo.toml")]);
 }
 
 fn packages(directory: &Path) -> Vec<PathBuf> {

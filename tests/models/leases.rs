@@ -298,7 +298,6 @@ impl Model {
 
 #[test]
 fn no_read_is_stale_and_every_rule_is_needed() {
-    let _share = crate::common::machine::share();
     let (way, worlds) = Model { without: None }.search();
     assert_eq!(way, None, "a stale read, although all rules hold");
     println!("{worlds} worlds, {STEPS} steps: no stale read");

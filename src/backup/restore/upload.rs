@@ -13,7 +13,7 @@
 
 use super::steps::{self, Steps};
 use super::tasks::{Failed, Tasks};
-use crate::backup::archive::{Item, Kind, Listed, Member};
+use crate::archive::{Item, Kind, Listed, Member};
 use crate::client::{own_credentials, remove_entry};
 use crate::fs::syntax::Virtual;
 use crate::fs::*;

@@ -65,13 +65,13 @@ async fn log_count(kinds: Weak<Mutex<Kinds>>, kind: String) {
 }
 
 #[cfg(test)]
-pub mod tests {
+mod tests {
     use super::*;
     use std::io::Write;
 
     /// What a test has logged.
     #[derive(Clone, Default)]
-    pub struct Lines(Arc<Mutex<Vec<u8>>>);
+    struct Lines(Arc<Mutex<Vec<u8>>>);
 
     impl Write for Lines {
         fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
@@ -84,7 +84,7 @@ pub mod tests {
     }
 
     impl Lines {
-        pub fn take(&self) -> Vec<String> {
+        fn take(&self) -> Vec<String> {
             String::from_utf8(std::mem::take(&mut *self.0.lock())).unwrap().lines().map(str::to_owned).collect()
         }
     }

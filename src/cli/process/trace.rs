@@ -16,10 +16,20 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, fmt};
 
 const LOG_VARIABLE: &str = "KEELFS_LOG";
+/// The parts of the program that are crates: their names in filters and lines, and in the compiler.
+const PARTS: [(&str, &str); 6] = [
+    ("keelfs::telemetry", "keelfs_base::telemetry"),
+    ("keelfs::log", "keelfs_log"),
+    ("keelfs::net", "keelfs_net"),
+    ("keelfs::raft", "keelfs_raft"),
+    ("keelfs::volume", "keelfs_volume"),
+    ("keelfs::fuse", "keelfs_fuse"),
+];
 
 /// Start logging to standard error or to `writer`, with the filter in `KEELFS_LOG` or else `default`.
 pub fn start(default: &str, writer: Option<LogWriter>) {
     let wanted = std::env::var(LOG_VARIABLE).unwrap_or_default();
+    let wanted = by_crate(wanted);
     let (filter, bad) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
         Ok(filter) => (filter, None),
         Err(why) => (EnvFilter::new(default), Some(why)),
@@ -27,10 +37,37 @@ pub fn start(default: &str, writer: Option<LogWriter>) {
     let is_journal = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
     let writer = writer.map_or_else(|| BoxMakeWriter::new(std::io::stderr), |to| BoxMakeWriter::new(Arc::new(to)));
     let lines = fmt::layer().with_writer(writer).with_ansi(false);
-    let lines = if is_journal { lines.event_format(Journal::default()).boxed() } else { lines.boxed() };
+    let lines = if is_journal {
+        lines.event_format(ByPart(Journal::default())).boxed()
+    } else {
+        lines.map_event_format(ByPart).boxed()
+    };
     tracing_subscriber::registry().with(filter).with(KilledCallers).with(lines).init();
     if let Some(why) = bad {
         tracing::warn!("{LOG_VARIABLE} is ignored: {why}; examples: debug; info,keelfs::raft=debug");
+    }
+}
+
+fn by_crate(filter: String) -> String {
+    PARTS.iter().fold(filter, |filter, (part, target)| filter.replace(part, target))
+}
+
+/// Names the source of a line as filters do, in whichever crate it is.
+struct ByPart<F>(F);
+
+impl<S, N, F: FormatEvent<S, N>> FormatEvent<S, N> for ByPart<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut to: Writer<'_>, event: &Event<'_>) -> text::Result {
+        let Some((part, target)) = PARTS.iter().find(|(_, target)| event.metadata().target().starts_with(target))
+        else {
+            return self.0.format_event(context, to, event);
+        };
+        let mut line = String::new();
+        self.0.format_event(context, Writer::new(&mut line), event)?;
+        to.write_str(&line.replacen(target, part, 1))
     }
 }
 
@@ -106,26 +143,41 @@ impl Visit for LibraryEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::telemetry::repeated::tests::Lines;
+
+    /// A file to log to, and a function that returns its new lines.
+    fn log_file() -> (std::fs::File, impl Fn() -> Vec<String>) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        (file.reopen().unwrap(), move || std::io::read_to_string(&file).unwrap().lines().map(str::to_owned).collect())
+    }
 
     #[test]
     fn journal_lines_have_a_priority_and_no_time() {
-        let lines = Lines::default();
-        let writer = lines.clone();
-        let layer = fmt::layer().with_writer(move || writer.clone()).event_format(Journal::default());
+        let (writer, new_lines) = log_file();
+        let layer = fmt::layer().with_writer(writer).event_format(Journal::default());
         tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
             tracing::error!(target: "keelfs", "a disk has failed");
             tracing::info!(target: "keelfs", "node 2 leads");
         });
-        assert_eq!(lines.take(), ["<3>keelfs: a disk has failed", "<6>keelfs: node 2 leads"]);
+        assert_eq!(new_lines(), ["<3>keelfs: a disk has failed", "<6>keelfs: node 2 leads"]);
+    }
+
+    #[test]
+    fn filters_and_lines_name_crates_as_modules() {
+        let (writer, new_lines) = log_file();
+        let filter = EnvFilter::new(by_crate("keelfs=info,keelfs::raft::replica=debug".into()));
+        let layer = fmt::layer().with_writer(writer).event_format(ByPart(Journal::default()));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(filter).with(layer), || {
+            tracing::debug!(target: "keelfs_raft::replica", "a file keelfs_raft");
+            tracing::debug!(target: "keelfs_net", "hidden");
+            tracing::info!(target: "keelfs_net", "shown");
+        });
+        assert_eq!(new_lines(), ["<7>keelfs::raft::replica: a file keelfs_raft", "<6>keelfs::net: shown"]);
     }
 
     /// The events have the form that tracing-log gives to those of the crate `log`.
     #[test]
     fn only_replies_to_killed_callers_are_hidden() {
-        let lines = Lines::default();
-        let writer = lines.clone();
-        let writer = move || writer.clone();
+        let (writer, new_lines) = log_file();
         let subscriber = tracing_subscriber::registry().with(KilledCallers).with(fmt::layer().with_writer(writer));
         let (target, message) = log_of_killed_caller();
         tracing::subscriber::with_default(subscriber, || {
@@ -133,11 +185,11 @@ mod tests {
                 tracing::error!(target: "log", { log.target = target }, "{message}");
             };
             log(target, &message);
-            assert!(lines.take().is_empty());
+            assert!(new_lines().is_empty());
             log(target, "Failed to send FUSE reply: Invalid argument (os error 22)");
             log("elsewhere", &message);
             tracing::error!("{message}");
         });
-        assert_eq!(lines.take().len(), 3);
+        assert_eq!(new_lines().len(), 3);
     }
 }

@@ -14,11 +14,11 @@
 //! the mask. An access list without mask and named entries is equivalent to a mode (a *minimal* list) and is not
 //! stored.
 
-use crate::fs::state::inode::{Inode, InodeKind, SETGID};
-use crate::fs::state::{Entry, State};
-use crate::fs::{AclKind, Attributes, Ino, Outcome, Refusal, Reply};
-use crate::limits::ACL_BYTES_MAX;
+use crate::state::inode::{Inode, InodeKind, SETGID};
+use crate::state::{Entry, State};
+use crate::{AclKind, Attributes, Ino, Outcome, Refusal, Reply};
 use bytes::Bytes;
+use keelfs_base::limits::ACL_BYTES_MAX;
 
 const VERSION: u32 = 2;
 const OWNER: u16 = 1;
@@ -32,13 +32,13 @@ const HEADER_BYTES: usize = 4;
 const ENTRY_BYTES: usize = 8;
 
 /// Permission bits of a mode: owner, group and others.
-pub(in crate::fs) const PERMISSIONS: u32 = 0o777;
+pub(crate) const PERMISSIONS: u32 = 0o777;
 /// Permission bits of one of these classes.
 const CLASS: u16 = 0o7;
 
 /// A valid list.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::fs) struct Acl {
+pub(crate) struct Acl {
     owner: u16,
     users: Vec<Named>,
     group: u16,
@@ -66,14 +66,14 @@ struct AclEntry {
 impl Acl {
     /// Fails with `Invalid` if the list is invalid by acl(5), and with `XattrTooLarge` if the kernel could not read it
     /// back.
-    pub(in crate::fs) fn parse(bytes: &[u8]) -> Result<Acl, Refusal> {
+    pub(crate) fn parse(bytes: &[u8]) -> Result<Acl, Refusal> {
         if bytes.len() > ACL_BYTES_MAX {
             return Err(Refusal::XattrTooLarge);
         }
         AclEntries::of(bytes).and_then(AclEntries::list).ok_or(Refusal::Invalid)
     }
 
-    pub(in crate::fs) fn bytes(&self) -> Bytes {
+    pub(crate) fn bytes(&self) -> Bytes {
         let mut bytes = VERSION.to_le_bytes().to_vec();
         let mut put = |tag: u16, permissions: u16, id: u32| {
             bytes.extend(tag.to_le_bytes());
@@ -90,13 +90,13 @@ impl Acl {
     }
 
     /// The permission bits of the corresponding mode.
-    pub(in crate::fs) fn mode(&self) -> u32 {
+    pub(crate) fn mode(&self) -> u32 {
         let group_class = self.mask.unwrap_or(self.group);
         u32::from(self.owner) << 6 | u32::from(group_class) << 3 | u32::from(self.others)
     }
 
     /// Whether the list is equivalent to a mode.
-    pub(in crate::fs) fn is_minimal(&self) -> bool {
+    pub(crate) fn is_minimal(&self) -> bool {
         self.mask.is_none()
     }
 
@@ -189,15 +189,15 @@ impl<'a> AclEntries<'a> {
 }
 
 /// Mode and access control lists of a new inode.
-pub(in crate::fs) struct Inherited {
-    pub(in crate::fs) mode: u32,
+pub(crate) struct Inherited {
+    pub(crate) mode: u32,
     access: Option<Acl>,
     default: Option<Acl>,
 }
 
 impl State {
     /// The list of an inode, if it has one. Stored lists are valid (I16).
-    pub(in crate::fs) fn acl(&self, ino: Ino, kind: AclKind) -> Option<Acl> {
+    pub(crate) fn acl(&self, ino: Ino, kind: AclKind) -> Option<Acl> {
         let stored = self.xattrs.get(&(ino, Bytes::from_static(kind.name())))?;
         Acl::parse(stored).ok()
     }
@@ -237,7 +237,7 @@ impl State {
 
     /// `None` removes the list; there need not be one. Setting an access list clears the setgid bit unless
     /// `keep_setgid` says that the caller may set that bit.
-    pub(in crate::fs) fn set_acl(
+    pub(crate) fn set_acl(
         &mut self,
         entry: &Entry,
         ino: Ino,

@@ -6,12 +6,12 @@
 //! request beyond the limit of outstanding requests is refused as well, but this refusal is not kept: it may be
 //! executed when it arrives again.
 
-use crate::bugs::{self, Bug};
-use crate::fs::state::events::Events;
-use crate::fs::state::locks::TOKENS_FORMAT;
-use crate::fs::state::{Entry, State};
-use crate::fs::{Command, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
-use crate::limits::{BODY_BYTES_MAX, SESSION_OUTSTANDING_MAX};
+use crate::state::events::Events;
+use crate::state::locks::TOKENS_FORMAT;
+use crate::state::{Entry, State};
+use crate::{Command, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::{BODY_BYTES_MAX, SESSION_OUTSTANDING_MAX};
 
 impl State {
     /// Apply one committed request. Equal states, stamps, requests and body lengths give equal results on all replicas.

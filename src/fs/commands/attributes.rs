@@ -1,9 +1,9 @@
 //! `chmod`, `chown`, `truncate` and `utimensat`. They are one command, because the kernel sends them as one request.
 
 use super::contents::checked_end;
-use crate::fs::state::inode::{Inode, MODE_BITS};
-use crate::fs::state::{Entry, State};
-use crate::fs::{AttributeChanges, EventKind, Ino, NANOS_PER_SECOND, Outcome, Refusal, TimeChange, Timestamp};
+use crate::state::inode::{Inode, MODE_BITS};
+use crate::state::{Entry, State};
+use crate::{AttributeChanges, EventKind, Ino, NANOS_PER_SECOND, Outcome, Refusal, TimeChange, Timestamp};
 
 impl State {
     pub(super) fn set_attributes(&mut self, entry: &Entry, ino: Ino, changes: &AttributeChanges) -> Outcome {
@@ -34,7 +34,7 @@ impl State {
 
 impl AttributeChanges {
     /// Whether a file can get these attributes.
-    pub(in crate::fs) fn check(&self) -> Result<(), Refusal> {
+    pub(crate) fn check(&self) -> Result<(), Refusal> {
         self.check_times()?;
         checked_end(self.size.unwrap_or(0), 0).map(drop)
     }

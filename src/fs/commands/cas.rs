@@ -3,16 +3,16 @@
 //!
 //! Check and replacement are one command, so exactly one of several writers that saw the same version succeeds.
 
-use crate::fs::state::inode::{Inode, InodeKind};
-use crate::fs::state::totals::Total;
-use crate::fs::state::{Entry, State};
-use crate::fs::{Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Refusal};
+use crate::state::inode::{Inode, InodeKind};
+use crate::state::totals::Total;
+use crate::state::{Entry, State};
+use crate::{Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Refusal};
 
 impl State {
     /// Replace by inode. An expected version of 0 is always refused, because the file exists. A file without a name is
     /// refused as well: another writer that expected the same version may have replaced it by a conditional rename, and
     /// only one may succeed.
-    pub(in crate::fs) fn replace(
+    pub(crate) fn replace(
         &mut self,
         entry: &Entry,
         ino: Ino,
@@ -29,7 +29,7 @@ impl State {
     }
 
     /// Replace by name. Creates the file with `mode` if it does not exist and `expected` allows that.
-    pub(in crate::fs) fn put(
+    pub(crate) fn put(
         &mut self,
         entry: &Entry,
         (parent, name): (Ino, &Name),

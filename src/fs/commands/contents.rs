@@ -6,14 +6,14 @@
 //!
 //! Deliberately absent: the data. Nothing here reads a body.
 
-use crate::fs::state::inode::{Inode, InodeKind};
-use crate::fs::state::records::Extent;
-use crate::fs::state::{Entry, State};
-use crate::fs::{EventKind, Ino, Outcome, Refusal};
-use crate::limits::FILE_BYTES_MAX;
+use crate::state::inode::{Inode, InodeKind};
+use crate::state::records::Extent;
+use crate::state::{Entry, State};
+use crate::{EventKind, Ino, Outcome, Refusal};
+use keelfs_base::limits::FILE_BYTES_MAX;
 
 impl State {
-    pub(in crate::fs) fn write(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
+    pub(crate) fn write(&mut self, entry: &Entry, ino: Ino, offset: u64, length: u32) -> Outcome {
         self.file(ino)?;
         let end = checked_end(offset, u64::from(length))?;
         self.check_range(ino, (offset, end), length.into())?;
@@ -37,7 +37,7 @@ impl State {
         self.write(entry, ino, offset, u32::try_from(within).map_or(length, |within| within.min(length)))
     }
 
-    pub(in crate::fs) fn append(&mut self, entry: &Entry, ino: Ino, length: u32) -> Outcome {
+    pub(crate) fn append(&mut self, entry: &Entry, ino: Ino, length: u32) -> Outcome {
         let end_of_file = self.file(ino)?.size();
         self.write(entry, ino, end_of_file, length)
     }
@@ -55,7 +55,7 @@ impl State {
 
     /// Change the size of a file. The times change in any case, as with `ftruncate(2)`; the version only if the size
     /// changes.
-    pub(in crate::fs) fn resize(&mut self, entry: &Entry, ino: Ino, size: u64) {
+    pub(crate) fn resize(&mut self, entry: &Entry, ino: Ino, size: u64) {
         let Some(before) = self.inodes.get(&ino).cloned() else { return };
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, size, u64::MAX);
@@ -104,7 +104,7 @@ impl State {
 
     // --- extents
 
-    pub(in crate::fs) fn extents_of(&self, ino: Ino) -> impl Iterator<Item = (u64, Extent)> + '_ {
+    pub(crate) fn extents_of(&self, ino: Ino) -> impl Iterator<Item = (u64, Extent)> + '_ {
         self.extents_from(ino, 0)
     }
 
@@ -114,12 +114,7 @@ impl State {
     }
 
     /// The extents that overlap `from..to`, unclipped, in order.
-    pub(in crate::fs) fn extents_within(
-        &self,
-        ino: Ino,
-        from: u64,
-        to: u64,
-    ) -> impl Iterator<Item = (u64, Extent)> + '_ {
+    pub(crate) fn extents_within(&self, ino: Ino, from: u64, to: u64) -> impl Iterator<Item = (u64, Extent)> + '_ {
         self.extent_across(ino, from)
             .into_iter()
             .chain(self.extents_from(ino, from))

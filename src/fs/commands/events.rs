@@ -3,9 +3,9 @@
 //! An event has the path at its own entry, which costs a walk to the root. The work is bounded: a rescan of everything
 //! stands for a path that is too long, and for a file with too many names.
 
-use crate::fs::state::State;
-use crate::fs::{Command, Event, EventKind, Ino, Name, Outcome, Refusal, Reply, Site};
-use crate::limits::{CLOSED_FILES_MAX, EVENT_NAMES_MAX, PATH_BYTES_MAX};
+use crate::state::State;
+use crate::{Command, Event, EventKind, Ino, Name, Outcome, Refusal, Reply, Site};
+use keelfs_base::limits::{CLOSED_FILES_MAX, EVENT_NAMES_MAX, PATH_BYTES_MAX};
 
 impl State {
     /// The events of the last call of [`State::apply`].

@@ -8,13 +8,13 @@
 //! does not matter.
 
 use super::quotas::Change;
-use crate::fs::state::inode::{Inode, RareFields};
-use crate::fs::state::records::Dentry;
-use crate::fs::state::touched::Object;
-use crate::fs::state::{Entry, State};
-use crate::fs::{EventKind, Ino, Name, Outcome, Refusal, Reply};
-use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES};
+use crate::state::inode::{Inode, RareFields};
+use crate::state::records::Dentry;
+use crate::state::touched::Object;
+use crate::state::{Entry, State};
+use crate::{EventKind, Ino, Name, Outcome, Refusal, Reply};
 use bytes::Bytes;
+use keelfs_base::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES};
 
 impl State {
     pub(super) fn exchange_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) -> Outcome {
@@ -43,7 +43,7 @@ impl State {
     }
 
     /// What an exchange may touch: each name in one of the directories may appear in the other one.
-    pub(in crate::fs) fn touched_by_exchange(&self, outer: Ino, inner: Ino) -> impl Iterator<Item = Object> + '_ {
+    pub(crate) fn touched_by_exchange(&self, outer: Ino, inner: Ino) -> impl Iterator<Item = Object> + '_ {
         let names = self.entries_of(outer).chain(self.entries_of(inner));
         let both = move |(name, _): (Name, Dentry)| [Object::Name(outer, name.clone()), Object::Name(inner, name)];
         [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names.flat_map(both))

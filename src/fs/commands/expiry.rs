@@ -12,11 +12,11 @@
 //! converted back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it
 //! stays ahead, even under leaders with correct clocks, so a file that should live ten minutes could expire at once.
 
-use crate::bugs::{self, Bug};
-use crate::fs::state::inode::{Inode, InodeKind};
-use crate::fs::state::{Entry, State};
-use crate::fs::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
-use crate::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
+use crate::state::inode::{Inode, InodeKind};
+use crate::state::{Entry, State};
+use crate::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
 
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
@@ -78,7 +78,7 @@ impl State {
 
     /// Remove an inode whose deadline has passed, as proposed by the leader. Does nothing if the deadline was changed
     /// or has not passed, or if the inode is a directory with entries.
-    pub(in crate::fs) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
+    pub(crate) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
         let due = |inode: &Inode| {
             (inode.effective_deadline() == Some(deadline) && deadline <= entry.now)
                 || bugs::is_enabled(Bug::ExpiryWithoutRecheck)
@@ -118,7 +118,7 @@ impl State {
     }
 
     /// The wall time of a deadline, in nanoseconds, by the clock of the leader that proposed the last entry.
-    pub(in crate::fs) fn wall_time_of(&self, deadline: ClusterTime) -> i128 {
+    pub(crate) fn wall_time_of(&self, deadline: ClusterTime) -> i128 {
         let left = i128::from(deadline.0).saturating_sub(i128::from(self.cluster.0));
         nanos_of(self.clock).saturating_add(left)
     }

@@ -1,7 +1,7 @@
 //! Lock commands. Locks are on existing inodes.
 
-use crate::fs::state::{Entry, State};
-use crate::fs::{Command, LockHolder, Outcome, Refusal, Reply};
+use crate::state::{Entry, State};
+use crate::{Command, LockHolder, Outcome, Refusal, Reply};
 
 impl State {
     /// The files with locks or waiting requests. A file counts once for each session that has some.

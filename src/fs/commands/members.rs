@@ -20,9 +20,9 @@
 //! is not known yet.
 
 use super::rename::MOVES_FORMAT;
-use crate::fs::state::records::NodeRecord;
-use crate::fs::state::{Entry, State};
-use crate::fs::{Ino, LogIndex, NodeCommand, NodeHolds, NodeStart, Outcome, Refusal, Reply};
+use crate::state::records::NodeRecord;
+use crate::state::{Entry, State};
+use crate::{Ino, LogIndex, NodeCommand, NodeHolds, NodeStart, Outcome, Refusal, Reply};
 
 /// Why a start of a node may never take part in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

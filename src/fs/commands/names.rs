@@ -6,21 +6,21 @@
 //!
 //! Decision: a name that is replaced keeps its cookie, so that a concurrent listing shows it exactly once.
 
-use crate::bugs::{self, Bug};
-use crate::fs::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
-use crate::fs::state::records::Dentry;
-use crate::fs::state::totals::Total;
-use crate::fs::state::{Entry, State};
-use crate::fs::{ClusterTime, EventKind, Ino, Name, NewNode, Outcome, Refusal, Reply};
-use crate::limits::{PATH_BYTES_MAX, SYMLINK_BYTES_MAX};
+use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
+use crate::state::records::Dentry;
+use crate::state::totals::Total;
+use crate::state::{Entry, State};
+use crate::{ClusterTime, EventKind, Ino, Name, NewNode, Outcome, Refusal, Reply};
 use bytes::Bytes;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::{PATH_BYTES_MAX, SYMLINK_BYTES_MAX};
 
 /// Permission bits of every symlink.
 const SYMLINK_MODE: u32 = 0o777;
 
 impl State {
     /// `permissions`: mode and umask.
-    pub(in crate::fs) fn make(
+    pub(crate) fn make(
         &mut self,
         entry: &Entry,
         parent: Ino,
@@ -85,13 +85,7 @@ impl State {
     }
 
     /// `nameless`: also accept an inode without a name.
-    pub(in crate::fs) fn link(
-        &mut self,
-        entry: &Entry,
-        ino: Ino,
-        (parent, name): (Ino, &Name),
-        nameless: bool,
-    ) -> Outcome {
+    pub(crate) fn link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name), nameless: bool) -> Outcome {
         let inode = self.inode(ino)?;
         if !inode.is_linked() && !inode.is_directory() && !nameless {
             return Err(Refusal::NoSuchName);
@@ -110,7 +104,7 @@ impl State {
         self.dentry(parent, name).map_or(Ok(()), |_| Err(Refusal::NameTaken))
     }
 
-    pub(in crate::fs) fn add_link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name)) -> Outcome {
+    pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name)) -> Outcome {
         self.remove_holders(ino);
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
@@ -118,7 +112,7 @@ impl State {
         self.attributes_reply(ino)
     }
 
-    pub(in crate::fs) fn unlink(&mut self, entry: &Entry, parent: Ino, name: &Name, expected: Option<Ino>) -> Outcome {
+    pub(crate) fn unlink(&mut self, entry: &Entry, parent: Ino, name: &Name, expected: Option<Ino>) -> Outcome {
         let (ino, inode) = self.lookup_expected(parent, name, expected)?;
         if inode.is_directory() {
             return Err(Refusal::IsDirectory);
@@ -227,13 +221,13 @@ impl State {
     }
 
     /// All names of an inode, with their directories, in the order of the directories' numbers.
-    pub(in crate::fs) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
+    pub(crate) fn links_of(&self, ino: Ino) -> impl Iterator<Item = (Ino, Name)> + '_ {
         let links = self.derived.links_from(ino, Ino(0));
         links.filter_map(|link| self.derived.cookies.get(&link).map(|name| (link.0, name.clone())))
     }
 
     /// One path of an inode, with a slash before each name. `None`: it has no name, or the path is too long.
-    pub(in crate::fs) fn path_to(&self, mut ino: Ino) -> Option<Vec<u8>> {
+    pub(crate) fn path_to(&self, mut ino: Ino) -> Option<Vec<u8>> {
         let (mut names, mut left) = (Vec::new(), PATH_BYTES_MAX);
         while ino != Ino::ROOT {
             let (parent, name) = self.links_of(ino).next()?;
@@ -245,7 +239,7 @@ impl State {
     }
 
     /// The parent of a directory. The root is its own parent. `None` for a directory without a name.
-    pub(in crate::fs) fn parent_of(&self, ino: Ino) -> Option<Ino> {
+    pub(crate) fn parent_of(&self, ino: Ino) -> Option<Ino> {
         if ino == Ino::ROOT { Some(ino) } else { self.derived.parent(ino) }
     }
 

@@ -10,8 +10,8 @@
 //!
 //! A file that was created without a name is an orphan from the start, held only by the session that created it.
 
-use crate::fs::state::State;
-use crate::fs::{Ino, SessionId};
+use crate::state::State;
+use crate::{Ino, SessionId};
 
 impl State {
     /// At most `limit` orphans with numbers above `after` that this session holds, in order.
@@ -19,7 +19,7 @@ impl State {
         self.holds_of(session, Ino(after.0.saturating_add(1))).take(limit).collect()
     }
 
-    pub(in crate::fs) fn holds_of(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
+    pub(crate) fn holds_of(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
         self.holds.range((session, from)..=(session, Ino(u64::MAX))).map(|((_, ino), ())| *ino)
     }
 

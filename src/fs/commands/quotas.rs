@@ -12,18 +12,18 @@
 //! Cost: a write to a file updates the totals above each of its names. So while there are quotas, a file gets at most
 //! [`LINKS_WITH_QUOTAS_MAX`] names.
 
-use crate::fs::state::totals::Total;
-use crate::fs::state::{Entry, State};
-use crate::fs::{Ino, Outcome, Quota, Refusal, RenameMode, Reply};
-use crate::limits::{LINKS_MAX, LINKS_WITH_QUOTAS_MAX};
+use crate::state::totals::Total;
+use crate::state::{Entry, State};
+use crate::{Ino, Outcome, Quota, Refusal, RenameMode, Reply};
+use keelfs_base::limits::{LINKS_MAX, LINKS_WITH_QUOTAS_MAX};
 use std::collections::BTreeMap;
 
 /// What a command adds to a directory, at any depth, and what it removes from there.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::fs) struct Change {
-    pub(in crate::fs) directory: Ino,
+pub(crate) struct Change {
+    pub(crate) directory: Ino,
     pub(super) added: Total,
-    pub(in crate::fs) removed: Total,
+    pub(crate) removed: Total,
 }
 
 impl State {

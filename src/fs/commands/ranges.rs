@@ -7,13 +7,13 @@
 //! Difference from ext4: collapsing and inserting ranges needs no alignment, because there are no blocks.
 
 use super::contents::checked_end;
-use crate::fs::state::records::Extent;
-use crate::fs::state::{Entry, State};
-use crate::fs::{AllocateMode, Ino, Outcome, Refusal, Reply};
-use crate::limits::COPY_EXTENTS_MAX;
+use crate::state::records::Extent;
+use crate::state::{Entry, State};
+use crate::{AllocateMode, Ino, Outcome, Refusal, Reply};
+use keelfs_base::limits::COPY_EXTENTS_MAX;
 
 impl State {
-    pub(in crate::fs) fn allocate(
+    pub(crate) fn allocate(
         &mut self,
         entry: &Entry,
         ino: Ino,

@@ -5,19 +5,19 @@
 //! it for older content. If two inodes are exchanged, only the one with the lower version gets a new one. No two files
 //! ever have the same version (I18), so the expected version of a `cas` identifies one content, wherever it was moved.
 
-use crate::fs::state::inode::{Inode, InodeKind};
-use crate::fs::state::{Entry, State};
-use crate::fs::{EventKind, Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
+use crate::state::inode::{Inode, InodeKind};
+use crate::state::{Entry, State};
+use crate::{EventKind, Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply};
 
 /// The format since which a directory knows when it was moved ([`Inode::moved`]).
-pub(in crate::fs) const MOVES_FORMAT: u32 = 5;
+pub(crate) const MOVES_FORMAT: u32 = 5;
 /// What overlayfs reads as a deleted name. Its mode is 0.
 const WHITEOUT: InodeKind = InodeKind::CharDevice { rdev: 0 };
 
 impl State {
     /// `seen`: the inodes that the proposer saw at the two names (moved, replaced). Returns the attributes of the moved
     /// inode.
-    pub(in crate::fs) fn rename(
+    pub(crate) fn rename(
         &mut self,
         entry: &Entry,
         from: &Location,

@@ -6,15 +6,13 @@
 
 use super::contents::checked_end;
 use super::names::inode_kind;
-use crate::fs::state::totals::Total;
-use crate::fs::state::{Entry, State};
-use crate::fs::{
-    AttributeChanges, Ino, Location, Name, NewNode, Outcome, Quota, Refusal, RenameMode, Reply, RestoreStep,
-};
-use crate::limits::{LINKS_MAX, RESTORED_BYTES_MAX};
+use crate::state::totals::Total;
+use crate::state::{Entry, State};
+use crate::{AttributeChanges, Ino, Location, Name, NewNode, Outcome, Quota, Refusal, RenameMode, Reply, RestoreStep};
+use keelfs_base::limits::{LINKS_MAX, RESTORED_BYTES_MAX};
 
 impl State {
-    pub(in crate::fs) fn restore(&mut self, entry: &Entry, step: &RestoreStep) -> Outcome {
+    pub(crate) fn restore(&mut self, entry: &Entry, step: &RestoreStep) -> Outcome {
         if entry.credentials.uid != 0 {
             return Err(Refusal::NotPermitted);
         }
@@ -93,7 +91,7 @@ impl State {
     }
 
     /// Whether no quota at or above this directory is exceeded twofold. An old tree and a new one fit below that.
-    pub(in crate::fs) fn is_within_twice_the_quotas(&self, directory: Ino) -> bool {
+    pub(crate) fn is_within_twice_the_quotas(&self, directory: Ino) -> bool {
         let holds = |limit: Option<u64>, used| limit.is_none_or(|limit| used <= limit.saturating_mul(2));
         self.derived.upwards(directory).all(|above| {
             let (quota, used) = (self.quotas.get(&above).copied().unwrap_or_default(), self.derived.total(above));

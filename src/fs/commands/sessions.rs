@@ -4,10 +4,10 @@
 //! of the leader ends an idle session, and apply checks it again: a session whose client has returned in the meantime
 //! continues. When a session ends, its locks, its holds on orphans and its ephemeral files are removed.
 
-use crate::fs::state::records::Session;
-use crate::fs::state::{Entry, State};
-use crate::fs::{ClusterTime, Command, Ino, Outcome, Refusal, Reply, Request, Sequence, SessionId};
-use crate::limits::{SESSION_LABEL_BYTES_MAX, SESSION_LIFETIMES_NS, SESSIONS_MAX};
+use crate::state::records::Session;
+use crate::state::{Entry, State};
+use crate::{ClusterTime, Command, Ino, Outcome, Refusal, Reply, Request, Sequence, SessionId};
+use keelfs_base::limits::{SESSION_LABEL_BYTES_MAX, SESSION_LIFETIMES_NS, SESSIONS_MAX};
 
 impl State {
     pub fn session_exists(&self, session: SessionId) -> bool {
@@ -18,7 +18,7 @@ impl State {
         self.sessions.len()
     }
 
-    pub(in crate::fs) fn open_session(&mut self, entry: &Entry, label: &str) -> Outcome {
+    pub(crate) fn open_session(&mut self, entry: &Entry, label: &str) -> Outcome {
         if label.len() > SESSION_LABEL_BYTES_MAX {
             return Err(Refusal::Invalid);
         }
@@ -53,7 +53,7 @@ impl State {
     }
 
     /// Keep the result of a request in case it arrives again. Does nothing if the request has ended the session.
-    pub(in crate::fs) fn keep_reply(&mut self, id: SessionId, sequence: Sequence, outcome: &Outcome) {
+    pub(crate) fn keep_reply(&mut self, id: SessionId, sequence: Sequence, outcome: &Outcome) {
         let Some(mut session) = self.sessions.get(&id).cloned() else { return };
         if self.replies.insert((id, sequence), outcome.clone()).is_none() {
             session.kept = session.kept.saturating_add(1);

@@ -8,14 +8,14 @@
 //! staged, the file's version would fall. Then the transaction is refused as `Raced`, and its client adds newer pieces.
 
 use super::names::new_inode;
-use crate::bugs::{self, Bug};
-use crate::fs::state::inode::{Inode, InodeKind};
-use crate::fs::state::{Entry, State, root};
-use crate::fs::{
+use crate::state::inode::{Inode, InodeKind};
+use crate::state::{Entry, State, root};
+use crate::{
     Check, EventKind, Expected, ExpiryChange, Ino, Location, LogIndex, Outcome, Refusal, RenameMode, Reply, Step,
     Transaction,
 };
-use crate::limits::{TRANSACTION_PIECES_MAX, TRANSACTION_STEPS_MAX};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::{TRANSACTION_PIECES_MAX, TRANSACTION_STEPS_MAX};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,10 +1,10 @@
 //! Stored extended attributes. Attributes with the prefix of keelfs are virtual and never stored (see `virtuals`).
 //! Access control lists are stored here, but set by a command of their own (see `acl`).
 
-use crate::fs::state::{Entry, State};
-use crate::fs::{AclKind, Ino, Outcome, Refusal, Reply, XattrMode, syntax};
-use crate::limits::{XATTR_LIST_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
+use crate::state::{Entry, State};
+use crate::{AclKind, Ino, Outcome, Refusal, Reply, XattrMode, syntax};
 use bytes::Bytes;
+use keelfs_base::limits::{XATTR_LIST_BYTES_MAX, XATTR_NAME_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX};
 
 /// The attribute that holds the file capabilities of a program.
 pub const CAPABILITIES: &[u8] = b"security.capability";
@@ -93,7 +93,7 @@ impl State {
     }
 
     /// The stored attributes of an inode, by name.
-    pub(in crate::fs) fn xattrs_of(&self, ino: Ino) -> impl Iterator<Item = (&Bytes, &Bytes)> + '_ {
+    pub(crate) fn xattrs_of(&self, ino: Ino) -> impl Iterator<Item = (&Bytes, &Bytes)> + '_ {
         let next = Ino(ino.0.saturating_add(1));
         self.xattrs.range((ino, Bytes::new())..(next, Bytes::new())).map(|((_, name), value)| (name, value))
     }
@@ -105,7 +105,7 @@ impl State {
 }
 
 /// Length that counts towards the limit of the inode.
-pub(in crate::fs) fn item_bytes(name: &[u8], value: &[u8]) -> u32 {
+pub(crate) fn item_bytes(name: &[u8], value: &[u8]) -> u32 {
     u32::try_from(name.len().saturating_add(value.len())).unwrap_or(u32::MAX)
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A command that removes or replaces a name can name the inode that its proposer saw there. If the name refers to
 //! another inode when the command is applied, the command is refused with
-//! [`Refusal::Raced`](crate::fs::Refusal::Raced). The data bytes of a command (its *body*) are stored beside it; the
+//! [`Refusal::Raced`](crate::Refusal::Raced). The data bytes of a command (its *body*) are stored beside it; the
 //! command holds only their length.
 
 use super::transaction::{Step, Transaction};
@@ -190,7 +190,7 @@ pub enum Command {
     // --- locks
     /// Acquire, convert or (with `LockMode::Unlock`) release a lock on a range. If `wait` is set and another lock
     /// conflicts, the request is queued: the reply is `Waiting`, and
-    /// [`Query::LockStanding`](crate::fs::Query::LockStanding) shows the grant.
+    /// [`Query::LockStanding`](crate::Query::LockStanding) shows the grant.
     Lock {
         ino: Ino,
         owner: LockOwner,

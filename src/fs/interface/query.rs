@@ -2,8 +2,8 @@
 
 use super::command::{LockMode, LockOwner, LockRange, Quota};
 use super::types::{Attributes, Ino, LogIndex, Name, SessionId};
-use crate::limits::PATH_BYTES_MAX;
 use bytes::Bytes;
+use keelfs_base::limits::PATH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 
 /// `State::answer` reads a single state, so every answer is consistent in itself.
@@ -50,7 +50,7 @@ pub enum Query {
     Quotas { below: Ino, after: Ino, limit: u32 },
     /// → [`Answer::Details`]
     Details { ino: Ino },
-    /// One path of an inode, in the form of [`Site::path`](crate::fs::Site::path). → [`Answer::Bytes`]
+    /// One path of an inode, in the form of [`Site::path`](crate::Site::path). → [`Answer::Bytes`]
     Path { ino: Ino },
 }
 
@@ -188,7 +188,7 @@ pub struct Usage {
 }
 
 /// A client that is connected to the cluster, and what it holds. The numbers of files are exact up to
-/// [`SESSION_FILES_COUNTED_MAX`](crate::limits::SESSION_FILES_COUNTED_MAX).
+/// [`SESSION_FILES_COUNTED_MAX`](keelfs_base::limits::SESSION_FILES_COUNTED_MAX).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEntry {
     pub session: SessionId,

@@ -23,8 +23,8 @@ use super::reply::Refusal;
 use super::transaction::{Check, Step, Transaction};
 use super::types::{Ino, Location, LogIndex, Name};
 use super::values::{parse_decimal, split_where, value_of};
-use crate::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use bytes::Bytes;
+use keelfs_base::limits::{TRANSACTION_STEPS_MAX, XATTR_VALUE_BYTES_MAX};
 use serde::Deserialize;
 
 /// A virtual attribute. None is listed by `listxattr(2)`, so that programs that copy attributes do not copy them.

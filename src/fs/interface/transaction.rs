@@ -8,7 +8,7 @@ pub struct Transaction {
     /// All of them see the state before the first step.
     pub checks: Vec<Check>,
     pub steps: Vec<Step>,
-    /// Empty [pieces](crate::fs::Command::Stage), which only supply versions.
+    /// Empty [pieces](crate::Command::Stage), which only supply versions.
     pub spares: Vec<Ino>,
 }
 

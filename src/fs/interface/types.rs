@@ -1,6 +1,6 @@
 //! Basic types: numbers, names, times, attributes, the state format, and broken invariants.
 
-use crate::limits::NAME_BYTES_MAX;
+use keelfs_base::limits::NAME_BYTES_MAX;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::cmp::Ordering;
 use std::fmt;
@@ -10,9 +10,9 @@ use std::sync::Arc;
 /// which entries are applied.
 pub const FORMAT: u32 = 7;
 /// The format of a new state, and the oldest that this build supports.
-pub(in crate::fs) const FORMAT_MIN: u32 = 2;
+pub(crate) const FORMAT_MIN: u32 = 2;
 
-pub(in crate::fs) const NANOS_PER_SECOND: u32 = 1_000_000_000;
+pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 /// Number of an inode. Allocated in ascending order and never reused, so no generation number is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -218,7 +218,7 @@ pub struct Broken {
 }
 
 /// Fails with [`Broken`] if the invariant does not hold.
-pub(in crate::fs) fn ensure(number: &'static str, holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
+pub(crate) fn ensure(number: &'static str, holds: bool, what: impl FnOnce() -> String) -> Result<(), Broken> {
     if holds { Ok(()) } else { Err(Broken { number, what: what() }) }
 }
 
@@ -230,13 +230,13 @@ mod tests {
     fn a_name_is_what_the_kernel_would_allow() {
         for bad in [&b""[..], b".", b"..", b"a/b", b"a\0", &[b'a'; 256]] {
             assert!(Name::new(bad).is_err(), "{}", bad.escape_ascii());
-            let bytes = crate::codec::encode("name", &bad.to_vec()).ok();
-            assert!(crate::codec::decode::<Name>("name", &bytes.unwrap_or_default()).is_err());
+            let bytes = keelfs_base::codec::encode("name", &bad.to_vec()).ok();
+            assert!(keelfs_base::codec::decode::<Name>("name", &bytes.unwrap_or_default()).is_err());
         }
         for good in [&b"..."[..], b" ", b"\xff\n", &[b'a'; 255]] {
             let name = Name::new(good).ok();
-            let bytes = crate::codec::encode("name", &name).unwrap_or_default();
-            assert_eq!(crate::codec::decode("name", &bytes), Ok(name));
+            let bytes = keelfs_base::codec::encode("name", &name).unwrap_or_default();
+            assert_eq!(keelfs_base::codec::decode("name", &bytes), Ok(name));
         }
     }
 }

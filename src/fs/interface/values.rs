@@ -6,8 +6,8 @@
 //!   no likely Unix time.
 //! * Durations and sizes have the same syntax everywhere, also on the command line and in mount options.
 
-use crate::fs::interface::command::{ExpiryChange, Quota};
-use crate::fs::interface::reply::Refusal;
+use crate::interface::command::{ExpiryChange, Quota};
+use crate::interface::reply::Refusal;
 use std::time::UNIX_EPOCH;
 
 const SECOND_NS: u64 = 1_000_000_000;

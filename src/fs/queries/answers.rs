@@ -1,11 +1,11 @@
 //! Execution of queries.
 
-use crate::bugs::{self, Bug};
-use crate::fs::state::State;
-use crate::fs::state::inode::{Inode, InodeKind};
-use crate::fs::{Answer, Attributes, Content, DirectoryEntry, Ino, LockHolder, Name, Piece, Query, Refusal, syntax};
-use crate::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
+use crate::state::State;
+use crate::state::inode::{Inode, InodeKind};
+use crate::{Answer, Attributes, Content, DirectoryEntry, Ino, LockHolder, Name, Piece, Query, Refusal, syntax};
 use bytes::Bytes;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 
 impl State {
     pub fn answer(&self, query: &Query) -> Result<Answer, Refusal> {

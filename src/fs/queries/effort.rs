@@ -1,7 +1,7 @@
 //! Which commands are cheap to apply. A node applies these on the thread that also sends its heartbeats.
 
-use crate::fs::state::State;
-use crate::fs::{Command, Ino};
+use crate::state::State;
+use crate::{Command, Ino};
 
 /// The most extents or locks that a cheap command visits.
 const ITEMS_MAX: usize = 64;

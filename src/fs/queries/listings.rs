@@ -4,15 +4,15 @@
 //! last one ended. Answers of different states may be combined, so a lock that moves meanwhile may appear twice or not
 //! at all.
 
-use crate::fs::state::State;
-use crate::fs::state::locks::InodeLocks;
-use crate::fs::state::records::Session;
-use crate::fs::{Answer, Ino, LockEntry, LockStatus, LockedFile, Refusal, SessionEntry, SessionId};
-use crate::limits::{
+use crate::state::State;
+use crate::state::locks::InodeLocks;
+use crate::state::records::Session;
+use crate::{Answer, Ino, LockEntry, LockStatus, LockedFile, Refusal, SessionEntry, SessionId};
+use bytes::Bytes;
+use keelfs_base::limits::{
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCK_ANSWER_STEPS_MAX, SESSION_ANSWER_ENTRIES_MAX,
     SESSION_FILES_COUNTED_MAX, SYMLINK_BYTES_MAX,
 };
-use bytes::Bytes;
 
 /// The most paths of one file in an answer.
 const PATHS_MAX: usize = 4;

@@ -1,7 +1,7 @@
 //! Paths of inodes, for messages and lists.
 
-use crate::fs::state::State;
-use crate::fs::{Ino, LogIndex};
+use crate::state::State;
+use crate::{Ino, LogIndex};
 use std::collections::BTreeSet;
 
 impl State {

@@ -1,18 +1,18 @@
 //! What quotas leave: for `statfs(2)`, and for the list of all quotas.
 
-use crate::fs::state::State;
-use crate::fs::state::derived::Branch;
-use crate::fs::state::totals::Total;
-use crate::fs::{Allowance, Ino, Quota, QuotaUse, Refusal, Space, Usage};
-use crate::limits::QUOTAS_ANSWER_MAX;
+use crate::state::State;
+use crate::state::derived::Branch;
+use crate::state::totals::Total;
+use crate::{Allowance, Ino, Quota, QuotaUse, Refusal, Space, Usage};
+use keelfs_base::limits::QUOTAS_ANSWER_MAX;
 
 impl State {
-    pub(in crate::fs) fn usage(&self) -> Usage {
+    pub(crate) fn usage(&self) -> Usage {
         Usage { inodes: self.inodes.len() as u64, bytes: self.derived.allocated }
     }
 
     /// Of all quotas that apply to an inode, those count that leave the least space.
-    pub(in crate::fs) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
+    pub(crate) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
         self.inode(ino)?;
         let quota = |at: Ino| Some((*self.quotas.get(&at)?, self.derived.total(at)));
         let quotas: Vec<(Quota, Total)> = self.derived.upwards(ino).filter_map(quota).collect();

@@ -17,16 +17,16 @@
 //!   else.
 //! * Whoever opens, creates or locks something remains unknown, also within the directory: sessions name machines.
 
-use crate::fs::state::State;
-use crate::fs::state::derived::Branch;
-use crate::fs::state::touched::{Object, at_most};
-use crate::fs::syntax::{self, Virtual};
-use crate::fs::{
+use crate::state::State;
+use crate::state::derived::Branch;
+use crate::state::touched::{Object, at_most};
+use crate::syntax::{self, Virtual};
+use crate::{
     Answer, Attributes, Command, Details, FileKind, Ino, LockHolder, LockMode, LogIndex, Name, Query, QuotaUse,
     Refusal, Request, RestoreStep, SessionId, Space, Usage,
 };
-use crate::limits::{OBJECTS_MAX, PATH_BYTES_MAX};
 use bytes::Bytes;
+use keelfs_base::limits::{OBJECTS_MAX, PATH_BYTES_MAX};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 

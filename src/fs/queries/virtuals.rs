@@ -3,13 +3,13 @@
 //! They are not listed, so that programs that copy attributes neither copy a version nor execute a `cas`. Remaining
 //! times are measured from the last applied entry, because this module has no clock.
 
-use crate::fs::commands::rename::MOVES_FORMAT;
-use crate::fs::state::State;
-use crate::fs::state::inode::{Inode, InodeKind};
-use crate::fs::syntax::{self, Virtual};
-use crate::fs::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
-use crate::limits::XATTR_VALUE_BYTES_MAX;
+use crate::commands::rename::MOVES_FORMAT;
+use crate::state::State;
+use crate::state::inode::{Inode, InodeKind};
+use crate::syntax::{self, Virtual};
+use crate::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
 use bytes::Bytes;
+use keelfs_base::limits::XATTR_VALUE_BYTES_MAX;
 use serde_json::{Value, json};
 
 const SECOND_NS: i128 = 1_000_000_000;
@@ -39,7 +39,7 @@ impl State {
     }
 
     /// What a copy of an inode needs, beside its attributes and its content.
-    pub(in crate::fs) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
+    pub(crate) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
         let inode = self.inode(ino)?;
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
         // 0 would mean that the copy never expires.

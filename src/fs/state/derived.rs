@@ -9,7 +9,7 @@ use super::inode::Inode;
 use super::packed_map::PackedMap;
 use super::records::{Dentry, Extent};
 use super::totals::{Total, Totals};
-use crate::fs::{ClusterTime, Ino, LogIndex, Name, SessionId};
+use crate::{ClusterTime, Ino, LogIndex, Name, SessionId};
 use imbl::OrdSet;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,26 +17,26 @@ use std::collections::BTreeMap;
 #[cfg(test)]
 thread_local! {
     /// How many links were followed. Tests measure work in this unit, because times vary.
-    pub(in crate::fs) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
+    pub(crate) static STEPS: std::cell::Cell<usize> = const { std::cell::Cell::new(0) };
 }
 
 #[derive(Clone, Default, PartialEq)]
-pub(in crate::fs) struct Derived {
+pub(crate) struct Derived {
     /// (directory, cookie) → name.
-    pub(in crate::fs) cookies: PackedMap<(Ino, u64), Name>,
+    pub(crate) cookies: PackedMap<(Ino, u64), Name>,
     /// (inode, directory, cookie) for every directory entry, to find the names of an inode.
-    pub(in crate::fs) links: PackedMap<(Ino, Ino, u64), ()>,
+    pub(crate) links: PackedMap<(Ino, Ino, u64), ()>,
     /// Number of extents that refer to the body of an entry; at least one.
-    pub(in crate::fs) bodies: PackedMap<LogIndex, u64>,
+    pub(crate) bodies: PackedMap<LogIndex, u64>,
     /// Inodes with an effective deadline.
-    pub(in crate::fs) deadlines: OrdSet<(ClusterTime, Ino)>,
-    pub(in crate::fs) ephemerals: OrdSet<(SessionId, Ino)>,
-    pub(in crate::fs) session_deadlines: OrdSet<(ClusterTime, SessionId)>,
+    pub(crate) deadlines: OrdSet<(ClusterTime, Ino)>,
+    pub(crate) ephemerals: OrdSet<(SessionId, Ino)>,
+    pub(crate) session_deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// Bytes covered by all extents.
-    pub(in crate::fs) allocated: u64,
+    pub(crate) allocated: u64,
     /// Exists only while there are quotas, because it costs every change of a file or name about 10 µs, and every
     /// directory 60 bytes of memory. So the first quota counts the whole tree once.
-    pub(in crate::fs) totals: Option<Totals>,
+    pub(crate) totals: Option<Totals>,
 }
 
 impl Derived {
@@ -98,7 +98,7 @@ impl Derived {
     }
 
     /// The total of a directory; zero while there are no quotas.
-    pub(in crate::fs) fn total(&self, directory: Ino) -> Total {
+    pub(crate) fn total(&self, directory: Ino) -> Total {
         self.totals.as_ref().map_or(Total::ZERO, |totals| totals.get(directory))
     }
 
@@ -112,7 +112,7 @@ impl Derived {
     }
 
     /// Each name of an inode counts for `new` instead of `old`. `names` is from [`Derived::names_below`].
-    pub(in crate::fs) fn recount_names(&mut self, names: &BTreeMap<Ino, u64>, old: Total, new: Total) {
+    pub(crate) fn recount_names(&mut self, names: &BTreeMap<Ino, u64>, old: Total, new: Total) {
         let Some(totals) = &mut self.totals else { return };
         for (directory, names) in names {
             totals.set(*directory, totals.get(*directory).minus(old.times(*names)).plus(new.times(*names)));
@@ -120,7 +120,7 @@ impl Derived {
     }
 
     /// The directory and the cookie of each name of an inode, from this directory on.
-    pub(in crate::fs) fn links_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = (Ino, u64)> + '_ {
+    pub(crate) fn links_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = (Ino, u64)> + '_ {
         self.links.range((ino, directory, 0)..=(ino, Ino(u64::MAX), u64::MAX)).map(|((_, parent, cookie), ())| {
             #[cfg(test)]
             STEPS.set(STEPS.get().saturating_add(1));
@@ -136,7 +136,7 @@ impl Derived {
 
     /// All directories above the names of an inode, each with the number of these names below it. A directory is
     /// visited once, and not once for each name.
-    pub(in crate::fs) fn names_below(&self, ino: Ino) -> BTreeMap<Ino, u64> {
+    pub(crate) fn names_below(&self, ino: Ino) -> BTreeMap<Ino, u64> {
         let mut names = BTreeMap::<Ino, u64>::new();
         // Each directory with its parent, which comes earlier in this list.
         let mut downwards = Vec::new();
@@ -158,12 +158,12 @@ impl Derived {
     }
 
     /// The directory above a directory. `None` for the root, and for a directory without a name.
-    pub(in crate::fs) fn parent(&self, directory: Ino) -> Option<Ino> {
+    pub(crate) fn parent(&self, directory: Ino) -> Option<Ino> {
         self.links_from(directory, Ino(0)).next().map(|(parent, _)| parent)
     }
 
     /// This directory and all above it.
-    pub(in crate::fs) fn upwards(&self, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
+    pub(crate) fn upwards(&self, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
         std::iter::successors(Some(directory), |at| self.parent(*at))
     }
 
@@ -183,17 +183,17 @@ impl Derived {
 }
 
 /// The directories at and below one directory. All questions together visit each directory of the tree at most once.
-pub(in crate::fs) struct Branch<'a> {
+pub(crate) struct Branch<'a> {
     derived: &'a Derived,
     known: RefCell<BTreeMap<Ino, bool>>,
 }
 
 impl Branch<'_> {
-    pub(in crate::fs) fn new(derived: &Derived, top: Ino) -> Branch<'_> {
+    pub(crate) fn new(derived: &Derived, top: Ino) -> Branch<'_> {
         Branch { derived, known: RefCell::new(BTreeMap::from([(top, true)])) }
     }
 
-    pub(in crate::fs) fn contains(&self, directory: Ino) -> bool {
+    pub(crate) fn contains(&self, directory: Ino) -> bool {
         let (mut known, mut unknown) = (self.known.borrow_mut(), Vec::new());
         let mut at = Some(directory);
         while let Some(next) = at.filter(|at| !known.contains_key(at)) {

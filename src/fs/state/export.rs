@@ -16,7 +16,7 @@ use super::State;
 use super::inode::Inode;
 use super::locks::InodeLocks;
 use super::records::{Dentry, Extent, NodeRecord, Session};
-use crate::fs::{
+use crate::{
     Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Name, Outcome, Quota, Reply, Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;

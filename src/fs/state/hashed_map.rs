@@ -13,7 +13,7 @@ use std::ops::RangeBounds;
 
 /// I11 `sum` is the wrapping sum of the hashes of all items.
 #[derive(Clone)]
-pub(in crate::fs) struct HashedMap<K, V> {
+pub(crate) struct HashedMap<K, V> {
     map: PackedMap<K, V>,
     sum: u128,
 }
@@ -25,16 +25,16 @@ impl<K, V> Default for HashedMap<K, V> {
 }
 
 impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
-    pub(in crate::fs) fn get(&self, key: &K) -> Option<&V> {
+    pub(crate) fn get(&self, key: &K) -> Option<&V> {
         self.map.get(key)
     }
 
-    pub(in crate::fs) fn contains(&self, key: &K) -> bool {
+    pub(crate) fn contains(&self, key: &K) -> bool {
         self.map.contains_key(key)
     }
 
     /// Insert an item. Returns the value that it replaced.
-    pub(in crate::fs) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         self.sum = self.sum.wrapping_add(hash_of(&(&key, &value)));
         let old = self.map.insert(key.clone(), value);
         if let Some(old) = &old {
@@ -43,13 +43,13 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
         old
     }
 
-    pub(in crate::fs) fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let old = self.map.remove(key)?;
         self.sum = self.sum.wrapping_sub(hash_of(&(key, &old)));
         Some(old)
     }
 
-    pub(in crate::fs) fn extend(&mut self, items: impl Iterator<Item = (K, V)>) {
+    pub(crate) fn extend(&mut self, items: impl Iterator<Item = (K, V)>) {
         let items: Vec<_> = items.collect();
         // The items of an export are in order, so they replace nothing that the sum contains.
         if self.map.can_append(&items) {
@@ -60,26 +60,26 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
         }
     }
 
-    pub(in crate::fs) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.map.iter()
     }
 
     /// The items in a range of keys, in order. The start of the range must not be above its end.
-    pub(in crate::fs) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+    pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.map.range(range)
     }
 
-    pub(in crate::fs) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.map.len()
     }
 
     /// The contribution of this map to the hash of the state.
-    pub(in crate::fs) fn digest(&self) -> (u64, u128) {
+    pub(crate) fn digest(&self) -> (u64, u128) {
         (self.map.len() as u64, self.sum)
     }
 
     /// Whether `sum` is correct. O(n).
-    pub(in crate::fs) fn sum_is_correct(&self) -> bool {
+    pub(crate) fn sum_is_correct(&self) -> bool {
         self.sum == self.map.iter().fold(0, |sum, item| sum.wrapping_add(hash_of(&item)))
     }
 }

@@ -3,16 +3,16 @@
 //! An inode is small and of fixed size (except for the target of a symlink), because every change hashes it, and
 //! copies it together with its neighbours in the map.
 
-use crate::fs::{Attributes, ClusterTime, Credentials, FileKind, Ino, LogIndex, SessionId, Timestamp};
+use crate::{Attributes, ClusterTime, Credentials, FileKind, Ino, LogIndex, SessionId, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 pub(super) const SETUID: u32 = 0o4000;
-pub(in crate::fs) const SETGID: u32 = 0o2000;
+pub(crate) const SETGID: u32 = 0o2000;
 const GROUP_EXECUTE: u32 = 0o010;
 /// All mode bits that can be set.
-pub(in crate::fs) const MODE_BITS: u32 = 0o7777;
+pub(crate) const MODE_BITS: u32 = 0o7777;
 
 /// Cookie of the first entry of a directory. 0 stands for the position before it, where a listing starts.
 pub(super) const COOKIE_FIRST: u64 = 1;
@@ -22,48 +22,48 @@ const DIRECTORY_BLOCK_ENTRIES: u64 = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inode {
-    pub(in crate::fs) kind: InodeKind,
-    pub(in crate::fs) mode: u32,
-    pub(in crate::fs) nlink: u32,
-    pub(in crate::fs) uid: u32,
-    pub(in crate::fs) gid: u32,
-    pub(in crate::fs) atime: Timestamp,
-    pub(in crate::fs) mtime: Timestamp,
-    pub(in crate::fs) ctime: Timestamp,
-    pub(in crate::fs) btime: Timestamp,
-    pub(in crate::fs) version: LogIndex,
-    pub(in crate::fs) change: LogIndex,
+    pub(crate) kind: InodeKind,
+    pub(crate) mode: u32,
+    pub(crate) nlink: u32,
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) atime: Timestamp,
+    pub(crate) mtime: Timestamp,
+    pub(crate) ctime: Timestamp,
+    pub(crate) btime: Timestamp,
+    pub(crate) version: LogIndex,
+    pub(crate) change: LogIndex,
     /// The session that created the inode.
-    pub(in crate::fs) creator: SessionId,
+    pub(crate) creator: SessionId,
     /// Total length of the names and values of its extended attributes.
-    pub(in crate::fs) xattr_bytes: u32,
-    pub(in crate::fs) rare: Rare,
+    pub(crate) xattr_bytes: u32,
+    pub(crate) rare: Rare,
 }
 
 /// The fields that most inodes leave empty.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::fs) struct RareFields {
+pub(crate) struct RareFields {
     /// When the inode expires.
-    pub(in crate::fs) deadline: Option<ClusterTime>,
+    pub(crate) deadline: Option<ClusterTime>,
     /// The inode is removed when this session ends.
-    pub(in crate::fs) ephemeral: Option<SessionId>,
+    pub(crate) ephemeral: Option<SessionId>,
     /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next
     /// rename: the version of the file that it replaces; 0: the new name is free.
-    pub(in crate::fs) replace_if: Option<LogIndex>,
+    pub(crate) replace_if: Option<LogIndex>,
 }
 
 /// [`RareFields`] in the memory of one pointer while all are empty. They are encoded and hashed like fields of the
 /// inode itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "RareFields", into = "RareFields")]
-pub(in crate::fs) struct Rare(Option<Arc<RareFields>>);
+pub(crate) struct Rare(Option<Arc<RareFields>>);
 
 impl Rare {
-    pub(in crate::fs) fn get(&self) -> RareFields {
+    pub(crate) fn get(&self) -> RareFields {
         self.0.as_deref().copied().unwrap_or_default()
     }
 
-    pub(in crate::fs) fn update(&mut self, change: impl FnOnce(&mut RareFields)) {
+    pub(crate) fn update(&mut self, change: impl FnOnce(&mut RareFields)) {
         let mut fields = self.get();
         change(&mut fields);
         *self = fields.into();
@@ -110,13 +110,13 @@ pub enum InodeKind {
 }
 
 impl InodeKind {
-    pub(in crate::fs) const EMPTY_FILE: InodeKind = InodeKind::File { size: 0, allocated: 0 };
-    pub(in crate::fs) const EMPTY_DIRECTORY: InodeKind =
+    pub(crate) const EMPTY_FILE: InodeKind = InodeKind::File { size: 0, allocated: 0 };
+    pub(crate) const EMPTY_DIRECTORY: InodeKind =
         InodeKind::Directory { entries: 0, cookie_next: COOKIE_FIRST, default_ttl_ns: None };
 }
 
 impl Inode {
-    pub(in crate::fs) fn file_kind(&self) -> FileKind {
+    pub(crate) fn file_kind(&self) -> FileKind {
         match self.kind {
             InodeKind::File { .. } => FileKind::File,
             InodeKind::Directory { .. } => FileKind::Directory,
@@ -128,43 +128,43 @@ impl Inode {
         }
     }
 
-    pub(in crate::fs) fn is_directory(&self) -> bool {
+    pub(crate) fn is_directory(&self) -> bool {
         matches!(self.kind, InodeKind::Directory { .. })
     }
 
-    pub(in crate::fs) fn deadline(&self) -> Option<ClusterTime> {
+    pub(crate) fn deadline(&self) -> Option<ClusterTime> {
         self.rare.get().deadline
     }
 
-    pub(in crate::fs) fn ephemeral(&self) -> Option<SessionId> {
+    pub(crate) fn ephemeral(&self) -> Option<SessionId> {
         self.rare.get().ephemeral
     }
 
     /// The precondition of the next rename. A directory has none.
-    pub(in crate::fs) fn replace_if(&self) -> Option<LogIndex> {
+    pub(crate) fn replace_if(&self) -> Option<LogIndex> {
         self.rare.get().replace_if.filter(|_| !self.is_directory())
     }
 
     /// Of a directory: the last entry that gave it another name or other entries as a whole. All that is below it
     /// counts as changed by that entry, although the inodes there were not. Of the root, it is at least the entry since
     /// which this is recorded (format 5).
-    pub(in crate::fs) fn moved(&self) -> LogIndex {
+    pub(crate) fn moved(&self) -> LogIndex {
         self.rare.get().replace_if.filter(|_| self.is_directory()).unwrap_or_default()
     }
 
     /// Whether the inode has a name. Inodes without a name are orphans.
-    pub(in crate::fs) fn is_linked(&self) -> bool {
+    pub(crate) fn is_linked(&self) -> bool {
         self.nlink > 0
     }
 
-    pub(in crate::fs) fn entries(&self) -> u64 {
+    pub(crate) fn entries(&self) -> u64 {
         match self.kind {
             InodeKind::Directory { entries, .. } => entries,
             _ => 0,
         }
     }
 
-    pub(in crate::fs) fn cookie_next(&self) -> u64 {
+    pub(crate) fn cookie_next(&self) -> u64 {
         match self.kind {
             InodeKind::Directory { cookie_next, .. } => cookie_next,
             _ => 0,
@@ -172,7 +172,7 @@ impl Inode {
     }
 
     /// Size as returned by `stat(2)`.
-    pub(in crate::fs) fn size(&self) -> u64 {
+    pub(crate) fn size(&self) -> u64 {
         match &self.kind {
             InodeKind::File { size, .. } => *size,
             InodeKind::Symlink { target } => target.len() as u64,
@@ -192,7 +192,7 @@ impl Inode {
         }
     }
 
-    pub(in crate::fs) fn allocated(&self) -> u64 {
+    pub(crate) fn allocated(&self) -> u64 {
         match self.kind {
             InodeKind::File { allocated, .. } => allocated,
             _ => 0,
@@ -207,21 +207,21 @@ impl Inode {
     }
 
     /// When the inode is due to expire. `None` while it has no name, or is a directory with entries.
-    pub(in crate::fs) fn effective_deadline(&self) -> Option<ClusterTime> {
+    pub(crate) fn effective_deadline(&self) -> Option<ClusterTime> {
         if self.is_linked() && self.entries() == 0 { self.deadline() } else { None }
     }
 
     /// Clear setuid and setgid bits after a change of the content or the owner. Setgid is cleared if the group may
     /// execute the file, or if `who` could not have set the bit (Linux, fs/attr.c, `setattr_should_drop_sgid`).
     /// Supplementary groups are not known here, so membership in one does not keep the bit.
-    pub(in crate::fs) fn drop_privileges(&mut self, who: Credentials) {
+    pub(crate) fn drop_privileges(&mut self, who: Credentials) {
         self.mode &= !SETUID;
         if self.mode & GROUP_EXECUTE != 0 || (who.uid != 0 && who.gid != self.gid) {
             self.mode &= !SETGID;
         }
     }
 
-    pub(in crate::fs) fn attributes(&self, ino: Ino) -> Attributes {
+    pub(crate) fn attributes(&self, ino: Ino) -> Attributes {
         Attributes {
             ino,
             kind: self.file_kind(),

@@ -4,25 +4,25 @@
 //! This is neither hashed nor exported, and no command depends on it. So a state that was loaded from a snapshot knows
 //! only the places of later orphans.
 
-use crate::fs::Ino;
+use crate::Ino;
 use imbl::OrdMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::fs) struct LastParents {
+pub(crate) struct LastParents {
     directories: OrdMap<Ino, Ino>,
     /// How many orphans name each directory. The place of a deleted directory is kept as long as there are any.
     named: OrdMap<Ino, u64>,
 }
 
 impl LastParents {
-    pub(in crate::fs) fn insert(&mut self, orphan: Ino, directory: Ino) {
+    pub(crate) fn insert(&mut self, orphan: Ino, directory: Ino) {
         self.directories.insert(orphan, directory);
         let count = self.named.entry(directory).or_default();
         *count = count.saturating_add(1);
     }
 
     /// The inode is no orphan any more: it was deleted, or has a name again.
-    pub(in crate::fs) fn remove(&mut self, mut ino: Ino, exists: impl Fn(Ino) -> bool) {
+    pub(crate) fn remove(&mut self, mut ino: Ino, exists: impl Fn(Ino) -> bool) {
         while !self.named.contains_key(&ino)
             && let Some(directory) = self.directories.remove(&ino)
         {
@@ -38,7 +38,7 @@ impl LastParents {
     }
 
     /// The directory of an orphan's last name; if that was removed too, the directory of that one, and so on.
-    pub(in crate::fs) fn above(&self, orphan: Ino) -> impl Iterator<Item = Ino> + '_ {
+    pub(crate) fn above(&self, orphan: Ino) -> impl Iterator<Item = Ino> + '_ {
         let directory = |ino: &Ino| self.directories.get(ino).copied();
         std::iter::successors(directory(&orphan), directory)
     }

@@ -21,17 +21,17 @@ pub mod records;
 pub mod totals;
 pub mod touched;
 
-use crate::fs::{
+use crate::{
     Attributes, ClusterTime, Credentials, FORMAT_MIN, FileKind, Ino, LogIndex, Name, Outcome, Quota, Refusal, Reply,
     Sequence, SessionId, Timestamp,
 };
-use crate::limits::SESSION_TTL_NS;
 use bytes::Bytes;
 use derived::Derived;
 use events::Events;
 use hash::hash_of;
 use hashed_map::HashedMap;
 use inode::{Inode, InodeKind, Rare};
+use keelfs_base::limits::SESSION_TTL_NS;
 use last_parents::LastParents;
 use locks::Locks;
 use records::{Dentry, Extent, NodeRecord, Session};

@@ -19,7 +19,7 @@ type Run<K, V> = Arc<Vec<(K, V)>>;
 
 /// A clone shares all data with its original. Changes of one do not affect the other.
 #[derive(Clone)]
-pub(in crate::fs) struct PackedMap<K, V> {
+pub(crate) struct PackedMap<K, V> {
     /// Each run is sorted and not empty. Its items are at or above its key, and below the key of the next run.
     runs: OrdMap<K, Run<K, V>>,
     len: usize,
@@ -32,25 +32,25 @@ impl<K, V> Default for PackedMap<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
-    pub(in crate::fs) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    pub(in crate::fs) fn get(&self, key: &K) -> Option<&V> {
+    pub(crate) fn get(&self, key: &K) -> Option<&V> {
         let (_, run) = self.run_of(key)?;
         run.get(search(run, key).ok()?).map(|(_, value)| value)
     }
 
-    pub(in crate::fs) fn contains_key(&self, key: &K) -> bool {
+    pub(crate) fn contains_key(&self, key: &K) -> bool {
         self.get(key).is_some()
     }
 
-    pub(in crate::fs) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         self.runs.values().flat_map(|run| run.iter()).map(|(key, value)| (key, value))
     }
 
     /// The items in a range of keys, in order.
-    pub(in crate::fs) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
+    pub(crate) fn range(&self, range: impl RangeBounds<K>) -> impl DoubleEndedIterator<Item = (&K, &V)> {
         let first = match range.start_bound() {
             Included(key) | Excluded(key) => self.run_of(key).map_or(Unbounded, |(first, _)| Included(first)),
             Unbounded => Unbounded,
@@ -60,7 +60,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     }
 
     /// Insert an item. Returns the value that it replaced.
-    pub(in crate::fs) fn insert(&mut self, key: K, value: V) -> Option<V> {
+    pub(crate) fn insert(&mut self, key: K, value: V) -> Option<V> {
         let first = self.run_of(&key).map(|(first, _)| first.clone()).unwrap_or_else(|| self.begin_at(key.clone()));
         let run = self.runs.get_mut(&first)?;
         match search(run, &key) {
@@ -80,7 +80,7 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
         }
     }
 
-    pub(in crate::fs) fn remove(&mut self, key: &K) -> Option<V> {
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
         let (first, run) = self.run_of(key)?;
         let (at, first) = (search(run, key).ok()?, first.clone());
         let run = writable(self.runs.get_mut(&first)?, 0);
@@ -93,13 +93,13 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     }
 
     /// Whether these items are in order, without equal keys, and above all items of the map.
-    pub(in crate::fs) fn can_append(&self, items: &[(K, V)]) -> bool {
+    pub(crate) fn can_append(&self, items: &[(K, V)]) -> bool {
         let last = self.runs.get_max().and_then(|(_, run)| run.last());
         last.into_iter().chain(items).is_sorted_by(|(a, _), (b, _)| a < b)
     }
 
     /// Insert many items. Much faster than single insertions if the map [can append](Self::can_append) them.
-    pub(in crate::fs) fn extend(&mut self, items: impl IntoIterator<Item = (K, V)>) {
+    pub(crate) fn extend(&mut self, items: impl IntoIterator<Item = (K, V)>) {
         let mut items = items.into_iter().peekable();
         while items.peek().is_some() {
             let mut run = Vec::with_capacity(RUN_ITEMS_MAX);

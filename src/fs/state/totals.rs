@@ -4,57 +4,57 @@
 //! entries and of the totals of its subdirectories, and a directory that is moved takes its total along. The cost of a
 //! change depends on the depth of the tree, and not on its size.
 
-use crate::fs::Ino;
+use crate::Ino;
 use imbl::OrdMap;
 use std::collections::BTreeMap;
 
 /// A number of names, and the bytes of data behind them; holes do not count. The numbers wrap around, so that a sum
 /// that was added can always be subtracted again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::fs) struct Total {
-    pub(in crate::fs) files: u64,
-    pub(in crate::fs) bytes: u64,
+pub(crate) struct Total {
+    pub(crate) files: u64,
+    pub(crate) bytes: u64,
 }
 
 impl Total {
-    pub(in crate::fs) const ZERO: Total = Total { files: 0, bytes: 0 };
+    pub(crate) const ZERO: Total = Total { files: 0, bytes: 0 };
 
     /// One name of a file with so many bytes.
-    pub(in crate::fs) fn file(bytes: u64) -> Total {
+    pub(crate) fn file(bytes: u64) -> Total {
         Total { files: 1, bytes }
     }
 
-    pub(in crate::fs) fn plus(self, other: Total) -> Total {
+    pub(crate) fn plus(self, other: Total) -> Total {
         Total { files: self.files.wrapping_add(other.files), bytes: self.bytes.wrapping_add(other.bytes) }
     }
 
-    pub(in crate::fs) fn times(self, factor: u64) -> Total {
+    pub(crate) fn times(self, factor: u64) -> Total {
         Total { files: self.files.wrapping_mul(factor), bytes: self.bytes.wrapping_mul(factor) }
     }
 
-    pub(in crate::fs) fn minus(self, other: Total) -> Total {
+    pub(crate) fn minus(self, other: Total) -> Total {
         Total { files: self.files.wrapping_sub(other.files), bytes: self.bytes.wrapping_sub(other.bytes) }
     }
 }
 
 /// A directory entry, as [`Totals::count`] needs it.
-pub(in crate::fs) struct Counted {
-    pub(in crate::fs) directory: Ino,
-    pub(in crate::fs) ino: Ino,
-    pub(in crate::fs) is_directory: bool,
-    pub(in crate::fs) bytes: u64,
+pub(crate) struct Counted {
+    pub(crate) directory: Ino,
+    pub(crate) ino: Ino,
+    pub(crate) is_directory: bool,
+    pub(crate) bytes: u64,
 }
 
 /// The totals of all directories that are not empty.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::fs) struct Totals(OrdMap<Ino, Total>);
+pub(crate) struct Totals(OrdMap<Ino, Total>);
 
 impl Totals {
-    pub(in crate::fs) fn get(&self, directory: Ino) -> Total {
+    pub(crate) fn get(&self, directory: Ino) -> Total {
         self.0.get(&directory).copied().unwrap_or_default()
     }
 
-    pub(in crate::fs) fn set(&mut self, directory: Ino, total: Total) {
+    pub(crate) fn set(&mut self, directory: Ino, total: Total) {
         match total {
             Total::ZERO => self.0.remove(&directory),
             _ => self.0.insert(directory, total),
@@ -62,7 +62,7 @@ impl Totals {
     }
 
     /// Count all entries of a tree.
-    pub(in crate::fs) fn count(entries: impl Iterator<Item = Counted>) -> Totals {
+    pub(crate) fn count(entries: impl Iterator<Item = Counted>) -> Totals {
         let (mut totals, mut above) = (BTreeMap::<Ino, Total>::new(), BTreeMap::<Ino, Ino>::new());
         // How many subdirectories of each directory have not been added to it yet.
         let mut missing = BTreeMap::<Ino, u64>::new();

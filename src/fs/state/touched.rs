@@ -8,11 +8,9 @@
 //! directory. So for a file with many names, the directories stand for most of them.
 
 use super::State;
-use crate::fs::syntax::{self, Virtual};
-use crate::fs::{
-    Answer, Attributes, Command, FileKind, Ino, Name, Query, Refusal, Request, RestoreStep, SessionId, Step,
-};
-use crate::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, OBJECTS_MAX};
+use crate::syntax::{self, Virtual};
+use crate::{Answer, Attributes, Command, FileKind, Ino, Name, Query, Refusal, Request, RestoreStep, SessionId, Step};
+use keelfs_base::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, OBJECTS_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -167,7 +165,7 @@ impl State {
 }
 
 /// `None`: there are more than `limit` objects.
-pub(in crate::fs) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -> Option<Vec<Object>> {
+pub(crate) fn at_most(limit: usize, mut objects: impl Iterator<Item = Object>) -> Option<Vec<Object>> {
     let found = objects.by_ref().take(limit).collect();
     objects.next().is_none().then_some(found)
 }

@@ -329,9 +329,9 @@ fn apply(fs: &mut TestFs, entry: &Entry) -> Outcome {
 fn reimport(state: &State) -> State {
     let mut importer = Importer::new();
     for item in state.export() {
-        let bytes = crate::codec::encode("item", &item).unwrap();
+        let bytes = keelfs_base::codec::encode("item", &item).unwrap();
         assert!(bytes.len() < 1 << 20);
-        importer.add(crate::codec::decode("item", &bytes).unwrap()).unwrap();
+        importer.add(keelfs_base::codec::decode("item", &bytes).unwrap()).unwrap();
     }
     importer.finish().unwrap()
 }

@@ -164,7 +164,7 @@ fn writes_beyond_the_largest_file_are_refused() {
     let mut fs = TestFs::new();
     let file = fs.file("f");
     let before = tree(&fs.state);
-    for offset in [crate::limits::FILE_BYTES_MAX, u64::MAX - 1, u64::MAX] {
+    for offset in [keelfs_base::limits::FILE_BYTES_MAX, u64::MAX - 1, u64::MAX] {
         assert_eq!(fs.run(Command::Write { ino: file, offset, length: 5 }), Err(Refusal::FileTooLarge));
         let (mode, length) = (AllocateMode::Extend, u64::MAX);
         assert_eq!(fs.run(Command::Allocate { ino: file, mode, offset, length }), Err(Refusal::FileTooLarge));
@@ -179,7 +179,7 @@ fn a_copy_shares_extents_and_stops_at_the_limit() {
     let mut fs = TestFs::new();
     let (source, target) = (fs.file("source"), fs.file("target"));
     // Holes between the bytes keep the extents separate.
-    for at in 0..crate::limits::COPY_EXTENTS_MAX as u64 + 10 {
+    for at in 0..keelfs_base::limits::COPY_EXTENTS_MAX as u64 + 10 {
         fs.run_unchecked(Command::Write { ino: source, offset: 2 * at, length: 1 }).unwrap();
     }
     let size = fs.stat(source).size;
@@ -218,5 +218,5 @@ fn overlapping_copies_are_refused_and_repeated_doubling_is_bounded() {
         }
     }
     assert!(copied < fs.stat(file).size / 2, "truncated copy: {copied}");
-    assert_eq!(fs.state.extents.len() % crate::limits::COPY_EXTENTS_MAX, 0);
+    assert_eq!(fs.state.extents.len() % keelfs_base::limits::COPY_EXTENTS_MAX, 0);
 }

@@ -1,5 +1,5 @@
 use super::*;
-use crate::limits::SESSION_TTL_NS;
+use keelfs_base::limits::SESSION_TTL_NS;
 
 fn expire_after(ino: Ino, seconds: u64) -> Command {
     Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: seconds * SECOND } }
@@ -196,7 +196,7 @@ fn the_end_of_a_session_removes_its_locks_holds_and_ephemeral_files() {
 #[test]
 fn ephemeral_files_beyond_the_limit_of_one_entry_expire_at_once() {
     let mut fs = TestFs::new();
-    let most = crate::limits::EPHEMERAL_NAMES_AT_ONCE_MAX as usize;
+    let most = keelfs_base::limits::EPHEMERAL_NAMES_AT_ONCE_MAX as usize;
     for number in 0..most + 70 {
         let (node, name) = (NewNode::File, name(&number.to_string()));
         let made = fs.run_unchecked(Command::Make { parent: Ino::ROOT, name, node, mode: 0, umask: 0 });

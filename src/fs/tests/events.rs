@@ -1,7 +1,7 @@
 //! Events: a copy of the tree that follows them stays equal to the tree.
 
 use super::*;
-use crate::limits::{EVENT_NAMES_MAX, PATH_BYTES_MAX};
+use keelfs_base::limits::{EVENT_NAMES_MAX, PATH_BYTES_MAX};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::limits::SESSION_OUTSTANDING_MAX;
+use keelfs_base::limits::SESSION_OUTSTANDING_MAX;
 
 fn append(fs: &TestFs, sequence: u64, first_outstanding: u64, ino: Ino) -> Request {
     request(fs.session, sequence, first_outstanding, USER, Command::Append { ino, length: 10 })

@@ -1,7 +1,7 @@
 //! Restoring a tree: the exchange of all entries of a directory, and what an increment has to contain.
 
 use super::*;
-use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, NAME_BYTES_MAX};
+use keelfs_base::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, NAME_BYTES_MAX};
 
 /// A state in which the command is known.
 fn current() -> TestFs {

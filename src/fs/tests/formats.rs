@@ -31,7 +31,7 @@ fn unhex(text: &str) -> Vec<u8> {
 
 /// Checks that the values encode to the lines of the fixture. A failure prints the complete new fixture.
 fn compare<T: serde::Serialize>(fixture: &str, values: &[T]) {
-    let lines: String = values.iter().map(|v| hex(&crate::codec::encode("fixture", v).unwrap()) + "\n").collect();
+    let lines: String = values.iter().map(|v| hex(&keelfs_base::codec::encode("fixture", v).unwrap()) + "\n").collect();
     assert_eq!(lines, fixture, "the encoding has changed");
 }
 
@@ -201,7 +201,7 @@ fn requests_in_old_logs_can_be_read() {
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
     compare(COMMANDS, &requests);
     for (line, request) in COMMANDS.lines().zip(&requests) {
-        assert_eq!(crate::codec::decode("fixture", &unhex(line)).as_ref(), Ok(request));
+        assert_eq!(keelfs_base::codec::decode("fixture", &unhex(line)).as_ref(), Ok(request));
     }
 }
 
@@ -232,7 +232,7 @@ fn compare_state(state: &State, items: &str, hash: &str) {
     compare(items, &state.export().collect::<Vec<_>>());
     let mut importer = Importer::new();
     for line in items.lines() {
-        importer.add(crate::codec::decode("fixture", &unhex(line)).unwrap()).unwrap();
+        importer.add(keelfs_base::codec::decode("fixture", &unhex(line)).unwrap()).unwrap();
     }
     let read = importer.finish().unwrap();
     read.check().unwrap();

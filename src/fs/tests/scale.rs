@@ -2,8 +2,8 @@
 //! with their product. Work is counted in links that were followed.
 
 use super::*;
-use crate::fs::state::derived::STEPS;
-use crate::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, LINKS_MAX, OBJECTS_MAX};
+use crate::state::derived::STEPS;
+use keelfs_base::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, LINKS_MAX, OBJECTS_MAX};
 
 const DEPTH: usize = 2000;
 const NAMES: usize = 500;

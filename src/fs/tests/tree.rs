@@ -1,5 +1,5 @@
 use super::*;
-use crate::limits::XATTR_LIST_BYTES_MAX;
+use keelfs_base::limits::XATTR_LIST_BYTES_MAX;
 
 const REPLACE: RenameMode = RenameMode::Replace;
 const EXCHANGE: RenameMode = RenameMode::Exchange;

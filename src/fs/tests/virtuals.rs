@@ -1,7 +1,7 @@
 //! Virtual attributes.
 
 use super::*;
-use crate::limits::XATTR_VALUE_BYTES_MAX;
+use keelfs_base::limits::XATTR_VALUE_BYTES_MAX;
 
 #[test]
 fn the_list_of_locks_is_truncated_at_a_line_to_fit_into_an_attribute() {

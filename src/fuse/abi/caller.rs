@@ -6,7 +6,7 @@
 //! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose
 //! owner and group are mapped there. So root in a container may change the files of the container's users.
 
-use crate::fs::{Attributes, Credentials, FileKind};
+use keelfs_fs::{Attributes, Credentials, FileKind};
 
 /// The permission bits of one class of users.
 pub const READ: u32 = 0o4;
@@ -205,7 +205,7 @@ impl IdMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fuse::tests::attributes;
+    use crate::tests::attributes;
 
     const USER: Credentials = Credentials { uid: 5, gid: 5 };
 

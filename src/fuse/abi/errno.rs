@@ -7,9 +7,9 @@
 //!
 //! The matches have no wildcard, so a new refusal does not compile until it has a number.
 
-use crate::fs::{BadName, Refusal};
-use crate::volume::Failure;
 use fuser::Errno;
+use keelfs_fs::{BadName, Refusal};
+use keelfs_volume::Failure;
 
 pub fn of_refusal(refusal: &Refusal) -> Errno {
     match refusal {
@@ -77,7 +77,7 @@ pub fn of_bad_name(bad: BadName) -> Errno {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::LogIndex;
+    use keelfs_fs::LogIndex;
 
     /// The numbers that SEMANTICS.md and the documentation name.
     #[test]

@@ -1,10 +1,10 @@
 //! Conversion between the types of the kernel and those of keelfs: names, attributes, times, modes, flags, ranges.
 
-use crate::fs::{
+use fuser::{Errno, FileAttr, FileType, Generation, INodeNo, RenameFlags, StatxAttr, TimeOrNow};
+use keelfs_fs::{
     AllocateMode, Attributes, FileKind, Ino, Location, LockMode, LockRange, Name, NewNode, RenameMode, TimeChange,
     Timestamp, XattrMode,
 };
-use fuser::{Errno, FileAttr, FileType, Generation, INodeNo, RenameFlags, StatxAttr, TimeOrNow};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,7 +1,7 @@
 //! The kernel may cache attributes that have stopped changing. It drops them before a change of them completes.
 //!
 //! The notification for that makes the kernel discard the replies in flight, and use its old copy instead
-//! ([`coherence`](crate::fuse::operations::coherence)). Two rules make this harmless, because the old copy is then
+//! ([`coherence`](crate::operations::coherence)). Two rules make this harmless, because the old copy is then
 //! still current:
 //!
 //! * The kernel may cache only attributes on which it has [settled](super::inodes::KernelInode::settle).
@@ -17,8 +17,8 @@
 use super::expiring::Expiring;
 use super::inodes::KernelInodes;
 use super::notifier::Notifier;
-use crate::fs::{Ino, Object};
-use crate::volume::Validity;
+use keelfs_fs::{Ino, Object};
+use keelfs_volume::Validity;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,10 +1,10 @@
-//! What the kernel has of each inode, as far as the mount can tell. [`coherence`](crate::fuse::operations::coherence)
+//! What the kernel has of each inode, as far as the mount can tell. [`coherence`](crate::operations::coherence)
 //! explains why that matters, and acts on it.
 
 use super::readers::Readers;
 use super::times::{CLEAR_TIME, LATE_TIME, PROCESS_TIME, SETTLE_TIME};
-use crate::fs::{Attributes, FileKind, Ino, LogIndex};
-use crate::fuse::mount::root::Root;
+use crate::mount::root::Root;
+use keelfs_fs::{Attributes, FileKind, Ino, LogIndex};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::Arc;

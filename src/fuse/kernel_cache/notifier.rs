@@ -2,9 +2,9 @@
 //!
 //! fuser 0.19 lacks one of them, hides the result of another, and cannot send a third without data.
 
-use crate::fs::Ino;
-use crate::fuse::mount::root::Root;
+use crate::mount::root::Root;
 use fuser::{INodeNo, Version};
+use keelfs_fs::Ino;
 use rustix::io::Errno;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 //! afterwards. But it does not sleep in between. So a thread that has slept or run since has no dropped page.
 
 use super::times::{LATE_TIME, PROCESS_TIME};
-use crate::fuse::abi::caller;
+use crate::abi::caller;
 use std::time::{Duration, Instant};
 
 /// A reader needs nanoseconds from the page to the size. But the kernel counts processor time in ticks of up to 4 ms.

@@ -4,9 +4,9 @@
 //! is known. It is applied, or it asks for the existing behaviour, or it has no effect, which is logged once. Any other
 //! option is probably misspelt, and is refused.
 
-use crate::fs::syntax;
-use crate::limits::BODY_BYTES_MAX;
-use crate::volume::Freshness;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::syntax;
+use keelfs_volume::Freshness;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;

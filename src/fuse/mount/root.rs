@@ -7,8 +7,8 @@
 //! The kernel never caches the attributes of such a root. So it asks for them before each path that begins there, and
 //! the mount looks up its own path then.
 
-use crate::fs::{Ino, Name};
 use fuser::INodeNo;
+use keelfs_fs::{Ino, Name};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,24 +1,24 @@
 //! The context of one request: the caller, the deadline, and the calls to the volume.
 
-use crate::fs::{Answer, Attributes, Command, Credentials, FileKind, Ino, Query, Reply, SessionId};
-use crate::fuse::abi::errno::{Kind, of_failure};
-use crate::fuse::kernel_cache::attributes::CachedAttributes;
-use crate::fuse::kernel_cache::expiring::Expiring;
-use crate::fuse::kernel_cache::inodes::KernelInodes;
-use crate::fuse::kernel_cache::notifier::Notifier;
-use crate::fuse::kernel_cache::refresher::Refresher;
-use crate::fuse::mount::root::Root;
-use crate::fuse::state::activity::Activity;
-use crate::fuse::state::handles::Handles;
-use crate::fuse::state::lock_table::LockTable;
-use crate::fuse::state::overlay::Overlay;
-use crate::fuse::state::prefetch::Prefetch;
-use crate::fuse::state::scene::Stage;
-use crate::telemetry::repeated::Repeated;
-use crate::volume::ask::{self, Ask, Within};
-use crate::volume::{Failure, Freshness, Volume};
+use crate::abi::errno::{Kind, of_failure};
+use crate::kernel_cache::attributes::CachedAttributes;
+use crate::kernel_cache::expiring::Expiring;
+use crate::kernel_cache::inodes::KernelInodes;
+use crate::kernel_cache::notifier::Notifier;
+use crate::kernel_cache::refresher::Refresher;
+use crate::mount::root::Root;
+use crate::state::activity::Activity;
+use crate::state::handles::Handles;
+use crate::state::lock_table::LockTable;
+use crate::state::overlay::Overlay;
+use crate::state::prefetch::Prefetch;
+use crate::state::scene::Stage;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
+use keelfs_base::telemetry::repeated::Repeated;
+use keelfs_fs::{Answer, Attributes, Command, Credentials, FileKind, Ino, Query, Reply, SessionId};
+use keelfs_volume::ask::{self, Ask, Within};
+use keelfs_volume::{Failure, Freshness, Volume};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
@@ -77,7 +77,7 @@ impl Call {
         self.mounted.ino(number)
     }
 
-    /// The same. If this is the root of a mount of a subdirectory, it is [looked up](crate::fuse::mount::root) again.
+    /// The same. If this is the root of a mount of a subdirectory, it is [looked up](crate::mount::root) again.
     pub async fn current_ino(&self, number: INodeNo) -> Result<Ino, Errno> {
         let (root, mut at) = (&self.mounted.root, Ino::ROOT);
         if number != INodeNo::ROOT || root.path.is_empty() {

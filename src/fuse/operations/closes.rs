@@ -3,10 +3,10 @@
 //! No program waits for this. The first closes are reported at once, so that they keep their place among the other
 //! events. If there are many, ten entries a second report all of them.
 
-use crate::fs::{Command, Credentials, Ino, Refusal};
-use crate::limits::CLOSED_FILES_MAX;
-use crate::volume::{Failure, Volume};
 use bytes::Bytes;
+use keelfs_base::limits::CLOSED_FILES_MAX;
+use keelfs_fs::{Command, Credentials, Ino, Refusal};
+use keelfs_volume::{Failure, Volume};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -3,14 +3,14 @@
 //! `stat` returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and
 //! `copy_file_range` use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since
 //! the request began: a write, an unlink, a notification, or another reply, even an older one. docs/kernel.md has the
-//! facts with their sources, and `tests/integration/kernel/model.rs` searches a model of them. So the mount does not
+//! facts with their sources, and `tests/models/kernel.rs` searches a model of them. So the mount does not
 //! rely on replies alone:
 //!
 //! | what has changed | how the kernel learns it |
 //! |---|---|
-//! | the content | a notification drops the pages. Nothing raises the size until their [readers](crate::fuse::kernel_cache::readers) have let go |
+//! | the content | a notification drops the pages. Nothing raises the size until their [readers](crate::kernel_cache::readers) have let go |
 //! | an open file has grown | a notification raises the size, and discards the replies with a smaller one |
-//! | a file has shrunk before `SEEK_END` or a read of pages | the [refresher](crate::fuse::kernel_cache::refresher) asks until the kernel has taken the size |
+//! | a file has shrunk before `SEEK_END` or a read of pages | the [refresher](crate::kernel_cache::refresher) asks until the kernel has taken the size |
 //! | mode, owner, links, otherwise a smaller size | only from a reply. Notifications and replies to writes wait until it is processed |
 //! | this mount removes one of several links | the kernel counts it. Replies wait until it has, or it would be counted twice |
 //! | a file grows while this mount changes its attributes | the reply to that change sets the size, however old. Replies with a larger one wait until it is processed |
@@ -22,11 +22,11 @@
 //! until `umount -f`. So they are sent when no page is being read, if possible.
 
 use super::call::{Call, Mounted};
-use crate::fs::{Attributes, FileKind, Ino};
-use crate::fuse::kernel_cache::inodes::{Asker, KernelInode, Purpose, Update};
-use crate::fuse::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
-use crate::volume::Head;
+use crate::kernel_cache::inodes::{Asker, KernelInode, Purpose, Update};
+use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use fuser::Errno;
+use keelfs_fs::{Attributes, FileKind, Ino};
+use keelfs_volume::Head;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, sleep_until, timeout};

@@ -6,18 +6,18 @@
 //! with.
 
 use super::call::{Call, typed};
-use crate::fs::{
-    AllocateMode, Answer, AttributeChanges, Attributes, Command, Ino, Query, Refusal, Reply, Space, TimeChange,
-};
-use crate::fuse::abi::errno::{Kind, of_failure};
-use crate::fuse::abi::translate;
-use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
-use crate::fuse::kernel_cache::times::PROCESS_TIME;
-use crate::fuse::state::overlay::{Overlay, PageRead, Ticket};
-use crate::volume::ask::{self, Ask, Copied, Within};
-use crate::volume::{Capacity, Failure};
+use crate::abi::errno::{Kind, of_failure};
+use crate::abi::translate;
+use crate::kernel_cache::inodes::{Asker, Purpose};
+use crate::kernel_cache::times::PROCESS_TIME;
+use crate::state::overlay::{Overlay, PageRead, Ticket};
 use bytes::Bytes;
 use fuser::Errno;
+use keelfs_fs::{
+    AllocateMode, Answer, AttributeChanges, Attributes, Command, Ino, Query, Refusal, Reply, Space, TimeChange,
+};
+use keelfs_volume::ask::{self, Ask, Copied, Within};
+use keelfs_volume::{Capacity, Failure};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 

@@ -6,11 +6,11 @@
 //! renamed entry moves to the end, so a program that renames each listed entry would otherwise never finish.
 
 use super::call::{Call, typed};
-use crate::fs::{Attributes, DirectoryEntry, Ino};
-use crate::fuse::abi::translate::file_type;
-use crate::fuse::state::handles::Cursor;
-use crate::volume::ask::{self, Ask, Page};
+use crate::abi::translate::file_type;
+use crate::state::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
+use keelfs_fs::{Attributes, DirectoryEntry, Ino};
+use keelfs_volume::ask::{self, Ask, Page};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use tokio::sync::OwnedMutexGuard;
@@ -74,7 +74,7 @@ impl Call {
         self.cached(&page_query(ino, after).query)?.and_then(typed).ok().map(|Page { entries, .. }| entries)
     }
 
-    /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::fuse::state::prefetch).
+    /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::state::prefetch).
     pub async fn prefetch(&self, directory: Ino) {
         if let Some(after) = self.mounted.prefetch.missed(directory)
             && let Ok((page, _)) = self.page(directory, after).await
@@ -148,8 +148,8 @@ fn cookie(offset: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::Name;
-    use crate::fuse::tests::attributes;
+    use crate::tests::attributes;
+    use keelfs_fs::Name;
     use std::collections::BTreeSet;
 
     /// A reply that is full with `capacity` entries.

@@ -1,6 +1,6 @@
 //! Asks the kernel to forget unused inodes that have lost their names, or if it knows too many.
 //!
-//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::fuse::state::handles)),
+//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::state::handles)),
 //! and the kernel keeps cached inodes until it needs the memory. So whenever the cluster asks about such inodes, the
 //! mount asks the kernel to drop them (`FUSE_NOTIFY_PRUNE`, since Linux 6.18). The kernel keeps those in use and sends
 //! `forget` for the others.
@@ -14,8 +14,8 @@
 //! Each inode that the kernel knows takes memory of this process too. Above a limit, all unused ones are pruned.
 
 use super::call::Mounted;
-use crate::fs::Ino;
 use fuser::{INodeNo, Notifier};
+use keelfs_fs::Ino;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;

@@ -2,7 +2,7 @@
 //!
 //! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release`
 //! names the flock owner; nothing names the owner of open file description locks. So the mount records which owner took
-//! locks through which handle ([`lock_table`](crate::fuse::state::lock_table)), and releases the remaining ones with
+//! locks through which handle ([`lock_table`](crate::state::lock_table)), and releases the remaining ones with
 //! the handle. Closing an inode without locks needs no log entry.
 //!
 //! The reply to a close does not wait until the locks are released, because that needs a majority. The release
@@ -19,18 +19,18 @@
 //! so that a program cannot continue as if it still held the lock.
 
 use super::call::{Call, Mounted};
-use crate::fs::{
+use crate::abi::errno::{Kind, of_failure};
+use crate::abi::waiting;
+use crate::state::claims::{self, CLAIM_MODE, CLAIMANT, CLAIMED};
+use crate::state::lock_table::{Begin, Requester};
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_fs::{
     Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Refusal, Reply,
     SessionId,
 };
-use crate::fuse::abi::errno::{Kind, of_failure};
-use crate::fuse::abi::waiting;
-use crate::fuse::state::claims::{self, CLAIM_MODE, CLAIMANT, CLAIMED};
-use crate::fuse::state::lock_table::{Begin, Requester};
-use crate::volume::Failure;
-use crate::volume::ask;
-use bytes::Bytes;
-use fuser::Errno;
+use keelfs_volume::Failure;
+use keelfs_volume::ask;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;

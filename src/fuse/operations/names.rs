@@ -8,17 +8,17 @@
 
 use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
-use crate::fs::{
+use crate::abi::errno::{Kind, of_failure};
+use crate::abi::translate::{self, CreateMode, RenameOptions};
+use crate::kernel_cache::inodes::{Asker, Purpose};
+use crate::kernel_cache::times::PROCESS_TIME;
+use crate::state::handles::{LookupGuard, OpenGuard};
+use fuser::Errno;
+use keelfs_fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Location, NewNode, Query, Refusal, RenameMode,
 };
-use crate::fuse::abi::errno::{Kind, of_failure};
-use crate::fuse::abi::translate::{self, CreateMode, RenameOptions};
-use crate::fuse::kernel_cache::inodes::{Asker, Purpose};
-use crate::fuse::kernel_cache::times::PROCESS_TIME;
-use crate::fuse::state::handles::{LookupGuard, OpenGuard};
-use crate::volume::ask;
-use crate::volume::{Failure, Freshness};
-use fuser::Errno;
+use keelfs_volume::ask;
+use keelfs_volume::{Failure, Freshness};
 use std::ffi::OsStr;
 
 /// What a removal expects at the name.

@@ -4,11 +4,11 @@
 //! accepted, and another mount may have changed them since.
 
 use super::call::{Call, typed};
-use crate::fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
-use crate::fuse::abi::caller::{self, EXECUTE, READ, WRITE};
-use crate::fuse::abi::errno::{Kind, of_failure};
-use crate::volume::ask;
+use crate::abi::caller::{self, EXECUTE, READ, WRITE};
+use crate::abi::errno::{Kind, of_failure};
 use fuser::Errno;
+use keelfs_fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
+use keelfs_volume::ask;
 use std::ffi::OsStr;
 
 /// The id that the kernel assigns to no user.
@@ -186,7 +186,7 @@ pub fn mode_permits_open(file: &Attributes, caller: Credentials, flags: i32) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fuse::tests::attributes;
+    use crate::tests::attributes;
 
     /// A race must not open a file that the kernel would have refused.
     #[test]

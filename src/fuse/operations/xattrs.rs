@@ -11,14 +11,14 @@
 //! they are valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
 
 use super::call::Call;
-use crate::fs::syntax;
-use crate::fs::{AclKind, Command, Ino, Refusal, Reply, Transaction};
-use crate::fuse::abi::caller;
-use crate::fuse::abi::errno::{Kind, of_failure, of_refusal};
-use crate::fuse::abi::translate;
-use crate::volume::{Sender, ask};
+use crate::abi::caller;
+use crate::abi::errno::{Kind, of_failure, of_refusal};
+use crate::abi::translate;
 use bytes::Bytes;
 use fuser::Errno;
+use keelfs_fs::syntax;
+use keelfs_fs::{AclKind, Command, Ino, Refusal, Reply, Transaction};
+use keelfs_volume::{Sender, ask};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Instant, UNIX_EPOCH};

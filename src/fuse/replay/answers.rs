@@ -1,19 +1,19 @@
 //! The answers to the replay process. None of them sends a command, and the adapter refuses all its other requests.
 //!
 //! Only names are of the past, and the kernel caches no names. An inode of the tree always has its present attributes,
-//! which reach the kernel as those of any other reply do ([`coherence`](crate::fuse::operations::coherence)).
+//! which reach the kernel as those of any other reply do ([`coherence`](crate::operations::coherence)).
 
 use super::calls::{PROBE, PROBE_ERROR};
-use crate::fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
-use crate::fuse::abi::translate;
-use crate::fuse::kernel_cache::inodes::Purpose;
-use crate::fuse::kernel_cache::times::LATE_TIME;
-use crate::fuse::operations::call::Call;
-use crate::fuse::operations::contents::Reported;
-use crate::fuse::operations::names::Entry;
-use crate::fuse::state::scene::stands_for_directory;
+use crate::abi::translate;
+use crate::kernel_cache::inodes::Purpose;
+use crate::kernel_cache::times::LATE_TIME;
+use crate::operations::call::Call;
+use crate::operations::contents::Reported;
+use crate::operations::names::Entry;
+use crate::state::scene::stands_for_directory;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
+use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
 use std::ffi::OsStr;
 use std::time::{Duration, Instant};
 

@@ -6,10 +6,10 @@
 use super::calls::NOT_THE_MOUNT;
 use super::plan::{Act, Planner};
 use super::process::Process;
-use crate::fs::{Event, EventKind, FileKind, Ino, LogIndex, Refusal};
-use crate::fuse::operations::call::Mounted;
-use crate::volume::{Events, Failure};
+use crate::operations::call::Mounted;
 use bytes::Bytes;
+use keelfs_fs::{Event, EventKind, FileKind, Ino, LogIndex, Refusal};
+use keelfs_volume::{Events, Failure};
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -8,11 +8,11 @@
 //! open file appears as deleted in `/proc`. So names that are in use get `IN_ATTRIB` instead of late events.
 
 use super::calls::{At, Order, PROBE};
-use crate::fs::{Attributes, Event, EventKind, FileKind, Ino, Location, Name, Query, Refusal, Site, path_below};
-use crate::fuse::mount::table;
-use crate::fuse::operations::call::Mounted;
-use crate::volume::{Failure, ask};
+use crate::mount::table;
+use crate::operations::call::Mounted;
 use bytes::Bytes;
+use keelfs_fs::{Attributes, Event, EventKind, FileKind, Ino, Location, Name, Query, Refusal, Site, path_below};
+use keelfs_volume::{Failure, ask};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Instant;

@@ -1,7 +1,7 @@
 //! The mount's side of the replay process.
 
 use super::calls::Order;
-use crate::fuse::operations::call::Mounted;
+use crate::operations::call::Mounted;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use std::io::{Error, Result};
 use std::os::fd::OwnedFd;

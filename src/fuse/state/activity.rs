@@ -4,9 +4,9 @@
 //! Absent: requests that the kernel answers by itself, and those that the mount answers without any work, as `fsync`
 //! and `release`.
 
-use crate::fuse::abi::wire;
-use crate::telemetry::timings::{Histogram, Timings};
+use crate::abi::wire;
 use fuser::{Errno, Request};
+use keelfs_base::telemetry::timings::{Histogram, Timings};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 

@@ -12,7 +12,7 @@
 //! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
 //! it does right before an open.
 
-use crate::fs::{Ino, LockMode, LockOwner, LockRange};
+use keelfs_fs::{Ino, LockMode, LockOwner, LockRange};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 

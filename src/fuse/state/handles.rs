@@ -7,15 +7,15 @@
 //! The kernel knows an inode from the reply that returns it until it sends `forget`. In between, the inode may be in
 //! use without being open: as a working directory, through an `O_PATH` descriptor, or in a bind mount. But the kernel
 //! also knows inodes that it has merely cached, and keeps them until it needs the memory. So the mount asks the kernel
-//! to forget unused inodes ([`forget`](crate::fuse::operations::forget)). Kernels before Linux 6.18 do not support
+//! to forget unused inodes ([`forget`](crate::operations::forget)). Kernels before Linux 6.18 do not support
 //! that, and forget by themselves only inodes whose last name was removed through this mount. There, only such inodes
 //! count as in use without being open.
 
 use super::overlay::Overlay;
-use crate::fs::Ino;
-use crate::fuse::kernel_cache::inodes::KernelInodes;
-use crate::volume::Volume;
+use crate::kernel_cache::inodes::KernelInodes;
 use fuser::FileHandle;
+use keelfs_fs::Ino;
+use keelfs_volume::Volume;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 //! whose outcome is unknown counts as held.
 
 use super::claims::{CLAIMANT, Indexes};
-use crate::fs::{Ino, LockOwner, LockRange, SessionId};
+use keelfs_fs::{Ino, LockOwner, LockRange, SessionId};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -29,8 +29,8 @@
 //! until the next request for the file's attributes. (Asynchronous `O_DIRECT` makes no difference: without
 //! FUSE_ASYNC_DIO, which is not requested, the kernel waits for the reply.)
 
-use crate::fs::{Ino, LogIndex};
 use bytes::{Bytes, BytesMut};
+use keelfs_fs::{Ino, LogIndex};
 use parking_lot::Mutex;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;

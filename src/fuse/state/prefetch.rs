@@ -4,8 +4,8 @@
 //! A full page takes about as long as [`MISSES_PER_PAGE`] lookups. So reading ahead in vain at most doubles the time of
 //! many lookups.
 
-use crate::fs::Ino;
-use crate::fuse::kernel_cache::expiring::Expiring;
+use crate::kernel_cache::expiring::Expiring;
+use keelfs_fs::Ino;
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 

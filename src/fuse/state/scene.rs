@@ -1,6 +1,6 @@
-//! What the [replay process](crate::fuse::replay) is shown instead of the present, while it repeats one change.
+//! What the [replay process](crate::replay) is shown instead of the present, while it repeats one change.
 
-use crate::fs::{Ino, Location, Name};
+use keelfs_fs::{Ino, Location, Name};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
 

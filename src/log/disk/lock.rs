@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::log::error::StorageError;
+use crate::error::StorageError;
 
 /// Holds the lock on a data directory until it is dropped or the process ends in any way.
 #[derive(Debug)]

@@ -9,7 +9,7 @@
 
 pub mod lock;
 pub mod read_only;
-#[cfg(test)]
+#[doc(hidden)]
 pub mod rot;
 pub mod simulated;
 

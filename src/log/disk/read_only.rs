@@ -177,8 +177,8 @@ impl DiskFile for ReadOnlyFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::disk::RealDisk;
-    use crate::log::{Body, Entry, EntryId, Log, Options, Threading};
+    use crate::disk::RealDisk;
+    use crate::{Body, Entry, EntryId, Log, Options, Threading};
     use bytes::Bytes;
     use std::collections::BTreeMap;
 

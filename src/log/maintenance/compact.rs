@@ -19,14 +19,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::limits::BODY_BYTES_MAX;
-use crate::log::Log;
-use crate::log::error::StorageError;
-use crate::log::memory::index::BodyPosition;
-use crate::log::memory::queue::{Memory, Shared};
-use crate::log::segment::Segment;
-use crate::log::segment::format::{Kind, ROW_BYTES};
-use crate::log::segment::seal::readable_rows;
+use crate::Log;
+use crate::error::StorageError;
+use crate::memory::index::BodyPosition;
+use crate::memory::queue::{Memory, Shared};
+use crate::segment::Segment;
+use crate::segment::format::{Kind, ROW_BYTES};
+use crate::segment::seal::readable_rows;
+use keelfs_base::limits::BODY_BYTES_MAX;
 
 /// Live bytes that one call rewrites at most.
 const ROUND_BYTES_MAX: u64 = 32 << 20;
@@ -57,7 +57,7 @@ struct Candidate {
 
 impl Log {
     /// Compact segments below `below`, up to the limit of one call. Returns whether there is more to do.
-    pub(in crate::log) fn compact(&self, below: u32) -> Result<bool, StorageError> {
+    pub(crate) fn compact(&self, below: u32) -> Result<bool, StorageError> {
         let mut written = 0;
         for Candidate { segment, live_bytes } in self.shared.worth_compacting(below) {
             if written > 0 && written + live_bytes > ROUND_BYTES_MAX {

@@ -6,11 +6,11 @@
 //!
 //! Holes are not recorded: if a large body does not verify and reads as zeros, it was reclaimed.
 
-use crate::log::Log;
-use crate::log::error::StorageError;
-use crate::log::memory::queue::{Memory, Shared};
-use crate::log::segment::format::{LARGE_BODY_BYTES, Position};
-use crate::log::space::with_slack;
+use crate::Log;
+use crate::error::StorageError;
+use crate::memory::queue::{Memory, Shared};
+use crate::segment::format::{LARGE_BODY_BYTES, Position};
+use crate::space::with_slack;
 
 /// Number of bodies that are checked while the lock is held.
 const STEP_BODIES: usize = 1024;

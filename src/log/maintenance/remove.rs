@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use crate::log::error::StorageError;
-use crate::log::memory::queue::Shared;
-use crate::log::segment::{Segment, segment_name};
-use crate::log::space::{allocate, spare_name};
+use crate::error::StorageError;
+use crate::memory::queue::Shared;
+use crate::segment::{Segment, segment_name};
+use crate::space::{allocate, spare_name};
 
 impl Shared {
     /// Remove the segments below this one that are not needed.

@@ -8,13 +8,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::Log;
-use crate::log::entry::{Body, Entry, EntryId};
-use crate::log::error::StorageError;
-use crate::log::memory::index::BodyPosition;
-use crate::log::memory::queue::{Done, Shared};
-use crate::log::segment::format::{Kind, LARGE_BODY_BYTES, Position, corrupt_block};
-use crate::log::segment::{ReadAhead, Segment};
+use crate::Log;
+use crate::entry::{Body, Entry, EntryId};
+use crate::error::StorageError;
+use crate::memory::index::BodyPosition;
+use crate::memory::queue::{Done, Shared};
+use crate::segment::format::{Kind, LARGE_BODY_BYTES, Position, corrupt_block};
+use crate::segment::{ReadAhead, Segment};
 
 /// A written record as the index describes it.
 struct Stored {

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::log::entry::EntryId;
-use crate::log::segment::format::{Kind, Position};
+use crate::entry::EntryId;
+use crate::segment::format::{Kind, Position};
 
 /// One entry of the Raft log.
 #[derive(Clone, Copy, Debug)]
@@ -59,7 +59,6 @@ impl Index {
         self.first + self.slots.len() as u64
     }
 
-    #[cfg(test)]
     pub fn begin_at(&mut self, index: u64) {
         assert!(self.slots.is_empty() && self.purged.is_none());
         self.first = index;

@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use parking_lot::{Condvar, Mutex};
 
-use crate::telemetry::timings::Timings;
+use keelfs_base::telemetry::timings::Timings;
 
 use super::cache::{Cache, Cached};
 use super::index::{BodyPosition, Index};
-use crate::log::disk::Disk;
-use crate::log::entry::{Body, Entry, EntryId};
-use crate::log::error::StorageError;
-use crate::log::options::Options;
-use crate::log::segment::Segment;
-use crate::log::segment::format::{HEADER_BYTES, Kind, Position, ROW_BYTES};
+use crate::disk::Disk;
+use crate::entry::{Body, Entry, EntryId};
+use crate::error::StorageError;
+use crate::options::Options;
+use crate::segment::Segment;
+use crate::segment::format::{HEADER_BYTES, Kind, Position, ROW_BYTES};
 
 /// Delay before an idle writer records how far the last sync went.
 const MARK_DELAY: Duration = Duration::from_millis(50);

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use super::super::entry::EntryId;
 use super::super::error::StorageError;
 use super::super::segment::Segment;
-use crate::log::segment::format::{Kind, RecordedState, decode_id};
-use crate::log::segment::scan::{Record, command};
+use crate::segment::format::{Kind, RecordedState, decode_id};
+use crate::segment::scan::{Record, command};
 
 /// The state after these records, which begin with the State record of the segment.
 pub fn recorded_state(segment: &Segment, records: &[Record]) -> Result<RecordedState, StorageError> {

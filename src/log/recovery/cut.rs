@@ -7,8 +7,8 @@ use super::super::disk::Disk;
 use super::super::error::{StorageError, is_full};
 use super::super::segment::{PIECE_BYTES, Segment};
 use super::super::space::{delete_spare_of, retry_when_full};
-use crate::log::segment::format::HEADER_BYTES;
-use crate::log::segment::scan::Scan;
+use crate::segment::format::HEADER_BYTES;
+use crate::segment::scan::Scan;
 
 /// Number of bytes per write.
 const WRITE_BYTES: u64 = 1 << 20;

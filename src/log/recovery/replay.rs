@@ -8,10 +8,10 @@ use super::super::entry::{Body, Entry, EntryId};
 use super::super::error::StorageError;
 use super::super::segment::Segment;
 use super::controls::later;
-use crate::log::memory::index::{BodyPosition, Index};
-use crate::log::segment::format::{Kind, Position, RecordedState, Row};
-use crate::log::segment::scan::{Scan, gap_damage};
-use crate::log::snapshots::file::newest_snapshot;
+use crate::memory::index::{BodyPosition, Index};
+use crate::segment::format::{Kind, Position, RecordedState, Row};
+use crate::segment::scan::{Scan, gap_damage};
+use crate::snapshots::file::newest_snapshot;
 
 /// Fetches committed entries of a range, with their bodies, from other nodes. May return fewer entries, or none.
 pub type FetchEntries<'a> = dyn Fn(Range<u64>) -> Vec<Entry> + 'a;

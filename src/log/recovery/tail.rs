@@ -15,10 +15,10 @@ use super::super::writer::Tail;
 use super::controls::{later, recorded_state};
 use super::cut::{cut, remove_seal, rewrite, zero_unreadable};
 use super::replay::{FetchEntries, Replay};
-use crate::bugs::{self, Bug};
-use crate::log::segment::format::{HEADER_BYTES, Kind, Position, get_u32, get_u64};
-use crate::log::segment::scan::{Gap, Record, Scan, gap_damage, is_intact, scan};
-use crate::log::segment::seal::rows_of;
+use crate::segment::format::{HEADER_BYTES, Kind, Position, get_u32, get_u64};
+use crate::segment::scan::{Gap, Record, Scan, gap_damage, is_intact, scan};
+use crate::segment::seal::rows_of;
+use keelfs_base::bugs::{self, Bug};
 
 /// Open the last segment. Also returns copies of the damaged entries at its end, which were fetched from other nodes.
 pub fn open_tail(

@@ -29,9 +29,9 @@
 //! also for votes, and also if the damaged header no longer shows its index. With the number of control records,
 //! recovery proves that a damaged range held no vote, truncation or purge.
 
-use crate::limits::BODY_CHECKSUM_BYTES;
-use crate::log::entry::{Body, Entry, EntryId};
-use crate::log::error::StorageError;
+use crate::entry::{Body, Entry, EntryId};
+use crate::error::StorageError;
+use keelfs_base::limits::BODY_CHECKSUM_BYTES;
 
 /// The segment and snapshot format that this build writes, and the only one that it reads.
 pub const FORMAT: u32 = 2;

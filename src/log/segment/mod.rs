@@ -14,11 +14,11 @@ use bytes::Bytes;
 use super::disk::DiskFile;
 use super::entry::EntryId;
 use super::error::StorageError;
-use crate::limits::BODY_CHECKSUM_BYTES;
 use format::{
     HEADER_BYTES, Kind, LARGE_BODY_BYTES, Position, ROW_BYTES, RecordHeader, Row, SegmentHeader, corrupt_block,
     decode_record,
 };
+use keelfs_base::limits::BODY_CHECKSUM_BYTES;
 
 /// Unreadable parts of a file are located in pieces of this size and alignment, the smallest unit that the kernel
 /// reads.

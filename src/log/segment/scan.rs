@@ -7,7 +7,7 @@ use super::format::{
     record_extent,
 };
 use super::{PIECE_BYTES, Segment};
-use crate::log::error::StorageError;
+use crate::error::StorageError;
 
 /// Headers are read in pieces of this size.
 const WINDOW_BYTES: u64 = 128 << 10;

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Segment;
 use super::format::{HEADER_BYTES, Kind, ROW_BYTES, Row};
 use super::scan::{Record, Scan, command, record_at, scan};
-use crate::log::error::StorageError;
+use crate::error::StorageError;
 
 /// The rows of a sealed segment that are readable: from its Seal record, or if that is damaged, from its intact
 /// headers.

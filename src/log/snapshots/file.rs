@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::disk::{Disk, DiskFile};
-use crate::log::entry::EntryId;
-use crate::log::error::StorageError;
-use crate::log::segment::format::{FORMAT, HEADER_BYTES, HeaderError, get_u32, get_u64, put_u32, put_u64};
-use crate::log::space::{rename, retry_when_full};
+use crate::disk::{Disk, DiskFile};
+use crate::entry::EntryId;
+use crate::error::StorageError;
+use crate::segment::format::{FORMAT, HEADER_BYTES, HeaderError, get_u32, get_u64, put_u32, put_u64};
+use crate::space::{rename, retry_when_full};
 
 /// Largest item, in bytes.
 pub const ITEM_BYTES_MAX: usize = 8 << 20;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::disk::Disk;
 use super::super::{Entry, Log, Options, StorageError, Threading};
 use super::{body, callback, entry};
-use crate::log::disk::simulated::SimulatedDisk;
+use crate::disk::simulated::SimulatedDisk;
 
 fn open(disk: &SimulatedDisk, options: Options) -> Log {
     Log::open_on(Arc::new(disk.clone()), options).unwrap()

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::SEGMENT_BYTES;
 use super::rig::{Op, Rig};
-use crate::log::disk::simulated::Survival;
+use crate::disk::simulated::Survival;
 
 fn op() -> impl Strategy<Value = Op> {
     let size = || prop_oneof![4 => 0usize..2000, 2 => 2000usize..20_000, 2 => 65_536usize..90_000];

@@ -10,9 +10,9 @@ use super::super::segment::Segment;
 use super::super::{Entry, EntryId, Log, StorageError, Threading};
 use super::rig::snapshot;
 use super::{SEGMENT_BYTES, append, body, callback, entry, header_of, last_segment, open, open_with, purge, written};
-use crate::log::disk::simulated::{SimulatedDisk, Survival};
-use crate::log::segment::format::Kind;
-use crate::log::segment::scan::scan;
+use crate::disk::simulated::{SimulatedDisk, Survival};
+use crate::segment::format::Kind;
+use crate::segment::scan::scan;
 
 #[test]
 fn after_a_failed_sync_nothing_is_acknowledged_or_retried() {

@@ -11,12 +11,12 @@ use bytes::Bytes;
 use super::super::disk::{Disk, RealDisk};
 use super::super::{Body, Entry, EntryId, Log, Options, Threading};
 use super::{body, callback};
-use crate::log::disk::simulated::SimulatedDisk;
+use crate::disk::simulated::SimulatedDisk;
 
 const FILES: [&str; 3] = ["0000000000000001.seg", "0000000000000002.seg", "snapshot-00000000000000000001"];
 
 fn fixtures() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/log")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/log")
 }
 
 fn options(seed: u64) -> Options {

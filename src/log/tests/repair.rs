@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::super::{Body, Entry, EntryId, Log, StorageError};
 use super::{append, body, callback, entry, header_of, last_segment, open, open_with_peer, purge, written};
-use crate::log::disk::simulated::{SimulatedDisk, Survival};
+use crate::disk::simulated::{SimulatedDisk, Survival};
 
 const FIRST: &str = "0000000000000001.seg";
 

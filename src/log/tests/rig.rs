@@ -12,7 +12,7 @@ use bytes::Bytes;
 
 use super::super::{Body, Done, Entry, EntryId, Log, Options, StorageError, Threading};
 use super::{body, entry};
-use crate::log::disk::simulated::{SimulatedDisk, Survival};
+use crate::disk::simulated::{SimulatedDisk, Survival};
 
 #[derive(Clone, Debug, Default)]
 pub struct State {

@@ -11,7 +11,7 @@ use super::super::disk::{Disk, DiskFile};
 use super::super::{Body, Done, Entry, EntryId, Log, Options, StorageError, Threading};
 use super::rig::snapshot;
 use super::{SEGMENT_BYTES, append, body, callback, entry, open, purge};
-use crate::log::disk::simulated::{SimulatedDisk, Survival};
+use crate::disk::simulated::{SimulatedDisk, Survival};
 
 fn segments(disk: &SimulatedDisk) -> usize {
     disk.list().unwrap().iter().filter(|name| name.ends_with(".seg")).count()

@@ -7,7 +7,7 @@
 use proptest::prelude::*;
 
 use super::rig::{Op, Rig};
-use crate::log::disk::simulated::Survival;
+use crate::disk::simulated::Survival;
 
 const SEGMENT_BYTES: u64 = 32 << 10;
 /// Up to this number of pieces, all subsets are tested.

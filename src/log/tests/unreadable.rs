@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::super::disk::Disk;
 use super::super::{Body, Entry, Log, StorageError};
 use super::{append, callback, entry, header_of, last_segment, open, open_with_peer, written};
-use crate::log::disk::simulated::{SimulatedDisk, Survival};
+use crate::disk::simulated::{SimulatedDisk, Survival};
 
 const FIRST: &str = "0000000000000001.seg";
 const BLOCK_BYTES: u64 = 4096;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::log::disk::Disk;
-use crate::log::error::StorageError;
-use crate::log::options::Options;
-use crate::log::segment::format::{HEADER_BYTES, Kind, NO_ID, Position, RecordHeader, RecordedState, SegmentHeader};
-use crate::log::segment::staged::Staged;
-use crate::log::segment::{IndexBounds, Segment, segment_name};
-use crate::log::space::{allocate, rename};
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::options::Options;
+use crate::segment::format::{HEADER_BYTES, Kind, NO_ID, Position, RecordHeader, RecordedState, SegmentHeader};
+use crate::segment::staged::Staged;
+use crate::segment::{IndexBounds, Segment, segment_name};
+use crate::space::{allocate, rename};
 
 /// Create a segment, from a spare if there is one. Header and State record are durable before the file gets its name.
 /// Returns the segment and the offset of its next record.

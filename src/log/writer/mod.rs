@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::bugs::{self, Bug};
+use keelfs_base::bugs::{self, Bug};
 
 use super::entry::EntryId;
 use super::error::StorageError;

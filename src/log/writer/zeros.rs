@@ -7,8 +7,8 @@
 use std::io::IoSlice;
 use std::ops::Range;
 
-use crate::log::error::StorageError;
-use crate::log::segment::Segment;
+use crate::error::StorageError;
+use crate::segment::Segment;
 
 /// A larger batch ends a run.
 const SMALL_BATCH_BYTES: u64 = 32 << 10;

@@ -27,7 +27,7 @@ impl Role {
         }
     }
 
-    pub(in crate::net) fn server_name(self) -> ServerName<'static> {
+    pub(crate) fn server_name(self) -> ServerName<'static> {
         ServerName::try_from(self.name()).expect("a DNS name")
     }
 }
@@ -104,7 +104,7 @@ impl Holder {
     }
 
     /// A number for the holder's key.
-    pub(in crate::net) fn key(&self) -> u64 {
+    pub(crate) fn key(&self) -> u64 {
         self.serial.iter().rev().take(8).fold(0, |number, byte| (number << 8) | u64::from(*byte))
     }
 }

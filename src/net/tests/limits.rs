@@ -1,8 +1,8 @@
 //! Limits of what one caller can use of a server.
 
 use super::*;
-use crate::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use futures_util::future::join_all;
+use keelfs_base::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const RESPONSE_BYTES: usize = 1 << 20;

@@ -25,7 +25,12 @@ impl Handler for Echo {
                 9 => tokio::time::sleep(Duration::from_millis(message.header[0].into())).await,
                 10 => return Message::refused("refused by the handler"),
                 12 => std::future::pending().await,
-                11 => return Message { header: vec![0; crate::limits::FRAME_HEADER_BYTES_MAX + 1].into(), ..message },
+                11 => {
+                    return Message {
+                        header: vec![0; keelfs_base::limits::FRAME_HEADER_BYTES_MAX + 1].into(),
+                        ..message
+                    };
+                }
                 _ => {}
             }
             message

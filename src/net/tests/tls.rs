@@ -1,7 +1,7 @@
 //! Links with keys: which callers are accepted, and the errors of those that are not.
 
 use super::*;
-use crate::net::keys::{create_authority, issue, revoke};
+use crate::keys::{create_authority, issue, revoke};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -358,7 +358,7 @@ fn a_list_of_revoked_keys_is_complete_and_of_a_trusted_authority_or_refused() {
 /// Their authority may not sign revocation lists, according to its certificate.
 #[test]
 fn keys_of_the_first_release_are_valid_and_can_be_revoked() {
-    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/keys");
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/keys");
     let root = tempfile::tempdir().unwrap();
     let (authority, node) = (root.path().join("authority"), root.path().join("node"));
     for (from, to) in

@@ -1,7 +1,7 @@
 //! How async code waits for the disk, and for long computations.
 
 use super::errors::storage_error;
-use crate::log::{Done, StorageError};
+use keelfs_log::{Done, StorageError};
 use parking_lot::Mutex;
 use std::io;
 use std::sync::Arc;

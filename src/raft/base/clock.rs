@@ -13,7 +13,7 @@
 //! Decision: the monotonic clock is `CLOCK_MONOTONIC`, which also advances while a process is stopped (SIGSTOP). A
 //! leader that is continued counts that time. If another leader was elected meanwhile, its stamps are never committed.
 
-use crate::fs::{ClusterTime, Timestamp};
+use keelfs_fs::{ClusterTime, Timestamp};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
@@ -75,7 +75,7 @@ pub fn wall() -> Timestamp {
     Timestamp { seconds: since.as_secs() as i64, nanos: since.subsec_nanos() }
 }
 
-/// [`Bug::WallClockExpiry`](crate::bugs::Bug::WallClockExpiry)
+/// [`Bug::WallClockExpiry`](keelfs_base::bugs::Bug::WallClockExpiry)
 pub fn from_wall(wall: Timestamp) -> ClusterTime {
     ClusterTime((wall.seconds as u64).saturating_mul(1_000_000_000).saturating_add(wall.nanos.into()))
 }

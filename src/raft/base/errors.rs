@@ -3,8 +3,8 @@
 //! openraft passes errors on as text, but the message for the operator and the exit code depend on the error itself. So
 //! each storage error is reported to [`Endings`] before openraft gets it. Only the first report counts.
 
-use crate::log::StorageError;
-use crate::net::NodeId;
+use keelfs_log::StorageError;
+use keelfs_net::NodeId;
 use std::fmt;
 use std::io;
 use std::net::SocketAddr;

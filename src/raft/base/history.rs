@@ -5,9 +5,9 @@
 //!
 //! The history is only in memory. A start fills it again from the newest snapshot on.
 
-use crate::bugs::{self, Bug};
-use crate::fs::{Event, LogIndex, SessionId};
-use crate::limits::HISTORY_BYTES_MAX;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::HISTORY_BYTES_MAX;
+use keelfs_fs::{Event, LogIndex, SessionId};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
@@ -163,8 +163,8 @@ impl Kept {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{EventKind, Ino, Site};
     use futures_util::FutureExt;
+    use keelfs_fs::{EventKind, Ino, Site};
     use std::time::Duration;
 
     const NOBODY: SessionId = SessionId(0);

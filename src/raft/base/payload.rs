@@ -9,11 +9,11 @@
 //! The body of a command is separate: raw bytes in the log and on the wire. openraft's own serialization is not used,
 //! so that a new version of it changes no format. `tests/fixtures` contains one value of each format.
 
-use crate::codec::{self, CodecError};
-use crate::fs::{ClusterTime, Request, Timestamp};
-use crate::log::{self, Body, EntryId};
-use crate::raft::base::types::*;
+use crate::base::types::*;
 use bytes::Bytes;
+use keelfs_base::codec::{self, CodecError};
+use keelfs_fs::{ClusterTime, Request, Timestamp};
+use keelfs_log::{self as log, Body, EntryId};
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,7 +84,7 @@ pub fn decode_formatted<T: DeserializeOwned>(what: &'static str, bytes: &[u8]) -
     }
 }
 
-/// Decode the bytes of [`crate::log::Log::vote`].
+/// Decode the bytes of [`keelfs_log::Log::vote`].
 pub fn decode_vote(bytes: &[u8]) -> Result<StoredVote, CodecError> {
     decode_formatted("vote", bytes)
 }
@@ -196,7 +196,7 @@ impl StoredMeta {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{Command, Credentials, Ino, Sequence, SessionId};
+    use keelfs_fs::{Command, Credentials, Ino, Sequence, SessionId};
 
     /// Bytes of these formats are on disks, so they may never change their meaning. Each line is a name and bytes in
     /// hex.

@@ -4,8 +4,8 @@
 //! after an index was announced, or a reply received, readers find a state at that index or a later one.
 
 use super::history::History;
-use crate::fs::{ClusterTime, LogIndex, State};
 use arc_swap::ArcSwap;
+use keelfs_fs::{ClusterTime, LogIndex, State};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Settings: Raft's timing, and how much of the log is kept.
 
-use crate::bugs::{self, Bug};
-use crate::limits::{SCRUB_BYTES_PER_SECOND, SNAPSHOT_AFTER_BYTES};
 use anyhow::Context;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::{SCRUB_BYTES_PER_SECOND, SNAPSHOT_AFTER_BYTES};
 use openraft::{Config, SnapshotPolicy};
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,7 +62,7 @@ impl Default for Tuning {
 }
 
 /// openraft's configuration: what is not the timing is never to be set otherwise.
-pub(in crate::raft) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
+pub(crate) fn config(timing: Timing) -> anyhow::Result<Arc<Config>> {
     let config = Config {
         cluster_name: "keelfs".into(),
         heartbeat_interval: timing.heartbeat.as_millis() as u64,

@@ -3,10 +3,10 @@
 //! Both identify an entry by `(term, node, index)`: openraft by its `LogId`, the log and the wire by [`EntryId`]. So no
 //! format depends on how openraft serializes its types.
 
-use crate::fs::{ClusterTime, Outcome, Request, Timestamp};
-use crate::log::{Body, EntryId};
-use crate::net::NodeId;
 use bytes::Bytes;
+use keelfs_fs::{ClusterTime, Outcome, Request, Timestamp};
+use keelfs_log::{Body, EntryId};
+use keelfs_net::NodeId;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};

@@ -1,15 +1,15 @@
 //! States that this node keeps for clients that read a whole tree as of one log entry: backups.
 //!
 //! A state consists of persistent maps, so keeping one costs only what changes meanwhile. The log keeps the bodies to
-//! which it refers ([`crate::raft::storage::housekeeping`]).
+//! which it refers ([`crate::storage::housekeeping`]).
 //!
 //! A client may disappear without a word. So a view ends when it has not been used for [`VIEW_IDLE_SECONDS`], their
 //! number is limited, and all of them end when a full disk needs the space of what they protect. The client then starts
 //! again.
 
 use super::published::Published;
-use crate::fs::{LogIndex, State};
-use crate::limits::{VIEW_IDLE_SECONDS, VIEWS_MAX};
+use keelfs_base::limits::{VIEW_IDLE_SECONDS, VIEWS_MAX};
+use keelfs_fs::{LogIndex, State};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

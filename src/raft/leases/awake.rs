@@ -1,6 +1,6 @@
 //! Notices that the machine has slept. The monotonic clock, which measures leases, stands still meanwhile.
 
-use crate::bugs::{self, Bug};
+use keelfs_base::bugs::{self, Bug};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 

@@ -5,8 +5,8 @@
 //!
 //! It need not be told about its own commands, once it has named its session: it keeps nothing that they touch.
 
-use crate::fs::{Object, Sequence, SessionId};
-use crate::limits::OBJECTS_MAX;
+use keelfs_base::limits::OBJECTS_MAX;
+use keelfs_fs::{Object, Sequence, SessionId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;

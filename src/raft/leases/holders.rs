@@ -2,7 +2,7 @@
 //!
 //! An entry may be shown to anybody only when every holder of a lease has heard it, or the holder's lease has ended.
 
-use crate::net::NodeId;
+use keelfs_net::NodeId;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

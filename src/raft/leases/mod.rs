@@ -17,7 +17,7 @@
 //!
 //! Only rates of clocks matter, with a margin of 10 %. Leases end when the machine has slept.
 //!
-//! `tests/integration/leases.rs` searches a model of these rules for a stale read.
+//! `tests/models/leases.rs` searches a model of these rules for a stale read.
 
 mod awake;
 mod clients;
@@ -34,12 +34,12 @@ use super::base::blocking::compute;
 use super::base::published::Published;
 use super::base::types::{Entry, LogId};
 use super::peers::messages::{LeaseAnswer, LeaseRequest};
-use crate::bugs::{self, Bug};
-use crate::fs::{LogIndex, Object, Sequence, SessionId, State as Tree};
-use crate::log::EntryId;
-use crate::net::NodeId;
 use clients::{Clients, Touched};
 use holders::Holders;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_fs::{LogIndex, Object, Sequence, SessionId, State as Tree};
+use keelfs_log::EntryId;
+use keelfs_net::NodeId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -2,10 +2,10 @@
 //! tells such nodes at once that entries are committed, because their readers wait for that.
 
 use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LEASE, Lease, Leases, RENEW_AFTER, State};
-use crate::net::{NodeId, Purpose};
-use crate::raft::base::types::{AppendRequest, LeaderId, LogId, Vote};
-use crate::raft::peers::Peers;
-use crate::raft::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
+use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
+use crate::peers::Peers;
+use crate::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
+use keelfs_net::{NodeId, Purpose};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};

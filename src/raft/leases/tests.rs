@@ -1,11 +1,11 @@
 use super::*;
-use crate::fs::{
+use crate::base::types::{LeaderId, Proposal, Stamped, entry_id};
+use bytes::Bytes;
+use keelfs_base::limits::OBJECTS_MAX;
+use keelfs_fs::{
     ClusterTime, Command, ExpiryChange, Ino, Name, NewNode, Request, Sequence, SessionId, Stamp, Timestamp,
 };
-use crate::limits::OBJECTS_MAX;
-use crate::log::Body;
-use crate::raft::base::types::{LeaderId, Proposal, Stamped, entry_id};
-use bytes::Bytes;
+use keelfs_log::Body;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 

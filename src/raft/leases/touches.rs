@@ -6,10 +6,10 @@
 //! are applied twice.
 
 use super::clients::Touched;
-use crate::fs::{LogIndex, Object, Stamp, State};
-use crate::limits::OBJECTS_MAX;
-use crate::log::EntryId;
-use crate::raft::base::types::{Entry, Stamped, body_length, entry_id};
+use crate::base::types::{Entry, Stamped, body_length, entry_id};
+use keelfs_base::limits::OBJECTS_MAX;
+use keelfs_fs::{LogIndex, Object, Stamp, State};
+use keelfs_log::EntryId;
 use openraft::EntryPayload;
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;

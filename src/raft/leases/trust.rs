@@ -17,8 +17,8 @@
 //!   other. Cost: when the only node is replaced, changes wait for one voter lease.
 
 use super::awake::Awake;
-use crate::bugs::{self, Bug};
-use crate::raft::base::types::{LeaderId, Reports, Types};
+use crate::base::types::{LeaderId, Reports, Types};
+use keelfs_base::bugs::{self, Bug};
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};

@@ -2,7 +2,7 @@
 //!
 //! A node whose disk was emptied, or is an old copy, has forgotten its votes and the entries that it acknowledged. It
 //! must never vote or acknowledge again under its node id. The replicated state contains what reveals such a node
-//! ([`crate::fs::RejectionReason`]). Each node checks this for every node that connects to it, and for every node that
+//! ([`keelfs_fs::RejectionReason`]). Each node checks this for every node that connects to it, and for every node that
 //! it connects to.
 //!
 //! Decision: a new process neither votes nor asks for votes before a majority, including itself, has admitted it. A
@@ -17,16 +17,16 @@
 //! time: if there are other members by now, they connect to it regularly.
 
 use super::voters::Voters;
-use crate::codec::CodecError;
-use crate::fs::{LogIndex, NodeStart, RejectionReason};
-use crate::net::{AdmissionCheck, NodeId, Rejection, Start};
-use crate::raft::base::payload::MembersAt;
-use crate::raft::base::published::Published;
-use crate::raft::base::types::{LogId, Reports, StoredMembership};
-use crate::raft::peers::Peers;
-use crate::raft::peers::messages::INTRODUCE;
+use crate::base::payload::MembersAt;
+use crate::base::published::Published;
+use crate::base::types::{LogId, Reports, StoredMembership};
+use crate::peers::Peers;
+use crate::peers::messages::INTRODUCE;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keelfs_base::codec::CodecError;
+use keelfs_fs::{LogIndex, NodeStart, RejectionReason};
+use keelfs_net::{AdmissionCheck, NodeId, Rejection, Start};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -268,10 +268,10 @@ fn rejection(reason: RejectionReason) -> Rejection {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::base::types::log_id;
+    use crate::base::types::log_id;
 
     fn known(index: u64, voters: &[NodeId]) -> Known {
-        let id = crate::log::EntryId { term: 1, node: 1, index };
+        let id = keelfs_log::EntryId { term: 1, node: 1, index };
         Known { entry: Some(log_id(id)), voters: Voters::from([voters.iter().copied().collect()]) }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Each response to an append tells the leader how many bytes its sender can still write, and up to which entry that is
 //! counted. The leader subtracts the later entries of its log, and the commands in flight. It decides before it
-//! proposes a command that makes the tree grow ([`crate::fs::Command::grows`]):
+//! proposes a command that makes the tree grow ([`keelfs_fs::Command::grows`]):
 //!
 //! | its own disk | a majority has space | then |
 //! |---|---|---|
@@ -11,7 +11,7 @@
 //! | is full | yes | transfer leadership to a node with space, which proposes |
 //! | is full | no | refuse: `NoSpace` |
 //!
-//! All other commands are always proposed, and use the reserve ([`crate::log::FreeSpace`]). Above all these are
+//! All other commands are always proposed, and use the reserve ([`keelfs_log::FreeSpace`]). Above all these are
 //! deletions, so that a full cluster can be emptied. If a leader's reserve is used up too, it proposes nothing until
 //! there is space or another node leads. A follower without space accepts entries until only the last segment of its
 //! reserve is left. Then it reports this instead of accepting them. It continues to vote, and catches up when it has
@@ -24,10 +24,10 @@
 //! at most).
 
 use super::voters::Voters;
-use crate::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX};
-use crate::log::{FreeSpace, Log};
-use crate::net::NodeId;
-use crate::raft::peers::messages::DiskReport;
+use crate::peers::messages::DiskReport;
+use keelfs_base::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX};
+use keelfs_log::{FreeSpace, Log};
+use keelfs_net::NodeId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -239,8 +239,8 @@ fn decide(voters: &Voters, own: NodeId, state: impl Fn(NodeId) -> DiskState) -> 
 mod tests {
     use super::DiskState::{Full, HasSpace, Silent};
     use super::*;
-    use crate::log::disk::simulated::SimulatedDisk;
-    use crate::log::{Options, Threading};
+    use keelfs_log::disk::simulated::SimulatedDisk;
+    use keelfs_log::{Options, Threading};
 
     /// Node ids begin with 1, and node 1 leads.
     fn decision(states: &[DiskState]) -> Decision {

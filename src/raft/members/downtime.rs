@@ -13,14 +13,14 @@
 //!
 //! Nodes of an older version refuse the question, which counts as no answer.
 
-use crate::fs::ClusterTime;
-use crate::log::Log;
-use crate::raft::base::blocking::{blocking, io_error};
-use crate::raft::base::clock::wall;
-use crate::raft::base::pauses::until_next;
-use crate::raft::base::payload;
-use crate::raft::base::published::Published;
-use crate::raft::base::types::Reports;
+use crate::base::blocking::{blocking, io_error};
+use crate::base::clock::wall;
+use crate::base::pauses::until_next;
+use crate::base::payload;
+use crate::base::published::Published;
+use crate::base::types::Reports;
+use keelfs_fs::ClusterTime;
+use keelfs_log::Log;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::convert::Infallible;

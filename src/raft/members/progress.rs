@@ -1,8 +1,8 @@
 //! What a leader knows about the progress of each member. The reports of other nodes contain nothing about the others.
 
 use super::voters::Voters;
-use crate::net::NodeId;
-use crate::raft::base::types::Types;
+use crate::base::types::Types;
+use keelfs_net::NodeId;
 use openraft::{Instant, RaftMetrics};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -38,8 +38,8 @@ pub fn successor(report: &RaftMetrics<Types>, within: Duration, able: impl Fn(No
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::EntryId;
-    use crate::raft::base::types::{Member, Membership, StoredMembership, log_id};
+    use crate::base::types::{Member, Membership, StoredMembership, log_id};
+    use keelfs_log::EntryId;
     use openraft::type_config::alias::InstantOf;
     use std::collections::BTreeMap;
     use std::sync::Arc;

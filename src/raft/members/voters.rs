@@ -1,7 +1,7 @@
 //! Majorities.
 
-use crate::net::NodeId;
-use crate::raft::base::types::StoredMembership;
+use crate::base::types::StoredMembership;
+use keelfs_net::NodeId;
 use std::collections::BTreeSet;
 
 /// The voters: one set, or two while they change. Then a majority of each set counts.

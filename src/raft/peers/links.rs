@@ -4,10 +4,10 @@
 //! configuration. Either may be a name, which is resolved again and again.
 
 use super::messages;
-use crate::net::{AdmissionCheck, Identity, Link, NodeAddress, NodeId, Purpose, Resolver};
-use crate::raft::base::blocking::io_error;
-use crate::raft::base::types::{Reports, StoredMembership};
+use crate::base::blocking::io_error;
+use crate::base::types::{Reports, StoredMembership};
 use bytes::Bytes;
+use keelfs_net::{AdmissionCheck, Identity, Link, NodeAddress, NodeId, Purpose, Resolver};
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;

@@ -3,13 +3,13 @@
 //! A header is a format byte and bincode. The body of AppendEntries contains the bodies of its entries in order. The
 //! body of SnapshotItems contains the items, each after its length (u32, little endian).
 
-use crate::codec::CodecError;
-use crate::limits::FRAME_BODY_BYTES_MAX;
-use crate::log::{self, Body, EntryId};
-use crate::net::Message;
-use crate::raft::base::payload::{self, StoredMeta, StoredVote};
-use crate::raft::base::types::*;
+use crate::base::payload::{self, StoredMeta, StoredVote};
+use crate::base::types::*;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use keelfs_base::codec::CodecError;
+use keelfs_base::limits::FRAME_BODY_BYTES_MAX;
+use keelfs_log::{self as log, Body, EntryId};
+use keelfs_net::Message;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::ops::Range;
 
@@ -360,7 +360,7 @@ pub fn is_sound(message: &Message) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{ClusterTime, Command, Request, Timestamp};
+    use keelfs_fs::{ClusterTime, Command, Request, Timestamp};
     use openraft::EntryPayload;
     use std::sync::Arc;
 

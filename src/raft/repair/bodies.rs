@@ -5,16 +5,16 @@
 //! *dead at index X*: no file refers to it in the committed state at X. A receiver that applies up to X before it
 //! answers linearizable reads does not need it.
 
-use crate::fs::{LogIndex, State};
-use crate::limits::BODY_BYTES_MAX;
-use crate::log::{Log, StorageError};
-use crate::net::{Message, NodeId};
-use crate::raft::base::blocking::{blocking, durable, io_error, is_full};
-use crate::raft::base::published::Published;
-use crate::raft::parts::Parts;
-use crate::raft::peers::Peers;
-use crate::raft::peers::messages::{self, FETCH_BODIES, FetchedBody};
+use crate::base::blocking::{blocking, durable, io_error, is_full};
+use crate::base::published::Published;
+use crate::parts::Parts;
+use crate::peers::Peers;
+use crate::peers::messages::{self, FETCH_BODIES, FetchedBody};
 use bytes::Bytes;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::{LogIndex, State};
+use keelfs_log::{Log, StorageError};
+use keelfs_net::{Message, NodeId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -34,7 +34,7 @@ const REPAIRING_MAX: usize = 1024;
 /// The pause after a failed repair of a body.
 const REPAIR_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
-const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= crate::limits::FRAME_BODY_BYTES_MAX);
+const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= keelfs_base::limits::FRAME_BODY_BYTES_MAX);
 
 /// Respond to a peer. Reads the disk.
 pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<Message> {
@@ -246,7 +246,7 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::{Body, Entry, EntryId};
+    use keelfs_log::{Body, Entry, EntryId};
 
     /// A former leader's last entries may differ from the committed ones.
     #[test]

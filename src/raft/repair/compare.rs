@@ -8,15 +8,15 @@
 //! Cost: one small message to each voter for every [`COMPARE_ENTRIES`] entries, but at most one in [`LOOK_EVERY`]. So
 //! with more than 2000 entries per second, a difference is noticed after more entries, but not later.
 
-use crate::fs::LogIndex;
-use crate::net::NodeId;
-use crate::raft::base::errors::Ending;
-use crate::raft::base::pauses::until_next;
-use crate::raft::members::voters::Voters;
-use crate::raft::parts::Parts;
-use crate::raft::peers::messages::HASH_AT;
-use crate::raft::storage::machine::Raft;
+use crate::base::errors::Ending;
+use crate::base::pauses::until_next;
+use crate::members::voters::Voters;
+use crate::parts::Parts;
+use crate::peers::messages::HASH_AT;
+use crate::storage::machine::Raft;
 use futures_util::future::join_all;
+use keelfs_fs::LogIndex;
+use keelfs_net::NodeId;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

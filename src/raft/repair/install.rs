@@ -15,15 +15,15 @@
 //! transfer starts again, but most of the bodies have arrived by then.
 
 use super::bodies::Fetcher;
-use crate::fs::{Importer, State};
-use crate::net::{Message, NodeId};
-use crate::raft::base::blocking::{blocking, io_error};
-use crate::raft::base::types::*;
-use crate::raft::parts::Parts;
-use crate::raft::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
-use crate::raft::storage::machine::Raft;
-use crate::raft::storage::snapshot::{self, Received, SnapshotData};
+use crate::base::blocking::{blocking, io_error};
+use crate::base::types::*;
+use crate::parts::Parts;
+use crate::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
+use crate::storage::machine::Raft;
+use crate::storage::snapshot::{self, Received, SnapshotData};
 use bytes::Bytes;
+use keelfs_fs::{Importer, State};
+use keelfs_net::{Message, NodeId};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -204,7 +204,7 @@ async fn import(begin: &SnapshotBegin, mut queue: mpsc::Receiver<Bytes>) -> io::
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::peers::messages::SNAPSHOT_PROGRESS;
+    use crate::peers::messages::SNAPSHOT_PROGRESS;
 
     #[tokio::test]
     async fn an_install_that_panicked_is_given_up() {

@@ -9,12 +9,12 @@
 //! and refuses without either. Nothing else is lost, because every entry is on a majority of the nodes.
 
 use super::bodies::{fetch_body, missing};
-use crate::fs::LogIndex;
-use crate::log::{Log, ReadAhead, StorageError};
-use crate::raft::base::blocking::{blocking, io_error};
-use crate::raft::parts::Parts;
-use crate::raft::storage::entries;
-use crate::raft::storage::machine::Raft;
+use crate::base::blocking::{blocking, io_error};
+use crate::parts::Parts;
+use crate::storage::entries;
+use crate::storage::machine::Raft;
+use keelfs_fs::LogIndex;
+use keelfs_log::{Log, ReadAhead, StorageError};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io;

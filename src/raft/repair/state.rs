@@ -6,19 +6,19 @@
 //! damaged snapshot or the new one.
 
 use super::bodies::Fetcher;
-use crate::fs::{Importer, State};
-use crate::log::{Log, StorageError};
-use crate::net::{Message, NodeId};
-use crate::raft::base::blocking::{blocking, durable, is_full};
-use crate::raft::base::errors::storage_error;
-use crate::raft::base::payload::StoredMeta;
-use crate::raft::peers::Peers;
-use crate::raft::peers::messages::{self, FETCH_STATE, FetchedState};
-use crate::raft::storage::entries::unrepaired;
-use crate::raft::storage::machine::Raft;
-use crate::raft::storage::snapshot;
+use crate::base::blocking::{blocking, durable, is_full};
+use crate::base::errors::storage_error;
+use crate::base::payload::StoredMeta;
+use crate::peers::Peers;
+use crate::peers::messages::{self, FETCH_STATE, FetchedState};
+use crate::storage::entries::unrepaired;
+use crate::storage::machine::Raft;
+use crate::storage::snapshot;
 use anyhow::Context;
 use bytes::Bytes;
+use keelfs_fs::{Importer, State};
+use keelfs_log::{Log, StorageError};
+use keelfs_net::{Message, NodeId};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;

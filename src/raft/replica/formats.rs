@@ -9,11 +9,11 @@
 //! started.
 
 use super::Replica;
-use crate::fs::{FORMAT, NodeCommand};
-use crate::net::NetError;
-use crate::raft::members::changes::MemberError;
-use crate::raft::peers::messages::FORMAT_READ;
+use crate::members::changes::MemberError;
+use crate::peers::messages::FORMAT_READ;
 use futures_util::future::{BoxFuture, join_all};
+use keelfs_fs::{FORMAT, NodeCommand};
+use keelfs_net::NetError;
 use std::time::Duration;
 
 /// How long a member may take to respond.

@@ -1,10 +1,10 @@
 //! What only monitoring wants to know about a replica.
 
 use super::Replica;
-use crate::net::NodeId;
-use crate::raft::leases::LeaseHolders;
-use crate::raft::members::progress;
-use crate::telemetry::timings::Histogram;
+use crate::leases::LeaseHolders;
+use crate::members::progress;
+use keelfs_base::telemetry::timings::Histogram;
+use keelfs_net::NodeId;
 use std::time::{Duration, SystemTime};
 
 #[derive(Clone, Debug)]

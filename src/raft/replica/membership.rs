@@ -1,18 +1,17 @@
-//! How a leader changes the membership. The rules are in [`crate::raft::members::changes`].
+//! How a leader changes the membership. The rules are in [`crate::members::changes`].
 //!
 //! Decision: before a leader is removed, it transfers leadership. Cost: one more change of leaders. openraft can also
 //! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
 
 use super::Replica;
-use crate::fs::{Command, NodeCommand, Outcome, Reply, Request};
-use crate::net::{NodeAddress, NodeId};
-use crate::raft::base::errors::TryError;
-use crate::raft::base::types::{Member, TargetRole};
-use crate::raft::members::changes::{
-    Changes, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, Step, View,
-};
-use crate::raft::members::changes::{member_name, why_not};
+use crate::base::errors::TryError;
+use crate::base::types::{Member, TargetRole};
+use crate::members::changes::{Changes, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, Step, View};
+use crate::members::changes::{member_name, why_not};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use keelfs_fs::{Command, NodeCommand, Outcome, Reply, Request};
+use keelfs_net::{NodeAddress, NodeId};
 use openraft::ChangeMembers;
 use openraft::raft::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,30 +29,33 @@ const OTHER_CHANGE_TIME: Duration = Duration::from_secs(5);
 
 impl Replica {
     /// Leader only: make a change. On return it is committed.
-    pub async fn change_members(&self, change: MemberChange) -> Result<MemberChanged, MemberError> {
-        let view = self.fresh_view().await?;
-        match change {
-            MemberChange::Add { address, name, becomes } => self.add(&view, address.into(), name, becomes).await,
-            MemberChange::AddNamed { place, name, becomes } => self.add(&view, place, name, becomes).await,
-            MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
-            MemberChange::Promote { node } => {
-                view.may_promote(node)?;
-                self.change(&view, ChangeMembers::AddVoterIds(BTreeSet::from([node]))).await?;
-                Ok(MemberChanged::Promoted(node))
+    #[inline(never)]
+    pub fn change_members(&self, change: MemberChange) -> BoxFuture<'_, Result<MemberChanged, MemberError>> {
+        Box::pin(async move {
+            let view = self.fresh_view().await?;
+            match change {
+                MemberChange::Add { address, name, becomes } => self.add(&view, address.into(), name, becomes).await,
+                MemberChange::AddNamed { place, name, becomes } => self.add(&view, place, name, becomes).await,
+                MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
+                MemberChange::Promote { node } => {
+                    view.may_promote(node)?;
+                    self.change(&view, ChangeMembers::AddVoterIds(BTreeSet::from([node]))).await?;
+                    Ok(MemberChanged::Promoted(node))
+                }
+                MemberChange::Remove { node } => {
+                    view.may_remove(node)?;
+                    self.remove_member(&view, node).await
+                }
+                MemberChange::Move { node, place } => {
+                    let address = self.storable(place).await?;
+                    let Some(member) = view.may_move(node, &address)? else {
+                        return Ok(MemberChanged::Nothing(node));
+                    };
+                    self.change(&view, ChangeMembers::SetNodes(BTreeMap::from([(node, member)]))).await?;
+                    Ok(MemberChanged::Moved(node))
+                }
             }
-            MemberChange::Remove { node } => {
-                view.may_remove(node)?;
-                self.remove_member(&view, node).await
-            }
-            MemberChange::Move { node, place } => {
-                let address = self.storable(place).await?;
-                let Some(member) = view.may_move(node, &address)? else {
-                    return Ok(MemberChanged::Nothing(node));
-                };
-                self.change(&view, ChangeMembers::SetNodes(BTreeMap::from([(node, member)]))).await?;
-                Ok(MemberChanged::Moved(node))
-            }
-        }
+        })
     }
 
     async fn add(
@@ -210,9 +212,9 @@ impl Replica {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::Log;
-    use crate::net::{Identity, Start};
-    use crate::raft::{Timing, Tuning};
+    use crate::{Timing, Tuning};
+    use keelfs_log::Log;
+    use keelfs_net::{Identity, Start};
     use std::net::SocketAddr;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

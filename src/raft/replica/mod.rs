@@ -26,14 +26,15 @@ use super::repair::scrub::{ScrubHandle, ScrubStatus};
 use super::repair::state::Exports;
 use super::storage::machine::Raft;
 use super::transport::lane::Lane;
-use crate::bugs::{self, Bug};
-use crate::codec::CodecError;
-use crate::fs::{ClusterTime, Command, LogIndex, NodeStart, Outcome, Refusal, Request, State};
-use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
-use crate::log::{Body, StorageError};
-use crate::net::{AdmissionCheck, NodeId, Start};
 use anyhow::Context;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::codec::CodecError;
+use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
+use keelfs_fs::{ClusterTime, Command, LogIndex, NodeStart, Outcome, Refusal, Request, State};
+use keelfs_log::{Body, StorageError};
+use keelfs_net::{AdmissionCheck, NodeId, Start};
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
@@ -137,53 +138,56 @@ impl Replica {
     /// dropped, the outcome is unknown.
     ///
     /// A request that is too large is refused as `Invalid`. A request that makes the tree grow is refused as `NoSpace`
-    /// if too many disks are full ([`crate::raft::members::disks`]). Refused requests are not proposed.
-    pub async fn propose(&self, request: Request, body: Bytes) -> Result<Outcome, TryError> {
-        self.leading()?;
-        if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
-            // After a failure, the proposal below fails as well, or the membership task tries again.
-            let _ = self.raise_format_boxed().await;
-        }
-        #[cfg(feature = "bugs")]
-        let request = decide_early(&self.state(), request);
-        let encoded = match payload::encode_request(&request) {
-            Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
-            _ => return Ok(Err(Refusal::Invalid)),
-        };
-        let bytes = (encoded.len() + STAMP_BYTES_MAX + body.len()).max(PROPOSAL_BYTES_MIN);
-        let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
-        let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
-        // Checked again after the wait: the stamp belongs to this term.
-        let leader = self.leading()?;
-        if request.command.format() > self.parts.published.root().format() {
-            return Ok(Err(Refusal::Unsupported));
-        }
-        if request.command.grows() {
-            match self.parts.disks.decide(&self.parts.voters(), self.in_flight()) {
-                Decision::Propose => {}
-                // The housekeeping transfers leadership, and the client looks for the next leader.
-                Decision::Transfer if self.parts.disks.begin_transfer() => {
-                    return Err(TryError::NotLeader { leader: None });
+    /// if too many disks are full ([`crate::members::disks`]). Refused requests are not proposed.
+    #[inline(never)]
+    pub fn propose(&self, request: Request, body: Bytes) -> BoxFuture<'_, Result<Outcome, TryError>> {
+        Box::pin(async move {
+            self.leading()?;
+            if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
+                // After a failure, the proposal below fails as well, or the membership task tries again.
+                let _ = self.raise_format_boxed().await;
+            }
+            #[cfg(feature = "bugs")]
+            let request = decide_early(&self.state(), request);
+            let encoded = match payload::encode_request(&request) {
+                Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
+                _ => return Ok(Err(Refusal::Invalid)),
+            };
+            let bytes = (encoded.len() + STAMP_BYTES_MAX + body.len()).max(PROPOSAL_BYTES_MIN);
+            let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
+            let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
+            // Checked again after the wait: the stamp belongs to this term.
+            let leader = self.leading()?;
+            if request.command.format() > self.parts.published.root().format() {
+                return Ok(Err(Refusal::Unsupported));
+            }
+            if request.command.grows() {
+                match self.parts.disks.decide(&self.parts.voters(), self.in_flight()) {
+                    Decision::Propose => {}
+                    // The housekeeping transfers leadership, and the client looks for the next leader.
+                    Decision::Transfer if self.parts.disks.begin_transfer() => {
+                        return Err(TryError::NotLeader { leader: None });
+                    }
+                    Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
                 }
-                Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
             }
-        }
-        // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an
-        // unlock, are served as soon as there is space, or by another leader.
-        if self.parts.disks.is_exhausted(self.in_flight()) {
-            let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_space(*node);
-            if self.parts.voters().all().iter().any(is_other) {
-                self.parts.disks.begin_transfer();
+            // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an
+            // unlock, are served as soon as there is space, or by another leader.
+            if self.parts.disks.is_exhausted(self.in_flight()) {
+                let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_space(*node);
+                if self.parts.voters().all().iter().any(is_other) {
+                    self.parts.disks.begin_transfer();
+                }
+                return Err(TryError::NotLeader { leader: None });
             }
-            return Err(TryError::NotLeader { leader: None });
-        }
-        self.begin_time(leader).await?;
-        let proposal = self.stamp(leader, request, &encoded, body);
-        let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
-        // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
-        // is cancelled.
-        let written = tokio::spawn(write(self.clone(), leader, proposal, permit));
-        written.await.unwrap_or(Err(TryError::Unknown))
+            self.begin_time(leader).await?;
+            let proposal = self.stamp(leader, request, &encoded, body);
+            let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
+            // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
+            // is cancelled.
+            let written = tokio::spawn(write(self.clone(), leader, proposal, permit));
+            written.await.unwrap_or(Err(TryError::Unknown))
+        })
     }
 
     /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is
@@ -311,13 +315,16 @@ impl Replica {
     }
 
     /// `length` bytes from `offset` of the body of entry `index`, from this node's log.
-    pub async fn read_body(&self, index: LogIndex, offset: u32, length: u32) -> Result<Bytes, StorageError> {
-        if let Some(bytes) = self.parts.log.cached_body(index.0, offset, length) {
-            return Ok(bytes);
-        }
-        let log = self.parts.log.clone();
-        let read = blocking(move || Ok(log.read_body(index.0, offset, length)));
-        read.await.unwrap_or_else(|source| Err(StorageError::Io { operation: "read", file: "log".into(), source }))
+    #[inline(never)]
+    pub fn read_body(&self, index: LogIndex, offset: u32, length: u32) -> BoxFuture<'_, Result<Bytes, StorageError>> {
+        Box::pin(async move {
+            if let Some(bytes) = self.parts.log.cached_body(index.0, offset, length) {
+                return Ok(bytes);
+            }
+            let log = self.parts.log.clone();
+            let read = blocking(move || Ok(log.read_body(index.0, offset, length)));
+            read.await.unwrap_or_else(|source| Err(StorageError::Io { operation: "read", file: "log".into(), source }))
+        })
     }
 
     /// Replace a damaged body with the copy of a peer, in a task of its own. Does nothing if the body is being
@@ -477,7 +484,7 @@ impl Replica {
 /// [`Bug::CasNotAtomic`]: the version is not compared again when the command is applied.
 #[cfg(feature = "bugs")]
 fn decide_early(state: &State, mut request: Request) -> Request {
-    use crate::fs::{Answer, Command, Expected, Query};
+    use keelfs_fs::{Answer, Command, Expected, Query};
     if bugs::is_enabled(Bug::CasNotAtomic)
         && let Command::Put { parent, name, expected, .. } = &mut request.command
         && let Ok(Answer::Attributes(found)) = state.answer(&Query::Lookup { parent: *parent, name: name.clone() })

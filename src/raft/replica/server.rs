@@ -1,22 +1,20 @@
 //! The responses to Raft's requests.
 
 use super::Replica;
-use crate::fs::FORMAT;
-use crate::net::{Caller, Message, NodeId, Purpose};
-use crate::raft::base::blocking::blocking;
-use crate::raft::base::errors::{STOPPING, unless_stopped};
-use crate::raft::base::types::{Vote, entry_id, log_id};
-use crate::raft::members::admission::NOT_ADMITTED;
-use crate::raft::parts::Parts;
-use crate::raft::peers::messages::{
-    self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended,
-};
-use crate::raft::repair::bodies;
-use crate::raft::storage::entries;
-use crate::raft::transport::lane::Lane;
+use crate::base::blocking::blocking;
+use crate::base::errors::{STOPPING, unless_stopped};
+use crate::base::types::{Vote, entry_id, log_id};
+use crate::members::admission::NOT_ADMITTED;
+use crate::parts::Parts;
+use crate::peers::messages::{self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended};
+use crate::repair::bodies;
+use crate::storage::entries;
+use crate::transport::lane::Lane;
 use anyhow::anyhow;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
+use keelfs_fs::FORMAT;
+use keelfs_net::{Caller, Message, NodeId, Purpose};
 use openraft::raft::TransferLeaderRequest;
 use std::time::{Duration, Instant};
 
@@ -32,7 +30,8 @@ const SILENT: &str = "this node does not vote yet: another leader may be trusted
 
 impl Replica {
     /// Respond to a Raft message of a peer (kinds below 64). Must be called in the order of arrival on a connection.
-    pub fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + use<> {
+    #[inline(never)]
+    pub fn handle(&self, from: &Caller, message: Message) -> BoxFuture<'static, Message> {
         let (replica, stop) = (self.clone(), self.parts.stop.clone());
         let response = match (message.kind, from.node) {
             (_, None) => ready(Err(anyhow!("only nodes of the cluster may send raft messages"))).boxed(),
@@ -44,6 +43,7 @@ impl Replica {
             let response = unless_stopped(&stop, response).await.unwrap_or_else(|| Err(anyhow!(STOPPING)));
             response.unwrap_or_else(|e| Message::refused(e.to_string()))
         }
+        .boxed()
     }
 
     async fn respond(&self, node: NodeId, message: Message) -> anyhow::Result<Message> {

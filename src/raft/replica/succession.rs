@@ -6,13 +6,13 @@
 //!
 //! openraft's own timer wakes a node 25 times a second. A follower needs it only when its leader is silent.
 
-use crate::net::{NetError, NodeId};
-use crate::raft::base::payload::MembersAt;
-use crate::raft::base::settings::Timing;
-use crate::raft::base::types::LeaderId;
-use crate::raft::parts::Parts;
-use crate::raft::peers::messages::INTRODUCE;
-use crate::raft::storage::machine::Raft;
+use crate::base::payload::MembersAt;
+use crate::base::settings::Timing;
+use crate::base::types::LeaderId;
+use crate::parts::Parts;
+use crate::peers::messages::INTRODUCE;
+use crate::storage::machine::Raft;
+use keelfs_net::{NetError, NodeId};
 use openraft::async_runtime::watch::WatchReceiver;
 use std::convert::Infallible;
 use std::sync::Arc;

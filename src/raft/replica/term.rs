@@ -1,14 +1,14 @@
 //! The start of a leader's term: at which cluster time does it begin?
 
 use super::Replica;
-use crate::fs::ClusterTime;
-use crate::raft::base::errors::TryError;
-use crate::raft::base::types::LeaderId;
-use crate::raft::members::downtime::RECENT;
-use crate::raft::parts::Parts;
-use crate::raft::peers::messages::TIME_PASSED;
+use crate::base::errors::TryError;
+use crate::base::types::LeaderId;
+use crate::members::downtime::RECENT;
+use crate::parts::Parts;
+use crate::peers::messages::TIME_PASSED;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keelfs_fs::ClusterTime;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

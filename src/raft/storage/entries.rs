@@ -2,18 +2,18 @@
 //!
 //! An entry that a peer has applied is committed, so there is only one entry with its index, and it may replace any
 //! damaged one. It is accepted only if its id is the one that is known here, or, if none is known, if it fits its
-//! neighbours. [`crate::raft::repair::bodies`] fetches bodies alone, also those of purged entries.
+//! neighbours. [`crate::repair::bodies`] fetches bodies alone, also those of purged entries.
 
-use crate::limits::APPEND_BYTES_MAX;
-use crate::log::{Entry, EntryId, Log, StorageError};
-use crate::net::{Identity, Message, NodeAddress, NodeId};
-use crate::raft::base::blocking::{blocking, durable, io_error};
-use crate::raft::base::published::Published;
-use crate::raft::base::types::{Reports, body_length};
-use crate::raft::members::admission::AdmissionControl;
-use crate::raft::parts::Parts;
-use crate::raft::peers::Peers;
-use crate::raft::peers::messages::{self, FETCH_ENTRIES};
+use crate::base::blocking::{blocking, durable, io_error};
+use crate::base::published::Published;
+use crate::base::types::{Reports, body_length};
+use crate::members::admission::AdmissionControl;
+use crate::parts::Parts;
+use crate::peers::Peers;
+use crate::peers::messages::{self, FETCH_ENTRIES};
+use keelfs_base::limits::APPEND_BYTES_MAX;
+use keelfs_log::{Entry, EntryId, Log, StorageError};
+use keelfs_net::{Identity, Message, NodeAddress, NodeId};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;

@@ -5,7 +5,7 @@
 //! other ([`super::turns`]). The entries that a snapshot covers are purged from the log, except for the last ones, so
 //! that a follower that was down for a short time can catch up with entries. Purging removes only the headers. Bodies
 //! remain until no file refers to them; then their space is reclaimed. A backup protects the bodies of the state that
-//! it reads ([`crate::raft::base::views`]), unless the disk is full.
+//! it reads ([`crate::base::views`]), unless the disk is full.
 //!
 //! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In alpha.37 a purge waits
 //! for the snapshot that covers it (`Condition::Snapshot`), replies for purged entries are dropped first, and a
@@ -15,15 +15,15 @@
 use super::machine::Raft;
 use super::snapshot::newest;
 use super::turns::Turns;
-use crate::fs::{Answer, LogIndex, Query, State};
-use crate::raft::base::blocking::{blocking, io_error};
-use crate::raft::base::pauses::until_next;
-use crate::raft::base::settings::Tuning;
-use crate::raft::base::types::Member;
-use crate::raft::members::disks::{Decision, SILENT_AFTER};
-use crate::raft::members::progress;
-use crate::raft::members::voters::Voters;
-use crate::raft::parts::Parts;
+use crate::base::blocking::{blocking, io_error};
+use crate::base::pauses::until_next;
+use crate::base::settings::Tuning;
+use crate::base::types::Member;
+use crate::members::disks::{Decision, SILENT_AFTER};
+use crate::members::progress;
+use crate::members::voters::Voters;
+use crate::parts::Parts;
+use keelfs_fs::{Answer, LogIndex, Query, State};
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -7,18 +7,18 @@
 //! in the published state. Cost: the first entry of a batch waits for the last one, some microseconds for each.
 //!
 //! A committed entry waits here until everyone who answers from memory has heard of it
-//! ([`leases`](crate::raft::leases)).
+//! ([`leases`](crate::leases)).
 
 use super::snapshot::{self, Received, SnapshotData};
-use crate::fs::{Command, FORMAT, LogIndex, Request, SessionId, Stamp, State};
-use crate::log::{Log, StorageError};
-use crate::raft::base::blocking::{blocking, compute, durable, in_background, io_error, is_full};
-use crate::raft::base::errors::storage_error;
-use crate::raft::base::payload::StoredMeta;
-use crate::raft::base::published;
-use crate::raft::base::types::*;
-use crate::raft::parts::Parts;
+use crate::base::blocking::{blocking, compute, durable, in_background, io_error, is_full};
+use crate::base::errors::storage_error;
+use crate::base::payload::StoredMeta;
+use crate::base::published;
+use crate::base::types::*;
+use crate::parts::Parts;
 use futures_util::{Stream, StreamExt};
+use keelfs_fs::{Command, FORMAT, LogIndex, Request, SessionId, Stamp, State};
+use keelfs_log::{Log, StorageError};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend};
 use std::collections::VecDeque;

@@ -3,13 +3,13 @@
 //! A snapshot does not contain the bodies of entries. It refers to them by log index, which is the same on all nodes. A
 //! node that installs the snapshot of another one fetches the bodies that it lacks.
 
-use crate::codec;
-use crate::fs::{Importer, Item, LogIndex, State};
-use crate::log::{Log, SnapshotId, SnapshotReader, StagedSnapshot, StorageError};
-use crate::raft::base::blocking::{blocking, io_error};
-use crate::raft::base::payload::{self, StoredMeta};
-use crate::raft::peers::messages::{self, push_item};
+use crate::base::blocking::{blocking, io_error};
+use crate::base::payload::{self, StoredMeta};
+use crate::peers::messages::{self, push_item};
 use bytes::{Bytes, BytesMut};
+use keelfs_base::codec;
+use keelfs_fs::{Importer, Item, LogIndex, State};
+use keelfs_log::{Log, SnapshotId, SnapshotReader, StagedSnapshot, StorageError};
 use std::collections::BTreeSet;
 use std::io;
 use std::iter::Peekable;

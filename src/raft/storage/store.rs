@@ -1,4 +1,4 @@
-//! openraft's log storage over [`Log`](crate::log::Log).
+//! openraft's log storage over [`Log`](keelfs_log::Log).
 //!
 //! How openraft 0.10.0-alpha.37 uses the readers (read in its source; check again with each new version):
 //!
@@ -15,14 +15,14 @@
 
 use super::entries;
 use super::tail::{Tail, weight};
-use crate::limits::APPEND_BYTES_MAX;
-use crate::log::{self, StorageError};
-use crate::raft::base::blocking::{blocking, durable, io_error};
-use crate::raft::base::errors::storage_error;
-use crate::raft::base::payload::{self, StoredVote};
-use crate::raft::base::types::*;
-use crate::raft::parts::Parts;
+use crate::base::blocking::{blocking, durable, io_error};
+use crate::base::errors::storage_error;
+use crate::base::payload::{self, StoredVote};
+use crate::base::types::*;
+use crate::parts::Parts;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use keelfs_base::limits::APPEND_BYTES_MAX;
+use keelfs_log::{self as log, StorageError};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{EntryPayload, OptionalSend};
 use parking_lot::Mutex;
@@ -40,8 +40,8 @@ const APPEND_COMMAND_BYTES_MAX: usize = 2 << 20;
 const APPLY_BYTES: usize = 1 << 20;
 
 const _: () = assert!(
-    APPEND_COMMAND_BYTES_MAX + crate::limits::COMMAND_BYTES_MAX + (APPEND_ENTRIES_MAX as usize) * 64
-        < crate::limits::FRAME_HEADER_BYTES_MAX
+    APPEND_COMMAND_BYTES_MAX + keelfs_base::limits::COMMAND_BYTES_MAX + (APPEND_ENTRIES_MAX as usize) * 64
+        < keelfs_base::limits::FRAME_HEADER_BYTES_MAX
 );
 
 /// The log as openraft sees it. Clones share it.

@@ -4,7 +4,7 @@
 //! this costs a few reference counts instead of a disk read, a checksum and a decoding each time. Clones share bodies
 //! and requests with openraft and the log's writer.
 
-use crate::raft::base::types::{Entry, body_length};
+use crate::base::types::{Entry, body_length};
 use openraft::EntryPayload;
 use std::collections::VecDeque;
 
@@ -69,8 +69,8 @@ pub fn weight(entry: &Entry) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::EntryId;
-    use crate::raft::base::types::log_id;
+    use crate::base::types::log_id;
+    use keelfs_log::EntryId;
 
     fn blank(index: u64) -> Entry {
         Entry { log_id: log_id(EntryId { term: 1, node: 1, index }), payload: EntryPayload::Blank }

@@ -4,7 +4,7 @@
 //! so they need no messages. The leader goes last. A turn is as long as a snapshot takes on a busy machine. Cost: a
 //! restart may have to replay the entries of one round of turns more.
 
-use crate::fs::ClusterTime;
+use keelfs_fs::ClusterTime;
 use std::time::Duration;
 
 /// A turn lasts one second for each so many inodes. A smaller state is written at once.

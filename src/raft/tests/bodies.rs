@@ -1,10 +1,10 @@
 //! Fetching bodies from a peer that has them, and from one that breaks the connection.
 
 use super::*;
-use crate::log::{Body, EntryId, Threading};
-use crate::raft::base::blocking::durable;
-use crate::raft::peers::messages::{FETCH_BODIES, FetchedBody};
-use crate::raft::repair::bodies::Fetcher;
+use crate::base::blocking::durable;
+use crate::peers::messages::{FETCH_BODIES, FetchedBody};
+use crate::repair::bodies::Fetcher;
+use keelfs_log::{Body, EntryId, Threading};
 use parking_lot::Mutex;
 
 const SEGMENT_BYTES: u64 = 1 << 20;
@@ -104,7 +104,7 @@ async fn only_bodies_of_uncertain_entries_are_fetched_again() {
     assert!(fetcher(&log, Vec::new()).fetch_missing(&state, doubtful.clone(), |_| ()).await.is_ok());
 
     let log = open(&SimulatedDisk::new());
-    let entry = |index| crate::log::Entry {
+    let entry = |index| keelfs_log::Entry {
         id: EntryId { term: 9, node: 9, index },
         command: Bytes::from_static(b"command"),
         body: Body::Bytes(Bytes::from_static(b"of a leader that was deposed")),

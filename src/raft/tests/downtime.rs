@@ -1,8 +1,8 @@
 //! Cluster time after a downtime of the whole cluster.
 
 use super::*;
-use crate::fs::ClusterTime;
-use crate::raft::members::downtime::{age_note, noted};
+use crate::members::downtime::{age_note, noted};
+use keelfs_fs::ClusterTime;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
 

@@ -1,7 +1,7 @@
 //! A cluster is upgraded one node at a time. New rules apply when all nodes know them.
 
 use super::*;
-use crate::fs::FORMAT;
+use keelfs_fs::FORMAT;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_format_rises_when_all_nodes_read_it() {

@@ -1,10 +1,10 @@
 //! A node dies while it installs a snapshot, at each of its changes to the disk.
 
 use super::*;
-use crate::log::disk::simulated::{SimulatedDisk, Survival};
-use crate::log::{Options, Threading};
-use crate::raft::base::blocking::durable;
-use crate::raft::storage::store::Store;
+use crate::base::blocking::durable;
+use crate::storage::store::Store;
+use keelfs_log::disk::simulated::{SimulatedDisk, Survival};
+use keelfs_log::{Options, Threading};
 use openraft::storage::RaftLogStorage;
 
 type Taken = (StoredMeta, Vec<Bytes>);

@@ -15,17 +15,17 @@ use super::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
 use super::repair::bodies::fetch_body;
 use super::storage::snapshot;
 use super::*;
-use crate::fs::{Answer, Attributes, State};
-use crate::fs::{
+use bytes::{Bytes, BytesMut};
+use keelfs_base::limits::SEGMENT_BYTES;
+use keelfs_fs::{Answer, Attributes, State};
+use keelfs_fs::{
     Command, Content, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Outcome, Piece, Query, Reply, Request,
     Sequence, SessionId,
 };
-use crate::limits::SEGMENT_BYTES;
-use crate::log::disk::simulated::SimulatedDisk;
-use crate::log::disk::{Disk, RealDisk};
-use crate::log::{Log, Options};
-use crate::net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Purpose, Rejection, Server, Start};
-use bytes::{Bytes, BytesMut};
+use keelfs_log::disk::simulated::SimulatedDisk;
+use keelfs_log::disk::{Disk, RealDisk};
+use keelfs_log::{Log, Options};
+use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Purpose, Rejection, Server, Start};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -53,7 +53,7 @@ async fn open_log(
     disk: Arc<dyn Disk>,
     options: Options,
     members: &BTreeMap<NodeId, SocketAddr>,
-) -> Result<Log, crate::log::StorageError> {
+) -> Result<Log, keelfs_log::StorageError> {
     let (own, members) = (own.clone(), members.clone());
     let open = move || Log::open_with_peers_on(disk, options, &|range| supply(&own, &members, range));
     tokio::task::spawn_blocking(open).await.unwrap()

@@ -1,10 +1,10 @@
 //! Damage on one node's disk is found, repaired from the others, and never served. It never stops more than that node.
 
 use super::*;
-use crate::codec;
-use crate::fs::{Importer, Item};
-use crate::log::StorageError;
-use crate::log::disk::rot;
+use keelfs_base::codec;
+use keelfs_fs::{Importer, Item};
+use keelfs_log::StorageError;
+use keelfs_log::disk::rot;
 
 impl Cluster {
     fn rot(&self, id: NodeId, bytes: &[u8]) {

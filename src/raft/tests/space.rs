@@ -1,8 +1,8 @@
 //! Simulated disks with small segments are filled and emptied.
 
 use super::*;
-use crate::fs::{NewNode, Refusal};
-use crate::log::disk::Disk;
+use keelfs_fs::{NewNode, Refusal};
+use keelfs_log::disk::Disk;
 
 const SEGMENT_BYTES: u64 = 1 << 20;
 const MIB: u64 = 1 << 20;

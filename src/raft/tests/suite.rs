@@ -1,9 +1,9 @@
 //! openraft's own tests of our storage.
 
-use crate::log::Log;
-use crate::raft::base::types::{Entry, LogId, SnapshotMeta, Types, Vote};
-use crate::raft::storage::machine::Machine;
-use crate::raft::storage::store::Store;
+use crate::base::types::{Entry, LogId, SnapshotMeta, Types, Vote};
+use crate::storage::machine::Machine;
+use crate::storage::store::Store;
+use keelfs_log::Log;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::{OptionalSend, StorageError};

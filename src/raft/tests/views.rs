@@ -3,7 +3,7 @@
 use super::*;
 
 /// Where the content of a file is stored.
-fn places(state: &crate::fs::State, ino: Ino) -> Vec<LogIndex> {
+fn places(state: &keelfs_fs::State, ino: Ino) -> Vec<LogIndex> {
     let content = state.answer(&Query::Content { ino, offset: 0, length: u64::MAX >> 1 });
     let Ok(Answer::Content(Content { pieces, .. })) = content else { panic!("{content:?}") };
     let place = |piece: &Piece| match piece {

@@ -8,13 +8,13 @@
 //! A conflict or a higher vote ends a session. openraft refuses the later requests of that session, and the leader
 //! repeats them. Requests that still wait in the queue begin the next session, and cause the same conflict there.
 
-use crate::net::Message;
-use crate::raft::base::errors::unless_stopped;
-use crate::raft::base::types::Types;
-use crate::raft::parts::Parts;
-use crate::raft::peers::messages::{self, AppendAnswer};
-use crate::raft::storage::machine::Raft;
+use crate::base::errors::unless_stopped;
+use crate::base::types::Types;
+use crate::parts::Parts;
+use crate::peers::messages::{self, AppendAnswer};
+use crate::storage::machine::Raft;
 use futures_util::{StreamExt, stream};
+use keelfs_net::Message;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use std::collections::VecDeque;
 use std::pin::pin;

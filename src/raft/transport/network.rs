@@ -14,19 +14,19 @@
 //! Decision about elections: a failed transfer of a message is never a response. A peer that could not be asked has
 //! granted nothing.
 //!
-//! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::raft::leases)).
+//! Each message that contains a commit index contains only what may be shown already ([`leases`](crate::leases)).
 
 use super::pipeline::{Appending, Rpc, last_of, pipeline};
-use crate::net::{Link, NetError, NodeId, Purpose};
-use crate::raft::base::blocking::{blocking, io_error};
-use crate::raft::base::payload::StoredMeta;
-use crate::raft::base::types::*;
-use crate::raft::parts::Parts;
-use crate::raft::peers::links::call;
-use crate::raft::peers::messages::{self, Appended, Progress, SnapshotBegin, SnapshotItems, Transfer, Transferred};
-use crate::raft::storage::snapshot::{self, SnapshotData};
+use crate::base::blocking::{blocking, io_error};
+use crate::base::payload::StoredMeta;
+use crate::base::types::*;
+use crate::parts::Parts;
+use crate::peers::links::call;
+use crate::peers::messages::{self, Appended, Progress, SnapshotBegin, SnapshotItems, Transfer, Transferred};
+use crate::storage::snapshot::{self, SnapshotData};
 use bytes::Bytes;
 use futures_util::Stream;
+use keelfs_net::{Link, NetError, NodeId, Purpose};
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};

@@ -4,11 +4,11 @@
 //! (`replication/stream_state.rs`). Each request costs both nodes more than a small entry does, so it is asked late:
 //!
 //! * A commit index waits for the next entries. That halves the messages of a change. Nodes with readers are told at
-//!   once ([`leases`](crate::raft::leases)).
+//!   once ([`leases`](crate::leases)).
 //! * While a small request has no response, the next entries are gathered.
 
-use crate::raft::base::types::*;
-use crate::raft::storage::tail::weight;
+use crate::base::types::*;
+use crate::storage::tail::weight;
 use futures_util::{Stream, StreamExt, stream};
 use openraft::base::BoxStream;
 use openraft::errors::RPCError;
@@ -117,7 +117,7 @@ fn until_failure<'s>(answers: impl Stream<Item = Appending> + Send + 's) -> BoxS
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::EntryId;
+    use keelfs_log::EntryId;
     use openraft::entry::RaftEntry;
     use tokio::sync::{mpsc, oneshot};
 

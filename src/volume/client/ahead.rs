@@ -1,24 +1,24 @@
 //! Reading ahead: while a program reads a file from one end to the other, the next windows of it are on their way into
 //! the cache. They are kept answers like all others, so a change makes them outdated.
 
-use crate::fs::Ino;
-use crate::volume::protocol::FileRange;
+use crate::protocol::FileRange;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use keelfs_fs::Ino;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 
 /// Read with one request.
-pub(in crate::volume) const WINDOW_BYTES: u64 = 1 << 20;
+pub(crate) const WINDOW_BYTES: u64 = 1 << 20;
 /// The most bytes ahead of one reader.
 const AHEAD_BYTES_MAX: u64 = 8 * WINDOW_BYTES;
 /// The most readers that are followed at a time.
 const READERS_MAX: usize = 8;
 
 /// Resolves when a window is in the cache, or cannot be kept.
-pub(in crate::volume) type Fetch = Shared<BoxFuture<'static, ()>>;
+pub(crate) type Fetch = Shared<BoxFuture<'static, ()>>;
 
-pub(in crate::volume) struct ReadAhead {
+pub(crate) struct ReadAhead {
     /// For each reader, so that all together use at most a quarter of the cache.
     bytes_max: u64,
     /// The one that has read last comes last.
@@ -35,12 +35,12 @@ struct Reader {
 }
 
 impl ReadAhead {
-    pub(in crate::volume) fn new(cache_bytes: u64) -> ReadAhead {
+    pub(crate) fn new(cache_bytes: u64) -> ReadAhead {
         ReadAhead { bytes_max: AHEAD_BYTES_MAX.min(cache_bytes / 4 / READERS_MAX as u64), readers: Mutex::default() }
     }
 
     /// The windows on their way that contain bytes of this range.
-    pub(in crate::volume) fn fetches(&self, range: FileRange) -> Vec<Fetch> {
+    pub(crate) fn fetches(&self, range: FileRange) -> Vec<Fetch> {
         let (readers, end) = (self.readers.lock(), range.offset.saturating_add(range.length.into()));
         let windows = readers.iter().filter(|reader| reader.ino == range.ino).flat_map(|reader| &reader.windows);
         let needed = windows.filter(|(start, _)| *start < end && range.offset < start + WINDOW_BYTES);
@@ -49,7 +49,7 @@ impl ReadAhead {
 
     /// This range of a file of this size was read. `fetch` starts to read a window, unless it is kept already. A reader
     /// gets no more bytes ahead than it has read in sequence, so at most half of the work is in vain.
-    pub(in crate::volume) fn follow(
+    pub(crate) fn follow(
         &self,
         FileRange { ino, offset, length }: FileRange,
         size: u64,
@@ -78,7 +78,7 @@ impl ReadAhead {
 
     /// What was read ahead of this range was of no use: the file changes, or the cache is too small. Its reader begins
     /// again.
-    pub(in crate::volume) fn forget(&self, range: FileRange) {
+    pub(crate) fn forget(&self, range: FileRange) {
         self.readers.lock().retain(|reader| (reader.ino, reader.to) != (range.ino, range.offset));
     }
 }

@@ -8,12 +8,12 @@
 //! after their replies ([`OwnChange`]). Their results are never kept.
 
 use super::ahead::ReadAhead;
-use crate::bugs::{self, Bug};
-use crate::fs::syntax;
-use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, Request, Sequence, SessionId};
-use crate::raft::{Awake, Invalidation};
-use crate::volume::protocol::{FileRange, Head, LeasedAnswer, Renewal};
+use crate::protocol::{FileRange, Head, LeasedAnswer, Renewal};
 use bytes::{Bytes, BytesMut};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_fs::syntax;
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, Request, Sequence, SessionId};
+use keelfs_raft::{Awake, Invalidation};
 use parking_lot::{RwLock, RwLockReadGuard};
 use quick_cache::{OptionsBuilder, Weighter};
 use std::collections::HashMap;
@@ -52,8 +52,8 @@ pub struct Cache {
     on_drop: OnDrop,
     /// An answer was asked for since the last call of [`Cache::was_used`].
     is_used: AtomicBool,
-    pub(in crate::volume) wanted: Arc<Notify>,
-    pub(in crate::volume) ahead: ReadAhead,
+    pub(crate) wanted: Arc<Notify>,
+    pub(crate) ahead: ReadAhead,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -92,7 +92,7 @@ pub struct Lease {
 }
 
 /// A command of this client that is in flight. If it is dropped before [`OwnChange::settled`], the lease ends.
-pub(in crate::volume) struct OwnChange<'a> {
+pub(crate) struct OwnChange<'a> {
     cache: &'a Cache,
     objects: Vec<Object>,
     is_settled: bool,
@@ -103,8 +103,8 @@ struct Weight;
 
 /// A question to the node that gave the lease. Its answer may be kept.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::volume) struct CacheFill {
-    pub(in crate::volume) node: SocketAddr,
+pub(crate) struct CacheFill {
+    pub(crate) node: SocketAddr,
     asked: u64,
 }
 
@@ -156,7 +156,7 @@ impl Lease {
 
 impl OwnChange<'_> {
     /// The command was executed, or certainly will not be.
-    pub(in crate::volume) fn settled(mut self) {
+    pub(crate) fn settled(mut self) {
         self.is_settled = true;
     }
 }
@@ -209,7 +209,7 @@ impl Drop for Cache {
 }
 
 impl Cache {
-    pub(in crate::volume) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
+    pub(crate) fn new(bytes_max: u64, on_drop: OnDrop) -> Cache {
         let options = OptionsBuilder::new()
             .weight_capacity(bytes_max)
             .estimated_items_capacity(bytes_max as usize / (2 * ANSWER_BYTES))
@@ -235,7 +235,7 @@ impl Cache {
 
     /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers.
     /// `is_new`: the lease begins with it. `false`: this lease cannot continue.
-    pub(in crate::volume) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
+    pub(crate) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
         let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - MARGIN);
         let mut lease = self.lease.write();
         lease.is_abandoned &= !is_new;
@@ -258,7 +258,7 @@ impl Cache {
     }
 
     /// This request is about to be sent.
-    pub(in crate::volume) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
+    pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
         let (mut objects, mut lease) = (request.command.touched().unwrap_or_default(), self.lease.write());
         lease.next_change = lease.next_change.max(Some((request.session, Sequence(request.sequence.0 + 1))));
         if !objects.is_empty() {
@@ -277,7 +277,7 @@ impl Cache {
     }
 
     /// The lease has ended.
-    pub(in crate::volume) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.end_lease(&mut self.lease.write());
     }
 
@@ -295,7 +295,7 @@ impl Cache {
     // --- questions
 
     /// Begin a question whose answer may be kept. `None`: there is no lease.
-    pub(in crate::volume) fn ask(&self) -> Option<CacheFill> {
+    pub(crate) fn ask(&self) -> Option<CacheFill> {
         let lease = self.lease.read();
         match (lease.node, lease.is_valid(&self.awake)) {
             (Some(node), true) => Some(CacheFill { node, asked: lease.now }),
@@ -307,7 +307,7 @@ impl Cache {
     }
 
     /// A kept answer that is still valid.
-    pub(in crate::volume) fn answer(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
+    pub(crate) fn answer(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
         let lease = self.valid_lease()?;
         if let Some(answer) = self.kept_answer(&lease, query) {
             return Some(answer);
@@ -339,7 +339,7 @@ impl Cache {
     }
 
     /// Keep an answer, if the node allows it.
-    pub(in crate::volume) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
+    pub(crate) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
         if bugs::is_enabled(Bug::KeptOvertaken) {
             fill.asked = self.lease.read().now;
@@ -384,21 +384,21 @@ impl Cache {
         }
     }
 
-    pub(in crate::volume) fn hold(&self) -> Held<'_> {
+    pub(crate) fn hold(&self) -> Held<'_> {
         Held { cache: self, lease: self.lease.read() }
     }
 
     // --- contents
 
     /// The range that is read for this one: whole pieces.
-    pub(in crate::volume) fn whole_pieces(FileRange { ino, offset, length }: FileRange) -> FileRange {
+    pub(crate) fn whole_pieces(FileRange { ino, offset, length }: FileRange) -> FileRange {
         let from = offset / PIECE_BYTES * PIECE_BYTES;
         let to = offset.saturating_add(length.into()).next_multiple_of(PIECE_BYTES);
         FileRange { ino, offset: from, length: (to - from).min(u32::MAX.into()) as u32 }
     }
 
     /// Bytes of a file, if all of them are kept. They are of one version: all are valid at the same time.
-    pub(in crate::volume) fn read(&self, FileRange { ino, offset, length }: FileRange) -> Option<(Head, Bytes)> {
+    pub(crate) fn read(&self, FileRange { ino, offset, length }: FileRange) -> Option<(Head, Bytes)> {
         let lease = self.valid_lease()?;
         let piece = |number| match &self.kept(&lease, &Key::Piece(ino, number))?.value {
             Value::Piece(head, bytes) => Some((*head, bytes.clone())),
@@ -427,12 +427,12 @@ impl Cache {
     }
 
     /// Whether the byte of a file at this offset is kept.
-    pub(in crate::volume) fn has_piece(&self, ino: Ino, offset: u64) -> bool {
+    pub(crate) fn has_piece(&self, ino: Ino, offset: u64) -> bool {
         self.kept(&self.lease.read(), &Key::Piece(ino, offset / PIECE_BYTES)).is_some()
     }
 
     /// Keep bytes that begin at a multiple of [`PIECE_BYTES`].
-    pub(in crate::volume) fn keep_bytes(
+    pub(crate) fn keep_bytes(
         &self,
         fill: CacheFill,
         FileRange { ino, offset, .. }: FileRange,
@@ -461,7 +461,7 @@ impl Cache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{Command, ExpiryChange};
+    use keelfs_fs::{Command, ExpiryChange};
 
     const NODE: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 1);
     const QUERY: Query = Query::ListXattrs { ino: Ino(2) };

@@ -1,13 +1,13 @@
 //! How a client gets events: one request after the other, each of which waits at a node until there are some.
 
 use super::{Client, Route};
-use crate::fs::{LogIndex, Refusal, SessionId};
-use crate::raft::{Events, Gap, TryError};
-use crate::volume::protocol::{AwaitEvents, wait_ms};
-use crate::volume::results::Failure;
+use crate::protocol::{AwaitEvents, wait_ms};
+use crate::results::Failure;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keelfs_fs::{LogIndex, Refusal, SessionId};
+use keelfs_raft::{Events, Gap, TryError};
 use std::time::{Duration, Instant};
 
 /// A node that is silent for so long is left. One without events responds after half of it.
@@ -16,7 +16,7 @@ const POLL_TIME: Duration = Duration::from_secs(3);
 impl Client {
     /// The next events at or below a path, or none after a while. `after`: `None` only asks for the newest entry.
     /// Refused as `Unsupported` if all nodes run earlier releases.
-    pub(crate) async fn events(
+    pub async fn events(
         &self,
         path: &Bytes,
         after: Option<LogIndex>,

@@ -2,8 +2,8 @@
 
 use super::Client;
 use super::cache::Cache;
-use crate::raft::TryError;
-use crate::volume::protocol::NameSession;
+use crate::protocol::NameSession;
+use keelfs_raft::TryError;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -18,7 +18,7 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 const UNSUPPORTED_FOR: Duration = Duration::from_secs(5);
 
 /// Keep the lease of a client until its cache is dropped.
-pub(in crate::volume) async fn maintain(client: Client, cache: Weak<Cache>, wanted: Arc<Notify>) {
+pub(crate) async fn maintain(client: Client, cache: Weak<Cache>, wanted: Arc<Notify>) {
     loop {
         wanted.notified().await;
         let (Some(cache), Some(node)) = (cache.upgrade(), client.address()) else { return };

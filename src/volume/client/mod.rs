@@ -19,12 +19,11 @@ use super::protocol::*;
 use super::results::Failure;
 use super::server::Server;
 use super::status::NodeStatus;
-use crate::fs::{self, Answer, LogIndex, Query, Refusal};
-use crate::net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
-use crate::raft::{MemberChange, MemberChanged, Roster, TryError};
 use bytes::Bytes;
-use futures_util::FutureExt;
 use futures_util::future::join_all;
+use keelfs_fs::{self as fs, Answer, LogIndex, Query, Refusal};
+use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
+use keelfs_raft::{MemberChange, MemberChanged, Roster, TryError};
 use nodes::Nodes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -125,7 +124,7 @@ impl Client {
     }
 
     /// Use the addresses of all members from now on, if a node answers.
-    pub(crate) async fn learn_members(&self, deadline: Instant) {
+    pub async fn learn_members(&self, deadline: Instant) {
         if let Ok(members) = self.members(deadline).await
             && !members.is_empty()
         {
@@ -177,7 +176,7 @@ impl Client {
     }
 
     /// The newest format of the state that this member reads. `None`: it does not answer, or runs an earlier release.
-    pub(crate) async fn format_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<u32> {
+    pub async fn format_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<u32> {
         self.ask_member(node, address, GetFormat {}, deadline).await
     }
 
@@ -193,7 +192,7 @@ impl Client {
             Some(server) if self.node() == Some(node) => Route::Here(server.clone()),
             _ => Route::At(address),
         };
-        Some(self.try_at(&target, request, &Bytes::new(), deadline).boxed().await.ok()?.0)
+        Some(self.try_at(&target, request, &Bytes::new(), deadline).await.ok()?.0)
     }
 
     /// The state's hash right after an entry, at the first node that answers, once it has applied the entry. `None`:
@@ -331,7 +330,7 @@ impl Client {
         deadline: Instant,
     ) -> Option<(C::Response, Bytes)> {
         let deadline = deadline.min(Instant::now() + RENEWAL_TIME);
-        self.try_at(&Route::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).boxed().await.ok()
+        self.try_at(&Route::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
     }
 
     /// Ask something that changes nothing.
@@ -371,8 +370,7 @@ impl Client {
                 (Route::At(_), Repeat::Yes) => deadline.min(Instant::now() + TRY_TIME),
                 _ => deadline,
             };
-            // Boxed: this future is large, and each front end would contain it.
-            let tried = self.try_at(&target, request(wait_ms(until)), body, deadline.min(until + GRACE)).boxed().await;
+            let tried = self.try_at(&target, request(wait_ms(until)), body, deadline.min(until + GRACE)).await;
             match tried {
                 Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
                 Err(TryError::Unreadable { why }) => return Err(Failure::Damaged(why)),

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 const TEST_AFTER: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Debug)]
-pub(in crate::volume) struct Nodes {
+pub(crate) struct Nodes {
     /// The addresses that the client was started with.
     given: Vec<SocketAddr>,
     addresses: Vec<SocketAddr>,
@@ -25,12 +25,12 @@ pub(in crate::volume) struct Nodes {
 }
 
 impl Nodes {
-    pub(in crate::volume) fn new(given: Vec<SocketAddr>) -> Nodes {
+    pub(crate) fn new(given: Vec<SocketAddr>) -> Nodes {
         Nodes { addresses: given.clone(), given, at: 0, failed: Instant::now(), alternative: None }
     }
 
     /// The node to ask. `None`: there is no address.
-    pub(in crate::volume) fn current(&self) -> Option<SocketAddr> {
+    pub(crate) fn current(&self) -> Option<SocketAddr> {
         self.addresses.get(self.at).copied()
     }
 

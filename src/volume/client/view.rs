@@ -1,13 +1,13 @@
 //! The tree as of one log entry, while others continue to change it.
 //!
-//! One node keeps that state for the client ([`crate::volume::protocol::KeepView`]), so only this node can answer. It
+//! One node keeps that state for the client ([`crate::protocol::KeepView`]), so only this node can answer. It
 //! ends the view when it restarts, when the client is silent for too long, or when a full disk needs the space.
 
 use super::{Answered, Client, Route};
-use crate::fs::{Answer, Ino, LogIndex, Query, Refusal};
-use crate::volume::protocol::{EndView, FileRange, QueryView, ReadView};
-use crate::volume::results::Failure;
+use crate::protocol::{EndView, FileRange, QueryView, ReadView};
+use crate::results::Failure;
 use bytes::{Bytes, BytesMut};
+use keelfs_fs::{Answer, Ino, LogIndex, Query, Refusal};
 use std::time::{Duration, Instant};
 
 /// How long the end of a view may take. Without it, the node ends the view later.
@@ -15,9 +15,9 @@ const END_TIME: Duration = Duration::from_secs(1);
 
 /// A state that a node keeps. All calls are refused as `SessionEnded` once it no longer does.
 pub struct View {
-    pub(in crate::volume) client: Client,
-    pub(in crate::volume) node: Route,
-    pub(in crate::volume) at: LogIndex,
+    pub(crate) client: Client,
+    pub(crate) node: Route,
+    pub(crate) at: LogIndex,
 }
 
 impl View {

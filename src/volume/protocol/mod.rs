@@ -8,16 +8,16 @@
 
 use super::results::{Capacity, Failure};
 use super::status::NodeStatus;
-use crate::codec::{self, CodecError};
-use crate::fs::{self, Answer, Command, Ino, LogIndex, Object, Outcome, Query, Refusal, Sequence, SessionId};
-use crate::limits::{
+use bytes::Bytes;
+use keelfs_base::codec::{self, CodecError};
+use keelfs_base::limits::{
     BODY_BYTES_MAX, DIRECTORY_ANSWER_ENTRIES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX,
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX,
     SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
 };
-use crate::net::{Message, NodeAddress, NodeId};
-use crate::raft::{Events, Gap, Invalidation, MemberChange, MemberChanged, Roster, TryError};
-use bytes::Bytes;
+use keelfs_fs::{self as fs, Answer, Command, Ino, LogIndex, Object, Outcome, Query, Refusal, Sequence, SessionId};
+use keelfs_net::{Message, NodeAddress, NodeId};
+use keelfs_raft::{Events, Gap, Invalidation, MemberChange, MemberChanged, Roster, TryError};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

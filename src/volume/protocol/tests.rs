@@ -1,8 +1,8 @@
 //! The wire format. Nodes and clients of all releases use it: these bytes may never change their meaning.
 
 use super::*;
-use crate::fs::{Allowance, Quota, QuotaUse, Space, Usage};
-use crate::raft::{Comparison, Finding, Member, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
+use keelfs_fs::{Allowance, Quota, QuotaUse, Space, Usage};
+use keelfs_raft::{Comparison, Finding, Member, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
 
 /// One message in a line, in hexadecimal: first the requests, then the responses.
 const WIRE: &str = include_str!("../../../tests/fixtures/client-messages.txt");

@@ -5,10 +5,10 @@
 //!
 //! Cost: under load, a read waits for half a round on average before its own begins.
 
-use crate::fs::LogIndex;
-use crate::raft::TryError;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
+use keelfs_fs::LogIndex;
+use keelfs_raft::TryError;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
@@ -22,7 +22,7 @@ const WAITING_MAX: usize = 65_536;
 type Round = Result<LogIndex, TryError>;
 
 #[derive(Clone)]
-pub(in crate::volume) struct ReadGate(Arc<Inner>);
+pub(crate) struct ReadGate(Arc<Inner>);
 
 struct Inner {
     start_round: Box<dyn Fn() -> BoxFuture<'static, Round> + Send + Sync>,
@@ -35,9 +35,7 @@ struct Inner {
 
 impl ReadGate {
     /// The future that `start_round` returns must end in bounded time.
-    pub(in crate::volume) fn new(
-        start_round: impl Fn() -> BoxFuture<'static, Round> + Send + Sync + 'static,
-    ) -> ReadGate {
+    pub(crate) fn new(start_round: impl Fn() -> BoxFuture<'static, Round> + Send + Sync + 'static) -> ReadGate {
         let (start_round, permits) = (Box::new(start_round), Semaphore::new(WAITING_MAX));
         ReadGate(Arc::new(Inner { start_round, next: Mutex::default(), running: Default::default(), permits }))
     }

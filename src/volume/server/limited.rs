@@ -1,6 +1,6 @@
 //! Answers for clients whose keys are limited to a directory, or to reading.
 //!
-//! [`Subtree`](crate::fs::Subtree) shows such a client the directory as the whole tree. This file decides about all
+//! [`Subtree`](keelfs_fs::Subtree) shows such a client the directory as the whole tree. This file decides about all
 //! other requests: the match is exhaustive, and what is not clearly harmless is refused.
 //!
 //! Decisions:
@@ -18,16 +18,19 @@
 //!   cannot prevent the backup of the whole tree.
 
 use super::{Server, respond};
-use crate::fs::{
-    self, Answer, Attributes, Command, FileKind, Ino, LogIndex, Query, Refusal, Reply, SessionId, State, only_reads,
-};
-use crate::limits::{SESSION_LABEL_BYTES_MAX, VIEWS_MAX};
-use crate::net::{Limit, Message};
-use crate::raft::{MemberChanged, ReplicaStatus, Roster, RosterEntry, TryError, compute};
-use crate::volume::protocol::*;
-use crate::volume::results::{Capacity, Failure, Tried};
-use crate::volume::status::NodeStatus;
+use crate::protocol::*;
+use crate::results::{Capacity, Failure, Tried};
+use crate::status::NodeStatus;
 use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use keelfs_base::limits::{SESSION_LABEL_BYTES_MAX, VIEWS_MAX};
+use keelfs_fs::{
+    self as fs, Answer, Attributes, Command, FileKind, Ino, LogIndex, Query, Refusal, Reply, SessionId, State,
+    only_reads,
+};
+use keelfs_net::{Limit, Message};
+use keelfs_raft::{MemberChanged, ReplicaStatus, Roster, RosterEntry, TryError, compute};
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::sync::Arc;
@@ -52,12 +55,8 @@ impl Limited {
     }
 
     /// Answer one message, within the time that it allows. `key` identifies the key with this limit.
-    pub fn handle(
-        &self,
-        key: u64,
-        limit: Arc<Limit>,
-        message: Message,
-    ) -> impl Future<Output = Message> + Send + 'static + use<> {
+    #[inline(never)]
+    pub fn handle(&self, key: u64, limit: Arc<Limit>, message: Message) -> BoxFuture<'static, Message> {
         let limited = self.clone();
         async move {
             let answered = match Server::decode(&message) {
@@ -69,6 +68,7 @@ impl Limited {
                 Err(why) => Message::refused(why),
             }
         }
+        .boxed()
     }
 }
 

@@ -5,6 +5,7 @@
 //! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body
 //! whose length is not the command's, sizes beyond the limits.
 
+pub mod dispatch;
 pub mod gate;
 pub mod leader;
 pub mod limited;
@@ -13,13 +14,14 @@ pub mod reading;
 use super::protocol::*;
 use super::results::Tried;
 use super::status::NodeStatus;
-use crate::fs::{self, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State};
-use crate::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
-use crate::net::{Identity, Message, NodeId, reaches};
-use crate::raft::{Events, Gap, MemberError, Replica, TryError};
-use crate::telemetry::timings::Timings;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
+use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
+use keelfs_base::telemetry::timings::Timings;
+use keelfs_fs::{self as fs, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State};
+use keelfs_net::{Identity, Message, NodeId, reaches};
+use keelfs_raft::{Events, Gap, MemberError, Replica, TryError};
 use leader::LeaderPath;
 use reading::Reader;
 use std::future::pending;
@@ -95,11 +97,8 @@ impl Server {
     }
 
     /// Answer one message, within the time that it allows. `from`: the node that sent it, if it was one.
-    pub fn handle(
-        &self,
-        from: Option<NodeId>,
-        message: Message,
-    ) -> impl Future<Output = Message> + Send + 'static + use<> {
+    #[inline(never)]
+    pub fn handle(&self, from: Option<NodeId>, message: Message) -> BoxFuture<'static, Message> {
         let server = self.clone();
         async move {
             match Server::decode(&message) {
@@ -110,6 +109,7 @@ impl Server {
                 Err(refused) => refused,
             }
         }
+        .boxed()
     }
 
     /// The request in a message. `Err`: the response, because no node answers it.
@@ -123,13 +123,23 @@ impl Server {
     }
 
     /// The most bytes that the response to this message may have; 0 if it is always small. (See
-    /// [`Handler`](crate::net::Handler).)
+    /// [`Handler`](keelfs_net::Handler).)
     pub fn answer_bytes(&self, message: &Message) -> usize {
         Request::from_message(message).map_or(0, |request| request.response_bytes())
     }
 
     /// Answer one request, with the body of the response.
-    pub(super) async fn answer(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
+    #[inline(never)]
+    pub(super) fn answer(
+        &self,
+        from: Option<NodeId>,
+        request: Request,
+        body: Bytes,
+    ) -> BoxFuture<'_, (Response, Bytes)> {
+        self.execute(from, request, body).boxed()
+    }
+
+    async fn execute(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
         let _timed = self.inner.requests.begin(request.position());
         let Inner { replica, reader, .. } = &*self.inner;
         let response = match request {
@@ -192,7 +202,7 @@ impl Server {
             Request::ChangeMembers(ChangeMembers { change, wait_ms }) => {
                 let changed = replica.change_members(change).map(|changed| match changed {
                     Err(MemberError::Refused(why)) => Ok(Err(why)),
-                    Err(MemberError::InProgress) => Ok(Err(crate::raft::CHANGE_IN_PROGRESS.into())),
+                    Err(MemberError::InProgress) => Ok(Err(keelfs_raft::CHANGE_IN_PROGRESS.into())),
                     Err(MemberError::Failed(error)) => Err(error),
                     Ok(changed) => Ok(Ok(changed)),
                 });
@@ -399,7 +409,7 @@ fn may_be_proposed(request: &fs::Request, body: &Bytes) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{ClusterTime, Ino, LogIndex, NodeStart, Request};
+    use keelfs_fs::{ClusterTime, Ino, LogIndex, NodeStart, Request};
 
     #[test]
     fn requests_that_no_client_could_mean_are_refused_before_the_log() {

@@ -7,17 +7,15 @@
 
 use super::gate::ReadGate;
 use super::leader::LeaderPath;
-use crate::bugs::{self, Bug};
-use crate::fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
-use crate::raft::{Local, Replica, StorageError, TryError, compute};
-use crate::volume::ask::Within;
-use crate::volume::links::{Lane, To};
-use crate::volume::protocol::{
-    BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX,
-};
-use crate::volume::results::{Capacity, Tried};
+use crate::ask::Within;
+use crate::links::{Lane, To};
+use crate::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX};
+use crate::results::{Capacity, Tried};
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, stream};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
+use keelfs_raft::{Local, Replica, StorageError, TryError, compute};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
@@ -31,14 +29,14 @@ const PIECES_AT_ONCE: usize = 8;
 /// How often a read starts again because the data was replaced and reclaimed meanwhile.
 const READ_TRIES: usize = 8;
 
-pub(in crate::volume) struct Reader {
+pub(crate) struct Reader {
     replica: Replica,
     leader: Arc<LeaderPath<Replica>>,
     gate: ReadGate,
 }
 
 impl Reader {
-    pub(in crate::volume) fn new(replica: Replica, leader: Arc<LeaderPath<Replica>>) -> Reader {
+    pub(crate) fn new(replica: Replica, leader: Arc<LeaderPath<Replica>>) -> Reader {
         let asked = leader.clone();
         let gate = ReadGate::new(move || {
             let leader = asked.clone();
@@ -87,12 +85,7 @@ impl Reader {
         Ok(look(&self.state(freshness, deadline).await?).0)
     }
 
-    pub(in crate::volume) async fn query(
-        &self,
-        query: &Query,
-        freshness: Freshness,
-        deadline: Instant,
-    ) -> Tried<Answer> {
+    pub(crate) async fn query(&self, query: &Query, freshness: Freshness, deadline: Instant) -> Tried<Answer> {
         match freshness {
             Freshness::Linearizable => Ok(self.leased_answer(query, deadline).await?.answer),
             _ => Ok(answer(&*self.state(freshness, deadline).await?, query)),
@@ -138,7 +131,7 @@ impl Reader {
     }
 
     /// At most [`READ_BYTES_MAX`] bytes of a file, linearizable, for a client that may keep them.
-    pub(in crate::volume) async fn read_kept(&self, range: FileRange, deadline: Instant) -> Tried<(LeasedHead, Bytes)> {
+    pub(crate) async fn read_kept(&self, range: FileRange, deadline: Instant) -> Tried<(LeasedHead, Bytes)> {
         self.replica.going_on()?;
         // An empty range has the same version and dependencies, and no extents to list.
         let empty = content_query(FileRange { length: 0, ..range });
@@ -157,12 +150,7 @@ impl Reader {
     }
 
     /// At most [`READ_BYTES_MAX`] bytes.
-    pub(in crate::volume) async fn read(
-        &self,
-        range: FileRange,
-        freshness: Freshness,
-        deadline: Instant,
-    ) -> Tried<(Head, Bytes)> {
+    pub(crate) async fn read(&self, range: FileRange, freshness: Freshness, deadline: Instant) -> Tried<(Head, Bytes)> {
         if freshness == Freshness::Linearizable {
             return Ok(self.read_kept(range, deadline).await?.map(|(leased, bytes)| (leased.head, bytes)));
         }
@@ -256,7 +244,7 @@ impl Reader {
 
     /// The free bytes are those that can be written before the cluster is full: a majority's disks have space for them,
     /// beside their reserves. The leader knows them. If it does not answer, this node's own disk counts.
-    pub(in crate::volume) async fn capacity(&self, deadline: Instant) -> Capacity {
+    pub(crate) async fn capacity(&self, deadline: Instant) -> Capacity {
         let free_bytes = match self.leader.writable_bytes(deadline).await {
             Some(bytes) => bytes,
             None => self.replica.writable_bytes(),

@@ -1,30 +1,30 @@
 //! The session that a volume has now: opened when needed, and again after its end.
 
 use super::Session;
-use crate::fs::{Command, Request};
-use crate::limits::SESSION_LABEL_BYTES_MAX;
-use crate::volume::ask::typed;
-use crate::volume::client::Client;
-use crate::volume::protocol::Executed;
-use crate::volume::results::Failure;
+use crate::ask::typed;
+use crate::client::Client;
+use crate::protocol::Executed;
+use crate::results::Failure;
 use bytes::Bytes;
+use keelfs_base::limits::SESSION_LABEL_BYTES_MAX;
+use keelfs_fs::{Command, Request};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::time::timeout_at;
 
 /// The session that a volume has now, if any.
-pub(in crate::volume) struct CurrentSession {
+pub(crate) struct CurrentSession {
     client: Client,
     /// Describes the session to people.
-    pub(in crate::volume) label: String,
+    pub(crate) label: String,
     state: Mutex<State>,
     /// Held while a session is being opened, so that only one is.
     opening: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Default)]
-pub(in crate::volume) enum State {
+pub(crate) enum State {
     /// No command has needed one.
     #[default]
     Never,
@@ -35,13 +35,13 @@ pub(in crate::volume) enum State {
 }
 
 impl CurrentSession {
-    pub(in crate::volume) fn new(client: Client, label: &str) -> CurrentSession {
+    pub(crate) fn new(client: Client, label: &str) -> CurrentSession {
         let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_string();
         CurrentSession { client, label, state: Mutex::default(), opening: Default::default() }
     }
 
     /// The live session. If there is none, it is opened.
-    pub(in crate::volume) async fn session(&self, deadline: Instant) -> Result<Arc<Session>, Failure> {
+    pub(crate) async fn session(&self, deadline: Instant) -> Result<Arc<Session>, Failure> {
         if let Some(session) = self.live()? {
             return Ok(session);
         }
@@ -70,7 +70,7 @@ impl CurrentSession {
         }
     }
 
-    pub(in crate::volume) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> State {
         self.state.lock().clone()
     }
 
@@ -83,7 +83,7 @@ impl CurrentSession {
     }
 
     /// The cluster has ended this session.
-    pub(in crate::volume) fn ended(&self, session: &Session, open_inodes: usize) {
+    pub(crate) fn ended(&self, session: &Session, open_inodes: usize) {
         let mut state = self.state.lock();
         if matches!(&*state, State::Live(live) if live.id == session.id) {
             *state = State::Ended;
@@ -96,7 +96,7 @@ impl CurrentSession {
     }
 
     /// Have no session from now on. Returns the live one.
-    pub(in crate::volume) fn close(&self) -> Option<Arc<Session>> {
+    pub(crate) fn close(&self) -> Option<Arc<Session>> {
         match std::mem::replace(&mut *self.state.lock(), State::Closed) {
             State::Live(session) => Some(session),
             _ => None,

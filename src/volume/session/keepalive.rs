@@ -2,10 +2,10 @@
 
 use super::current::State;
 use super::shared::Shared;
-use crate::fs::{Command, Credentials, Ino, SessionId};
-use crate::limits::SESSION_TTL_NS;
-use crate::volume::protocol::GetOrphans;
+use crate::protocol::GetOrphans;
 use bytes::Bytes;
+use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_fs::{Command, Credentials, Ino, SessionId};
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -13,7 +13,7 @@ use tokio::time::sleep;
 /// How often the task checks whether the cluster asks this session about orphans. It then answers for all of them
 /// without a pause: each takes memory and disk space until it is answered for, and many files may be deleted in a
 /// second.
-pub(in crate::volume) const TICK: Duration = Duration::from_secs(1);
+pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// The time between two signs of life.
 const ALIVE_EVERY: Duration = Duration::from_secs(5);
 /// How long the query for orphans may take. It delays the sign of life.
@@ -24,7 +24,7 @@ const ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
 const _: () = assert!(ALIVE_EVERY.as_nanos() as u64 * 4 < SESSION_TTL_NS);
 
 /// Keep the session of this volume until the volume is closed or dropped.
-pub(in crate::volume) async fn keep(volume: Weak<Shared>) {
+pub(crate) async fn keep(volume: Weak<Shared>) {
     let mut last_sign = Instant::now();
     // The position in the list of orphans. Orphans in use stay in the list, and must not hide the later ones.
     let mut after = Ino(0);

@@ -13,8 +13,8 @@ pub mod keepalive;
 pub mod opens;
 pub mod shared;
 
-use crate::fs::{Command, Credentials, Request, Sequence, SessionId};
-use crate::limits::SESSION_OUTSTANDING_MAX;
+use keelfs_base::limits::SESSION_OUTSTANDING_MAX;
+use keelfs_fs::{Command, Credentials, Request, Sequence, SessionId};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -4,14 +4,14 @@
 //! frees the file's space. So answering and opening use the same lock, and an inode cannot be opened here after that
 //! answer.
 
-use crate::fs::Ino;
+use keelfs_fs::Ino;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// The most answers that are remembered. Only an open that races with an answer needs them, so old ones can be dropped.
 const ANSWERED_MAX: usize = 65_536;
 
 #[derive(Default)]
-pub(in crate::volume) struct Opens {
+pub(crate) struct Opens {
     counts: BTreeMap<Ino, u32>,
     /// The orphans among these that the cluster has asked about since the last call of [`Opens::asked`].
     asked: BTreeSet<Ino>,
@@ -21,7 +21,7 @@ pub(in crate::volume) struct Opens {
 
 impl Opens {
     /// Count a use. `false`: this orphan was reported as not in use, so it counts as deleted.
-    pub(in crate::volume) fn opened(&mut self, ino: Ino) -> bool {
+    pub(crate) fn opened(&mut self, ino: Ino) -> bool {
         if self.answered.contains(&ino) {
             return false;
         }
@@ -29,7 +29,7 @@ impl Opens {
         true
     }
 
-    pub(in crate::volume) fn closed(&mut self, ino: Ino) {
+    pub(crate) fn closed(&mut self, ino: Ino) {
         if let Some(count) = self.counts.get_mut(&ino) {
             *count -= 1;
             if *count == 0 {
@@ -40,7 +40,7 @@ impl Opens {
     }
 
     /// The orphans that are not in use here. From now on they cannot be opened here.
-    pub(in crate::volume) fn answer(&mut self, orphans: Vec<Ino>) -> Vec<Ino> {
+    pub(crate) fn answer(&mut self, orphans: Vec<Ino>) -> Vec<Ino> {
         let (held, closed): (Vec<Ino>, Vec<Ino>) = orphans.into_iter().partition(|ino| self.counts.contains_key(ino));
         self.asked.extend(held);
         for ino in &closed {
@@ -57,12 +57,12 @@ impl Opens {
     }
 
     /// The orphans in use that the cluster has asked about since the last call.
-    pub(in crate::volume) fn asked(&mut self) -> Vec<Ino> {
+    pub(crate) fn asked(&mut self) -> Vec<Ino> {
         std::mem::take(&mut self.asked).into_iter().collect()
     }
 
     /// The number of inodes in use.
-    pub(in crate::volume) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.counts.len()
     }
 }

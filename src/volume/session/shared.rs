@@ -2,13 +2,14 @@
 
 use super::current::CurrentSession;
 use super::opens::Opens;
-use crate::fs::{Command, Credentials, Refusal, Reply, SessionId};
-use crate::limits::BODY_BYTES_MAX;
-use crate::volume::client::Client;
-use crate::volume::client::cache::Cache;
-use crate::volume::protocol::{Executed, check_body};
-use crate::volume::results::Failure;
+use crate::client::Client;
+use crate::client::cache::Cache;
+use crate::protocol::{Executed, check_body};
+use crate::results::Failure;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::{Command, Credentials, Refusal, Reply, SessionId};
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
@@ -22,41 +23,44 @@ const COMMAND_BYTES: usize = 1024;
 
 const _: () = assert!(IN_FLIGHT_BYTES_MAX > 8 * (BODY_BYTES_MAX + COMMAND_BYTES));
 
-pub(in crate::volume) struct Shared {
-    pub(in crate::volume) client: Client,
-    pub(in crate::volume) current: CurrentSession,
-    pub(in crate::volume) opens: Mutex<Opens>,
+pub(crate) struct Shared {
+    pub(crate) client: Client,
+    pub(crate) current: CurrentSession,
+    pub(crate) opens: Mutex<Opens>,
     /// Set if this volume keeps answers.
-    pub(in crate::volume) cache: OnceLock<Arc<Cache>>,
+    pub(crate) cache: OnceLock<Arc<Cache>>,
     /// The cluster has asked about orphans.
-    pub(in crate::volume) asked: Notify,
+    pub(crate) asked: Notify,
     in_flight: Semaphore,
 }
 
 impl Shared {
-    pub(in crate::volume) fn new(client: Client, label: &str) -> Shared {
+    pub(crate) fn new(client: Client, label: &str) -> Shared {
         let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
         let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
         Shared { client, current, opens, cache, asked, in_flight }
     }
 
-    pub(in crate::volume) async fn submit(
+    #[inline(never)]
+    pub(crate) fn submit(
         &self,
         within: Option<SessionId>,
         credentials: Credentials,
         command: Command,
         body: Bytes,
         deadline: Instant,
-    ) -> Result<Reply, Failure> {
-        check_body(&command, &body)?;
-        // Wait for space among the commands in flight.
-        let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
-        let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::NoMajority) };
-        let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
-        match in_session().await? {
-            Some(reply) => Ok(reply),
-            None => in_session().await?.ok_or(Failure::NoMajority),
-        }
+    ) -> BoxFuture<'_, Result<Reply, Failure>> {
+        Box::pin(async move {
+            check_body(&command, &body)?;
+            // Wait for space among the commands in flight.
+            let permits = self.in_flight.acquire_many((body.len() + COMMAND_BYTES) as u32);
+            let Ok(Ok(_permits)) = timeout_at(deadline.into(), permits).await else { return Err(Failure::NoMajority) };
+            let in_session = || self.submit_in_session(within, credentials, &command, &body, deadline);
+            match in_session().await? {
+                Some(reply) => Ok(reply),
+                None => in_session().await?.ok_or(Failure::NoMajority),
+            }
+        })
     }
 
     /// `None`: the session had ended, so the command was not executed and can be submitted again in a new session.

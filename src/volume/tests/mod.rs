@@ -2,12 +2,12 @@
 //! are delayed, and sessions end.
 
 use super::*;
-use crate::fs::{
+use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_fs::{
     AttributeChanges, ClusterTime, LockMode, NewNode, Piece, Refusal, Request, Sequence, Stamp, State, Timestamp,
 };
-use crate::limits::SESSION_TTL_NS;
-use crate::net::{Caller, Handler, Identity, Message, Server as NetServer};
-use crate::raft::Roster;
+use keelfs_net::{Caller, Handler, Identity, Message, Server as NetServer};
+use keelfs_raft::Roster;
 use parking_lot::Mutex;
 use protocol::{
     FileRange, GetOrphans, READ_BYTES_MAX, ReadFile, Request as ToNode, Response, RunQuery, Submit, Submitted,
@@ -60,7 +60,7 @@ impl Cluster {
         self.inner.lock().fates = fates.iter().rev().copied().collect();
     }
 
-    fn apply(&self, request: &Request, body: &Bytes) -> crate::fs::Outcome {
+    fn apply(&self, request: &Request, body: &Bytes) -> keelfs_fs::Outcome {
         self.inner.lock().apply(request, body)
     }
 
@@ -123,7 +123,7 @@ impl Cluster {
 }
 
 impl Inner {
-    fn apply(&mut self, request: &Request, body: &Bytes) -> crate::fs::Outcome {
+    fn apply(&mut self, request: &Request, body: &Bytes) -> keelfs_fs::Outcome {
         let index = LogIndex(self.state.applied().0 + 1);
         self.cluster_time.0 += 1;
         let stamp = Stamp { index, cluster: self.cluster_time, wall: Timestamp { seconds: index.0 as i64, nanos: 0 } };
@@ -184,8 +184,8 @@ fn client(addresses: &[SocketAddr]) -> Volume {
     Client::new(addresses.to_vec(), uuid::Uuid::nil()).unwrap().volume("test")
 }
 
-fn name(name: &str) -> crate::fs::Name {
-    crate::fs::Name::new(name.as_bytes()).unwrap()
+fn name(name: &str) -> keelfs_fs::Name {
+    keelfs_fs::Name::new(name.as_bytes()).unwrap()
 }
 
 async fn submit(volume: &Volume, command: Command, body: &str) -> Result<Reply, Failure> {
@@ -252,7 +252,7 @@ async fn a_given_up_unlock_never_releases_a_lock_that_was_acquired_since() {
     let volume = client(&[address]);
     let ino = make_file(&volume).await;
     let session = volume.session(later()).await.unwrap();
-    let (owner, range) = (crate::fs::LockOwner::Flock(1), crate::fs::LockRange { start: 0, end: u64::MAX });
+    let (owner, range) = (keelfs_fs::LockOwner::Flock(1), keelfs_fs::LockRange { start: 0, end: u64::MAX });
     let lock = |mode| Command::Lock { ino, owner, range, mode, pid: 1, wait: false };
     let soon = || Instant::now() + Duration::from_millis(300);
     assert!(matches!(submit(&volume, lock(LockMode::Exclusive), "").await, Ok(Reply::Locked { .. })));
@@ -274,7 +274,7 @@ async fn a_given_up_unlock_never_releases_a_lock_that_was_acquired_since() {
     let (request, body) = cluster.inner.lock().held.pop().unwrap();
     assert_eq!(cluster.apply(&request, &body), Err(Refusal::GivenUp));
     let standing = volume.query(Query::LockStanding { ino, session, owner, range }, later()).await;
-    assert!(matches!(standing, Ok(Answer::LockStanding(crate::fs::LockStatus::Held { .. }))), "{standing:?}");
+    assert!(matches!(standing, Ok(Answer::LockStanding(keelfs_fs::LockStatus::Held { .. }))), "{standing:?}");
 }
 
 #[tokio::test]

@@ -1,8 +1,8 @@
 //! Nodes that follow a script, over real connections.
 
-use crate::net::{Caller, Handler, Identity, Message, NodeId, Server};
-use crate::volume::protocol::{Request, Response};
+use crate::protocol::{Request, Response};
 use bytes::Bytes;
+use keelfs_net::{Caller, Handler, Identity, Message, NodeId, Server};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::net::SocketAddr;

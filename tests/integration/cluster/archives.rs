@@ -152,3 +152,17 @@ fn a_limited_key_restores_beside_a_busy_program_while_a_node_is_killed() {
     "#,
     );
 }
+
+/// Small files are read ahead, and large ones in between.
+#[test]
+fn a_tree_of_small_and_large_files_is_saved_as_it_was_loaded() {
+    script(
+        &Cluster::start(1, []),
+        r#"
+        mkdir source; python3 -c '[open(f"source/{n}", "w").write("x" * (140000 if n % 23 == 0 else n)) for n in range(4000)]'
+        tar -c -C source . | keelfs restore - /tree
+        for round in 1 2 3; do keelfs backup /tree --timeout 20 --to saved.tar; done
+        mkdir saved; tar -xf saved.tar -C saved; diff -r source saved
+    "#,
+    );
+}

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | [`sequences`] | a local directory gets the same [changes](change) and [observations](observe), and is the oracle |
 //! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
-//! | [`model`] | a search through a model of the kernel and of the mount's rules, without any mount |
+//! | `tests/models/kernel.rs` | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
 //! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.
 //! `scripts/kernels` runs this test on older kernels. It needs root, to be another user.
@@ -19,7 +19,6 @@
 
 mod change;
 mod findings;
-mod model;
 mod mounts;
 mod observe;
 mod races;

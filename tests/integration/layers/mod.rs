@@ -6,7 +6,7 @@
 mod modules;
 mod source;
 
-use modules::{Import, Module, Modules, absolute, circles};
+use modules::{Import, Module, Modules, absolute, circles, crates};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -89,8 +89,11 @@ fn every_folder_has_its_module_in_mod_rs() {
 /// No build has the deliberate bugs unless it asks for them.
 #[test]
 fn no_feature_is_a_default() {
-    let manifest: toml::Table = read("../Cargo.toml").parse().expect("Cargo.toml");
-    assert!(manifest["features"].as_table().expect("features").keys().eq(["bugs"]));
+    for name in crates(&source()).map(|(name, _)| name).chain(["..".into()]) {
+        let mut manifest: toml::Table = read(&format!("{name}/Cargo.toml")).parse().expect("Cargo.toml");
+        assert!(manifest.remove("features").is_none_or(|features| features.get("default").is_none()), "{name}");
+        assert!(!manifest.to_string().contains("\"bugs\""), "{name} asks for the bugs");
+    }
 }
 
 /// The checks above find what they look for.

@@ -1,4 +1,5 @@
-//! All modules of the crate, one for each file, and which of them import each other.
+//! All modules, one for each file, and which of them import each other. The crates below `src` count as modules of
+//! the main one, which exports them so.
 
 use super::source::{Source, Use, parse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,22 +23,28 @@ pub struct Import {
 }
 
 impl Modules {
-    /// Read `lib.rs` and all files that it leads to.
+    /// Read `lib.rs`, the other crates, and all files that they lead to.
     pub fn read(directory: &Path) -> Modules {
         let mut modules = Modules(BTreeMap::new());
-        modules.add(String::new(), directory.join("lib.rs"), directory, false);
+        for (name, inner) in crates(directory) {
+            // The modules of `base` are exported one by one.
+            let root = if name == "base" { "" } else { &name };
+            modules.add(root, root.to_owned(), inner.join("mod.rs"), &inner, false);
+        }
+        modules.add("", String::new(), directory.join("lib.rs"), directory, false);
         assert!(modules.0.len() > 100, "found only {} source files", modules.0.len());
         modules
     }
 
-    fn add(&mut self, path: String, file: PathBuf, directory: &Path, is_test: bool) {
+    /// `root`: the path of the file's crate.
+    fn add(&mut self, root: &str, path: String, file: PathBuf, directory: &Path, is_test: bool) {
         let text = std::fs::read_to_string(&file).unwrap_or_else(|e| panic!("cannot read {}: {e}", file.display()));
-        let source = parse(&text);
+        let source = parse(&if path.is_empty() { text } else { as_one_crate(&text, root) });
         for child in &source.children {
             let file = directory.join(format!("{}.rs", child.name));
             let inner = directory.join(&child.name);
             let file = if file.exists() { file } else { inner.join("mod.rs") };
-            self.add(join(&path, &child.name), file, &inner, is_test || child.is_test);
+            self.add(root, join(&path, &child.name), file, &inner, is_test || child.is_test);
         }
         self.0.insert(path, Module { file, source, is_test });
     }
@@ -95,6 +102,18 @@ impl Modules {
             .or_else(|| uses().filter(|leaf| leaf.name == *name).find_map(|leaf| self.used(module, leaf, rest)))
             .or_else(|| uses().filter(|leaf| leaf.name == "*").find_map(|leaf| self.used(module, leaf, names)))
     }
+}
+
+/// The names and directories of the crates in a directory.
+pub fn crates(directory: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
+    let entries = std::fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("an entry"));
+    let entries = entries.filter(|entry| entry.path().join("Cargo.toml").exists());
+    entries.map(|entry| (entry.file_name().display().to_string(), entry.path()))
+}
+
+fn as_one_crate(text: &str, root: &str) -> String {
+    let own = format!("crate::{}", join(root, ""));
+    text.replace("crate::", &own).replace("keelfs_base::", "crate::").replace("keelfs_", "crate::")
 }
 
 /// Names from the root of the crate on, for a path that begins with `crate`, `super` or `self`.
@@ -184,6 +203,13 @@ fn a_name_leads_to_the_module_that_defines_it() {
     }
     let b = "#[cfg(test)]\nmod tests { use super::super::A; }\nuse super::*; pub struct B; fn h(f: u8) { f; x.f(); }";
     assert_eq!(imports_of(&[root, base, a, ("r::b", b)]), ["r -> r::b"]);
+}
+
+#[test]
+fn paths_of_crates_become_paths_of_modules() {
+    let text = "crate::a; keelfs_base::limits::B; keelfs_fs::C";
+    assert_eq!(as_one_crate(text, "raft"), "crate::raft::a; crate::limits::B; crate::fs::C");
+    assert_eq!(as_one_crate("crate::a", ""), "crate::a");
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn flock(file: &File) -> bool {
 /// All cases use one pair of mounts, because starting a node takes longer than a case.
 #[test]
 fn two_mounts_behave_like_one_file_system() {
-    machine::alone(all_cases);
+    machine::in_own_process(all_cases);
 }
 
 fn all_cases() {

@@ -5,7 +5,7 @@
 
 use super::world::{acl, cases, exported, import};
 use bytes::Bytes;
-use keelfs::fs::*;
+use keelfs_fs::*;
 use proptest::prelude::*;
 
 fn name() -> impl Strategy<Value = Name> {
@@ -28,9 +28,9 @@ fn any_u64() -> impl Strategy<Value = u64> {
         2,
         (1 << 31) - 1,
         u64::from(u32::MAX),
-        keelfs::limits::FILE_BYTES_MAX - 1,
-        keelfs::limits::FILE_BYTES_MAX,
-        keelfs::limits::FILE_BYTES_MAX + 1,
+        keelfs_base::limits::FILE_BYTES_MAX - 1,
+        keelfs_base::limits::FILE_BYTES_MAX,
+        keelfs_base::limits::FILE_BYTES_MAX + 1,
         (1 << 63) - 2,
         1 << 63,
         u64::MAX - 1,
@@ -292,7 +292,7 @@ proptest! {
             let value = [&value[..], &tail].concat();
             if let Ok((command, body)) = words::set_attribute(Ino(2), &name, &value, XattrMode::Any) {
                 prop_assert_eq!(command.body_length(), body.len() as u64);
-                prop_assert!(value.len() <= keelfs::limits::XATTR_VALUE_BYTES_MAX);
+                prop_assert!(value.len() <= keelfs_base::limits::XATTR_VALUE_BYTES_MAX);
             }
             let _ = words::remove_attribute(Ino(2), &name);
         }

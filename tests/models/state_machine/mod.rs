@@ -1,4 +1,4 @@
-//! The state machine `keelfs::fs` alone, without a cluster.
+//! The state machine `keelfs_fs` alone, without a cluster.
 
 mod arbitrary;
 mod golden;

@@ -3,12 +3,12 @@
 //! The model (`naive`) keeps bytes in vectors and names in lists. It shares only the types of commands and replies with
 //! the state machine. The outcomes are compared after each command, the whole trees from time to time.
 //!
-//! `KEELFS_CASES=5000 cargo test --test integration state_machine::model` runs more histories than the default.
+//! `KEELFS_CASES=5000 cargo test --test models state_machine::model` runs more histories than the default.
 
 use super::naive::{Naive, pick};
 use super::world::{Client, Entry, SECOND_NS, World, acl, cases, exported, import};
 use bytes::Bytes;
-use keelfs::fs::*;
+use keelfs_fs::*;
 use proptest::prelude::*;
 
 #[derive(Clone, Debug)]
@@ -382,7 +382,6 @@ proptest! {
     /// State machine and model agree after every command, and replicas agree with each other.
     #[test]
     fn the_state_machine_agrees_with_the_model(acts in prop::collection::vec(act(), 1..160), middle in any::<usize>()) {
-        let _share = crate::common::machine::share();
         let mut pair = Pair::new();
         acts.iter().for_each(|act| pair.run(act));
         pair.naive.compare(&pair.world);

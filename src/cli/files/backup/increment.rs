@@ -1,6 +1,6 @@
 //! The checks that an increment will restore, before it is written.
 
-use crate::backup::archive::{Reader, Start};
+use crate::archive::{Reader, Start};
 use crate::cli::args::Since;
 use crate::cli::error::{CliResult, ExitError};
 use crate::net::lineage;

@@ -9,7 +9,7 @@
 mod destination;
 mod increment;
 
-use crate::backup::archive::{Compression, FORMAT, Start, Writer};
+use crate::archive::{Compression, FORMAT, Start, Writer};
 use crate::backup::save;
 use crate::cli::args::BackupArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
@@ -94,7 +94,7 @@ async fn write(
     args: &BackupArgs,
     view: (&Client, &Arc<View>),
     start: Start,
-    (out, compression): (impl Write, Compression),
+    (out, compression): (Box<dyn Write + Send + '_>, Compression),
 ) -> CliResult<Saved> {
     let unwritten = |error: std::io::Error| ExitError::failed(format!("cannot write the archive: {}", plain(&error)));
     let failed = |error: save::Error| match error {
@@ -117,12 +117,12 @@ async fn write(
         save::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
         save::Error::NotDirectory => ExitError::failed(format!("cannot back up {}: it is not a directory", args.path)),
     };
-    let out = BufWriter::with_capacity(BUFFER_BYTES, compression.encoder(out).map_err(unwritten)?);
-    let (mut writer, mut progress) = (Writer::new(out, &start).map_err(unwritten)?, Progress::new());
+    let mut out = BufWriter::with_capacity(BUFFER_BYTES, compression.encoder(out).map_err(unwritten)?);
+    let (mut writer, mut progress) = (Writer::new(&mut out, &start).map_err(unwritten)?, Progress::new());
     let show = &mut |members, bytes| progress.count("saving", members, bytes);
     let sockets = save::save(view, (&args.path, start.since.map(LogIndex)), &mut writer, show).await.map_err(failed)?;
     let (members, bytes) = (writer.members, writer.bytes);
-    let finished = writer.finish().and_then(|out| out.into_inner()?.finish()?.flush());
+    let finished = writer.finish().and_then(|()| out.into_inner()?.finish()?.flush());
     finished.map_err(unwritten)?;
     Ok(Saved { start, members, bytes, sockets })
 }

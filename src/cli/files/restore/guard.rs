@@ -1,6 +1,6 @@
 //! Refuses a restore that would delete more than its user can mean.
 
-use crate::backup::archive::Start;
+use crate::archive::Start;
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::for_stderr;

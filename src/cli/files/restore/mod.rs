@@ -6,7 +6,7 @@
 mod guard;
 mod sources;
 
-use crate::backup::archive::Item;
+use crate::archive::Item;
 use crate::backup::restore::{Failed, Plan, Staging, Top, Upload};
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::CliResult;

@@ -1,6 +1,6 @@
 //! The archives of a restore. A thread reads each, so that a slow or silent pipe delays nothing else.
 
-use crate::backup::archive::{Item, Kind, Member, Reader, Start};
+use crate::archive::{Item, Kind, Member, Reader, Start};
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::files::input::Input;
@@ -95,7 +95,7 @@ impl Source {
         let (Source { name, start, mut reader }, (sender, received)) = (self, channel(AHEAD));
         std::thread::spawn(move || {
             loop {
-                let next = reader.next();
+                let next = reader.next_item();
                 let is_last = !matches!(next, Ok(Some(_)));
                 if sender.blocking_send(next).is_err() || is_last {
                     return;

@@ -1,7 +1,7 @@
 //! The locks of one inode: held ranges, and the queue of waiting requests.
 
-use crate::fs::{Broken, LockHolder, LockMode, LockOwner, LockRange, SessionId, ensure};
-use crate::limits::LOCKS_PER_INODE_MAX;
+use crate::{Broken, LockHolder, LockMode, LockOwner, LockRange, SessionId, ensure};
+use keelfs_base::limits::LOCKS_PER_INODE_MAX;
 use serde::{Deserialize, Serialize};
 
 /// Weight of a waiter towards [`LOCKS_PER_INODE_MAX`]: its grant may split one held range into three.

@@ -22,7 +22,7 @@
 //!   tokens also rise when another inode takes the name of a lock file. Before [`TOKENS_FORMAT`], each inode counts its
 //!   own grants. When ranges are merged, the highest generation applies.
 //! * The locks of an inode are one small vector, copied on change. Cost: with thousands of locks on an inode, every
-//!   change copies all of them; [`LOCKS_PER_INODE_MAX`](crate::limits::LOCKS_PER_INODE_MAX) limits that.
+//!   change copies all of them; [`LOCKS_PER_INODE_MAX`](keelfs_base::limits::LOCKS_PER_INODE_MAX) limits that.
 
 mod inode;
 #[cfg(test)]
@@ -32,7 +32,7 @@ mod model;
 pub use inode::InodeLocks;
 
 use super::hash::hash_of;
-use crate::fs::{
+use crate::{
     Broken, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Outcome, Refusal, Reply, SessionId,
     ensure,
 };
@@ -71,7 +71,7 @@ impl Locks {
         self.next_token = self.next_token.max(index.0);
     }
 
-    /// [`Command::Lock`](crate::fs::Command::Lock) on an existing inode. Returns `Locked`, `Waiting`, or `Done` for an
+    /// [`Command::Lock`](crate::Command::Lock) on an existing inode. Returns `Locked`, `Waiting`, or `Done` for an
     /// unlock.
     pub fn lock(&mut self, ino: Ino, request: LockHolder, wait: bool) -> Outcome {
         let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
@@ -108,7 +108,7 @@ impl Locks {
         Ok(Reply::Done)
     }
 
-    /// [`Command::CancelLock`](crate::fs::Command::CancelLock). Returns `Locked` if the lock was granted before, else
+    /// [`Command::CancelLock`](crate::Command::CancelLock). Returns `Locked` if the lock was granted before, else
     /// `Done`. This cancels all requests of the owner for the range. Other threads that wait for it find theirs
     /// cancelled and send a new one.
     pub fn cancel(&mut self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Outcome {
@@ -122,7 +122,7 @@ impl Locks {
         Ok(granted.map_or(Reply::Done, |generation| Reply::Locked { generation }))
     }
 
-    /// [`Command::ReleaseOwner`](crate::fs::Command::ReleaseOwner): release all locks of the owner on the inode.
+    /// [`Command::ReleaseOwner`](crate::Command::ReleaseOwner): release all locks of the owner on the inode.
     pub fn release_owner(&mut self, ino: Ino, session: SessionId, owner: LockOwner) {
         if self.get(ino).is_some() {
             self.change(ino, |locks| locks.release(Holder { session, owner }));
@@ -151,14 +151,14 @@ impl Locks {
         }
     }
 
-    /// [`Query::TestLock`](crate::fs::Query::TestLock): the first held lock that conflicts. `None` if the request would
+    /// [`Query::TestLock`](crate::Query::TestLock): the first held lock that conflicts. `None` if the request would
     /// be granted.
     pub fn test(&self, ino: Ino, request: LockHolder) -> Result<Option<LockHolder>, Refusal> {
         let request = LockHolder { range: normalized_range(request.owner, request.range)?, ..request };
         Ok(self.get(ino).and_then(|locks| locks.conflict(&request)).map(|held| held.lock))
     }
 
-    /// [`Query::LockStanding`](crate::fs::Query::LockStanding). An owner that waits to convert a held lock is
+    /// [`Query::LockStanding`](crate::Query::LockStanding). An owner that waits to convert a held lock is
     /// `Waiting`.
     pub fn standing(&self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> LockStatus {
         let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {

@@ -397,7 +397,7 @@ fn the_fencing_token_rises_with_exclusive_grants_and_outlives_the_locks() {
 fn locks_beyond_the_limit_and_reversed_ranges_are_refused() {
     let mut locks = Locks::default();
     assert_eq!(locks.lock(FILE, posix(1, 9, 8, Shared), WAIT), Err(Refusal::Invalid));
-    let limit = crate::limits::LOCKS_PER_INODE_MAX as u64;
+    let limit = keelfs_base::limits::LOCKS_PER_INODE_MAX as u64;
     let crowd = (0..limit - 1).map(|n| (n * 4, n * 4 + 2)).collect::<Vec<_>>();
     let mut full = InodeLocks::default();
     crowd.iter().for_each(|(start, end)| {

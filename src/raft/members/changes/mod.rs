@@ -15,11 +15,11 @@
 
 use super::progress::{lag, responding};
 use super::voters::Voters;
-use crate::fs::State;
-use crate::limits::MEMBER_NAME_BYTES_MAX;
-use crate::net::{NodeAddress, NodeId};
-use crate::raft::base::errors::TryError;
-use crate::raft::base::types::{LogId, Member, TargetRole, Types};
+use crate::base::errors::TryError;
+use crate::base::types::{LogId, Member, TargetRole, Types};
+use keelfs_base::limits::MEMBER_NAME_BYTES_MAX;
+use keelfs_fs::State;
+use keelfs_net::{NodeAddress, NodeId};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 use super::*;
-use crate::log::EntryId;
-use crate::raft::base::types::log_id;
+use crate::base::types::log_id;
+use keelfs_log::EntryId;
 use openraft::errors::{ForwardToLeader, InProgress};
 
 fn set(nodes: &[NodeId]) -> BTreeSet<NodeId> {

@@ -1,18 +1,18 @@
-//! Requests of this node to the leader, one try each. Clients repeat them ([`crate::volume::client`]).
+//! Requests of this node to the leader, one try each. Clients repeat them ([`crate::client`]).
 //!
 //! Decision: a try ends as soon as another leader is known, not only when its time is up. The old leader may be paused
 //! with its connections open, and the new one is known within an election. Cost: the log may contain the command twice,
 //! if the old leader's entry survives too. The session's sequence number prevents a second execution.
 
-use crate::fs::{self, LogIndex, Outcome, Refusal};
-use crate::limits::COMMAND_BYTES_MAX;
-use crate::net::{Identity, NodeId};
-use crate::raft::{Replica, TryError};
-use crate::volume::links::{Lane, Links, To, lost};
-use crate::volume::protocol::{Call, ConfirmIndex, GetWritable, Propose, ReadIndex, Request, wait_ms};
+use crate::links::{Lane, Links, To, lost};
+use crate::protocol::{Call, ConfirmIndex, GetWritable, Propose, ReadIndex, Request, wait_ms};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Either;
+use keelfs_base::limits::COMMAND_BYTES_MAX;
+use keelfs_fs::{self as fs, LogIndex, Outcome, Refusal};
+use keelfs_net::{Identity, NodeId};
+use keelfs_raft::{Replica, TryError};
 use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -24,7 +24,7 @@ use tokio::time::timeout_at;
 const WRITABLE_TIME: Duration = Duration::from_secs(2);
 
 /// What this module uses of a replica. Tests have a scripted one.
-pub(in crate::volume) trait Proposer: Clone + Send + Sync + 'static {
+pub(crate) trait Proposer: Clone + Send + Sync + 'static {
     fn propose(&self, request: fs::Request, body: Bytes) -> impl Future<Output = Result<Outcome, TryError>> + Send;
     fn read_index(&self, confirmed: bool) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
     fn leader(&self) -> watch::Receiver<Option<NodeId>>;
@@ -46,14 +46,14 @@ impl Proposer for Replica {
     }
 }
 
-pub(in crate::volume) struct LeaderPath<P> {
+pub(crate) struct LeaderPath<P> {
     own: NodeId,
     replica: P,
-    pub(in crate::volume) links: Links,
+    pub(crate) links: Links,
 }
 
 impl<P: Proposer> LeaderPath<P> {
-    pub(in crate::volume) fn new(own: Identity, replica: P) -> LeaderPath<P> {
+    pub(crate) fn new(own: Identity, replica: P) -> LeaderPath<P> {
         // Only nodes have a replica; 0 is no node id.
         LeaderPath { own: own.node.unwrap_or_default(), replica, links: Links::new(own) }
     }

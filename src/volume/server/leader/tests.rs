@@ -1,9 +1,9 @@
 //! Requests to scripted leaders.
 
 use super::*;
-use crate::fs::{Command, Ino, Reply, Sequence, SessionId};
-use crate::volume::protocol::Response;
-use crate::volume::tests::scripted::{Act, Scripted, identity, nobody};
+use crate::protocol::Response;
+use crate::tests::scripted::{Act, Scripted, identity, nobody};
+use keelfs_fs::{Command, Ino, Reply, Sequence, SessionId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;

@@ -4,19 +4,19 @@
 //! output, and lines that begin with `#` are comments. Each script starts from an empty tree with one session, `a`.
 //! After every command all invariants of the state are checked. The commands are listed in [`Script::run`].
 //!
-//! `KEELFS_BLESS=1 cargo test --test integration golden::` writes the actual output into the files, and then fails.
+//! `KEELFS_BLESS=1 cargo test --test models golden::` writes the actual output into the files, and then fails.
 //! Read the diff before you commit it.
 
 use super::world::{Client, SECOND_NS, WALL_START, World, acl};
 use bytes::Bytes;
-use keelfs::fs::*;
+use keelfs_fs::*;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
 #[test]
 fn every_script_gets_its_expected_output() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/integration/state_machine/golden");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("state_machine/golden");
     let mut scripts: Vec<_> = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     scripts.retain(|path| path.extension().is_some_and(|extension| extension == "script"));
     scripts.sort();

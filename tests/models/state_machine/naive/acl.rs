@@ -3,7 +3,7 @@
 use super::{Naive, Node};
 use crate::state_machine::world::acl::{self, Entry};
 use bytes::Bytes;
-use keelfs::fs::*;
+use keelfs_fs::*;
 
 /// "A valid ACL contains exactly one entry with each of the tags owner, group and others; named ones only together with
 /// a mask", and the entries are in the order of their tags.

@@ -3,7 +3,7 @@
 use super::{Naive, Node};
 use crate::state_machine::world::{SECOND_NS, World};
 use bytes::Bytes;
-use keelfs::fs::*;
+use keelfs_fs::*;
 
 impl Naive {
     /// Check that every query returns what the model holds.

@@ -3,7 +3,7 @@
 use super::acl::follow_mode;
 use super::{Naive, drop_privileges};
 use bytes::Bytes;
-use keelfs::fs::*;
+use keelfs_fs::*;
 
 impl Naive {
     pub(super) fn write(&mut self, ino: Ino, offset: u64, body: &Bytes) -> Outcome {

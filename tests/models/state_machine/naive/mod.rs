@@ -8,8 +8,8 @@ mod quotas;
 
 use crate::state_machine::world::{SECOND_NS, WALL_START};
 use bytes::Bytes;
-use keelfs::fs::*;
-use keelfs::limits::SESSION_TTL_NS;
+use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_fs::*;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug)]

@@ -2,7 +2,7 @@
 //! exists when the command is submitted.
 
 use super::Naive;
-use keelfs::fs::*;
+use keelfs_fs::*;
 
 pub const STEP: u64 = 1 << 40;
 pub const DIRECTORY: u64 = STEP;

@@ -3,7 +3,7 @@
 
 use super::{Answered, Naive};
 use crate::state_machine::world::World;
-use keelfs::fs::*;
+use keelfs_fs::*;
 use std::collections::BTreeMap;
 
 /// What is below a directory.

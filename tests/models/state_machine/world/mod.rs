@@ -4,8 +4,8 @@
 pub mod acl;
 
 use bytes::Bytes;
-use keelfs::codec;
-use keelfs::fs::*;
+use keelfs_base::codec;
+use keelfs_fs::*;
 use proptest::prelude::ProptestConfig;
 use std::collections::BTreeMap;
 

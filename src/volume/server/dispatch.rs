@@ -1,0 +1,59 @@
+//! Where the messages that arrive at a node go.
+
+use super::Server;
+use super::limited::Limited;
+use crate::protocol::KIND_FIRST;
+use futures_util::FutureExt;
+use futures_util::future::{BoxFuture, ready};
+use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Rejection, Start};
+use keelfs_raft::Replica;
+use std::sync::Arc;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+/// Passes Raft messages to the replica, and all others to the volume's server.
+pub struct Dispatch {
+    replica: Replica,
+    server: Server,
+    limited: Limited,
+}
+
+impl Dispatch {
+    pub fn new(replica: Replica, server: Server) -> Dispatch {
+        Dispatch { replica, limited: Limited::new(server.clone()), server }
+    }
+
+    /// Answer peers and clients until `stop` is cancelled and every connection has ended.
+    #[inline(never)]
+    pub fn serve(
+        self: Arc<Self>,
+        listener: TcpListener,
+        own: Identity,
+        stop: CancellationToken,
+    ) -> BoxFuture<'static, ()> {
+        keelfs_net::Server::run(listener, own, self, stop).boxed()
+    }
+}
+
+impl Handler for Dispatch {
+    fn handle(&self, from: &Caller, message: Message) -> impl Future<Output = Message> + Send + 'static {
+        match (message.kind >= KIND_FIRST, from.node, &from.limit) {
+            (true, _, None) => self.server.handle(from.node, message),
+            (true, _, Some(limit)) => self.limited.handle(from.key, limit.clone(), message),
+            (false, Some(_), _) => self.replica.handle(from, message),
+            (false, None, _) => ready(Message::refused("only nodes may send Raft messages")).boxed(),
+        }
+    }
+
+    fn answer_bytes(&self, message: &Message) -> usize {
+        if message.kind >= KIND_FIRST { self.server.answer_bytes(message) } else { 0 }
+    }
+
+    fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {
+        self.replica.admission().admit(node, start)
+    }
+
+    fn expelled(&self, rejection: Rejection) {
+        self.replica.admission().expelled(rejection);
+    }
+}
