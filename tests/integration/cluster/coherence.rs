@@ -3,7 +3,7 @@
 use crate::common::{Cluster, rounds, wait_for};
 use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};
 use rustix::io::Errno;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs::{self, File, OpenOptions};
 use std::io::{Read, Write};
 use std::os::unix::fs::{FileExt, MetadataExt, PermissionsExt};
@@ -14,14 +14,41 @@ use std::path::Path;
 #[test]
 fn changes_are_visible_on_other_mounts_at_once() {
     let cluster = Cluster::start(5, [1, 2]);
-    let rounds = rounds("KEELFS_ROUNDS", 500);
-    let held = [cluster.at(1), cluster.at(2)].map(|mount| {
+    alternate([cluster.at(1), cluster.at(2)], rounds("KEELFS_ROUNDS", 500));
+    cluster.expect_agreement();
+}
+
+/// Holds [V9].
+#[test]
+fn a_quorum_mount_needs_a_majority_for_each_read_and_a_local_one_does_not() {
+    let cluster = Cluster::start(3, [1]);
+    let leader = cluster.wait_for_leader(None);
+    let quorum = cluster.mount("quorum", leader, "consistency=quorum,timeout=10");
+    let local = cluster.mount("local", leader, "consistency=local");
+    alternate([cluster.at(1), &quorum], 64);
+
+    fs::write(quorum.join("file"), "known").expect("a write");
+    wait_for("the file", || fs::read(local.join("file")).ok().filter(|content| content == b"known"));
+    let others = cluster.status().into_iter().filter(|node| node.id != leader);
+    let others: Vec<Pid> = others.filter_map(|node| Pid::from_raw(node.pid? as i32)).collect();
+    let signal = |signal| others.iter().for_each(|pid| kill_process(*pid, signal).expect("a signal"));
+    fs::read(quorum.join("file")).expect("a read");
+    // So soon after a read, a lease would still hold.
+    signal(Signal::STOP);
+    let (asked, remembered) = (fs::read(quorum.join("file")), fs::read(local.join("file")));
+    signal(Signal::CONT);
+    asked.expect_err("a read without a majority");
+    assert_eq!(remembered.expect("a local read"), b"known");
+}
+
+fn alternate(mounts: [&Path; 2], rounds: usize) {
+    let held = mounts.map(|mount| {
         let path = mount.join("held");
         OpenOptions::new().create(true).truncate(false).read(true).write(true).open(path).expect("the held file")
     });
     for round in 0..rounds {
         let (here, there) = if round % 2 == 0 { (0, 1) } else { (1, 0) };
-        let (writer, reader) = (cluster.at(here as u64 + 1), cluster.at(there as u64 + 1));
+        let (writer, reader) = (mounts[here], mounts[there]);
         match round / 2 % 8 {
             0 => replaced(writer, reader, round),
             1 => appended(writer, reader, round),
@@ -34,7 +61,6 @@ fn changes_are_visible_on_other_mounts_at_once() {
         }
     }
     println!("{rounds} changes, alternating between two mounts, were visible on the other one");
-    cluster.expect_agreement();
 }
 
 fn replaced(writer: &Path, reader: &Path, round: usize) {

@@ -8,10 +8,12 @@ use super::observe::{Mapping, Seen, View, Way};
 use super::sequences::{beside, exception, with_own_directory};
 use crate::common::random::{Choose, Rng};
 use rustix::fs::FallocateFlags;
+use rustix::io::Errno;
+use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::process::{Signal, kill_process};
-use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
+use rustix::thread::{CpuSet, UnshareFlags, sched_getcpu, sched_setaffinity};
 use std::fs::{self, File};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::fd::{FromRawFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -35,6 +37,8 @@ struct Race<'a> {
     rng: Rng,
     /// About how many changes it makes.
     changes: u64,
+    checks: AtomicU64,
+    is_skipped: bool,
     /// The scene, on the observer's mount and on the other one.
     here: PathBuf,
     there: PathBuf,
@@ -67,15 +71,21 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
             let name = format!("{}-race-{number}", observer.kind);
             let (here, there) = (observer.top.join(&name), mounts.other().join(&name));
             make_scene(&there, 1).expect("a scene");
-            race(&mut Race {
+            let mut state = Race {
                 mounts,
                 findings,
                 observer,
                 rng: Rng::with_seed(rng.u64(..)),
                 changes: 3 * size,
+                checks: AtomicU64::new(0),
+                is_skipped: false,
                 here,
                 there,
-            });
+            };
+            let begun = Instant::now();
+            race(&mut state);
+            println!("{name}: {:?} checks in {:.1?}", state.checks, begun.elapsed());
+            assert!(state.is_skipped || state.checks.into_inner() > 0, "{name} has checked nothing");
         }
     }
 }
@@ -136,11 +146,34 @@ fn with_a_late_thread<T: Send>(
     })
 }
 
-/// While the result exists, this thread records its stack many times whenever the kernel has found cached pages for it.
-/// That turns nanoseconds into a tenth of a millisecond. It is empty without the tracepoint (Linux 6.12).
-fn linger_after_finding_pages() -> Vec<OwnedFd> {
-    let id = fs::read_to_string("/sys/kernel/tracing/events/filemap/mm_filemap_get_pages/id").unwrap_or_default();
-    let Ok(id) = id.trim().parse() else { return Vec::new() };
+/// The id of the tracepoint where the kernel has found cached pages, or why this test cannot use it.
+fn tracepoint() -> Result<u64, String> {
+    let read = || {
+        // Few machines have mounted tracefs. This mount ends with the thread.
+        // SAFETY: the thread keeps sharing its descriptors.
+        unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNS) }
+            .and_then(|()| mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC))
+            .and_then(|()| mount("tracefs", "/sys", "tracefs", MountFlags::empty(), None))
+            .map_err(|error| match error {
+                Errno::NODEV => "kernel: it has no tracefs".to_owned(),
+                error => format!("cannot mount tracefs: {error}"),
+            })?;
+        fs::read_to_string("/sys/events/filemap/mm_filemap_get_pages/id").map_err(|error| match error.kind() {
+            ErrorKind::NotFound => "kernel: it lacks the tracepoint mm_filemap_get_pages of Linux 6.12".to_owned(),
+            _ => format!("cannot read tracefs: {error}"),
+        })
+    };
+    let id = std::thread::spawn(read).join().expect("a thread")?.trim().parse().expect("a number");
+    match linger_at(id) {
+        Ok(_) => Ok(id),
+        Err(error) if error.kind() == ErrorKind::Unsupported => Err("kernel: it has no perf events".into()),
+        Err(error) => Err(format!("cannot open a perf event: {error}")),
+    }
+}
+
+/// While the result exists, this thread records its stack many times at a tracepoint. That turns nanoseconds into a
+/// tenth of a millisecond.
+fn linger_at(id: u64) -> std::io::Result<Vec<OwnedFd>> {
     // `struct perf_event_attr`: a tracepoint, 64 bytes; its id, each time, with the stack.
     let event =
         [[2, 64].map(u32::to_ne_bytes).concat(), [id, 1, 32, 0, 0, 0, 0].map(u64::to_ne_bytes).concat()].concat();
@@ -148,9 +181,9 @@ fn linger_after_finding_pages() -> Vec<OwnedFd> {
     // SAFETY: the kernel reads these 64 bytes, and returns a descriptor that nobody else has.
     let open = |_| unsafe {
         let descriptor = libc::syscall(libc::SYS_perf_event_open, event.as_ptr(), 0, -1, -1, CLOSE_ON_EXEC);
-        (descriptor >= 0).then(|| OwnedFd::from_raw_fd(descriptor as i32))
+        (descriptor >= 0).then(|| OwnedFd::from_raw_fd(descriptor as i32)).ok_or_else(std::io::Error::last_os_error)
     };
-    (0..30).map_while(open).collect()
+    (0..30).map(open).collect()
 }
 
 /// Use the processor for this time at most.
@@ -164,6 +197,20 @@ fn spin(time: Duration, is_done: impl Fn() -> bool) {
 impl Race<'_> {
     fn check(&self, what: impl std::fmt::Display, row: Option<&str>, difference: Option<String>) {
         self.findings.check(format_args!("{what}, {}", self.observer.kind), row, difference);
+        self.checks.fetch_add(1, SeqCst);
+    }
+
+    fn skip(&mut self, why: &str) {
+        self.is_skipped = true;
+        crate::common::skip(why);
+    }
+
+    /// Run rounds [`with_a_late_thread`], each until it was fast enough to count.
+    fn late_rounds(&self, round: impl Fn(u64) -> Option<()>) {
+        const TRIES: usize = 20;
+        for number in 0..self.changes.div_ceil(16) {
+            assert!((0..TRIES).any(|_| round(number).is_some()), "a round was too slow {TRIES} times");
+        }
     }
 
     /// `d/f`, here and there.
@@ -201,14 +248,15 @@ impl Race<'_> {
     fn a_reader_holds_the_last_page(&mut self, sends: bool) {
         let (size, calls) = (AtomicU64::new(FIRST_SIZE), AtomicU64::new(0));
         let here = File::open(self.here.join("d/f")).expect("d/f");
-        if linger_after_finding_pages().is_empty() {
-            return crate::common::skip("kernel: no tracepoint that slows a reader of pages down; it needs Linux 6.12");
-        }
+        let tracepoint = match tracepoint() {
+            Ok(id) => id,
+            Err(why) => return self.skip(&why),
+        };
         let reader = || {
             let ((mut output, input), mut bytes) = (std::io::pipe().expect("a pipe"), [0; 4096]);
             let (race, here, mut delay) = (&*self, &here, None);
             move || {
-                delay.get_or_insert_with(linger_after_finding_pages);
+                delay.get_or_insert_with(|| linger_at(tracepoint).expect("perf events"));
                 let last = here.metadata().expect("its size").len() - 1;
                 let has_zeros = (0..if sends { 500 } else { 10 }).any(|_| {
                     let length = if sends {
@@ -256,7 +304,7 @@ impl Race<'_> {
         let (here, there) = self.open_both();
         here.set_len(100).expect("a truncation");
         let Some(mapping) = Mapping::to_write(&here, 1) else {
-            return crate::common::skip("kernel: no shared mappings of files without cached pages before Linux 6.6");
+            return self.skip("kernel: no shared mappings of files without cached pages before Linux 6.6");
         };
         let round = |file: &File, meanwhile: &dyn Fn()| {
             file.write_all_at(b"more", 100).expect("a write");
@@ -329,7 +377,7 @@ impl Race<'_> {
     /// `SEEK_END` or `read`. After a smaller end, the next write would overwrite data; after a larger one, leave a hole.
     fn a_former_size_is_seen_late(&mut self, former: u64) {
         let ((here, there), read) = (self.open_both(), File::open(self.here.join("d/f")).expect("d/f"));
-        for round in 0..self.changes / 16 {
+        self.late_rounds(|round| {
             there.write_all_at(b"longer content", 0).and_then(|()| here.metadata()).expect("a write");
             there.set_len(former).expect("a truncation");
             let end = with_a_late_thread(
@@ -339,11 +387,10 @@ impl Race<'_> {
                     2 => read.read_at(&mut [0; 4096], 0).expect("a read") as u64,
                     _ => (&here).seek(SeekFrom::End(0)).expect("the end"),
                 },
-            );
-            if let Some(end) = end {
-                self.check(format_args!("the end after a size of {former}"), None, (end != 7).then(|| end.to_string()));
-            }
-        }
+            )?;
+            self.check(format_args!("the end after a size of {former}"), None, (end != 7).then(|| end.to_string()));
+            Some(())
+        });
     }
 
     /// The same, with readers of pages: the kernel takes the end of a short one for the end of the file.
@@ -359,12 +406,12 @@ impl Race<'_> {
             let _ = rustix::fs::sendfile(&sink, &read, Some(&mut offset), 4096);
             std::thread::sleep(Duration::from_micros(500));
         };
+        let mut rng = self.rng.fork();
         let round = |_| {
-            let size = self.rng.u64(1..20_000);
+            let size = rng.u64(1..20_000);
             there.set_len(0).and_then(|()| there.write_all_at(&vec![b'x'; size as usize], 0)).expect("a rewrite");
             let end = here.seek(SeekFrom::End(0)).expect("the end");
-            let what = format_args!("the end after a rewrite, {}", self.observer.kind);
-            self.findings.check(what, None, (end != size).then(|| format!("{end}, not {size}")));
+            self.check("the end after a rewrite", None, (end != size).then(|| format!("{end}, not {size}")));
         };
         beside(|| reader(0), || beside(|| reader(8192), || (0..self.changes / 2).for_each(round)));
     }
@@ -373,7 +420,7 @@ impl Race<'_> {
     fn a_hole_is_cleared_late(&mut self) {
         let ((here, there), view) = (self.open_both(), View::holding(&self.here));
         let hole = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        for _ in 0..self.changes / 16 {
+        self.late_rounds(|_| {
             let punch = || rustix::fs::fallocate(&here, hole, 100, 1000).expect("a hole");
             let fill = || {
                 // The call needs several requests.
@@ -385,10 +432,11 @@ impl Race<'_> {
                 there.write_all_at(&[b'x'; 3000], 0).expect("a write");
                 view.observe(Way::Sendfile);
             };
-            with_a_late_thread(punch, fill, || ());
+            let counts = with_a_late_thread(punch, fill, || ());
             let (seen, expected) = (view.observe(Way::Sendfile), View::holding(&self.there).observe(Way::Read));
             self.check("a filled hole", None, (seen != expected).then(|| format!("{seen:?}, not {expected:?}")));
-        }
+            counts
+        });
     }
 
     /// Two writers seek to the end under a lock, while a third program reads the file in all ways. No line is lost.
