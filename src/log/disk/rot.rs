@@ -46,3 +46,9 @@ fn flip(file: &Path, content: &[u8], position: usize) {
     let open = File::options().write(true).open(file).unwrap();
     open.write_all_at(&[content[position] ^ 4], position as u64).unwrap();
 }
+
+/// Where these bytes occur. It is here, because the crate of the tests is not optimized.
+#[inline(never)]
+pub fn places(content: &[u8], bytes: &[u8]) -> Vec<usize> {
+    (0..content.len()).filter(|at| content[*at] == bytes[0] && content[*at..].starts_with(bytes)).collect()
+}

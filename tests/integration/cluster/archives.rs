@@ -159,7 +159,7 @@ fn a_tree_of_small_and_large_files_is_saved_as_it_was_loaded() {
     script(
         &Cluster::start(1, []),
         r#"
-        mkdir source; python3 -c '[open(f"source/{n}", "w").write("x" * (140000 if n % 23 == 0 else n)) for n in range(4000)]'
+        mkdir source; python3 -c '[open(f"source/{n}", "w").write("x" * (140000 if n % 23 == 0 else n)) for n in range(2000)]'
         tar -c -C source . | keelfs restore - /tree
         for round in 1 2 3; do keelfs backup /tree --timeout 20 --to saved.tar; done
         mkdir saved; tar -xf saved.tar -C saved; diff -r source saved

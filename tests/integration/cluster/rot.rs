@@ -34,7 +34,7 @@ fn flip_at(cluster: &Cluster, node: u64, bytes: &[u8], at: impl Fn(&[u8], usize)
         let path = entry.expect("a file").path();
         let content = fs::read(&path).expect("its content");
         let file = File::options().write(true).open(&path).expect("a file");
-        for place in content.windows(bytes.len()).enumerate().filter(|(_, w)| *w == bytes).map(|(place, _)| place) {
+        for place in keelfs::log::disk::rot::places(&content, bytes) {
             let place = at(&content, place);
             file.write_all_at(&[content[place] ^ 4], place as u64).expect("a flipped bit");
             found += 1;
