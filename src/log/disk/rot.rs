@@ -34,7 +34,7 @@ fn flip_at(log: &Path, bytes: &[u8], at: impl Fn(&[u8], usize) -> usize) {
             continue;
         }
         let content = fs::read(&path).unwrap();
-        for (position, _) in content.windows(bytes.len()).enumerate().filter(|(_, window)| *window == bytes) {
+        for position in places(&content, bytes) {
             flip(&path, &content, at(&content, position));
             found += 1;
         }
