@@ -33,7 +33,10 @@ pub mod monitor;
 pub mod node;
 
 // The layers that are crates of their own.
-use {keelfs_archive as archive, keelfs_base::text};
+use {
+    keelfs_archive as archive,
+    keelfs_base::{durable, text},
+};
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub use {
     keelfs_base::{bugs, codec, limits, telemetry},

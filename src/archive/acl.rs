@@ -33,6 +33,11 @@ impl Ids {
         let lines = text.split(['\n', ',']).filter_map(|line| line.split('#').next()).map(str::trim);
         let mut entries =
             lines.filter(|line| !line.is_empty()).map(|line| self.entry(line)).collect::<Result<Vec<_>>>()?;
+        // As setfacl does: Linux requires a mask beside named users and groups.
+        if entries.iter().any(|entry| matches!(entry[0], 2 | 8)) && entries.iter().all(|entry| entry[0] != 16) {
+            let bits = entries.iter().filter(|entry| matches!(entry[0], 2..=8)).fold(0, |bits, entry| bits | entry[2]);
+            entries.push([16, 0, bits, 0, 0xff, 0xff, 0xff, 0xff]);
+        }
         entries.sort_by_key(|entry| entry[0]);
         Ok([&VERSION[..], entries.as_flattened()].concat())
     }

@@ -15,10 +15,13 @@ const ZSTD_WINDOW_BITS_MAX: u32 = 30;
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Other formats: the program, its suffix, and how its files begin.
-const OTHERS: [(&str, &str, &[u8]); 5] = [
+const OTHERS: [(&str, &str, &[u8]); 8] = [
     ("bzip2", "bz2", b"BZh"),
     ("lz4", "lz4", b"\x04\x22\x4d\x18"),
     ("lzip", "lz", b"LZIP"),
+    ("lzop", "lzo", b"\x89LZO"),
+    ("lzma", "lzma", b"\x5d\0\0"),
+    ("compress", "z", b"\x1f\x9d"),
     ("zip", "zip", b"PK\x03\x04"),
     ("7z", "7z", b"7z\xbc\xaf"),
 ];

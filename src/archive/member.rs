@@ -4,6 +4,7 @@ use super::acl::Ids;
 use super::header::{self, Field, Header};
 use super::record::{self, Record, number, parse_time};
 use super::types::{Content, DAMAGED, Kind, Listed, Member, PIECES, Result, Segment, XATTR};
+use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use bytes::Bytes;
 use keelfs_base::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
 use keelfs_fs::{AclKind, Name, Timestamp};
@@ -45,7 +46,8 @@ impl Headers<'_> {
 
     /// As it stands in the archive.
     pub fn name(&self) -> Vec<u8> {
-        let extended = self.value("GNU.sparse.name").or(self.value("path")).map(<[u8]>::to_vec);
+        let extended =
+            self.value("GNU.sparse.name").or(self.value("path")).map(|path| header::before_nul(path).to_vec());
         extended.or_else(|| self.long_name.clone()).unwrap_or_else(|| self.header.name())
     }
 
@@ -53,7 +55,8 @@ impl Headers<'_> {
     pub fn stored(&self) -> Result<u64> {
         match self.header.flag() {
             b'1' if self.value("size").is_none() => Ok(0),
-            b'5' => Ok(0),
+            b'2'..=b'6' => Ok(0),
+            0 | b'0' if self.name().ends_with(b"/") => Ok(0),
             _ => self.integer::<i64>("size", header::SIZE).map(i64::unsigned_abs),
         }
     }
@@ -127,14 +130,14 @@ impl Headers<'_> {
 
     pub fn member(&self, kind: Kind, ids: &mut Ids) -> Result<Member> {
         let seconds = || Some(Timestamp { seconds: self.header.number(header::MTIME)?, nanos: 0 });
-        let mtime = self.value("mtime").map_or_else(seconds, parse_time).ok_or(DAMAGED)?;
+        let mtime = self.value("mtime").map_or_else(seconds, parse_time).ok_or("its time is invalid")?;
         Ok(Member {
             path: path(&self.name())?,
             kind,
             mode: self.header.unsigned(header::MODE).ok_or(DAMAGED)? as u32 & 0o7777,
             uid: self.integer("uid", header::UID)?,
             gid: self.integer("gid", header::GID)?,
-            atime: self.value("atime").map_or(Some(mtime), parse_time).ok_or(DAMAGED)?,
+            atime: self.value("atime").map_or(Some(mtime), parse_time).ok_or("its time is invalid")?,
             mtime,
             xattrs: self.xattrs(ids)?,
         })
@@ -146,6 +149,14 @@ impl Headers<'_> {
             Some((Bytes::from(name), Bytes::copy_from_slice(record.value)))
         };
         let mut xattrs: Vec<_> = self.records.iter().filter_map(xattr).collect();
+        for record in self.records.iter() {
+            let name = record.key.strip_prefix(b"LIBARCHIVE.xattr.").map(record::unescaped);
+            if let Some(name) = name.filter(|name| xattrs.iter().all(|(known, _)| known != name)) {
+                let digits = record.value.split(|byte| *byte == b'=').next().unwrap_or_default();
+                let value = BASE64_STANDARD_NO_PAD.decode(digits).or(Err(DAMAGED))?;
+                xattrs.push((name.into(), value.into()));
+            }
+        }
         for (key, kind) in [("SCHILY.acl.access", AclKind::Access), ("SCHILY.acl.default", AclKind::Default)] {
             if let Some(text) = self.value(key).filter(|_| xattrs.iter().all(|(name, _)| name != kind.name())) {
                 xattrs.push((kind.name().into(), ids.parse(text)?.into()));

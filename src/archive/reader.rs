@@ -15,6 +15,8 @@ use std::io::{ErrorKind, Read};
 use xxhash_rust::xxh3::Xxh3;
 
 const TRUNCATED: &str = "it is truncated: its end is missing";
+const UNENDED: &str = "it has no end mark, so it may be truncated";
+const REPACK: &str = "if tar extracts it to a DIR, use `tar -c -C DIR . | keelfs restore - PATH`";
 const TRAILING: &str = "more data follows its end; restore one archive at a time, and name increments with --then";
 
 /// The largest extended header, in bytes …
@@ -91,12 +93,16 @@ impl Reader {
 
     /// `None`: the archive has ended, and was intact.
     pub fn next_item(&mut self) -> Result<Option<Item>> {
+        self.item().map_err(|why| if self.start.is_some() { why } else { format!("{why}; {REPACK}") })
+    }
+
+    fn item(&mut self) -> Result<Option<Item>> {
         if let Some(data) = self.data()? {
             return Ok(Some(data));
         }
         let (mut records, mut long_name, mut long_link) = (Vec::new(), None, None);
         loop {
-            let header = self.first.take().map_or_else(|| self.block(), Ok)?;
+            let header = self.first.take().map_or_else(|| self.header(), Ok)?;
             if header.0 == [0; BLOCK_BYTES] || (header.flag() == b'g' && self.start.is_some()) {
                 let is_between = records.is_empty() && long_name.is_none() && long_link.is_none();
                 return if is_between { self.end(header).map(|()| None) } else { Err(DAMAGED.into()) };
@@ -287,11 +293,20 @@ impl Reader {
             self.is_increment() && data.split(|byte| *byte == b' ').nth(1).is_some_and(|key| key.starts_with(LISTING));
         let limit = if is_listing { LISTING_BYTES_MAX } else { RECORDS_BYTES_MAX };
         if size > limit {
-            return Err(format!("{DAMAGED}: an extended header has {size} bytes, and the limit is {limit}"));
+            return Err(format!("an extended header has {size} bytes, and the limit is {limit}"));
         }
         data.append(&mut self.take(size - data.len() as u64)?);
         self.skip_padding()?;
         Ok(data)
+    }
+
+    /// Some programs write no end. That cannot be told from a pipe whose writer has failed between two members.
+    fn header(&mut self) -> Result<Header> {
+        let before = self.bytes;
+        let block = self.block();
+        block.map_err(|why| {
+            if self.start.is_none() && self.bytes == before && why == TRUNCATED { UNENDED.into() } else { why }
+        })
     }
 
     /// The caller adds it to the checksum.
@@ -328,7 +343,14 @@ impl Reader {
 
 fn not_an_archive(first: &[u8]) -> String {
     match compression::other_program(first) {
-        Some(program) => format!("it is compressed with {program}: unpack it first, or use gzip, zstd or xz"),
+        Some(program) => {
+            let unpack = match program {
+                "zip" | "7z" => "bsdtar -cf - @ARCHIVE".into(),
+                "compress" => "gzip -dc ARCHIVE".into(),
+                _ => format!("{program} -dc ARCHIVE"),
+            };
+            format!("it is compressed with {program}: use `{unpack} | keelfs restore - PATH`")
+        }
         None if first.iter().all(|byte| *byte == 0) => "it contains no files".into(),
         None => "it is not a tar archive, or its beginning is damaged or truncated".into(),
     }

@@ -5,7 +5,7 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `error` `output` `runtime` | exit codes, text and JSON, the tokio runtime |
+//! | 1 | `error` `output` `runtime` `modes` | exit codes, text and JSON, the tokio runtime, the modes of copies |
 //! | 2 | `args` | the arguments and help texts of all subcommands |
 //! | 3 | `process` | children of this process, and its log |
 //! | 4 | `remote` | how a subcommand finds its cluster, or this machine's node |
@@ -19,6 +19,7 @@ mod coordinate;
 mod error;
 mod files;
 mod inspect;
+mod modes;
 mod mount;
 mod node;
 mod output;
@@ -30,7 +31,7 @@ use crate::node::Exit;
 use crate::raft::LOG_FILTER;
 use args::{CommandLine, Subcommand};
 use clap::Parser;
-use coordinate::{lock, txn, watch};
+use coordinate::{guard, lock, txn, watch};
 use error::{CliResult, Context};
 use files::{backup, contents, cp, names, quota, restore, stat};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
@@ -43,12 +44,13 @@ use std::process::ExitCode;
 pub fn main() -> ExitCode {
     let argv: Vec<_> = std::env::args_os().collect();
     if let Some(args) = mount::helper::parse(&argv) {
-        process::trace::start("warn", None);
+        process::trace::start("warn", None, false);
         return mount::helper::run(args);
     }
     let line = CommandLine::parse_from(argv);
     let output = Output { json: line.json };
-    process::trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand));
+    let must_not_wait = matches!(line.subcommand, Subcommand::Serve(_) | Subcommand::Mount(_));
+    process::trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand), must_not_wait);
     let serves = matches!(line.subcommand, Subcommand::Serve(_));
     match run(line.subcommand, output) {
         Ok(()) => ExitCode::SUCCESS,
@@ -98,6 +100,7 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Ttl(args) => block_on(stat::ttl(args, output)),
         Subcommand::Quota(args) => block_on(quota::quota(args, output)),
         Subcommand::Lock(args) => lock::lock(args),
+        Subcommand::Guard { command } => guard::guard(&command),
         Subcommand::Watch(args) => block_on(watch::watch(args, output)),
         Subcommand::Txn(args) => block_on(txn::txn(args, output)),
         Subcommand::Replay { dir } => crate::fuse::replay_orders(&dir).context(|| "cannot replay changes".into()),

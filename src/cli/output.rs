@@ -5,6 +5,7 @@
 
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::client::TreePath;
+use crate::telemetry::lines::Lines;
 use crate::text::{printable, size, unicode};
 use serde::Serialize;
 use serde_json::Value;
@@ -41,7 +42,7 @@ impl Output {
         } else {
             return write_message(3, &error.message);
         };
-        let _ = writeln!(stderr(), "{text}");
+        let _ = Lines.write_all(format!("{text}\n").as_bytes());
     }
 }
 
@@ -88,7 +89,7 @@ fn write_message(priority: u8, text: &str) {
     let mark = if is_journal() { format!("<{priority}>") } else { String::new() };
     // Messages may contain line breaks. Other control characters can only come from names that users chose.
     let lines: Vec<String> = text.split('\n').map(|line| for_stderr(line.as_bytes())).collect();
-    let _ = writeln!(stderr(), "{mark}keelfs: {}", lines.join("\n"));
+    let _ = Lines.write_all(format!("{mark}keelfs: {}\n", lines.join("\n")).as_bytes());
 }
 
 /// Whether standard error goes to journald. The environment variable alone does not show this, because the program that

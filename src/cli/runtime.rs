@@ -1,6 +1,7 @@
 //! The tokio runtime in which a subcommand runs.
 
 use crate::cli::error::{CliResult, Context};
+use crate::telemetry::stalls;
 use std::pin::{Pin, pin};
 use std::time::Duration;
 use tokio::runtime::Builder;
@@ -22,7 +23,10 @@ pub fn block_on_one_thread<T>(future: impl Future<Output = CliResult<T>>) -> Cli
     if std::env::var_os(THREADS_VARIABLE).is_none() {
         builder.worker_threads(1);
     }
-    complete(&mut builder, future)
+    complete(builder.on_thread_unpark(|| stalls::set_runs_tasks(true)), async {
+        tokio::spawn(stalls::measure());
+        future.await
+    })
 }
 
 fn complete<T>(builder: &mut Builder, future: impl Future<Output = CliResult<T>>) -> CliResult<T> {

@@ -30,6 +30,8 @@ pub struct Client {
     /// Applies to each call and not to a whole operation, because an upload takes as long as its size requires.
     pub(crate) timeout: Duration,
     credentials: Credentials,
+    /// For files and directories whose mode the caller does not choose.
+    pub(crate) umask: u32,
     pub(super) turns: Arc<Turns>,
     /// Tasks that give back locks and views.
     releases: TaskTracker,
@@ -64,7 +66,7 @@ impl Client {
     #[doc(hidden)]
     pub fn new(volume: Volume, timeout: Duration) -> Client {
         let (turns, releases) = Default::default();
-        Client { volume, view: None, timeout, credentials: own_credentials(), turns, releases }
+        Client { volume, view: None, timeout, credentials: own_credentials(), umask: 0o022, turns, releases }
     }
 
     /// A client with the same connections and another session.
@@ -163,8 +165,24 @@ impl Client {
     /// The directory and the name of a path that is to be created or removed.
     pub(crate) async fn locate(&self, path: &TreePath) -> Result<Location> {
         let (parent, name) = path.parent_and_name()?;
-        let parent = if parent.is_root() { Ino::ROOT } else { self.resolve(&parent).await?.ino };
-        Ok(Location { parent, name })
+        match if parent.is_root() { None } else { Some(self.resolve(&parent).await?) } {
+            Some(found) if found.kind != crate::fs::FileKind::Directory => {
+                Err(Failure::from(Refusal::NotDirectory).into())
+            }
+            found => Ok(Location { parent: found.map_or(Ino::ROOT, |found| found.ino), name }),
+        }
+    }
+
+    /// The mode of a new file at this path. A default access list replaces the umask.
+    pub(crate) async fn new_mode(&self, path: &TreePath, mode: u32) -> Result<u32> {
+        let Some((parent, _)) = path.split().filter(|_| mode & self.umask != 0) else { return Ok(mode) };
+        let name = crate::fs::AclKind::Default.name();
+        match async { self.xattr(self.resolve(&parent).await?.ino, name.into()).await }.await {
+            Ok(Some(_)) => Ok(mode),
+            // The write has the better message.
+            Ok(None) | Err(Failure::Refused(_)) => Ok(mode & !self.umask),
+            Err(failure) => Err(super::error::Error::from(failure).during("write", path)),
+        }
     }
 
     /// An extended attribute, stored or virtual.

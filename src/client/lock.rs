@@ -16,18 +16,18 @@ use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use super::read::check_is_file;
 use super::transaction::Transaction;
-use super::write::MODE;
 use crate::bugs::{self, Bug};
 use crate::fs::{
     Attributes, Command, ExpiryChange, Ino, Location, LockMode, LockOwner, LockRange, LockStatus, LogIndex, NewNode,
     Refusal, Reply,
 };
 use crate::limits::{SESSION_LIFETIMES_NS, SESSION_TTL_NS};
-use crate::volume::{Failure, Sender, ask, since_boot};
+use crate::volume::{Failure, InUse, Sender, ask, since_boot};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout_at};
@@ -46,6 +46,10 @@ const ASK_PAUSE: Duration = Duration::from_millis(10);
 const CLOCK_PAUSE: Duration = Duration::from_millis(50);
 /// The pause before a waiter that has lost its place in the queue asks again.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How often a holder checks its path, and the most time that it has to stop if another file is there.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+const DISPLACED_TIME_MAX: Duration = Duration::from_secs(5);
+const BARRIER_TIME: Duration = Duration::from_secs(5);
 
 /// How to lock. By default the lock is exclusive, and is waited for without a limit.
 #[derive(Clone, Copy, Debug, Default)]
@@ -84,6 +88,9 @@ pub struct Lock {
     ino: Ino,
     token: u64,
     _keeper: Keeper,
+    /// Without a name, the file must still keep its waiters waiting.
+    _in_use: InUse,
+    _checking: AbortOnDropHandle<()>,
 }
 
 /// The session of a lock.
@@ -93,6 +100,9 @@ struct Holder {
     ttl: Duration,
     /// Since the machine booted: when the holder must have stopped. Zero: the session has ended.
     deadline: Mutex<Duration>,
+    /// The deadline since the path no longer leads to the file.
+    displaced: Mutex<Option<Duration>>,
+    published: Mutex<BTreeMap<PathBuf, Bytes>>,
 }
 
 /// Renews a session, and ends it when it is dropped. The holder itself lives on until the aborted task is gone, which
@@ -153,11 +163,13 @@ impl Client {
         has_queued: &mut bool,
     ) -> Result<Option<Lock>> {
         let client = self.sibling();
-        let holder = Arc::new(Holder { sender: client.sender().await?, client, ttl, deadline: Mutex::default() });
+        let (deadline, displaced, published) = Default::default();
+        let holder = Arc::new(Holder { sender: client.sender().await?, client, ttl, deadline, displaced, published });
         let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
         let _keeper = Keeper { client: holder.client.clone(), _renewing };
         holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
         let Some(ino) = holder.client.lock_file(path).await? else { return Ok(None) };
+        let Some(_in_use) = holder.client.volume.keep_open(ino) else { return Ok(None) };
         let mode = if is_shared { LockMode::Shared } else { LockMode::Exclusive };
         let wait = until.is_none_or(|until| Instant::now() < until);
         let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
@@ -180,7 +192,8 @@ impl Client {
         holder.renew(Command::KeepAlive { closed: Vec::new() }, self.deadline()).await.map_err(of_session)?;
         // A new file has had no exclusive lock, but its version is above the tokens of the file before it.
         let token = if is_shared { generation.max(file.version.0) } else { generation };
-        Ok(Some(Lock { holder, ino, token, _keeper }))
+        let _checking = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_checking(path.clone(), ino)));
+        Ok(Some(Lock { holder, ino, token, _keeper, _in_use, _checking }))
     }
 
     /// The file at a path, or a new one. `None`: somebody else is creating or removing it.
@@ -189,7 +202,7 @@ impl Client {
             return check_is_file(&file).map(|()| Some(file.ino));
         }
         let Location { parent, name } = self.locate(path).await?;
-        let make = Command::Make { parent, name, node: NewNode::File, mode: MODE, umask: 0 };
+        let make = Command::Make { parent, name, node: NewNode::File, mode: 0o666, umask: self.umask };
         let made = async {
             let Attributes { ino, .. } = self.execute(make, Bytes::new()).await?;
             // The default of its directory would remove it under its holder.
@@ -235,6 +248,30 @@ impl Holder {
         }
     }
 
+    /// The lock is lost when its path no longer leads to its file, because the next holder would lock another one.
+    async fn keep_checking(self: Arc<Self>, path: TreePath, ino: Ino) {
+        loop {
+            sleep(CHECK_EVERY).await;
+            match self.client.resolve(&path).await {
+                Ok(file) if file.ino == ino => self.publish_again().await,
+                Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)) => break,
+                Err(_) => {}
+            }
+        }
+        *self.displaced.lock() = Some(since_boot() + (self.ttl / 6).min(DISPLACED_TIME_MAX));
+    }
+
+    /// Create the published files that are missing, as after a restore. After a failure, the next check tries again.
+    async fn publish_again(&self) {
+        let (client, published) = (&self.client, self.published.lock().clone());
+        for (path, contents) in published {
+            if client.metadata(&path).await.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+                let one = Transaction::new().if_version(&path, 0).publish(&path, contents, 0o666 & !client.umask);
+                let _ = client.commit_as(self.sender, &one).await;
+            }
+        }
+    }
+
     /// Wait until the queued request is granted. Returns its generation.
     async fn await_grant(&self, ino: Ino) -> Result<u64, Failure> {
         let (client, mut seen) = (&self.client, LogIndex(0));
@@ -266,8 +303,8 @@ impl Lock {
         self.deadline().saturating_sub(since_boot())
     }
 
-    /// Resolves when the lock could not be renewed in time. Then stop using it within [`Lock::time_left`], which is at
-    /// most a sixth of its ttl.
+    /// Resolves when the lock could not be renewed in time, or its path no longer leads to its file. Then stop using it
+    /// within [`Lock::time_left`], which is at most a sixth of its ttl.
     pub async fn lost(&self) {
         while !self.is_lost() {
             sleep(CLOCK_PAUSE).await;
@@ -275,7 +312,7 @@ impl Lock {
     }
 
     /// Create files, all or none, that are removed in the same step in which the lock ends. They replace files at their
-    /// paths.
+    /// paths, and are created again if they are removed earlier.
     pub async fn publish(&self, files: &[(impl AsRef<Path>, impl AsRef<[u8]>)]) -> Result {
         let (Holder { client, sender, .. }, mut all) = (&*self.holder, Transaction::new());
         let is_other = |path| async move {
@@ -286,12 +323,17 @@ impl Lock {
                 _ => Ok(()),
             }
         };
+        let mut published = Vec::new();
         for (path, contents) in files {
             TreePath::with(path.as_ref(), "publish", is_other).await?;
-            all = all.publish(path.as_ref(), Bytes::copy_from_slice(contents.as_ref()));
+            let contents = Bytes::copy_from_slice(contents.as_ref());
+            all = all.publish(path.as_ref(), contents.clone(), 0o666 & !client.umask);
+            published.push((path.as_ref().into(), contents));
         }
         all.validate()?;
-        client.commit_as(*sender, &all).await.map(drop)
+        client.commit_as(*sender, &all).await?;
+        self.holder.published.lock().extend(published);
+        Ok(())
     }
 
     /// Release the lock, and remove its published files. Without a majority this gives up after five seconds, and the
@@ -306,7 +348,22 @@ impl Lock {
 
     /// Since the machine booted: when the holder must have stopped.
     pub(crate) fn deadline(&self) -> Duration {
-        *self.holder.deadline.lock()
+        let deadline = *self.holder.deadline.lock();
+        self.holder.displaced.lock().map_or(deadline, |earlier| earlier.min(deadline))
+    }
+
+    pub(crate) fn is_displaced(&self) -> bool {
+        self.holder.displaced.lock().is_some()
+    }
+
+    /// Keep the changes that the holder has given up from taking effect under the next one. If that fails, the lock is
+    /// not released but expires, which has the same effect.
+    pub(crate) async fn refuse_late_changes(&self) {
+        if let Err(Failure::NoMajority | Failure::Unknown) =
+            self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await
+        {
+            self.holder.client.volume.abandon();
+        }
     }
 }
 

@@ -15,7 +15,7 @@
 // | 2 | `turns` `calls` | the client, and its calls by inode |
 // | 3 | `survey` `connect` `upgrade` | which nodes, which keys, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
-// | 5 | `moment` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
+// | 5 | `moment` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
 //
 // The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the
 // kernel speaks of inodes.
@@ -24,6 +24,7 @@ mod calls;
 mod connect;
 mod error;
 mod expiry;
+mod links;
 mod lock;
 mod metadata;
 mod moment;

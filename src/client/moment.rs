@@ -32,16 +32,23 @@ impl Client {
     /// have 1 GiB.
     pub async fn read_together(&self, paths: &[impl AsRef<Path>]) -> Result<Vec<Contents>> {
         let paths: Vec<&Path> = paths.iter().map(AsRef::as_ref).collect();
-        Ok(self.read_with_metadata(&paths).await?.into_iter().map(|(_, contents)| contents).collect())
+        Ok(self.read_with_metadata(&paths, false).await?.into_iter().map(|(_, contents)| contents).collect())
     }
 
-    pub(crate) async fn read_with_metadata(&self, paths: &[&Path]) -> Result<Vec<(Metadata, Contents)>> {
+    pub(crate) async fn read_with_metadata(
+        &self,
+        paths: &[&Path],
+        follows_links: bool,
+    ) -> Result<Vec<(Metadata, Contents)>> {
         self.at_one_moment(|client, view| async move {
             let (mut files, mut left) = (Vec::new(), WHOLE_READ_BYTES_MAX);
             for path in paths {
                 let (client, view) = (&client, &view);
-                let file =
-                    TreePath::with(path, "read", |path| async move { client.read_in(view, &path, left).await }).await?;
+                let file = TreePath::with(path, "read", |path| async move {
+                    let path = if follows_links { client.real_path(&path).await? } else { path };
+                    client.read_in(view, &path, left).await
+                })
+                .await?;
                 left -= file.0.size();
                 files.push(file);
             }

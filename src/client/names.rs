@@ -12,8 +12,6 @@ use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
-const DIRECTORY_MODE: u32 = 0o755;
-
 impl Client {
     /// The metadata of a file, a directory or a symbolic link.
     pub async fn metadata(&self, path: impl AsRef<Path>) -> Result<Metadata> {
@@ -36,8 +34,7 @@ impl Client {
 
     /// Create a directory, with mode 755.
     pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result {
-        TreePath::with(path.as_ref(), "create", |path| async move { self.make_directory(&path, DIRECTORY_MODE).await })
-            .await
+        TreePath::with(path.as_ref(), "create", |path| async move { self.make_directory(&path, 0o777).await }).await
     }
 
     /// Create a directory and those above it, as far as they are missing. After an error, some of them may exist.
@@ -50,7 +47,7 @@ impl Client {
         for name in path.as_bytes().split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             at = at.join(name);
             if self.find(&at).await?.is_none() {
-                match self.make_directory(&at, DIRECTORY_MODE).await {
+                match self.make_directory(&at, 0o777).await {
                     Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
                     made => made?,
                 }
@@ -65,7 +62,7 @@ impl Client {
 
     pub(crate) async fn make_directory(&self, path: &TreePath, mode: u32) -> Result {
         let Location { parent, name } = self.locate(path).await?;
-        Ok(self.run(Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0 }).await?)
+        Ok(self.run(Command::Make { parent, name, node: NewNode::Directory, mode, umask: self.umask }).await?)
     }
 
     /// Rename a file or a directory in one step. As with `rename(2)`, it replaces a file or an empty directory at `to`.

@@ -9,8 +9,23 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// A path from the root of the tree: `/` or `/a/b`, without `.`, `..` and empty components.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct TreePath(Vec<u8>);
+#[derive(Clone, Debug, Eq)]
+pub struct TreePath(Vec<u8>, Spelling);
+
+/// How a user has written a path.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Spelling {
+    pub is_relative: bool,
+    /// It ends with a slash or a dot.
+    pub is_directory: bool,
+    pub ends_with_dot: bool,
+}
+
+impl PartialEq for TreePath {
+    fn eq(&self, other: &TreePath) -> bool {
+        self.0 == other.0
+    }
+}
 
 impl TreePath {
     pub fn new(path: &[u8]) -> Result<TreePath> {
@@ -18,11 +33,24 @@ impl TreePath {
         if parts.contains(&&b".."[..]) {
             return Err(invalid("a path in the tree cannot contain '..': give the full path from the tree's root"));
         }
-        let whole = TreePath([b"/", parts.join(&b'/').as_slice()].concat());
+        let ends_with_dot = path.rsplit(|byte| *byte == b'/').find(|part| !part.is_empty()) == Some(b".");
+        let spelling =
+            Spelling { is_relative: false, is_directory: ends_with_dot || path.ends_with(b"/"), ends_with_dot };
+        let whole = TreePath([b"/", parts.join(&b'/').as_slice()].concat(), spelling);
         if !path.starts_with(b"/") {
             return Err(invalid(format!("paths begin at the root of the tree, not at the mount point: use {whole}")));
         }
         Ok(whole)
+    }
+
+    /// The same, but the first slash is optional.
+    pub fn from_root(path: &[u8]) -> Result<TreePath> {
+        let TreePath(whole, spelling) = TreePath::new(&[b"/", path].concat())?;
+        Ok(TreePath(whole, Spelling { is_relative: !path.starts_with(b"/"), ..spelling }))
+    }
+
+    pub fn spelling(&self) -> Spelling {
+        self.1
     }
 
     /// Run an operation on the path that a user has given, and say in its error what has failed.
@@ -39,7 +67,7 @@ impl TreePath {
     }
 
     pub fn root() -> TreePath {
-        TreePath(b"/".into())
+        TreePath(b"/".into(), Spelling::default())
     }
 
     pub fn is_root(&self) -> bool {
@@ -49,7 +77,7 @@ impl TreePath {
     /// The path of an entry in this directory.
     pub fn join(&self, name: &[u8]) -> TreePath {
         let slash: &[u8] = if self.is_root() { b"" } else { b"/" };
-        TreePath([&self.0, slash, name].concat())
+        TreePath([&self.0, slash, name].concat(), Spelling::default())
     }
 
     pub fn as_bytes(&self) -> &[u8] {
@@ -59,7 +87,7 @@ impl TreePath {
     /// The directory and the name in it; `None` for the root.
     pub fn split(&self) -> Option<(TreePath, &[u8])> {
         let slash = self.0.iter().rposition(|byte| *byte == b'/').filter(|_| !self.is_root())?;
-        Some((TreePath(self.0[..slash.max(1)].into()), &self.0[slash + 1..]))
+        Some((TreePath(self.0[..slash.max(1)].into(), Spelling::default()), &self.0[slash + 1..]))
     }
 
     /// The same, for a name that is to be created or removed.

@@ -73,8 +73,8 @@ impl Transaction {
     }
 
     /// Replace a file with one that is removed when the session ends.
-    pub(super) fn publish(self, path: &Path, contents: Bytes) -> Transaction {
-        self.change(path, Change::Write { contents, mode: MODE, is_ephemeral: true })
+    pub(super) fn publish(self, path: &Path, contents: Bytes, mode: u32) -> Transaction {
+        self.change(path, Change::Write { contents, mode, is_ephemeral: true })
     }
 
     /// Rename a file or a directory. It replaces a file or an empty directory at `to`.
@@ -85,6 +85,17 @@ impl Transaction {
     /// Remove a file or an empty directory. It must exist.
     pub fn remove(self, path: impl AsRef<Path>) -> Transaction {
         self.change(path.as_ref(), Change::Remove)
+    }
+
+    /// New files get their modes as with cp(1).
+    pub(crate) async fn with_umask_of(mut self, client: &Client) -> Result<Transaction> {
+        for (path, change) in &mut self.changes {
+            if let Change::Write { mode, .. } = change {
+                let path = TreePath::with(path.as_path(), "write", |path| async { Ok(path) }).await?;
+                *mode = client.new_mode(&path, *mode).await?;
+            }
+        }
+        Ok(self)
     }
 
     fn check(mut self, path: &Path, condition: Condition) -> Transaction {

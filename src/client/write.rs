@@ -1,13 +1,10 @@
 //! Replacing the whole content of a file.
 //!
-//! Up to [`PUT_BYTES_MAX`] this is one command. A larger file is written to a hidden file in the same directory, which
-//! is then renamed. Until then nothing changes for other users. The hidden file expires, so that an interrupted upload
-//! is cleaned up. The last command before the rename clears that expiry, because the target would inherit it. If the
-//! program is killed between these two commands, the hidden file stays.
+//! Up to [`PUT_BYTES_MAX`] this is one command. A larger file is written to a hidden file in the same directory, whose
+//! content the target then gets in one step. The hidden file expires, so that an interrupted upload is cleaned up.
 //!
-//! Both ways replace only the content of a regular file: owner, mode, access list and attributes stay. Cost of the
-//! second way: the target gets a new inode, so its other hard links, and programs that have it open, keep the old
-//! content.
+//! Nodes of earlier releases lack that step. With them, the hidden file gets the attributes of the target, and is
+//! renamed. Then other hard links, locks, and programs that have the target open, keep the old file.
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
@@ -88,8 +85,7 @@ enum Source<'a> {
 impl Client {
     /// Create a file or replace its contents, in one step: nobody sees a part of them. Returns the new version.
     ///
-    /// An existing file keeps its owner, permissions and attributes, but no longer expires. Above 1 MiB the file is
-    /// replaced by a rename, so its other hard links, and programs that have it open, keep the old contents.
+    /// An existing file keeps its owner, permissions, attributes, locks and other names, but no longer expires.
     pub async fn write(&self, path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> Result<u64> {
         Ok(self.write_from(path.as_ref(), contents.as_ref(), WriteOptions::new()).await?.version())
     }
@@ -132,8 +128,8 @@ impl Client {
         self.put(path, Source::Read { first, rest: &mut tokio::io::empty() }, options).await
     }
 
-    /// [Write](Client::write) a file with one version of another file in the tree. Above 64 KiB, the file is
-    /// replaced by a rename, and both files share their data: that is fast, and needs no space on the disks.
+    /// [Write](Client::write) a file with one version of another file in the tree. Above 64 KiB, both files share their
+    /// data: that is fast, and needs no space on the disks.
     pub async fn copy(&self, from: impl AsRef<Path>, to: impl AsRef<Path>, options: WriteOptions) -> Result<Metadata> {
         self.copy_path(from.as_ref(), to.as_ref(), options).await
     }
@@ -250,7 +246,14 @@ async fn replace_by(client: &Client, to: &Destination, source: Source<'_>) -> Re
             Source::Read { first, rest } => upload(client, ino, first, rest).await?,
             Source::Shared(from) => share(client, ino, from).await?,
         }
-        Ok(replace(client, to, replaced, (Location { parent, name: hidden.clone() }, ino)).await?)
+        let (source, name) = ((hidden.clone(), ino), to.location.name.clone());
+        let put = Command::PutFile { parent, source, name, expected: to.expected, expiry: to.expiry, mode: to.mode };
+        match client.execute(put, Bytes::new()).await {
+            Err(Failure::Refused(Refusal::Unsupported)) => {
+                Ok(replace(client, to, replaced, (Location { parent, name: hidden.clone() }, ino)).await?)
+            }
+            put => Ok(put?),
+        }
     };
     let result = result.await;
     if result.is_err() {

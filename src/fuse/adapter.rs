@@ -8,6 +8,7 @@ use super::abi::start::start;
 use super::abi::waiting;
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
+use super::mount::table::{self, MountEntry};
 use super::operations::call::{Call, Mounted};
 use super::operations::locks::LockRequest;
 use super::operations::permissions::NOBODY;
@@ -18,8 +19,10 @@ use super::state::activity::Begun;
 use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
 use keelfs_base::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
 use keelfs_fs::{AclKind, Credentials};
+use keelfs_volume::Caller;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -68,6 +71,8 @@ const LISTING_BYTES: usize = 32 << 10;
 
 pub struct Adapter {
     pub mounted: Arc<Mounted>,
+    /// The mount point, if the options are `ro` and `notify`.
+    read_only_at: Option<PathBuf>,
     timeout: Duration,
     write_bytes_max: u32,
     /// Access lists are supported only if the kernel enforces them.
@@ -79,9 +84,10 @@ pub struct Adapter {
 }
 
 impl Adapter {
-    pub fn new(mounted: Arc<Mounted>, options: &MountOptions) -> Adapter {
+    pub fn new(mounted: Arc<Mounted>, point: &Path, options: &MountOptions) -> Adapter {
         Adapter {
             mounted,
+            read_only_at: (options.read_only && options.notify).then(|| point.into()),
             timeout: options.timeout,
             write_bytes_max: options.write_bytes_max,
             supports_acls: false,
@@ -165,7 +171,28 @@ impl Adapter {
         self.run_any(request, data_bytes, reply, work);
     }
 
-    /// The same for the requests that the replay process may make.
+    /// The same for a request that a read-only mount refuses.
+    pub fn run_change<R, W>(&self, request: &Request, data_bytes: usize, reply: R, work: impl FnOnce(Call) -> W)
+    where
+        R: Respond,
+        W: Future<Output = Result<R::With, Errno>> + Send + 'static,
+    {
+        if self.is_read_only() {
+            return reply.respond(Err(Errno::EROFS), &self.mounted);
+        }
+        self.run(request, data_bytes, reply, work);
+    }
+
+    /// With `notify`, only the mount is read-only and not its file system, so a bind mount may be writable. `ro` ends
+    /// when the mount itself is remounted.
+    pub fn is_read_only(&self) -> bool {
+        self.read_only_at.as_ref().is_some_and(|point| {
+            let own = |entry: &MountEntry| entry.path == *point && entry.device_numbers() == self.mounted.device;
+            !table::mounts().into_iter().find(own).is_some_and(|entry| entry.has("rw"))
+        })
+    }
+
+    /// As [`Adapter::run`], for the requests that the replay process may make.
     pub fn run_replayed<R, W>(&self, request: &Request, reply: R, work: impl FnOnce(Replayed) -> W)
     where
         R: Respond,
@@ -186,8 +213,9 @@ impl Adapter {
         };
         let (tid, deadline, mounted) = (call.tid, call.deadline, self.mounted.clone());
         let begun = Begun::new(request, call.arrived);
+        let caller = Caller { thread: tid, arrived: call.arrived, is_killed: waiting::is_killed };
         // Boxed: each future around it would otherwise hold a copy.
-        let work = Box::pin(work(call));
+        let work = caller.waits_for(Box::pin(work(call)));
         self.start(async move {
             let outcome = waiting::bounded(tid, deadline, work).await;
             mounted.activity.end(begun, &outcome);

@@ -151,7 +151,7 @@ impl Unserved {
         };
         let device = || requests.try_clone().map_err(session_error);
         let (overlay, notifier) =
-            (Arc::new(Overlay::default()), Arc::new(Notifier { device: device()?, root: root.clone() }));
+            (Arc::new(Overlay::new(page_bytes())), Arc::new(Notifier { device: device()?, root: root.clone() }));
         let inodes = KernelInodes::new(root.clone());
         let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
         let mounted = Arc::new(Mounted {
@@ -163,7 +163,7 @@ impl Unserved {
             locks: Arc::new(LockTable::default()),
             overlay,
             freshness: self.options.freshness,
-            closes: operations::closes::start(volume.clone(), &runtime),
+            closes: operations::closes::Closes::start(volume.clone(), &runtime),
             stage: Default::default(),
             volume,
             root,
@@ -174,14 +174,19 @@ impl Unserved {
             activity: Arc::default(),
             warnings: Default::default(),
             reads_pages: self.options.pages,
+            has_read_only_attributes: self.options.read_only_attributes,
+            device: self.device_numbers,
         });
-        let adapter = Adapter::new(mounted.clone(), &self.options);
+        let adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options);
         // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
         let session = Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(session_error)?;
         let notifier = session.notifier();
         if self.options.freshness == Freshness::Linearizable {
             let _context = mounted.runtime.enter();
             mounted.volume.enable_cache(self.options.memory_bytes, invalidate_kernel(&mounted));
+        }
+        if self.options.freshness == Freshness::Nearest {
+            mounted.volume.peek_own_changes();
         }
         let follow = || mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone()));
         let follower = self.options.notify.then(follow);
@@ -234,6 +239,11 @@ fn invalidate_kernel(mounted: &Arc<Mounted>) -> OnDrop {
             mounted.cached_attributes.invalidate(objects);
         }
     })
+}
+
+fn page_bytes() -> usize {
+    // SAFETY: the call takes only a number.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
 }
 
 fn config() -> Config {

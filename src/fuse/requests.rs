@@ -44,7 +44,7 @@ impl Adapter {
             return self
                 .run_replayed(request, reply, move |past| async move { past.make(parent, &name, is_directory).await });
         }
-        self.run(request, 0, reply, move |call| async move { call.make(parent, &name, node?, mode).await });
+        self.run_change(request, 0, reply, move |call| async move { call.make(parent, &name, node?, mode).await });
     }
 
     /// `unlink` and `rmdir`.
@@ -53,7 +53,7 @@ impl Adapter {
         if self.is_replay(request) {
             return self.run_replayed(request, reply, |past| ready(past.change_names(&[(parent, &name)])));
         }
-        self.run(request, 0, reply, move |call| async move { call.remove(parent, &name, removal).await });
+        self.run_change(request, 0, reply, move |call| async move { call.remove(parent, &name, removal).await });
     }
 }
 
@@ -109,7 +109,12 @@ impl Filesystem for Adapter {
 
     fn link(&self, r: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = name.to_owned();
-        self.run(r, 0, reply, move |call| async move { call.link(call.ino(inode), call.ino(parent), &name).await });
+        self.run_change(
+            r,
+            0,
+            reply,
+            move |call| async move { call.link(call.ino(inode), call.ino(parent), &name).await },
+        );
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -136,7 +141,7 @@ impl Filesystem for Adapter {
             return self.run_replayed(request, reply, |past| ready(past.change_names(&names)));
         }
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
-        self.run(request, 0, reply, move |call| async move {
+        self.run_change(request, 0, reply, move |call| async move {
             let from = translate::location(call.ino(parent), &name)?;
             let to = translate::location(call.ino(new_parent), &new_name)?;
             call.rename(from, to, translate::rename_options(flags)?).await
@@ -156,7 +161,7 @@ impl Filesystem for Adapter {
         reply: ReplyCreate,
     ) {
         let (parent, name, mode) = (self.mounted.ino(parent), name.to_owned(), CreateMode::new(mode, umask));
-        self.run(r, 0, reply, move |call| async move { call.create(parent, &name, mode, flags).await });
+        self.run_change(r, 0, reply, move |call| async move { call.create(parent, &name, mode, flags).await });
     }
 
     fn tmpfile(
@@ -171,7 +176,7 @@ impl Filesystem for Adapter {
         reply: ReplyCreate,
     ) {
         let (parent, mode) = (self.mounted.ino(parent), CreateMode::new(mode, umask));
-        self.run(request, 0, reply, move |call| async move { call.create_nameless(parent, mode).await });
+        self.run_change(request, 0, reply, move |call| async move { call.create_nameless(parent, mode).await });
     }
 
     // --- open files and directories
@@ -180,6 +185,9 @@ impl Filesystem for Adapter {
         if self.is_replay(request) {
             let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
             return reply.opened(FileHandle(answers::HANDLE), flags);
+        }
+        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY && self.is_read_only() {
+            return reply.error(Errno::EROFS);
         }
         self.run(request, 0, reply, move |call| async move { call.open_checked(call.ino(inode), flags.0).await });
     }
@@ -218,8 +226,7 @@ impl Filesystem for Adapter {
             return reply.ok();
         }
         if flags.0 & libc::O_ACCMODE != libc::O_RDONLY && self.mounted.handles.take_written(self.mounted.ino(inode)) {
-            // An error means that the process is ending.
-            let _ = self.mounted.closes.send(self.mounted.ino(inode));
+            self.mounted.closes.add(self.mounted.ino(inode));
         }
         let owners = self.mounted.locks.released(self.mounted.ino(inode), handle.0);
         if !owners.is_empty() {
@@ -408,7 +415,7 @@ impl Filesystem for Adapter {
         let (ino, handle) = (self.mounted.ino(inode), handle.map(|handle| handle.0));
         // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
-        self.run(request, 0, reply, move |call| async move {
+        self.run_change(request, 0, reply, move |call| async move {
             let call = call.into_writer(keeps_setuid);
             Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, asker: call.asker() })
         });
@@ -432,7 +439,7 @@ impl Filesystem for Adapter {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let (name, value) = (name.to_owned(), Bytes::copy_from_slice(value));
-        self.run(request, value.len(), reply, move |call| async move {
+        self.run_change(request, value.len(), reply, move |call| async move {
             call.set_xattr(call.ino(inode), &name, value, flags).await
         });
     }
@@ -460,7 +467,7 @@ impl Filesystem for Adapter {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let name = name.to_owned();
-        self.run(request, 0, reply, move |call| async move { call.remove_xattr(call.ino(inode), &name).await });
+        self.run_change(request, 0, reply, move |call| async move { call.remove_xattr(call.ino(inode), &name).await });
     }
 
     // --- locks

@@ -194,7 +194,7 @@ impl Shared {
     pub fn next_reserve_step(&self) -> Option<ReserveStep> {
         let (free, segment) = (|| self.disk.free_bytes().unwrap_or(0), self.options.segment_bytes);
         let slack = segment / SLACK_FILE_PARTS;
-        let has_slack = self.disk.open(SLACK).and_then(|file| file.length()).is_ok_and(|length| length >= slack);
+        let has_slack = self.disk.cached_length(SLACK).is_ok_and(|length| length >= slack);
         let (have, wanted) = (self.memory.lock().spares.len(), self.spares_wanted());
         match () {
             () if !has_slack && free() >= 2 * slack => Some(ReserveStep::CreateSlack),

@@ -47,7 +47,7 @@ impl Fatal {
             fatal.report(match ending {
                 Ending::Storage(error) => ExitError::from(&*error),
                 Ending::Diverged(why) => {
-                    fence::mark(&data, &why);
+                    crate::raft::compute(|| fence::mark(&data, &why));
                     ExitError::new(Exit::Damaged, fence::fenced_message(&data, &why))
                 }
                 Ending::Raft(why) => ExitError::failed(format!("raft has ended: {why}")),

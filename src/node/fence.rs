@@ -4,27 +4,41 @@
 //! the next comparison of the replicas.
 
 use super::exit::{Exit, ExitError};
-use super::identity::release_reserve;
 use crate::log::is_full;
 use std::io::{self, Write};
 use std::path::Path;
 
 const FENCED: &str = "fenced";
+/// A file whose space is for marks, and for the next start, on a full disk.
+pub(super) const RESERVE: &str = "reserve";
 /// How often writing the mark is tried on a full disk. The released reserve can be filled again before the mark is
 /// written.
 const TRIES: usize = 4;
 
-/// Mark this data directory as fenced. A failure is only logged, because the node ends in any case.
+/// Mark this data directory as fenced.
 pub(super) fn mark(data: &Path, why: &str) {
+    write_mark(data, FENCED, why);
+}
+
+/// Create a file that refuses the next start. It is written in place, because an empty one does that too. A failure is
+/// only logged, because the node ends in any case.
+pub(super) fn write_mark(data: &Path, name: &str, why: &str) {
+    let path = data.join(name);
     let write = || {
-        let mut file = std::fs::File::create(data.join(FENCED))?;
+        let mut file = std::fs::File::create(&path)?;
+        crate::durable::sync_name(&path)?;
         file.write_all(why.as_bytes())?;
-        file.sync_all()?;
-        std::fs::File::open(data)?.sync_all()
+        file.sync_all()
     };
     if let Err(e) = with_reserve(data, write) {
-        tracing::error!("cannot write {}, so the next start will not be refused: {e}", data.join(FENCED).display());
+        tracing::error!("cannot write {}, so the next start will not be refused: {e}", path.display());
     }
+}
+
+/// Release the disk space that this data directory holds in reserve. Fails if there is none.
+pub(super) fn release_reserve(data: &Path) -> std::io::Result<()> {
+    std::fs::remove_file(data.join(RESERVE))?;
+    crate::durable::sync_name(&data.join(RESERVE))
 }
 
 /// Write, and release the reserve if the disk is full.

@@ -15,6 +15,7 @@
 //! Cost: after the loss of a disk the node needs a new id (`member replace`); it cannot be repaired in place.
 
 use super::exit::{Exit, ExitError};
+use super::fence::{RESERVE, release_reserve};
 use super::superseded;
 use crate::log::is_full;
 use crate::net::{NodeAddress, NodeId, lineage};
@@ -22,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{ErrorKind, Write};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
@@ -32,7 +33,6 @@ const FORMAT: u32 = 2;
 const NODE_MAX: NodeId = u32::MAX as NodeId;
 const IDENTITY: &str = "identity.toml";
 const INCARNATION: &str = "incarnation";
-const RESERVE: &str = "reserve";
 /// XFS creates a file only if it could reserve space for the worst case (`XFS_CREATE_SPACE_RES`), about 200 KiB.
 const RESERVE_BYTES: u64 = 1 << 20;
 
@@ -237,9 +237,10 @@ impl DataDirectory {
     /// Hold disk space in reserve, for the next start on a full disk.
     pub fn fill_reserve(&self) {
         let reserve = self.path.join(RESERVE);
-        if reserve.metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES) {
+        if self.has_reserve() {
             return;
         }
+        crate::telemetry::stalls::before_disk();
         let file = OpenOptions::new().write(true).create(true).truncate(false).open(&reserve);
         let filled = file.and_then(|mut file| {
             file.write_all(&vec![0xff; RESERVE_BYTES as usize])?;
@@ -250,6 +251,10 @@ impl DataDirectory {
             Err(e) => tracing::warn!("cannot create {}: {e}", reserve.display()),
             Ok(()) => {}
         }
+    }
+
+    pub(super) fn has_reserve(&self) -> bool {
+        self.path.join(RESERVE).metadata().is_ok_and(|metadata| metadata.len() >= RESERVE_BYTES)
     }
 
     /// Make the name of the directory durable before the node communicates: whoever created the directory may not have
@@ -393,24 +398,12 @@ fn sync_directory(path: &Path) -> std::io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-/// Release the disk space that this data directory holds in reserve. Fails if there is none.
-pub(super) fn release_reserve(data: &Path) -> std::io::Result<()> {
-    std::fs::remove_file(data.join(RESERVE))?;
-    sync_directory(data)
-}
-
 fn write_synced(file: &Path, bytes: &[u8]) -> Result<(), ExitError> {
     replace_synced(file, bytes).map_err(|e| not_written(file, &e))
 }
 
-/// Replace a small file. After a power failure it has the old content or the new one.
 fn replace_synced(file: &Path, bytes: &[u8]) -> std::io::Result<()> {
-    let new = file.with_extension("new");
-    let mut to = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new)?;
-    to.write_all(bytes)?;
-    to.sync_all()?;
-    std::fs::rename(&new, file)?;
-    sync_directory(file.parent().unwrap_or(Path::new(".")))
+    crate::durable::replace(file, bytes, 0o600)
 }
 
 fn not_written(file: &Path, error: &std::io::Error) -> ExitError {

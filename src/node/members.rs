@@ -8,7 +8,7 @@ use super::superseded;
 use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
 use crate::net::{Identity, NodeAddress, NodeId, Rejection};
 use crate::raft::pauses::until_next;
-use crate::raft::{MemberError, Replica, TryError};
+use crate::raft::{MemberError, Replica, TryError, compute};
 use crate::volume::{Client, NodeStatus, Server};
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -58,7 +58,7 @@ pub(super) async fn keep_identity(
 ) {
     tokio::select! {
         never = maintain_directory(&replica, &mut directory) => match never {},
-        rejection = replica.admission().rejected() => handle_rejection(rejection, directory, &fatal),
+        rejection = replica.admission().rejected() => compute(|| handle_rejection(rejection, directory, &fatal)),
         () = stop.cancelled() => {}
     }
 }
@@ -71,12 +71,14 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
             let own = |members: &BTreeMap<NodeId, NodeAddress>| members.get(&directory.node).cloned();
             let moved = own(&members).filter(|now| own(&seen).is_some_and(|before| before != *now));
             seen.clone_from(&members);
-            let recorded = moved.map_or(Ok(()), |node_address| directory.record_move(node_address));
-            if let Err(e) = recorded.and_then(|()| directory.record_members(members)) {
+            let recorded = moved.map_or(Ok(()), |node_address| compute(|| directory.record_move(node_address)));
+            if let Err(e) = recorded.and_then(|()| compute(|| directory.record_members(members))) {
                 tracing::warn!("cannot record the membership, which is needed only if the log is damaged: {e}");
             }
         }
-        directory.fill_reserve();
+        if !directory.has_reserve() {
+            compute(|| directory.fill_reserve());
+        }
         until_next(POLL_INTERVAL).await;
     }
 }

@@ -3,20 +3,15 @@
 //! Without it, a majority of the old nodes would serve the old files again whenever the new cluster is out of reach.
 
 use super::exit::{Exit, ExitError};
-use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 const SUPERSEDED: &str = "superseded";
 
 /// Mark this data directory, and return the error with which the node ends.
 pub(super) fn mark(data: &Path, why: &str) -> ExitError {
-    let file = data.join(SUPERSEDED);
-    let written =
-        File::create(&file).and_then(|mut mark| mark.write_all(why.as_bytes()).and_then(|()| mark.sync_all()));
-    if let Err(e) = written.and_then(|()| File::open(data)?.sync_all()) {
-        tracing::error!("cannot write {}, so the next start will not be refused: {e}", file.display());
-    }
+    super::fence::write_mark(data, SUPERSEDED, why);
     error(data, why)
 }
 
@@ -41,4 +36,20 @@ fn error(data: &Path, why: &str) -> ExitError {
         data.display()
     );
     ExitError::new(Exit::Damaged, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn on_a_full_disk_the_reserve_is_released_for_the_mark() {
+        let data = tempfile::tempdir().unwrap();
+        let reserve = data.path().join("reserve");
+        // The mark cannot be written as long as the reserve exists.
+        std::os::unix::fs::symlink("/dev/full", &reserve).unwrap();
+        std::os::unix::fs::symlink(&reserve, data.path().join(SUPERSEDED)).unwrap();
+        mark(data.path(), "replaced");
+        assert!(!reserve.is_symlink() && check(data.path()).unwrap_err().message.starts_with("replaced"));
+    }
 }

@@ -134,6 +134,7 @@ impl Replica {
         let inner = Inner {
             start,
             clock: Clock::default(),
+            barrier: Default::default(),
             beginning: Mutex::default(),
             installer: Installer::default(),
             lanes: Default::default(),

@@ -4,6 +4,7 @@ use super::protocol::{Call, Request, Response};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::repeated::Repeated;
+use keelfs_fs::ClusterTime;
 use keelfs_net::{Identity, Link, Message, NetError, NodeId, Purpose};
 use keelfs_raft::TryError;
 use parking_lot::Mutex;
@@ -48,11 +49,13 @@ pub(super) struct Links {
     own: Identity,
     open: Mutex<BTreeMap<To, Link>>,
     refusals: Repeated,
+    /// The cluster time in the last response that had one.
+    pub(super) heard: Mutex<Option<ClusterTime>>,
 }
 
 impl Links {
     pub(super) fn new(own: Identity) -> Links {
-        Links { own, open: Mutex::default(), refusals: Repeated::default() }
+        Links { own, open: Mutex::default(), refusals: Repeated::default(), heard: Mutex::default() }
     }
 
     /// Send one request, and wait for the response with its body.
@@ -79,6 +82,9 @@ impl Links {
             tracing::warn!("cannot decode the response of {}: {e}", to.address);
             Response::Unknown
         });
+        if let Some(time) = decoded.time(&response.body) {
+            *self.heard.lock() = Some(time);
+        }
         Ok((decoded, response.body))
     }
 

@@ -32,6 +32,7 @@ mod status;
 mod transaction;
 
 pub use client::cache::{Held, OnDrop, Validity};
+pub use client::caller::Caller;
 pub use client::view::View;
 pub use client::{Client, NoAddress};
 pub use protocol::{Freshness, Head, KIND_FIRST};
@@ -53,6 +54,7 @@ use keelfs_fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Rep
 use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
 use session::shared::Shared;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
@@ -117,6 +119,11 @@ impl Volume {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
         tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
+    }
+
+    /// From now on, a command returns only when [`Volume::peek`] shows it.
+    pub fn peek_own_changes(&self) {
+        self.shared.peeks_own_changes.store(true, Relaxed);
     }
 
     /// The answer of [`Volume::query`], if it is in memory.
@@ -341,6 +348,11 @@ impl Volume {
     pub async fn changed_since(&self, seen: LogIndex, deadline: Instant) -> LogIndex {
         let changed = self.shared.client.ask(|wait_ms| AwaitChange { seen, wait_ms }, deadline).await;
         changed.map_or(seen, |index| index.max(seen))
+    }
+
+    /// Let the session expire. Later commands fail with [`Failure::Stopped`].
+    pub fn abandon(&self) {
+        self.shared.current.close();
     }
 
     /// End the session, as an unmount does: its locks and orphans are released at once. Later commands fail with

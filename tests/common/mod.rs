@@ -295,13 +295,14 @@ impl Drop for Cluster {
         if std::thread::panicking() {
             self.print_logs();
         }
-        let pids = processes_of(self.root.path());
+        let (pids, stalls) = (processes_of(self.root.path()), stalls_in(&self.directory()));
         let destroyed = self.command(words(&["destroy", "--yes"]));
         let mounted = mounts_below(self.root.path());
         let running: Vec<u32> = pids.into_iter().filter(|pid| is_node_below(*pid, self.root.path())).collect();
         clean_up(&mounted, &running);
         if !std::thread::panicking() {
             destroyed.expect_success();
+            assert!(stalls.is_empty(), "{}", stalls.join("\n"));
             assert!(mounted.is_empty(), "cluster destroy left these mounts: {mounted:?}");
             assert!(running.is_empty(), "cluster destroy left these processes: {running:?}");
             assert!(!self.directory().exists(), "cluster destroy left its directory");
@@ -344,6 +345,20 @@ impl Node {
     fn is_leader(&self) -> bool {
         self.role.eq_ignore_ascii_case("leader")
     }
+}
+
+/// The first report of a stall in each log of this directory.
+pub fn stalls_in(directory: &Path) -> Vec<String> {
+    let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let logs = paths.filter(|path| path.extension().is_some_and(|e| e == "log")).flat_map(std::fs::read_to_string);
+    // On a shared processor, the time of the same work varies twofold.
+    let is_short =
+        |report: &str| report.split(' ').nth(4).and_then(|time| time.strip_suffix("ms")).is_some_and(|ms| ms < "450");
+    let first = |log: String| {
+        let mut reports = log.split(keelfs::telemetry::stalls::REPORT).skip(1);
+        reports.find(|report| !is_short(report)).map(|report| format!("a thread{report:.1500}"))
+    };
+    logs.filter_map(first).collect()
 }
 
 /// Call `ask` until it returns a value; panics after [`PATIENCE`].

@@ -9,6 +9,7 @@
 //! | variable | meaning | default |
 //! |---|---|---|
 //! | `KEELFS_POSIX_DIRS` | directories to test; empty: a new cluster | |
+//! | `KEELFS_POSIX_OPTIONS` | mount options, with a new cluster | |
 //! | `KEELFS_POSIX_ENTRIES` | entries of the large directory | 1,000 |
 //! | `KEELFS_POSIX_OPERATIONS` | number of random operations | 2,000 |
 //! | `KEELFS_SEED` | seed of the random operations | 1 |
@@ -32,7 +33,7 @@ mod orphans;
 mod space;
 mod writing;
 
-use common::Cluster;
+use common::{Cluster, ManualMount};
 use fixture::Fixture;
 use libtest_mimic::{Arguments, Completion, Trial};
 use std::any::type_name;
@@ -125,7 +126,7 @@ fn main() -> ExitCode {
     let (directories, cluster) = directories();
     DIRECTORIES.get_or_init(|| directories);
     let conclusion = libtest_mimic::run(&arguments, checks);
-    if let Some(cluster) = cluster {
+    if let Some((_, cluster)) = &cluster {
         // A cluster that is dropped during a panic prints the logs of its nodes.
         assert!(!conclusion.has_failed(), "a check failed");
         cluster.expect_agreement();
@@ -134,13 +135,18 @@ fn main() -> ExitCode {
 }
 
 /// The directories to test: those in the environment, or two mounts of a new cluster.
-fn directories() -> (Vec<PathBuf>, Option<Cluster>) {
+fn directories() -> (Vec<PathBuf>, Option<(Vec<ManualMount>, Cluster)>) {
     let named = std::env::var("KEELFS_POSIX_DIRS").unwrap_or_default();
     let named: Vec<PathBuf> = named.split(':').filter(|name| !name.is_empty()).map(directory).collect();
     match named.as_slice() {
         [] => {
-            let cluster = Cluster::start(5, [1, 2]);
-            return (vec![cluster.at(1).to_owned(), cluster.at(2).to_owned()], Some(cluster));
+            let options = std::env::var("KEELFS_POSIX_OPTIONS").unwrap_or_else(|_| "rw".into());
+            let cluster = Cluster::start(5, []);
+            let leader = cluster.wait_for_leader(None);
+            // A local mount sees only its own changes at once. Its follower has no lease, and so lags.
+            let nodes = &[leader % 5 + 1, leader][..if options.contains("consistency=local") { 1 } else { 2 }];
+            let mounts: Vec<_> = nodes.iter().map(|node| cluster.mount(&format!("m{node}"), *node, &options)).collect();
+            return (mounts.iter().map(|mount| mount.to_path_buf()).collect(), Some((mounts, cluster)));
         }
         [one] => println!("posix: {} (one directory: both sides are the same mount)", one.display()),
         [one, other] => println!("posix: {} and {} (two mounts)", one.display(), other.display()),

@@ -102,7 +102,7 @@ impl Staging {
     /// Create the hidden directory.
     pub async fn create(client: &Client, plan: Plan, replace: bool, warn: fn(&str)) -> Result<Staging, Error> {
         let failed = |failure: Failure| Error::call("restore", &plan.path, &failure);
-        let name = format!(".keelfs-restore-{}", uuid::Uuid::new_v4().simple());
+        let name = format!("{}{}", RestoreStep::HIDDEN, uuid::Uuid::new_v4().simple());
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
         let make = async |steps: &Steps| {
             let changes = AttributeChanges { mode: Some(HIDDEN_MODE), ..AttributeChanges::default() };

@@ -26,9 +26,18 @@ pub struct Tasks {
     bytes: usize,
 }
 
+/// The end of a path, for a message. Whole paths would take memory with the square of a tree's depth.
+pub fn shortened(path: &[u8]) -> Vec<u8> {
+    const SHOWN_BYTES_MAX: usize = 300;
+    match path.len().checked_sub(SHOWN_BYTES_MAX) {
+        Some(start @ 1..) => [b"...", &path[start..]].concat(),
+        _ => path.into(),
+    }
+}
+
 impl Failed {
     pub fn because(path: &[u8], why: impl Into<String>) -> Failed {
-        Failed { path: path.into(), why: Error::other(why) }
+        Failed { path: shortened(path), why: Error::other(why) }
     }
 
     pub fn in_archive(self, archive: &str) -> Error {
@@ -48,6 +57,7 @@ impl Tasks {
         while self.running.front().is_some_and(|(oldest, _)| oldest.is_finished() || is_full(self)) {
             self.wait_for(self.first).await?;
         }
+        let path = shortened(&path);
         let task = async move { task.await.map_err(|failure| Failed { path, why: failure.into() }) };
         self.running.push_back((AbortOnDropHandle::new(tokio::spawn(task)), bytes));
         self.bytes += bytes;

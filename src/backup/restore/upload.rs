@@ -12,12 +12,12 @@
 //! 5. Deadlines come last of all, because nothing may expire during the upload.
 
 use super::steps::{self, Steps};
-use super::tasks::{Failed, Tasks};
+use super::tasks::{Failed, Tasks, shortened};
 use crate::archive::{Item, Kind, Listed, Member};
 use crate::client::{own_credentials, remove_entry};
 use crate::fs::syntax::Virtual;
 use crate::fs::*;
-use crate::limits::EXCHANGED_NAME_BYTES;
+use crate::limits::{EXCHANGED_NAME_BYTES, PATH_BYTES_MAX};
 use crate::volume::{Failure, ask};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
@@ -29,6 +29,10 @@ pub const TOO_MANY_NAMES: &str =
     "too many names are directly in the target and in the archive; restore it into a new directory";
 pub const ABOVE_QUOTA: &str =
     "the archive holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
+const TOO_DEEP: &str =
+    "the directories that the archive lacks for it have a path of more than 4095 bytes; pack them too";
+/// What a backup notes for an inode that lived only with a session.
+const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
 /// The number of an inode, once it was created.
 type Created = Arc<SetOnce<Ino>>;
@@ -76,6 +80,7 @@ enum Entry {
 
 struct Directory {
     ino: Created,
+    /// Only for messages.
     path: Vec<u8>,
     entries: HashMap<Box<[u8]>, Entry>,
     metadata: Metadata,
@@ -183,15 +188,23 @@ impl Upload {
             let Directory { ino, path, entries, metadata } = &mut self.directories[at];
             let (ino, metadata, steps) = (*ino.wait().await, std::mem::take(metadata), self.steps.clone());
             deadlines.extend(steps::expiry(&metadata.xattrs).map_err(invalid(path))?.map(|expiry| (ino, expiry)));
-            for entry in entries.values() {
+            let mut ephemeral = Vec::new();
+            for (name, entry) in entries.iter() {
                 match *entry {
+                    Entry::File(file) if self.files[file].expiry == EPHEMERAL => ephemeral.extend(Name::new(name)),
                     Entry::Directory(below) => left.push(below),
                     Entry::File(file) => {
                         deadlines.extend(self.files[file].ino.get().copied().zip(self.files[file].expiry))
                     }
                 }
             }
-            self.tasks.start(path.clone(), 0, async move { metadata.apply(&steps, ino).await }).await?;
+            let task = async move {
+                for name in ephemeral {
+                    steps.unlink(Location { parent: ino, name }).await?;
+                }
+                metadata.apply(&steps, ino).await
+            };
+            self.tasks.start(path.clone(), 0, task).await?;
         }
         self.tasks.wait_for_all().await?;
         for (ino, expiry) in deadlines {
@@ -300,6 +313,7 @@ impl Upload {
                         "it is a file or a symbolic link, and the archive has names below it",
                     ));
                 }
+                _ if path.len() - end > PATH_BYTES_MAX => return Err(Failed::because(path, TOO_DEEP)),
                 _ => self.make_directory(at, &path[..end]).await?,
             };
         }
@@ -308,7 +322,7 @@ impl Upload {
 
     async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
         let (directory, ino, metadata) = (self.directories.len(), Created::default(), Metadata::of_new_directory());
-        self.directories.push(Directory { ino: ino.clone(), path: path.into(), entries: HashMap::new(), metadata });
+        self.directories.push(Directory { ino: ino.clone(), path: shortened(path), entries: HashMap::new(), metadata });
         let (vacancy, steps) = (self.name(parent, path, Entry::Directory(directory)).await?, self.steps.clone());
         let task = async move {
             let made = steps

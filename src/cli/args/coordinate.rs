@@ -147,7 +147,6 @@ fn numbered(text: &OsStr) -> Result<(TreePath, u64), String> {
     Ok((path, number.ok_or_else(|| format!("{value:?} is not a number"))?))
 }
 
-/// The first slash is optional.
 fn from_root(path: &[u8]) -> Result<TreePath, String> {
-    TreePath::new(&[b"/", path].concat()).map_err(|why| why.to_string())
+    TreePath::from_root(path).map_err(|why| why.to_string())
 }

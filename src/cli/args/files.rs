@@ -4,8 +4,6 @@ use super::remote::RemoteArgs;
 use crate::cli::args::values::Ttl;
 use crate::client::TreePath;
 use clap::Args;
-use clap::builder::{OsStringValueParser, TypedValueParser};
-use std::ffi::OsStr;
 use std::path::PathBuf;
 
 #[derive(Debug, Args)]
@@ -33,23 +31,9 @@ pub struct MvArgs {
     /// The present path from the root of the tree
     pub from: TreePath,
     /// The new path, or a directory to move it into. With a slash at its end, it must be a directory
-    #[arg(value_parser = OsStringValueParser::new().try_map(|path| MvTarget::new(&path)))]
-    pub to: MvTarget,
+    pub to: TreePath,
     #[command(flatten)]
     pub remote: RemoteArgs,
-}
-
-#[derive(Clone, Debug)]
-pub struct MvTarget {
-    pub path: TreePath,
-    pub is_directory: bool,
-}
-
-impl MvTarget {
-    fn new(text: &OsStr) -> crate::client::Result<MvTarget> {
-        let last = text.as_encoded_bytes().rsplit(|byte| *byte == b'/').next();
-        Ok(MvTarget { path: TreePath::new(text.as_encoded_bytes())?, is_directory: matches!(last, Some(b"" | b".")) })
-    }
 }
 
 #[derive(Debug, Args)]

@@ -163,9 +163,8 @@ pub enum Subcommand {
     Read(PathArgs),
     /// Replace or create a whole file; prints its new version
     #[command(
-        after_help = "This cancels the file's expiry unless --ttl gives a new one. Up to 1 MiB the content is replaced in place, \
-        in one step. A larger file is first written to a hidden file, which then replaces the old one and takes over its owner, \
-        permissions and attributes; other hard links to the old file, and programs that have it open, keep the old content.\n\n\
+        after_help = "This cancels the file's expiry unless --ttl gives a new one. The content is replaced in one step, \
+        and the file keeps its owner, permissions, attributes and other names.\n\n\
         Examples:\n  echo hello | keelfs write /greeting\n  keelfs write /token secret.txt --ttl 30s"
     )]
     Write(WriteArgs),
@@ -229,6 +228,13 @@ pub enum Subcommand {
         keelfs txn --read tls.pem=/etc/ssl/tls.pem --read tls.key=/etc/ssl/tls.key"
     )]
     Txn(TxnArgs),
+    /// Run the command of `keelfs lock`; only that starts this
+    #[command(hide = true)]
+    Guard {
+        /// The program and its arguments
+        #[arg(last = true, required = true)]
+        command: Vec<std::ffi::OsString>,
+    },
     /// Raise the events of a mount with the option notify; only its own process starts this
     #[command(hide = true)]
     Replay {

@@ -1,62 +1,62 @@
-//! The processes of a command that must not outlive its lock.
+//! A command that must not outlive its lock, as the holder sees it: through its [`guard`].
 //!
-//! The kernel ends them if this process cannot:
-//!
-//! * **This process dies.** It holds both ends of a pipe, each set up to send `SIGKILL` to the command's process group
-//!   when the other one is closed (`F_SETOWN` and `F_SETSIG` in fcntl(2)).
-//! * **This process is stopped**, or the machine has slept. A timer of the kernel kills it at the deadline.
-//!
-//! So there is no watchdog process, which `killall keelfs` would kill too. While this process runs, it also finds the
-//! descendants in other process groups, such as `timeout` makes. Those in a session of their own are daemons, and stay.
+//! | if | then |
+//! |---|---|
+//! | this process dies | the kernel tells the guard, which kills the command |
+//! | this process is stopped, or the machine has slept | a timer of the kernel kills it at the deadline |
+//! | the guard dies | its orphans become children of this process, which kills them |
 
-use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, kill_process_group};
-use rustix::termios::{tcgetpgrp, tcsetpgrp};
-use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::{Error, PipeReader, PipeWriter, Result};
-use std::os::fd::AsRawFd;
+use super::guard::{self, KILL_ALL, PASSED, STOPS, checked, mask_signals};
+use super::processes::{descendants, send};
+use rustix::process::{Signal, WaitOptions, WaitStatus, getpid, getppid, set_parent_process_death_signal};
+use std::ffi::{OsStr, OsString};
+use std::io::{ErrorKind, Result};
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering::SeqCst};
 use std::time::Duration;
 
-/// From fcntl.h.
-const F_SETSIG: libc::c_int = 10;
+const TOKEN_VARIABLE: &str = "KEELFS_LOCK_TOKEN";
+
+/// For the handler of signals. 0: there is none.
+static GUARD: AtomicI32 = AtomicI32::new(0);
+/// The user has typed Ctrl-C.
+static IS_INTERRUPTED: AtomicBool = AtomicBool::new(false);
+static HAS_SIGNALLED: AtomicBool = AtomicBool::new(false);
 
 pub struct Job {
-    /// The first process, which leads the group.
-    leader: Pid,
-    /// Its exit code, as a shell reports it.
-    code: Option<i32>,
+    /// Of the guard.
+    status: Option<WaitStatus>,
     /// Children that this process had before, for example from `>(…)` of the shell that became it.
-    inherited: Vec<Pid>,
-    /// Set while the job has the terminal.
-    terminal: Option<File>,
+    inherited: Vec<i32>,
     timer: libc::timer_t,
-    _pipe: (PipeReader, PipeWriter),
 }
 
 impl Job {
-    /// `deadline`: as for [`Job::die_at`].
-    pub fn start(command: &mut Command, deadline: Duration) -> Result<Job> {
-        // Orphans become children of this process, so that it can find them.
-        rustix::process::set_child_subreaper(Some(getpid()))?;
-        let (pipe, timer, inherited) = (std::io::pipe()?, deadly_timer()?, descendants(&[]));
-        let ends = [pipe.0.as_raw_fd(), pipe.1.as_raw_fd()];
-        let arm_pipe = move || {
-            let settings =
-                [(libc::F_SETOWN, -getpid().as_raw_pid()), (F_SETSIG, libc::SIGKILL), (libc::F_SETFL, libc::O_ASYNC)];
-            // SAFETY: both descriptors are open, and these requests take an integer.
-            let set = |end, (request, value): (libc::c_int, libc::c_int)| {
-                checked(unsafe { libc::fcntl(end, request, value) })
-            };
-            ends.into_iter().try_for_each(|end| settings.into_iter().try_for_each(|setting| set(end, setting)))
+    /// From now on, signals are passed to the guard. `deadline`: as for [`Job::die_at`].
+    pub fn start(words: &[OsString], token: u64, deadline: Duration) -> Result<Job> {
+        let holder = getpid();
+        rustix::process::set_child_subreaper(Some(holder))?;
+        let inherited = descendants(|_| true).iter().map(|process| process.pid).collect();
+        let job = Job { status: None, inherited, timer: deadly_timer()? };
+        job.die_at(deadline)?;
+        let prepare = move || {
+            mask_signals(libc::SIG_BLOCK)?;
+            set_parent_process_death_signal(Some(KILL_ALL))?;
+            if getppid() == Some(holder) { Ok(()) } else { Err(ErrorKind::Interrupted.into()) }
         };
-        set_timer(timer, deadline)?;
+        // This path stays valid when an upgrade replaces the file.
+        let own = Some(OsString::from("/proc/self/exe")).filter(|own| std::fs::exists(own).unwrap_or(false));
+        let mut command = Command::new(own.or(std::env::args_os().next()).unwrap_or_default());
+        command.arg0(OsStr::from_bytes(guard::NAME.to_bytes())).args(["guard", "--"]).args(words);
+        // Before the command can use the terminal.
+        STOPS.into_iter().try_for_each(pass_from_now_on)?;
         // SAFETY: the closure only makes system calls.
-        let child = unsafe { command.process_group(0).pre_exec(arm_pipe) }.spawn();
-        let leader = Pid::from_child(&child.inspect_err(|_| drop(set_timer(timer, Duration::ZERO)))?);
-        Ok(Job { leader, code: None, inherited, terminal: None, timer, _pipe: pipe })
+        let guard = unsafe { command.env(TOKEN_VARIABLE, token.to_string()).pre_exec(prepare) }.spawn()?;
+        GUARD.store(guard.id() as i32, SeqCst);
+        PASSED.into_iter().try_for_each(pass_from_now_on)?;
+        Ok(job)
     }
 
     /// Have the kernel kill this process, and so the job, at this time since the boot. Zero: never.
@@ -64,56 +64,67 @@ impl Job {
         set_timer(self.timer, deadline)
     }
 
-    pub fn signal(&self, signal: Signal) {
-        // SAFETY: the call takes only a number.
-        let is_member = |pid: &Pid| unsafe { libc::getpgid(pid.as_raw_pid()) } == self.leader.as_raw_pid();
-        let (members, others): (Vec<Pid>, Vec<Pid>) = descendants(&self.inherited).into_iter().partition(is_member);
-        // Once the leader was reaped and the group is empty, its number may be that of another one.
-        if self.code.is_none() || !members.is_empty() {
-            // An error means that the processes have ended, or belong to another user.
-            let _ = kill_process_group(self.leader, signal);
-        }
-        others.into_iter().for_each(|pid| _ = kill_process(pid, signal));
+    pub fn tell_guard(&self, signal: Signal) {
+        HAS_SIGNALLED.store(true, SeqCst);
+        [signal, Signal::CONT].into_iter().for_each(|signal| send(GUARD.load(SeqCst), signal));
+    }
+
+    pub fn was_signalled(&self) -> bool {
+        HAS_SIGNALLED.load(SeqCst)
     }
 
     /// The exit code of the command, once all its processes have ended.
     pub fn ended(&mut self) -> Option<i32> {
-        loop {
-            match rustix::process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-                Ok(Some((pid, status))) if pid == self.leader => match status.stopping_signal() {
-                    Some(signal) => self.resume(signal),
-                    None => self.code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal)),
-                },
-                Ok(Some(_)) | Err(Errno::INTR) => {}
-                Ok(None) => return self.code.filter(|_| descendants(&self.inherited).is_empty()),
-                Err(_) => return self.code,
+        while let Ok(Some((pid, status))) = rustix::process::wait(WaitOptions::NOHANG) {
+            if GUARD.compare_exchange(pid.as_raw_pid(), 0, SeqCst, SeqCst).is_ok() {
+                self.status = Some(status);
             }
         }
-    }
-
-    /// A job that uses the terminal gets it. Ctrl-Z does not stop it: the shell would not notice, and others would wait
-    /// for the lock.
-    fn resume(&mut self, stopped_by: i32) {
-        if matches!(stopped_by, libc::SIGTTIN | libc::SIGTTOU) {
-            let is_ours = |terminal: &File| tcgetpgrp(terminal) == Ok(rustix::process::getpgrp());
-            let terminal = File::open("/dev/tty").ok().filter(is_ours);
-            self.terminal =
-                terminal.filter(|terminal| tcsetpgrp(terminal, self.leader).is_ok()).or(self.terminal.take());
-        }
-        if stopped_by == libc::SIGTSTP || (stopped_by != libc::SIGSTOP && self.terminal.is_some()) {
-            let _ = kill_process_group(self.leader, Signal::CONT);
-        }
+        let Some(signal) = self.status?.terminating_signal() else { return self.status?.exit_status() };
+        let left = descendants(|pid| !self.inherited.contains(&pid));
+        left.iter().for_each(|process| send(process.pid, Signal::KILL));
+        left.is_empty().then_some(128 + signal)
     }
 }
 
 impl Drop for Job {
     fn drop(&mut self) {
         let _ = self.die_at(Duration::ZERO);
-        if let Some(terminal) = &self.terminal {
-            // SAFETY: no handler is installed. With the default, taking the terminal back would stop this process.
-            unsafe { libc::signal(libc::SIGTTOU, libc::SIG_IGN) };
-            let _ = tcsetpgrp(terminal, rustix::process::getpgrp());
+    }
+}
+
+/// End this process with the code of its command. A shell leaves a loop only if Ctrl-C has really ended it.
+pub fn exit(code: i32) -> ! {
+    if code == 128 + libc::SIGINT && IS_INTERRUPTED.load(SeqCst) {
+        // SAFETY: the calls take only numbers.
+        unsafe {
+            libc::signal(libc::SIGINT, libc::SIG_DFL);
+            libc::raise(libc::SIGINT);
         }
+    }
+    std::process::exit(code)
+}
+
+/// tokio does not tell who has sent a signal.
+fn pass_from_now_on(signal: Signal) -> Result<()> {
+    extern "C" fn pass(signal: libc::c_int, info: &libc::siginfo_t, _: *mut libc::c_void) {
+        let is_of_terminal = info.si_code == libc::SI_KERNEL;
+        IS_INTERRUPTED.fetch_or(is_of_terminal && signal == libc::SIGINT, SeqCst);
+        HAS_SIGNALLED.store(true, SeqCst);
+        if let guard @ 1.. = GUARD.load(SeqCst) {
+            let value = libc::sigval { sival_ptr: std::ptr::without_provenance_mut(is_of_terminal.into()) };
+            // SAFETY: the call is allowed in a handler, and takes only numbers.
+            unsafe { libc::sigqueue(guard, signal, value) };
+        }
+    }
+    if is_ignored(signal) {
+        return Ok(());
+    }
+    // SAFETY: all zeros are a valid action, and the handler has the type that the flags announce.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        (action.sa_sigaction, action.sa_flags) = (pass as *const () as usize, libc::SA_SIGINFO | libc::SA_RESTART);
+        checked(libc::sigaction(signal.as_raw(), &action, std::ptr::null_mut()))
     }
 }
 
@@ -143,40 +154,4 @@ fn set_timer(timer: libc::timer_t, at: Duration) -> Result<()> {
     let setting = libc::itimerspec { it_interval: libc::timespec::default(), it_value };
     // SAFETY: the timer is never deleted, and the pointer is valid.
     checked(unsafe { libc::timer_settime(timer, libc::TIMER_ABSTIME, &setting, std::ptr::null_mut()) })
-}
-
-fn checked(result: libc::c_int) -> Result<()> {
-    if result < 0 { Err(Error::last_os_error()) } else { Ok(()) }
-}
-
-/// The descendants of this process in its session, without these and theirs.
-fn descendants(without: &[Pid]) -> Vec<Pid> {
-    let mut children = BTreeMap::<i32, Vec<Pid>>::new();
-    let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
-    for pid in names.filter_map(|name| Pid::from_raw(name.to_str()?.parse().ok()?)) {
-        if !without.contains(&pid)
-            && let Some(parent) = parent_in_session(pid)
-        {
-            children.entry(parent).or_default().push(pid);
-        }
-    }
-    let (mut found, mut waiting) = (Vec::new(), vec![getpid()]);
-    while let Some(parent) = waiting.pop() {
-        let next = children.remove(&parent.as_raw_pid()).unwrap_or_default();
-        found.extend(&next);
-        waiting.extend(next);
-    }
-    found
-}
-
-/// `None`: the process is in another session, or has ended.
-fn parent_in_session(pid: Pid) -> Option<i32> {
-    // SAFETY: the calls take only a number. They return 0 for a session that began in another pid namespace.
-    if unsafe { libc::getsid(pid.as_raw_pid()) != libc::getsid(0) } {
-        return None;
-    }
-    // The state and then the parent follow the name, which may contain anything.
-    let stat = fs::read(format!("/proc/{}/stat", pid.as_raw_pid())).ok()?;
-    let mut fields = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?.split_whitespace();
-    fields.nth(1)?.parse().ok()
 }

@@ -4,7 +4,7 @@ use super::lock::listen;
 use crate::cli::args::WatchArgs;
 use crate::cli::error::{CliResult, Context};
 use crate::cli::output::{self, Output, hex, warn};
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Remote, paths};
 use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
 use crate::text::printable;
 use rustix::process::Signal;
@@ -16,11 +16,12 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// A burst of changes ends after so long without events, or else after the longer time.
 const QUIET_TIME: Duration = Duration::from_millis(100);
 const BURST_TIME: Duration = Duration::from_secs(2);
+const HINT_TIME: Duration = Duration::from_secs(5);
 /// The pause after no node has answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
@@ -32,6 +33,8 @@ pub async fn watch(args: WatchArgs, output: Output) -> CliResult {
     };
     let watch = async |tree: &Client| {
         let mut watcher = tree.watch(&args.path, options).await?;
+        // Without a majority, events are worth waiting for, and a hint is not.
+        let _ = timeout(HINT_TIME, warn_if_silent(tree, &args)).await;
         if let Some(command) = &args.exec {
             return execute(tree, watcher, &args, (command, output)).await;
         }
@@ -47,6 +50,24 @@ pub async fn watch(args: WatchArgs, output: Output) -> CliResult {
         }
     };
     Remote::new(&args.remote)?.with_all_nodes(watch).await
+}
+
+/// A path that does not exist may be watched, so a wrong one is no error.
+async fn warn_if_silent(tree: &Client, WatchArgs { path, since, .. }: &WatchArgs) {
+    match tree.real_path(path).await {
+        Ok(real) if real != *path => warn(&format!(
+            "{path} leads through a symbolic link, and events do not follow links; for the changes there, watch {real}"
+        )),
+        Err(error) if error.kind() == ErrorKind::WrongKind => warn(&format!("{path} gets no events of files: {error}")),
+        _ if tree.find(path).await != Ok(None) => {}
+        _ => match paths::in_mount(path.as_ref()) {
+            Some(meant) => warn(&format!(
+                "{path} does not exist: paths begin at the root of the tree, not of this machine; did you mean {meant}?"
+            )),
+            None if since.is_some() => {}
+            None => warn(&format!("{path} does not exist yet; waiting for it")),
+        },
+    }
 }
 
 /// The next events, however long the cluster is out of reach.

@@ -3,8 +3,9 @@
 use super::input::Input;
 use crate::cli::args::{CasArgs, ContentArgs, PathArgs, WriteArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::modes;
 use crate::cli::output::{self, Output, with_path};
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Remote, paths};
 use crate::client::{Client, ErrorKind, TreePath, WriteOptions};
 use serde_json::json;
 use std::time::Duration;
@@ -21,7 +22,7 @@ pub async fn read(args: PathArgs, output: Output) -> CliResult {
 }
 
 async fn print(client: &Client, path: &TreePath) -> CliResult {
-    let mut reader = client.open(path).await?;
+    let mut reader = client.open(paths::followed(client, "read", path).await?).await?;
     while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))?
         && output::raw(&chunk)?
     {}
@@ -29,7 +30,7 @@ async fn print(client: &Client, path: &TreePath) -> CliResult {
 }
 
 async fn print_json(client: &Client, path: &TreePath, output: Output) -> CliResult {
-    let (mut reader, mut content) = (client.open(path).await?, Vec::new());
+    let (mut reader, mut content) = (client.open(paths::followed(client, "read", path).await?).await?, Vec::new());
     if reader.size() > JSON_BYTES_MAX {
         let what = format!("{path} has {} bytes, and JSON output is limited to {JSON_BYTES_MAX}", reader.size());
         return Err(ExitError::failed(format!("{what}: read it without --json")));
@@ -56,7 +57,8 @@ async fn put(path: &TreePath, args: &ContentArgs, version: Option<u64>, output: 
     let (remote, input) = (Remote::new(&args.remote)?, Input::open(&args.file)?);
     let options = WriteOptions::new().ttl(Duration::from_nanos(args.ttl.map_or(0, |ttl| ttl.ns)));
     let options = version.map_or(options, |version| options.if_version(version));
-    let write = async |client: &Client| match client.write_from(path, input, options).await {
+    let mode = async |client: &Client| client.new_mode(path, modes::of_source(&args.file)).await;
+    let write = async |client: &Client| match client.write_from(path, input, options.mode(mode(client).await?)).await {
         Ok(file) => show_version(output, path, file.version()),
         Err(error) => {
             let (ErrorKind::VersionMismatch { current }, Some(wanted)) = (error.kind(), version) else {
@@ -66,7 +68,12 @@ async fn put(path: &TreePath, args: &ContentArgs, version: Option<u64>, output: 
             Err(ExitError::new(Exit::VersionMismatch, format!("cannot cas {path}: {}", mismatch(wanted, current))))
         }
     };
-    remote.with_tree(write).await
+    remote
+        .with_tree(async |client| {
+            paths::check_file(client, path).await?;
+            write(client).await
+        })
+        .await
 }
 
 fn mismatch(wanted: u64, current: u64) -> String {

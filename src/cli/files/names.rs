@@ -2,16 +2,17 @@
 
 use super::stat::kind;
 use crate::cli::args::{MvArgs, PathArgs, RmArgs};
-use crate::cli::error::{CliResult, ExitError};
+use crate::cli::error::CliResult;
 use crate::cli::output::{Output, for_stdout, with_path};
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Remote, paths};
 use crate::client::{Client, Error, ErrorKind, Metadata, TreePath};
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 
 /// `keelfs ls`
 pub async fn ls(args: PathArgs, output: Output) -> CliResult {
-    let entries = Remote::new(&args.remote)?.with_tree(async |client| Ok(list(client, &args.path).await?)).await?;
+    let client = &Remote::new(&args.remote)?.tree().await?;
+    let entries = list(client, &paths::followed_above(client, "list", &args.path).await?).await?;
     if output.json {
         let object = |(name, file): &(Vec<u8>, Metadata)| {
             let object = json!({ "kind": kind(file.kind()), "size": file.size(), "version": file.version() });
@@ -46,28 +47,33 @@ pub async fn mv(args: MvArgs, output: Output) -> CliResult {
 
 /// As mv(1): into the target, if that is a directory. Returns the new path.
 async fn rename(client: &Client, args: &MvArgs) -> CliResult<TreePath> {
-    let (from, named) = (&args.from, &args.to.path);
+    let (from, named) = (&args.from, &args.to);
+    paths::check_source(client, from).await?;
+    let leads_to_directory = async |path| {
+        async { client.metadata(client.real_path(path).await?).await }.await.is_ok_and(|found| found.is_dir())
+    };
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
-        (Err(error), _) if error.kind() != ErrorKind::NotFound => return Err(error.during("find", named).into()),
-        // Otherwise each file of a loop would replace the one before.
-        _ if args.to.is_directory
-            && !client.metadata(from).await.map_err(|error| error.during("move", from))?.is_dir() =>
-        {
-            return Err(ExitError::failed(format!(
-                "cannot move {from} into {named}: that is no directory; create it, or leave out the slash to give the file \
-                 that name"
+        (Ok(found), _) if !found.is_dir() && leads_to_directory(named).await && !leads_to_directory(from).await => {
+            return Err(crate::cli::error::ExitError::failed(format!(
+                "cannot move {from} to {named}, which is a link to a directory: name that directory, or remove the link"
             )));
         }
+        (Err(error), _) if error.kind() != ErrorKind::NotFound => return Err(error.during("find", named).into()),
         _ => named.clone(),
     };
+    paths::check_target(client, from, &to).await?;
     client.rename(from, &to).await?;
     Ok(to)
 }
 
 /// `keelfs rm`
 pub async fn rm(args: RmArgs, output: Output) -> CliResult {
-    Remote::new(&args.at.remote)?.with_tree(async |client| Ok(remove(client, &args).await?)).await?;
+    let remove = async |client: &Client| {
+        paths::check_source(client, &args.at.path).await?;
+        Ok(remove(client, &args).await?)
+    };
+    Remote::new(&args.at.remote)?.with_tree(remove).await?;
     confirm(output, &args.at.path, "removed")
 }
 

@@ -4,7 +4,7 @@ use super::contents::show_version;
 use crate::cli::args::{StatArgs, TtlArgs};
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, with_path};
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Remote, paths};
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind, Timestamp};
 use serde_json::json;
@@ -13,10 +13,11 @@ use std::time::Duration;
 /// `keelfs stat`
 pub async fn stat(args: StatArgs, output: Output) -> CliResult {
     let (client, path) = (&Remote::new(&args.at.remote)?.tree().await?, &args.at.path);
+    let real = &paths::followed_above(client, "stat", path).await?;
     if args.version_only {
-        return show_version(output, path, client.metadata(path).await?.version());
+        return show_version(output, path, client.metadata(real).await?.version());
     }
-    let found = client.on_file(path, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
+    let found = client.on_file(real, |file| async move { Ok((file, client.seconds_left(file.ino).await?)) }).await;
     let (file, ttl) = found.map_err(|failure| ExitError::call("stat", path, &failure))?;
     output.show(&stat_json(path, &file, ttl), || stat_text(path, &file, ttl))
 }

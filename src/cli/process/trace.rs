@@ -3,12 +3,12 @@
 use crate::cli::output::is_journal;
 use crate::cli::process::system_log::LogWriter;
 use crate::fuse::log_of_killed_caller;
+use crate::telemetry::lines::{self, Lines};
 use std::fmt::{self as text, Debug};
-use std::sync::Arc;
+use std::io::{Write, stderr};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::fmt::format::{Format, Full, Writer};
-use tracing_subscriber::fmt::writer::BoxMakeWriter;
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry::LookupSpan;
@@ -27,7 +27,7 @@ const PARTS: [(&str, &str); 6] = [
 ];
 
 /// Start logging to standard error or to `writer`, with the filter in `KEELFS_LOG` or else `default`.
-pub fn start(default: &str, writer: Option<LogWriter>) {
+pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
     let wanted = std::env::var(LOG_VARIABLE).unwrap_or_default();
     let wanted = by_crate(wanted);
     let (filter, bad) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
@@ -35,8 +35,15 @@ pub fn start(default: &str, writer: Option<LogWriter>) {
         Err(why) => (EnvFilter::new(default), Some(why)),
     };
     let is_journal = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
-    let writer = writer.map_or_else(|| BoxMakeWriter::new(std::io::stderr), |to| BoxMakeWriter::new(Arc::new(to)));
-    let lines = fmt::layer().with_writer(writer).with_ansi(false);
+    if must_not_wait {
+        lines::start(move |line| writer.as_ref().map_or_else(|| stderr().write_all(line), |mut to| to.write_all(line)));
+        extern "C" fn flush() {
+            let _ = Lines.flush();
+        }
+        // SAFETY: the function does not panic, and does not end the process.
+        unsafe { libc::atexit(flush) };
+    }
+    let lines = fmt::layer().with_writer(|| Lines).with_ansi(false);
     let lines = if is_journal {
         lines.event_format(ByPart(Journal::default())).boxed()
     } else {

@@ -16,7 +16,6 @@ use crate::net::{Keys, NodeId, Role};
 use crate::node::DataDirectory;
 use serde::{Deserialize, Serialize};
 use std::fs::{self, File};
-use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
@@ -110,12 +109,7 @@ impl ClusterDir {
     pub fn save(&self) -> CliResult {
         let what = || format!("cannot write {}", self.dir.join(FILE).display());
         let text = toml::to_string(&self.config).context(what)?;
-        let new = self.dir.join("cluster.toml.new");
-        let mut file = File::create(&new).context(what)?;
-        file.write_all(text.as_bytes()).context(what)?;
-        file.sync_all().context(what)?;
-        fs::rename(&new, self.dir.join(FILE)).context(what)?;
-        File::open(&self.dir).and_then(|dir| dir.sync_all()).context(what)
+        crate::durable::replace(&self.dir.join(FILE), text.as_bytes(), 0o666).context(what)
     }
 
     /// Lock this directory against other `keelfs cluster` processes until the returned value is dropped.

@@ -2,6 +2,7 @@
 
 pub mod cluster_file;
 pub mod local;
+pub mod paths;
 pub mod settings;
 
 use crate::cli::args::RemoteArgs;
@@ -130,7 +131,9 @@ impl Remote {
     /// The tree, for a subcommand that only reads metadata.
     pub async fn tree(&self) -> CliResult<client::Client> {
         self.check_access().await?;
-        Ok(client::Client::with_session(self.client(), "command", self.timeout))
+        let mut tree = client::Client::with_session(self.client(), "command", self.timeout);
+        tree.umask = crate::cli::modes::umask();
+        Ok(tree)
     }
 
     /// Use the tree, and end the session afterwards.

@@ -147,6 +147,10 @@ impl State {
             Command::Closed { inodes } => self.closed(inodes),
             Command::Stage { length } => self.stage(entry, *length),
             Command::Transaction(transaction) => self.transact(entry, transaction),
+            Command::PutFile { parent, source, name, expected, expiry, mode } => {
+                self.put_file(entry, source, (*parent, name), *expected, *expiry, *mode)
+            }
+            Command::Barrier => Ok(Reply::Done),
             Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {
                 self.apply_lock_command(entry, command)
             }

@@ -42,6 +42,30 @@ impl State {
         self.attributes_reply(ino)
     }
 
+    /// The same for a content of any size, which was written to another file before.
+    pub(super) fn put_file(
+        &mut self,
+        entry: &Entry,
+        (source_name, source): &(Name, Ino),
+        (parent, name): (Ino, &Name),
+        expected: Expected,
+        expiry: ExpiryChange,
+        mode: u32,
+    ) -> Outcome {
+        let mut after = self.clone();
+        // First, so that quotas count the content once.
+        after.unlink(entry, parent, source_name, Some(*source))?;
+        let content = self.file(*source)?;
+        let ino = after.file_to_put(entry, (parent, name), expected, expiry, (mode, content.allocated()))?;
+        after.update_content(entry, ino, |state, _| {
+            state.punch_hole(ino, 0, u64::MAX);
+            self.extents_of(*source).for_each(|(start, extent)| state.put_extent(ino, start, extent));
+            content.size()
+        });
+        *self = after;
+        self.attributes_reply(ino)
+    }
+
     /// All of [`State::put`] but the new content, which has this length.
     pub(super) fn file_to_put(
         &mut self,

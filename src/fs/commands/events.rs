@@ -24,7 +24,7 @@ impl State {
     /// Record the events that follow from the kind of a command that has succeeded.
     pub(super) fn record_success(&mut self, command: &Command, reply: &Reply) {
         match (command, reply) {
-            (Command::Put { .. } | Command::Replace { .. }, Reply::Attributes(file)) => {
+            (Command::Put { .. } | Command::PutFile { .. } | Command::Replace { .. }, Reply::Attributes(file)) => {
                 self.record(EventKind::Close, file.ino);
             }
             (

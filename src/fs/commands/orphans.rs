@@ -13,6 +13,9 @@
 use crate::state::State;
 use crate::{Ino, SessionId};
 
+/// From this format on, the session of a lock holds no other orphan than its file.
+const LOCK_SESSIONS_FORMAT: u32 = 8;
+
 impl State {
     /// At most `limit` orphans with numbers above `after` that this session holds, in order.
     pub fn orphans_of(&self, session: SessionId, after: Ino, limit: usize) -> Vec<Ino> {
@@ -29,7 +32,7 @@ impl State {
             return;
         }
         self.last_parents.insert(ino, parent);
-        let holders: Vec<_> = self.sessions.iter().map(|(id, _)| *id).collect();
+        let holders: Vec<_> = self.sessions.iter().map(|(id, _)| *id).filter(|id| self.may_use(*id, ino)).collect();
         if holders.is_empty() {
             return self.delete_inode(ino);
         }
@@ -37,6 +40,13 @@ impl State {
             self.holds.insert((*session, ino), ());
         }
         self.orphans.insert(ino, u32::try_from(holders.len()).unwrap_or(u32::MAX));
+    }
+
+    /// A session that has chosen its lifetime is that of one lock, and opens no other file. It may be dead for an hour.
+    fn may_use(&self, session: SessionId, ino: Ino) -> bool {
+        self.format < LOCK_SESSIONS_FORMAT
+            || self.lifetime(session).is_none()
+            || self.locks.held(ino).chain(self.locks.waiting(ino)).any(|lock| lock.session == session)
     }
 
     /// Make a new inode without a name an orphan that only this session holds.

@@ -271,6 +271,19 @@ pub enum Command {
     },
     /// The reply is `Committed` or `Aborted`. Refused as `Raced` if the versions of its pieces are too old.
     Transaction(Box<Transaction>),
+
+    // --- since format 8
+    /// As `Put`, with the content of the file `source` in the same directory, which is removed.
+    PutFile {
+        parent: Ino,
+        source: (Name, Ino),
+        name: Name,
+        expected: Expected,
+        expiry: ExpiryChange,
+        mode: u32,
+    },
+    /// Changes nothing. The leader proposes no later command that was sent before this one.
+    Barrier,
 }
 
 /// A step of a restore. Quotas judge only the last one, which makes the tree visible (see `restore`).
@@ -308,6 +321,11 @@ pub enum RestoreStep {
         inner: Ino,
         quota: Option<Quota>,
     },
+}
+
+impl RestoreStep {
+    /// How the name of the hidden directory begins.
+    pub const HIDDEN: &str = ".keelfs-restore-";
 }
 
 /// How much may be below a directory. `None`: any amount.
@@ -367,6 +385,7 @@ impl Command {
             Command::SetQuota { .. } | Command::ExchangeEntries { .. } => 5,
             Command::Overwrite { .. } | Command::Restore(_) => 6,
             Command::SetLifetime { .. } | Command::Closed { .. } | Command::Stage { .. } | Command::Transaction(_) => 7,
+            Command::PutFile { .. } | Command::Barrier => 8,
             _ => FORMAT_MIN,
         }
     }
@@ -413,6 +432,8 @@ impl Command {
             | Command::CloseSession
             | Command::SetLifetime { .. }
             | Command::Closed { .. }
+            | Command::PutFile { .. }
+            | Command::Barrier
             | Command::EndSession { .. }
             | Command::Expire { .. }
             | Command::Tick

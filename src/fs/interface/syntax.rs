@@ -317,10 +317,21 @@ mod tests {
         for value in ["1K files=5", "files=5 1K", "1 kib, Files = 5\n", "FILES=5,1k", "1024 files=5", "files=5 1024"] {
             assert_eq!(command("quota", value), quota(Some(1024), Some(5)), "{value:?}");
         }
+        for (value, files) in [("files=10k", 10_000), ("files=1.5M", 1_500_000), ("files=2Ki", 2048)] {
+            assert_eq!(command("quota", value), quota(None, Some(files)));
+        }
         assert_eq!((command("quota", "files=5\n"), command("quota", "0")), (quota(None, Some(5)), quota(None, None)));
-        for value in
-            ["", "files", "files=", "files=10k", "files=100,000", "files=1 500", "1K files=5 2K", "files=1 files=2"]
-        {
+        for value in [
+            "",
+            "files",
+            "files=",
+            "files=10kb",
+            "files=1.5",
+            "files=100,000",
+            "files=1 500",
+            "1K files=5 2K",
+            "files=1 files=2",
+        ] {
             assert_eq!(command("quota", value), Err(BAD), "{value:?}");
         }
     }

@@ -126,10 +126,10 @@ pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
         Some(at) => {
             let (before, setting) = text.split_at(at);
             let count = value_of(FILES, setting).ok_or(Refusal::Invalid)?;
-            let (count, after) = split_where(count, |b| !b.is_ascii_digit());
+            let (count, after) = split_where(count, |b| !b.is_ascii_alphanumeric() && b != b'.');
             let size = match (without_separators(before), without_separators(after)) {
                 (size, b"") => size,
-                // Not `files=10k`, and not `files=100,000`.
+                // Not `files=100,000`.
                 (b"", size)
                     if after.first().is_some_and(|b| is_separator(*b)) && !size.iter().all(u8::is_ascii_digit) =>
                 {
@@ -138,11 +138,19 @@ pub fn parse_quota(text: &[u8]) -> Result<Quota, Refusal> {
                 (b"", size) if after.starts_with(b" ") && !size.starts_with(b"0") && size.len() > 3 => size,
                 _ => return Err(Refusal::Invalid),
             };
-            (size.to_vec(), Some(parse_decimal(count)?))
+            (size.to_vec(), Some(parse_count(count)?))
         }
     };
     let bytes = (!size.is_empty() || files.is_none()).then(|| parse_size(&size)).transpose()?;
     Ok(Quota { bytes: bytes.filter(|limit| *limit > 0), files: files.filter(|limit| *limit > 0) })
+}
+
+/// A number in lower case. As in setquota(8), `k` is a thousand; `ki` is 1024.
+fn parse_count(text: &[u8]) -> Result<u64, Refusal> {
+    match text.last() {
+        Some(b'k' | b'm' | b'g' | b't' | b'p' | b'i') => parse_size(&[text, b"b"].concat()),
+        _ => parse_decimal(text),
+    }
 }
 
 /// What follows `KEY=`.

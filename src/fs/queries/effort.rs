@@ -7,12 +7,15 @@ use crate::{Command, Ino};
 const ITEMS_MAX: usize = 64;
 
 impl State {
+    /// Whether visiting the extents of this range of a file may take long.
+    pub fn has_many_extents(&self, ino: Ino, from: u64, length: u64) -> bool {
+        self.extents_within(ino, from, from.saturating_add(length)).nth(ITEMS_MAX).is_some()
+    }
+
     /// Whether this command may take more than some milliseconds if it is applied next: its work grows with the number
     /// of extents, locks, orphans or files.
     pub fn may_take_long(&self, command: &Command) -> bool {
-        let has_many_extents = |ino: Ino, from: u64, length: u64| {
-            self.extents_within(ino, from, from.saturating_add(length)).nth(ITEMS_MAX).is_some()
-        };
+        let has_many_extents = |ino, from, length| self.has_many_extents(ino, from, length);
         match command {
             Command::Write { ino, offset, length } | Command::Overwrite { ino, offset, length } => {
                 has_many_extents(*ino, *offset, u64::from(*length))
@@ -31,6 +34,7 @@ impl State {
             Command::Closed { inodes } => inodes.len() > ITEMS_MAX,
             Command::CloseSession
             | Command::Transaction(_)
+            | Command::PutFile { .. }
             | Command::EndSession { .. }
             | Command::Expire { .. }
             | Command::ExchangeEntries { .. }
@@ -57,6 +61,7 @@ impl State {
             | Command::OpenSession { .. }
             | Command::SetLifetime { .. }
             | Command::Stage { .. }
+            | Command::Barrier
             | Command::Tick
             | Command::Node(_) => false,
         }

@@ -364,6 +364,8 @@ pub fn only_reads(request: &Request) -> bool {
         | Command::Restore(_)
         | Command::Closed { .. }
         | Command::Stage { .. }
+        | Command::PutFile { .. }
+        | Command::Barrier
         | Command::Transaction(_) => false,
     }
 }
@@ -407,6 +409,7 @@ fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::Unlink { parent, .. }
         | Command::RemoveDirectory { parent, .. }
         | Command::Put { parent, .. }
+        | Command::PutFile { parent, .. }
         | Command::MakeNameless { parent, .. } => vec![parent],
         Command::Link { ino, parent, .. } | Command::LinkNameless { ino, parent, .. } => vec![ino, parent],
         Command::Rename { from, to, .. } => vec![&mut from.parent, &mut to.parent],
@@ -438,7 +441,7 @@ fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::ReleaseOwner { ino, .. } => vec![ino],
         // `KeepAlive` names orphans that this session does not have open. It can release only its own.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
-        Command::SetLifetime { .. } | Command::Stage { .. } => Vec::new(),
+        Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier => Vec::new(),
         Command::Closed { inodes } => inodes.iter_mut().collect(),
         // The state machine accepts only pieces of the same session.
         Command::Transaction(transaction) => transaction.directories_mut(),

@@ -42,8 +42,9 @@ impl State {
     pub(crate) fn details(&self, ino: Ino) -> Result<Details, Refusal> {
         let inode = self.inode(ino)?;
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
-        // 0 would mean that the copy never expires.
-        let expires = self.expires(inode).map(|seconds| ("user.keelfs.expires", seconds.max(1).to_string()));
+        // A copy belongs to no session, so that of an ephemeral inode has expired. 0 would mean that it never does.
+        let expires = inode.ephemeral().map(|_| 1).or(self.expires(inode));
+        let expires = expires.map(|seconds| ("user.keelfs.expires", seconds.max(1).to_string()));
         let default_ttl = match inode.kind {
             InodeKind::Directory { default_ttl_ns: Some(ns), .. } => {
                 Some(("user.keelfs.default-ttl", format!("{ns}ns")))

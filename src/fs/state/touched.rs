@@ -42,7 +42,9 @@ impl Command {
             | Command::MakeNameless { .. }
             | Command::SetLifetime { .. }
             | Command::Closed { .. }
+            | Command::Barrier
             | Command::Stage { .. } => Vec::new(),
+            Command::PutFile { parent, source, name, .. } => [named(parent, &source.0), named(parent, name)].concat(),
             Command::Transaction(all) => {
                 let names = all.steps.iter().flat_map(Step::locations).flat_map(|at| named(&at.parent, &at.name));
                 names.chain(all.pieces().map(Object::Inode)).collect()

@@ -285,6 +285,9 @@ pub fn entry() -> impl Strategy<Value = Entry> {
         3 => Union::new(sessions_and_nodes()),
         4 => restore_step().prop_map(Command::Restore),
         4 => transaction().prop_map(|transaction| Command::Transaction(Box::new(transaction))),
+        2 => (ino(), (at(), ino()), at()).prop_map(|(parent, source, name)| {
+            Command::PutFile { parent, source, name, expected: Expected::Anything, expiry: ExpiryChange::Clear, mode: 0 }
+        }),
         1 => (0..12_u32).prop_map(|length| Command::Stage { length }),
         1 => Just(Command::Node(NodeCommand::Raise { format: FORMAT })),
     ];

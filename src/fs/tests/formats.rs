@@ -14,6 +14,8 @@ const ITEMS_4: &str = include_str!("items-4.hex");
 const ITEMS_5: &str = include_str!("items-5.hex");
 const ITEMS_6: &str = include_str!("items-6.hex");
 const ITEMS_7: &str = include_str!("items-7.hex");
+const ITEMS_8: &str = include_str!("items-8.hex");
+const STATE_HASH_8: &str = "5654b686f8483033ba049eef5b04b34f";
 const STATE_HASH_7: &str = "f405f09276a9887eaa8f291323b7ed2c";
 const STATE_HASH_6: &str = "8dc4f7803e4a6237b687c29db5eb16c9";
 const STATE_HASH_5: &str = "d6f22ecf4277ef4db56273a8978310ad";
@@ -183,6 +185,11 @@ fn since_format_7() -> Vec<Command> {
     ]
 }
 
+fn since_format_8() -> Vec<Command> {
+    let (source, expected, expiry) = ((name("a"), Ino(3)), Expected::Anything, ExpiryChange::Clear);
+    vec![Command::PutFile { parent: Ino(2), source, name: name("b"), expected, expiry, mode: 0o600 }, Command::Barrier]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -196,6 +203,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_5(),
         since_format_6(),
         since_format_7(),
+        since_format_8(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -268,7 +276,10 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     apply(raise(7));
     let lifetime = Command::SetLifetime { ns: 5 * SECOND };
     compare_state(&apply(request(SessionId(1), 102, 102, USER, lifetime)), ITEMS_7, STATE_HASH_7);
-    assert_eq!(apply(raise(2)).format(), 7, "the format never falls");
+    apply(raise(8));
+    let unlink = Command::Unlink { parent: Ino(2), name: name("l"), expected: None };
+    compare_state(&apply(request(SessionId(1), 103, 103, USER, unlink)), ITEMS_8, STATE_HASH_8);
+    assert_eq!(apply(raise(2)).format(), 8, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

@@ -30,6 +30,38 @@ impl TestFs {
 }
 
 #[test]
+fn a_file_gets_the_content_of_another_one_or_nothing_changes() {
+    let mut fs = TestFs::with_newest_format();
+    let (target, source) = (fs.file("a"), fs.file("new"));
+    fs.write(target, 500, 100);
+    fs.write(source, 100, 7);
+    let put = |version| Command::PutFile {
+        parent: Ino::ROOT,
+        source: (name("new"), source),
+        name: name("a"),
+        expected: Expected::Version(version),
+        expiry: ExpiryChange::Clear,
+        mode: 0,
+    };
+    let current = fs.version("a");
+    assert_eq!(fs.run(put(LogIndex(1))), Err(Refusal::VersionMismatch { current }));
+    let file = attributes(fs.run(put(current)));
+    assert_eq!((file.ino, file.size, file.allocated, fs.stat(source).nlink), (target, 107, 7, 0));
+}
+
+/// Holds [V3].
+#[test]
+fn the_session_of_a_lock_keeps_only_its_own_file() {
+    let mut fs = TestFs::with_newest_format();
+    let (ino, other) = (fs.file("locked"), fs.file("other"));
+    let (owner, range) = (LockOwner::Flock(0), LockRange { start: 0, end: u64::MAX });
+    fs.run(Command::SetLifetime { ns: 3600 * SECOND }).unwrap();
+    fs.run(Command::Lock { ino, owner, range, mode: LockMode::Exclusive, pid: 1, wait: false }).unwrap();
+    fs.unlink("locked").and(fs.unlink("other")).unwrap();
+    assert_eq!([ino, other].map(|ino| fs.state.attributes(ino).is_ok()), [true, false]);
+}
+
+#[test]
 fn contents_are_joined_from_their_pieces_in_the_same_inode() {
     let mut fs = TestFs::with_newest_format();
     let ino = fs.file("a");

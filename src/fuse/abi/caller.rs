@@ -66,6 +66,11 @@ pub fn may_act_as_owner(tid: u32, credentials: Credentials, file: &Attributes) -
     has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps_owner(file))
 }
 
+/// Whether the caller is root, and its capabilities are unknown. Then it counts as having all.
+pub fn is_unknown_root(tid: u32, credentials: Credentials) -> bool {
+    credentials.uid == 0 && Thread::read(tid).is_none()
+}
+
 /// Whether a capability lets the caller remove this file from a sticky directory of another user.
 pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps(file))

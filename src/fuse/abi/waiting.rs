@@ -44,10 +44,14 @@ pub async fn unless_killed<T>(tid: u32, work: impl Future<Output = Result<T, Err
     loop {
         match tokio::time::timeout_at(check_at, &mut work).await {
             Ok(outcome) => return outcome,
-            Err(_) if Signals::read(tid).is_some_and(|signals| signals.has_kill()) => return Err(Errno::EINTR),
+            Err(_) if is_killed(tid) => return Err(Errno::EINTR),
             Err(_) => check_at += CHECK_INTERVAL,
         }
     }
+}
+
+pub fn is_killed(tid: u32) -> bool {
+    Signals::read(tid).is_some_and(|signals| signals.has_kill())
 }
 
 /// Whether this thread has a pending signal that would interrupt a blocking system call.

@@ -10,8 +10,6 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-const PAGE_BYTES: u64 = 4096;
-
 pub struct KernelInodes {
     /// The kernel never forgets it.
     root: Arc<Root>,
@@ -263,25 +261,26 @@ impl KernelInode {
         }
         let drop_from = self.has_outdated_pages().then_some(0);
         let is_needed = drop_from.is_some() || has_grown;
-        let awaits_readers = drop_from.is_some() && self.ends_within_page();
+        let awaits_readers = drop_from.is_some();
         is_needed.then_some(Update { drop_from, awaits_readers, discards, extend_to: Some(size) })
     }
 
     /// The notification that drops the pages from this offset on, if there are any.
     pub fn drop_pages(&self, from: u64) -> Option<Update> {
-        let awaits_readers = self.ends_within_page();
-        self.has_pages().then_some(Update { drop_from: Some(from), awaits_readers, discards: false, extend_to: None })
-    }
-
-    fn ends_within_page(&self) -> bool {
-        [self.least_size, self.accepted.size].iter().any(|size| !size.is_multiple_of(PAGE_BYTES))
+        self.has_pages().then_some(Update {
+            drop_from: Some(from),
+            awaits_readers: true,
+            discards: false,
+            extend_to: None,
+        })
     }
 
     /// The notification that must precede the reply to a change, after which the kernel takes the file to have at least
-    /// this size. The page at the former end has zeros in place of what others have appended since.
+    /// this size. The page at the former end has zeros in place of what others have appended since. Any end may lie
+    /// within a page, because the kernel chooses their sizes.
     pub fn update_before_growth(&self, size: u64) -> Option<Update> {
         let end = self.accepted.size;
-        self.drop_pages(end).filter(|_| size > end && !end.is_multiple_of(PAGE_BYTES))
+        self.drop_pages(end).filter(|_| size > end)
     }
 
     /// This notification is about to be sent.

@@ -168,8 +168,8 @@ fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<Ow
     Ok(device.into())
 }
 
-/// `mount(2)` makes both the file system and its mount read-only. Bind mounts inherit the flag of the mount, so it is
-/// enough for programs. Events need a file system that can be written through a private copy of the mount.
+/// `mount(2)` makes both the file system and its mount read-only. Events need a file system that can be written through
+/// a private copy of the mount. The adapter refuses the changes of all other programs.
 fn keep_only_mount_read_only(path: &Path) -> rustix::io::Result<()> {
     let picked = fspick(rustix::fs::CWD, path, FsPickFlags::FSPICK_CLOEXEC)?;
     fsconfig_set_flag(&picked, "rw")?;

@@ -52,6 +52,8 @@ pub struct MountOptions {
     pub pages: bool,
     /// inotify reports the changes of other mounts too.
     pub notify: bool,
+    /// The attributes `user.keelfs.*` can only be read.
+    pub read_only_attributes: bool,
     /// The largest write request, in bytes. The kernel splits larger writes.
     pub write_bytes_max: u32,
     /// What to do if no node responds.
@@ -92,6 +94,7 @@ impl Default for MountOptions {
             memory_bytes: 256 << 20,
             pages: false,
             notify: false,
+            read_only_attributes: false,
             write_bytes_max: BODY_BYTES_MAX as u32,
             retry: Retry::default(),
             metrics: None,
@@ -102,7 +105,7 @@ impl Default for MountOptions {
 }
 
 /// Options that are applied.
-const APPLIED: [&str; 31] = [
+const APPLIED: [&str; 32] = [
     "ro",
     "rw",
     "allow_other",
@@ -126,6 +129,7 @@ const APPLIED: [&str; 31] = [
     "memory",
     "pages",
     "notify",
+    "ro_attributes",
     "max_write",
     "retry",
     "metrics",
@@ -289,6 +293,7 @@ impl MountOptions {
             "symfollow" | "nosymfollow" => self.follow_links = option == "symfollow",
             "pages" => self.pages = true,
             "notify" => self.notify = true,
+            "ro_attributes" => self.read_only_attributes = true,
             "bg" | "fg" => self.retry.background = Some(option == "bg"),
             "_netdev" => self.retry.at_boot = true,
             "nofail" => self.retry.may_be_missing = true,
@@ -397,6 +402,7 @@ mod tests {
         let text = "ro,allow_other,allow_dev,allow_suid,noexec,nosymfollow,timeout=1m30s,consistency=local,memory=1M,pages,notify,max_write=64K,\
                      fsname=shared,bg,retry=3,metrics=127.0.0.1:9,metrics_password=/p,context=\"u:r:t:s0:c1,c2\"";
         let expected = MountOptions {
+            read_only_attributes: false,
             source: "shared".into(),
             allow_other: true,
             read_only: true,

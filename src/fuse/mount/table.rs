@@ -2,6 +2,7 @@
 //!
 //! Reading it does not access the mounts, so it works even if one of them is dead.
 
+use std::collections::HashMap;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
@@ -51,6 +52,32 @@ impl MountEntry {
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
         Some(MountEntry { device: text(device), path, fs_type: text(fs_type), options: text(options) })
     }
+}
+
+/// On what the other mounts in the namespace of a process are mounted, within the file system with this device. Each
+/// is a path from the root of that file system; only a name, if the process cannot see that far.
+pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBuf> {
+    let text = std::fs::read(process.join("mountinfo")).unwrap_or_default();
+    let lines = text.split(|byte| *byte == b'\n').filter_map(|line| {
+        let mut fields = line.split(|byte| *byte == b' ');
+        Some((fields.next()?, (fields.next()?, unescape(fields.nth(1)?), MountEntry::parse(line)?)))
+    });
+    let mounts: HashMap<_, _> = lines.collect();
+    let points = mounts.values().filter_map(|(parent, _, entry)| match mounts.get(parent) {
+        Some((_, root, below)) if below.device_numbers() == device => {
+            Some(root.join(entry.path.strip_prefix(&below.path).ok()?))
+        }
+        Some(_) => None,
+        None => entry.path.file_name().map(PathBuf::from),
+    });
+    points.collect()
+}
+
+/// The same for all namespaces that this process can see.
+pub fn all_mount_points_in(device: Option<(u32, u32)>) -> Vec<PathBuf> {
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
+    let namespaces = processes.filter_map(|process| Some((process.join("ns/mnt").read_link().ok()?, process)));
+    namespaces.collect::<HashMap<_, _>>().values().flat_map(|process| mount_points_in(device, process)).collect()
 }
 
 /// Spaces, tabs, newlines and backslashes are escaped in octal: `\040`.

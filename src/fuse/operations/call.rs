@@ -1,5 +1,6 @@
 //! The context of one request: the caller, the deadline, and the calls to the volume.
 
+use super::closes::Closes;
 use crate::abi::errno::{Kind, of_failure};
 use crate::kernel_cache::attributes::CachedAttributes;
 use crate::kernel_cache::expiring::Expiring;
@@ -23,7 +24,6 @@ use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::sync::Semaphore;
-use tokio::sync::mpsc::UnboundedSender;
 
 /// What all requests of one mount share.
 pub struct Mounted {
@@ -49,8 +49,11 @@ pub struct Mounted {
     pub warnings: Repeated,
     /// The mount option `pages`.
     pub reads_pages: bool,
-    /// Takes the files that were closed after a change.
-    pub closes: UnboundedSender<Ino>,
+    /// The mount option `ro_attributes`.
+    pub has_read_only_attributes: bool,
+    /// The major and minor number of the mount.
+    pub device: Option<(u32, u32)>,
+    pub closes: Closes,
     pub stage: Stage,
 }
 

@@ -1,7 +1,7 @@
 //! Tells the cluster which files were closed after a change, so that watchers know when a file is complete.
 //!
-//! No program waits for this. The first closes are reported at once, so that they keep their place among the other
-//! events. If there are many, ten entries a second report all of them.
+//! Only a rename of the file waits for this. The first closes are reported at once, so that they keep their place
+//! among the other events. If there are many, ten entries a second report all of them.
 
 use bytes::Bytes;
 use keelfs_base::limits::CLOSED_FILES_MAX;
@@ -12,40 +12,72 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// The average time between two entries, and by how much they may be ahead of that.
 const INTERVAL: Duration = Duration::from_millis(100);
 const AHEAD_MAX: Duration = Duration::from_secs(3);
+const RENAME_DELAY_MAX: Duration = Duration::from_millis(500);
 const REPORT_TIME: Duration = Duration::from_secs(30);
 /// How long nothing is reported after the cluster has refused the command, because it has nodes of earlier releases.
 const UNSUPPORTED_TIME: Duration = Duration::from_secs(5);
 
-/// Start the task that reports the inodes sent to it. Each of them has cost an entry, which bounds their number.
-pub fn start(volume: Volume, runtime: &tokio::runtime::Handle) -> UnboundedSender<Ino> {
-    let (sender, closed) = unbounded_channel();
-    runtime.spawn(report(volume, closed));
-    sender
+pub struct Closes {
+    closed: UnboundedSender<Ino>,
+    shared: Arc<Shared>,
 }
 
-async fn report(volume: Volume, mut closed: UnboundedReceiver<Ino>) {
-    let (mut due, is_unsupported) = (Instant::now(), Arc::new(AtomicBool::new(false)));
-    while let Some(first) = closed.recv().await {
-        if is_unsupported.swap(false, Relaxed) {
-            sleep(UNSUPPORTED_TIME).await;
+#[derive(Default)]
+struct Shared {
+    /// Each of them has cost an entry, which bounds their number.
+    unreported: watch::Sender<Vec<Ino>>,
+    /// A rename waits for a report.
+    urgent: Notify,
+    is_unsupported: AtomicBool,
+}
+
+impl Closes {
+    pub fn start(volume: Volume, runtime: &tokio::runtime::Handle) -> Closes {
+        let ((closed, received), shared) = (unbounded_channel(), Arc::<Shared>::default());
+        runtime.spawn(report(volume, received, shared.clone()));
+        Closes { closed, shared }
+    }
+
+    pub fn add(&self, ino: Ino) {
+        self.shared.unreported.send_modify(|all| all.push(ino));
+        // An error means that the process is ending.
+        let _ = self.closed.send(ino);
+    }
+
+    /// Report the close of a file before its rename. Otherwise watchers would be told twice of its new name.
+    pub async fn before_rename(&self, ino: Ino) {
+        let mut unreported = self.shared.unreported.subscribe();
+        if unreported.borrow().contains(&ino) {
+            self.shared.urgent.notify_one();
+            let _ = timeout(RENAME_DELAY_MAX, unreported.wait_for(|all| !all.contains(&ino))).await;
         }
-        due = due.max(Instant::now()) + INTERVAL;
-        if due > Instant::now() + AHEAD_MAX {
-            sleep_until(due - AHEAD_MAX).await;
+    }
+}
+
+async fn report(volume: Volume, mut closed: UnboundedReceiver<Ino>, shared: Arc<Shared>) {
+    let mut due = Instant::now();
+    while let Some(first) = closed.recv().await {
+        let pause = if shared.is_unsupported.swap(false, Relaxed) { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
+        due = due.max(Instant::now()) + pause;
+        if due > Instant::now() + AHEAD_MAX && timeout_at(due - AHEAD_MAX, shared.urgent.notified()).await.is_ok() {
+            // More renames will follow.
+            due = Instant::now();
         }
         let more = std::iter::from_fn(|| closed.try_recv().ok());
         let inodes: Vec<Ino> = more.chain([first]).collect::<BTreeSet<Ino>>().into_iter().collect();
-        for inodes in inodes.chunks(CLOSED_FILES_MAX) {
-            let (volume, is_unsupported) = (volume.clone(), is_unsupported.clone());
-            let (command, deadline) = (Command::Closed { inodes: inodes.to_vec() }, Instant::now() + REPORT_TIME);
+        for inodes in inodes.chunks(CLOSED_FILES_MAX).map(<[Ino]>::to_vec) {
+            let (volume, shared) = (volume.clone(), shared.clone());
+            let (command, deadline) = (Command::Closed { inodes: inodes.clone() }, Instant::now() + REPORT_TIME);
             tokio::spawn(async move {
                 let reported = volume.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;
-                is_unsupported.store(reported == Err(Failure::Refused(Refusal::Unsupported)), Relaxed);
+                shared.is_unsupported.store(reported == Err(Failure::Refused(Refusal::Unsupported)), Relaxed);
+                shared.unreported.send_modify(|all| all.retain(|ino| inodes.binary_search(ino).is_err()));
             });
         }
     }

@@ -14,7 +14,8 @@ use crate::state::overlay::{Overlay, PageRead, Ticket};
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{
-    AllocateMode, Answer, AttributeChanges, Attributes, Command, Ino, Query, Refusal, Reply, Space, TimeChange,
+    AllocateMode, Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Query, Refusal, Reply, Space,
+    TimeChange,
 };
 use keelfs_volume::ask::{self, Ask, Copied, Within};
 use keelfs_volume::{Capacity, Failure};
@@ -123,6 +124,10 @@ impl Call {
         if handle.is_some() && self.mounted.inodes.learn(&found, |inode| inode.may_seem_longer()) {
             // Boxed: most requests do not need this future.
             Box::pin(self.lower_size(ino)).await?;
+        }
+        // The kernel ends the watches of a directory without links, and they would miss the removal of its entries.
+        if found.kind == FileKind::Directory && found.nlink == 0 && !self.mounted.handles.is_removed_here(ino) {
+            Box::pin(self.mounted.stage.replayed(found.change)).await;
         }
         let attributes = self.for_kernel(found, purpose).await;
         self.note_doubt(&attributes);

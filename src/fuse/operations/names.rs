@@ -161,6 +161,7 @@ impl Call {
             if let Some(Some(replaced)) = &replaced {
                 self.check_remove(to.parent, replaced).await?;
             }
+            self.mounted.closes.before_rename(moved.ino).await;
             let command = Command::Rename {
                 from: from.clone(),
                 to: to.clone(),

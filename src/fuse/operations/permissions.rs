@@ -6,10 +6,13 @@
 use super::call::{Call, typed};
 use crate::abi::caller::{self, EXECUTE, READ, WRITE};
 use crate::abi::errno::{Kind, of_failure};
+use crate::mount::table;
 use fuser::Errno;
-use keelfs_fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, TimeChange};
+use keelfs_fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, Step, TimeChange};
 use keelfs_volume::ask;
 use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
 
 /// The id that the kernel assigns to no user.
 pub const NOBODY: u32 = u32::MAX;
@@ -44,17 +47,53 @@ impl Call {
         self.check_access(&inode, wanted).await
     }
 
-    /// Check that the caller may rename and remove any entry of a directory. For an attribute, the kernel has checked
-    /// only that the caller may write to it.
-    pub async fn check_entries_change(&self, ino: Ino) -> Result<(), Errno> {
+    /// Check that the caller may take these steps in a directory with `rename(2)` and `unlink(2)`. For an attribute, the
+    /// kernel has checked only that the caller may write to it.
+    pub async fn check_entries_change(&self, ino: Ino, steps: &[Step]) -> Result<(), Errno> {
         let directory = self.ask_for_change(ask::attributes(ino)).await?;
         if directory.kind != FileKind::Directory {
             return Err(Errno::ENOTDIR);
         }
         if directory.mode & libc::S_ISVTX != 0 {
-            self.check_owner(&directory)?;
+            self.check_owner_strictly(&directory)?;
         }
-        self.check_access(&directory, WRITE | EXECUTE).await
+        self.check_access(&directory, WRITE | EXECUTE).await?;
+        let process = if self.tid == 0 { "/proc/self".into() } else { format!("/proc/{}", self.tid) };
+        let mount_points = table::mount_points_in(self.mounted.device, Path::new(&process));
+        for at in steps.iter().flat_map(Step::locations) {
+            let file = match self.ask_for_change(ask::lookup(ino, at.name.clone())).await {
+                Err(Errno::ENOENT) => continue,
+                found => found?,
+            };
+            if is_restricted(&directory, &file, self.credentials.uid)
+                && !caller::may_override_sticky(self.tid, self.credentials, &file)
+                && !caller::is_unknown_root(self.tid, self.credentials)
+            {
+                return Err(Errno::EPERM);
+            }
+            for point in mount_points.iter().filter(|point| point.ends_with(OsStr::from_bytes(at.name.as_bytes()))) {
+                if !self.is_elsewhere(point, ino).await {
+                    return Err(Errno::EBUSY);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether this path of the mount certainly is an entry of another directory.
+    async fn is_elsewhere(&self, path: &Path, directory: Ino) -> bool {
+        let Some(above) = path.parent().filter(|_| path.is_absolute()) else { return false };
+        let top = self.mounted.root.path.iter().map(|name| name.as_bytes());
+        let whole = top.chain([above.as_os_str().as_bytes()]).collect::<Vec<_>>().join(&b'/');
+        self.ask_for_change(ask::resolve(&whole)).await.is_ok_and(|found| found.ino != directory)
+    }
+
+    /// As [`Call::check_owner`], where the kernel has not checked the capabilities of root.
+    fn check_owner_strictly(&self, file: &Attributes) -> Result<(), Errno> {
+        let is_owner = self.credentials.uid == file.uid
+            || caller::may_act_as_owner(self.tid, self.credentials, file)
+            || caller::is_unknown_root(self.tid, self.credentials);
+        if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
     async fn check_access(&self, inode: &Attributes, wanted: u32) -> Result<(), Errno> {
@@ -115,16 +154,13 @@ impl Call {
     /// change it. Otherwise every user could let the links of others expire, or set a time to live for new files in
     /// `/tmp`.
     pub async fn check_alias_change(&self, ino: Ino) -> Result<(), Errno> {
-        if self.credentials.uid == 0 {
-            return Ok(());
-        }
         let attributes = self.attributes(ino).await?;
         let is_open_to_all = match attributes.kind {
             FileKind::Symlink => true,
             FileKind::Directory => attributes.mode & libc::S_ISVTX != 0,
             _ => false,
         };
-        if is_open_to_all { self.check_owner(&attributes) } else { Ok(()) }
+        if is_open_to_all { self.check_owner_strictly(&attributes) } else { Ok(()) }
     }
 
     /// The state machine lets only root change a quota. As on other file systems, root in a container needs

@@ -59,7 +59,7 @@ impl Call {
 
     /// `user.keelfs.txn`: a failed check is `EBUSY`, as with `cas`.
     async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
-        self.check_entries_change(directory).await?;
+        self.check_entries_change(directory, &transaction.steps).await?;
         let failed = |failure| of_failure(&failure, Kind::Change);
         let session = self.volume().session(self.deadline).await.map_err(failed)?;
         let timeout = self.deadline.saturating_duration_since(Instant::now());
@@ -107,6 +107,9 @@ impl Call {
 
     async fn check_xattr_change(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
         let name = name.as_bytes();
+        if self.mounted.has_read_only_attributes && syntax::virtual_name(name).is_some() {
+            return Err(Errno::EPERM);
+        }
         let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }

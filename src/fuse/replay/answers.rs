@@ -67,7 +67,10 @@ impl Replayed {
 
     /// The kernel keeps an access list for all processes, so it must be the real one.
     pub async fn xattr(self, ino: Ino, name: &OsStr) -> Result<Bytes, Errno> {
-        if stands_for_directory(ino).is_some() { Err(Errno::NO_XATTR) } else { self.0.xattr(ino, name).await }
+        if stands_for_directory(ino).is_some() {
+            return Err(Errno::NO_XATTR);
+        }
+        self.0.xattr(ino, name).await.map_err(|error| if error == Errno::ESTALE { Errno::NO_XATTR } else { error })
     }
 
     async fn entry(&self, ino: Ino) -> Result<Entry, Errno> {

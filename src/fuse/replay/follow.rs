@@ -6,9 +6,11 @@
 use super::calls::NOT_THE_MOUNT;
 use super::plan::{Act, Planner};
 use super::process::Process;
+use super::restores::{Restores, Shown};
+use crate::mount::table;
 use crate::operations::call::Mounted;
 use bytes::Bytes;
-use keelfs_fs::{Event, EventKind, FileKind, Ino, LogIndex, Refusal};
+use keelfs_fs::{Attributes, DirectoryEntry, Event, EventKind, FileKind, Ino, LogIndex, Refusal, Site};
 use keelfs_volume::{Events, Failure};
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -35,6 +37,11 @@ pub struct Follower {
     /// Events are missing.
     has_gap: bool,
     process: Option<Process>,
+    restores: Restores,
+    /// Closes that [must wait](Planner::must_wait).
+    deferred: HashMap<Ino, Event>,
+    /// Those of all namespaces, and when they were read. That takes too long to do it for each event.
+    mount_points: (Instant, Vec<PathBuf>),
 }
 
 /// Why an event was not raised.
@@ -49,7 +56,17 @@ impl Follower {
     /// Call this before the mount serves programs, so that no change after their first watch is missed.
     pub async fn new(mounted: Arc<Mounted>, mount_point: PathBuf) -> Follower {
         let top = mounted.root.path.iter().flat_map(|name| [b"/", name.as_bytes()].concat()).collect();
-        let mut follower = Follower { mounted, mount_point, top, through: None, has_gap: false, process: None };
+        let mut follower = Follower {
+            mounted,
+            mount_point,
+            top,
+            through: None,
+            has_gap: false,
+            process: None,
+            restores: Restores::default(),
+            deferred: HashMap::new(),
+            mount_points: (Instant::now(), Vec::new()),
+        };
         follower.has_gap = follower.next(START_TIME).await.is_none();
         follower
     }
@@ -65,6 +82,7 @@ impl Follower {
     async fn follow(&mut self) {
         let mut answered = Instant::now();
         loop {
+            self.mounted.stage.note_replayed(self.through);
             // The next events may have waited at the node for so long.
             let behind = answered.elapsed();
             let Some(events) = self.next(REQUEST_TIME).await else {
@@ -73,7 +91,18 @@ impl Follower {
             };
             answered = Instant::now();
             for event in merged(&events) {
-                self.has_gap |= !self.replay(event, behind + answered.elapsed() > LATE_AFTER).await;
+                self.mounted.stage.note_replayed(Some(LogIndex(event.index.0.saturating_sub(1))));
+                let is_late = behind + answered.elapsed() > LATE_AFTER;
+                self.has_gap |= !match self.restores.show(event) {
+                    Shown::Nothing => true,
+                    Shown::Event(event) => self.replay(&event, is_late).await,
+                    Shown::Entries(event, of) => self.replay(&event, is_late).await && self.create_entries(&of).await,
+                };
+            }
+            let handles = &self.mounted.handles;
+            let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
+            for (_, event) in closed {
+                self.has_gap |= !self.replay(&event, true).await;
             }
             if self.has_gap {
                 self.has_gap = !self.rescan(b"").await;
@@ -105,6 +134,15 @@ impl Follower {
         if replaces_root || (event.kind == EventKind::Rescan && event.file == FileKind::Directory) {
             return self.rescan(&event.site.path).await;
         }
+        if (is_late || event.kind == EventKind::Close) && self.mount_points.0.elapsed() > LATE_AFTER {
+            let device = self.mounted.device;
+            let points = tokio::task::spawn_blocking(move || table::all_mount_points_in(device)).await;
+            self.mount_points = (Instant::now(), points.unwrap_or_default());
+        }
+        if self.planner().must_wait(event).await {
+            self.deferred.insert(event.ino, event.clone());
+            return true;
+        }
         // The tree may change between a plan and its acts, as during `rm -r`.
         for is_last_try in [false, false, true] {
             let Ok(acts) = self.planner().plan(event, is_late, is_last_try).await else { return false };
@@ -115,6 +153,24 @@ impl Follower {
             }
         }
         false
+    }
+
+    /// Raise the events of new entries for all that a directory has. `false`: the cluster has not answered.
+    async fn create_entries(&mut self, Site { directory, path }: &Site) -> bool {
+        let mut after = 0;
+        loop {
+            let Ok(entries) = self.planner().entries(*directory, after).await else { return false };
+            let Some(last) = entries.last() else { return true };
+            after = last.cookie;
+            for DirectoryEntry { name, attributes: Attributes { ino, kind: file, .. }, .. } in entries {
+                let site = Site { directory: *directory, path: [path, &b"/"[..], name.as_bytes()].concat().into() };
+                for kind in [EventKind::Create].into_iter().chain((file == FileKind::File).then_some(EventKind::Close))
+                {
+                    let event = Event { kind, site: site.clone(), ino, file, ..Event::rescan(LogIndex(0)) };
+                    self.has_gap |= !self.replay(&event, true).await;
+                }
+            }
+        }
     }
 
     /// Tell all watchers at or below a path to look again. `false`: the cluster has not answered.
@@ -132,7 +188,7 @@ impl Follower {
 
     fn planner(&self) -> Planner<'_> {
         let deadline = Instant::now() + REQUEST_TIME;
-        Planner { mounted: &self.mounted, mount_point: &self.mount_point, top: &self.top, deadline }
+        Planner { mounted: &self.mounted, mount_points: &self.mount_points.1, top: &self.top, deadline }
     }
 
     async fn execute(&mut self, acts: Vec<Act>) -> Result<(), Missed> {

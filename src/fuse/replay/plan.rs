@@ -5,16 +5,19 @@
 //! the inode has no name left, or it is at the target of the rename. Otherwise it gets a stand-in.
 //!
 //! A name that is shown as free loses the inode that the kernel has there: what is mounted on it is unmounted, and an
-//! open file appears as deleted in `/proc`. So names that are in use get `IN_ATTRIB` instead of late events.
+//! open file appears as deleted in `/proc`. So mount points get `IN_ATTRIB` instead, and open files if it is late.
 
 use super::calls::{At, Order, PROBE};
 use crate::mount::table;
 use crate::operations::call::Mounted;
 use bytes::Bytes;
-use keelfs_fs::{Attributes, Event, EventKind, FileKind, Ino, Location, Name, Query, Refusal, Site, path_below};
+use keelfs_fs::{
+    Answer, Attributes, DirectoryEntry, Event, EventKind, FileKind, Ino, Location, Name, Query, Refusal, Site,
+    path_below,
+};
 use keelfs_volume::{Failure, ask};
 use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 /// An order, and the names that are not those of the present while it is executed.
@@ -31,7 +34,8 @@ impl From<Order> for Act {
 
 pub struct Planner<'a> {
     pub mounted: &'a Mounted,
-    pub mount_point: &'a Path,
+    /// Those that other namespaces have recently had in the mount.
+    pub mount_points: &'a [PathBuf],
     /// The mounted directory, in the form of [`Site::path`].
     pub top: &'a [u8],
     pub deadline: Instant,
@@ -64,7 +68,9 @@ impl Planner<'_> {
         };
         let places: Vec<&Place> = from.iter().chain([&place]).collect();
         let in_use: Vec<&Place> = places.iter().copied().filter(|place| self.used(place).is_some()).collect();
-        if !in_use.is_empty() && (is_late || in_use.iter().any(|place| self.is_mounted_on(&place.location.name))) {
+        let is_open = |it: Attributes| it.kind != FileKind::Directory && self.mounted.handles.is_open(it.ino);
+        let is_harmed = |place: &&Place| is_late && place.present.is_some_and(is_open) || self.is_mounted_on(place);
+        if in_use.iter().any(is_harmed) {
             let directories = places.iter().filter(|place| place.detour.is_none());
             let directories = directories.map(|place| Order::Touch(place.at.directory.clone()));
             let files = in_use.iter().filter_map(|place| Some(look_again(place.at.path(), place.present?.kind)));
@@ -75,6 +81,22 @@ impl Planner<'_> {
         let directories = in_use.iter().filter(|place| place.present.is_some_and(|it| it.kind == FileKind::Directory));
         acts.extend(directories.map(|place| Order::Look(place.at.path()).into()));
         Ok(acts)
+    }
+
+    /// Whether this is the close of a program that is open here. Its stand-in would make it appear as deleted.
+    pub async fn must_wait(&self, event: &Event) -> bool {
+        event.kind == EventKind::Close
+            && self.mounted.handles.is_open(event.ino)
+            && matches!(self.find(Query::Attributes { ino: event.ino }).await, Ok(Some(file)) if is_executable(&file))
+    }
+
+    /// The next entries of a directory.
+    pub async fn entries(&self, ino: Ino, after: u64) -> Result<Vec<DirectoryEntry>, Failure> {
+        let query = Query::ReadDirectory { ino, after, limit: u32::MAX };
+        Ok(match found(self.mounted.volume.query(query, self.deadline).await)? {
+            Some(Answer::Directory { entries, .. }) => entries,
+            _ => Vec::new(),
+        })
     }
 
     /// The order that tells the watchers of an inode to look again, if it is at or below this path of the mount.
@@ -115,14 +137,22 @@ impl Planner<'_> {
     /// The watchers of the directory get the event with the name of that time, those of the inode wherever it is now.
     async fn change_inode(&self, event: &Event, place: Place) -> Result<Vec<Act>, Failure> {
         let order = |path, found: Option<Attributes>| match event.kind {
-            // While it is open for writing, nobody could execute it.
-            EventKind::Close if found.is_some_and(|it| it.kind != FileKind::File || it.mode & 0o111 != 0) => None,
+            EventKind::Close if found.is_some_and(|it| it.kind != FileKind::File) => None,
             EventKind::Close => Some(Order::Close(path)),
             EventKind::Attributes => Some(Order::Touch(path)),
             _ => Some(look_again(path, found.map_or(event.file, |it| it.kind))),
         };
-        let shown =
-            place.present.map_or_else(|| self.mounted.stage.stand_in(event.file == FileKind::Directory), |it| it.ino);
+        // While a program is open for writing, nobody can execute it. So a stand-in is opened.
+        let program = place.present.filter(|it| event.kind == EventKind::Close && is_executable(it));
+        if program
+            .is_some_and(|it| it.ino != event.ino && self.mounted.handles.is_open(it.ino) || self.is_mounted_on(&place))
+        {
+            return Ok(Vec::new());
+        }
+        let shown = place
+            .present
+            .filter(|_| program.is_none())
+            .map_or_else(|| self.mounted.stage.stand_in(event.file == FileKind::Directory), |it| it.ino);
         let mut acts = Vec::from_iter(order(place.at.path(), place.present).map(|order| place.act(order, Some(shown))));
         if shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino) {
             acts.extend(self.path_of(event.ino).await?.and_then(|path| order(path, None)).map(Act::from));
@@ -179,12 +209,10 @@ impl Planner<'_> {
     }
 
     /// Whether a file system may be mounted at or below this name, also through a bind mount of this mount.
-    fn is_mounted_on(&self, name: &Name) -> bool {
-        let mounts = table::mounts();
-        let own = mounts.iter().rfind(|entry| entry.path == self.mount_point).map(|entry| &entry.device);
-        let tops = mounts.iter().filter(|entry| Some(&entry.device) == own);
-        let mut below = tops.flat_map(|top| mounts.iter().filter_map(|entry| entry.path.strip_prefix(&top.path).ok()));
-        below.any(|path| path.iter().any(|part| part.as_bytes() == name.as_bytes()))
+    fn is_mounted_on(&self, place: &Place) -> bool {
+        let here = table::mount_points_in(self.mounted.device, Path::new("/proc/self"));
+        let points = here.iter().chain(self.mount_points).filter(|point| point.is_absolute());
+        points.flatten().any(|part| part.as_bytes() == place.at.name)
     }
 }
 
@@ -192,6 +220,10 @@ impl Place {
     fn act(&self, order: Order, shown: Option<Ino>) -> Act {
         Act { order, scene: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
     }
+}
+
+fn is_executable(file: &Attributes) -> bool {
+    file.mode & 0o111 != 0
 }
 
 fn look_again(path: Vec<u8>, kind: FileKind) -> Order {

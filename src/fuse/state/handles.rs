@@ -166,9 +166,11 @@ impl Handles {
 
     /// The last name of this inode is about to be removed through this mount.
     pub fn note_removal(&self, ino: Ino) {
-        if !self.forgets_on_request() {
-            self.change(ino, |held| held.is_removed_here = true);
-        }
+        self.change(ino, |held| held.is_removed_here = true);
+    }
+
+    pub fn is_removed_here(&self, ino: Ino) -> bool {
+        self.held.lock().get(&ino).is_some_and(|held| held.is_removed_here)
     }
 
     pub fn is_held(&self, ino: Ino) -> bool {

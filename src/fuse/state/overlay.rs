@@ -44,14 +44,13 @@ const WRITE_OVERHEAD_BYTES: usize = 256;
 /// How long a write is remembered after its reply. The kernel drops the pages as soon as it processes the reply, but
 /// that may be delayed. While a page of the file is being read, the write is remembered longer.
 const REMEMBERED_TIME: Duration = Duration::from_secs(5);
-const PAGE_BYTES: u64 = 4096;
 /// If the file ended in zeros, the zeroed part of a page seems to begin before the former end of the file. This is how
 /// many bytes before are accepted.
 const ZEROS_BEFORE_END_MAX: u64 = 64;
 
 /// The writes and write-backs of one mount that are in flight, and the recently completed writes.
-#[derive(Default)]
 pub struct Overlay {
+    page_bytes: u64,
     state: Mutex<State>,
     ended: Notify,
 }
@@ -107,6 +106,10 @@ struct Completed {
 }
 
 impl Overlay {
+    pub fn new(page_bytes: usize) -> Overlay {
+        Overlay { page_bytes: page_bytes as u64, state: Mutex::default(), ended: Notify::new() }
+    }
+
     /// A write has arrived; `None` means an append. Must be called in the order of arrival.
     pub fn write_arrived(self: &Arc<Self>, ino: Ino, range: Option<Range<u64>>) -> Ticket {
         self.arrived(ino, false, range)
@@ -218,7 +221,8 @@ impl Ticket {
         if inode.completed.is_empty() {
             return pages;
         }
-        let (range, zeroed) = (offset..offset.saturating_add(pages.len() as u64), inode.zeroed(offset, &pages));
+        let (range, zeroed) =
+            (offset..offset.saturating_add(pages.len() as u64), inode.zeroed(offset, &pages, self.overlay.page_bytes));
         let mut parts = inode.completed.iter().flat_map(|write| write.newer_parts(&range, &zeroed)).peekable();
         if parts.peek().is_none() {
             return pages;
@@ -278,9 +282,9 @@ impl PageRead {
     /// The read of `length` bytes returned these bytes of this version; the rest is after the end of the file. So the
     /// pages contain all writes up to this version.
     pub fn completed(&self, length: u64, bytes: &[u8], version: LogIndex) {
-        let offset = self.offset;
+        let (offset, page) = (self.offset, self.overlay.page_bytes);
         // The kernel caches only pages that were read completely.
-        let (from, to) = (offset.next_multiple_of(PAGE_BYTES), offset.saturating_add(length) / PAGE_BYTES * PAGE_BYTES);
+        let (from, to) = (offset.next_multiple_of(page), offset.saturating_add(length) / page * page);
         let mut state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get_mut(&self.ino) else { return };
         for write in inode.completed.iter_mut().filter(|write| write.version <= version) {
@@ -308,9 +312,9 @@ impl Drop for PageRead {
 impl Inode {
     /// The ranges of these pages that the kernel may have zeroed: the zeros at the end of each page, from a former end
     /// of the file on.
-    fn zeroed(&self, offset: u64, pages: &[u8]) -> Vec<Range<u64>> {
+    fn zeroed(&self, offset: u64, pages: &[u8], page_bytes: u64) -> Vec<Range<u64>> {
         let zeroed = |(number, page): (usize, &[u8])| {
-            let from = offset + number as u64 * PAGE_BYTES;
+            let from = offset + number as u64 * page_bytes;
             let zeros = page.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1) as u64;
             let (zeros, end) = (from + zeros, from + page.len() as u64);
             if zeros == end {
@@ -321,7 +325,7 @@ impl Inode {
             let in_page = zeros.max(from + 1)..end.min(zeros + ZEROS_BEFORE_END_MAX);
             former_ends.filter(|former_end| in_page.contains(former_end)).min().map(|former_end| former_end..end)
         };
-        pages.chunks(PAGE_BYTES as usize).enumerate().filter_map(zeroed).collect()
+        pages.chunks(page_bytes as usize).enumerate().filter_map(zeroed).collect()
     }
 }
 
@@ -428,10 +432,12 @@ mod tests {
     use futures_util::FutureExt;
 
     const INO: Ino = Ino(7);
+    /// As on many ARM machines.
+    const PAGE_BYTES: u64 = 16 << 10;
     const PAGE: usize = PAGE_BYTES as usize;
 
     fn overlay() -> Arc<Overlay> {
-        let overlay = Arc::new(Overlay::default());
+        let overlay = Arc::new(Overlay::new(PAGE));
         drop(overlay.page_read_arrived(INO, 0));
         overlay
     }
@@ -485,6 +491,13 @@ mod tests {
         write(&overlay, 5, b"end", 22);
         overlay.cleared(INO, 6..u64::MAX, LogIndex(23));
         assert_eq!(write_back(&overlay, 0, b"12345\0\0\0"), "12345e\0\0", "truncated bytes do not return");
+        write(&overlay, 8192, b"end", 24);
+        overlay.page_read_arrived(INO, 0).completed(PAGE_BYTES, &[&[1; 8192][..], b"end"].concat(), LogIndex(24));
+        assert_eq!(
+            write_back(&overlay, 0, &[[1; 8192], [0; 8192]].concat())[8192..8195],
+            *b"end",
+            "within a large page"
+        );
     }
 
     #[tokio::test]

@@ -1,11 +1,15 @@
 //! What the [replay process](crate::replay) is shown instead of the present, while it repeats one change.
 
-use keelfs_fs::{Ino, Location, Name};
+use keelfs_fs::{Ino, Location, LogIndex, Name};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+use tokio::sync::watch;
 
 /// Inodes of the tree never get numbers from this one on.
 const STAND_INS: u64 = 1 << 62;
+/// How long a reply waits for the replay, which may itself wait for a lock that the caller holds.
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
 pub struct Stage {
@@ -16,6 +20,8 @@ pub struct Stage {
     stand_ins: AtomicU64,
     /// The inode whose attributes the process is setting.
     changed: Mutex<Option<Ino>>,
+    /// The last entry whose events were raised. `None`: the mount raises none.
+    replayed: watch::Sender<Option<LogIndex>>,
 }
 
 impl Stage {
@@ -44,6 +50,17 @@ impl Stage {
 
     pub fn take_changed(&self) -> Option<Ino> {
         self.changed.lock().take()
+    }
+
+    pub fn note_replayed(&self, through: Option<LogIndex>) {
+        self.replayed.send_replace(through);
+    }
+
+    /// Wait until the events of this entry are raised.
+    pub async fn replayed(&self, index: LogIndex) {
+        let mut replayed = self.replayed.subscribe();
+        let _ =
+            tokio::time::timeout(CATCH_UP_TIME, replayed.wait_for(|last| last.is_none_or(|last| last >= index))).await;
     }
 
     /// A new inode that exists only in the kernel.

@@ -23,6 +23,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use keelfs_base::durable::sync_name;
+use keelfs_base::telemetry::stalls::before_disk;
 use rustix::fs::{FallocateFlags, fallocate, fdatasync, statvfs};
 
 use super::error::StorageError;
@@ -47,6 +49,10 @@ pub trait Disk: Send + Sync + 'static {
     fn sync_dir(&self) -> io::Result<()>;
     /// Bytes that are free for new files.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// The length of a file that is asked for so often that the kernel keeps it in memory.
+    fn cached_length(&self, name: &str) -> io::Result<u64> {
+        self.open(name)?.length()
+    }
     /// The path of a file for messages.
     fn path_of(&self, name: &str) -> String;
     /// An error that names the file; `operation` is a verb.
@@ -90,40 +96,38 @@ impl RealDisk {
     pub fn open(directory: &Path) -> io::Result<RealDisk> {
         if !directory.is_dir() {
             std::fs::create_dir(directory)?;
-            sync_parent(directory)?;
+            sync_name(directory)?;
         }
         Ok(RealDisk { directory: directory.to_path_buf() })
     }
 }
 
-fn sync_parent(directory: &Path) -> io::Result<()> {
-    match directory.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => File::open(parent)?.sync_all(),
-        _ => File::open(".")?.sync_all(),
-    }
-}
-
 impl Disk for RealDisk {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        before_disk();
         let file = OpenOptions::new().read(true).write(true).open(self.directory.join(name))?;
         Ok(Arc::new(RealFile(file)))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
+        before_disk();
         let path = self.directory.join(name);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
         Ok(Arc::new(RealFile(file)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        before_disk();
         std::fs::rename(self.directory.join(from), self.directory.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
+        before_disk();
         std::fs::remove_file(self.directory.join(name))
     }
 
     fn list(&self) -> io::Result<Vec<String>> {
+        before_disk();
         let mut names = Vec::new();
         for entry in std::fs::read_dir(&self.directory)? {
             // The log uses only names that are valid UTF-8.
@@ -136,7 +140,12 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self) -> io::Result<()> {
+        before_disk();
         File::open(&self.directory)?.sync_all()
+    }
+
+    fn cached_length(&self, name: &str) -> io::Result<u64> {
+        Ok(self.directory.join(name).metadata()?.len())
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
@@ -153,6 +162,7 @@ struct RealFile(File);
 
 impl DiskFile for RealFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
+        before_disk();
         match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
             // File systems without fallocate work too; there, segments grow as they are written.
             Err(rustix::io::Errno::OPNOTSUPP) if self.0.metadata()?.len() < bytes => self.0.set_len(bytes),
@@ -162,6 +172,7 @@ impl DiskFile for RealFile {
     }
 
     fn write_at(&self, mut offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
+        before_disk();
         let mut rest = slices;
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
@@ -178,14 +189,17 @@ impl DiskFile for RealFile {
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        before_disk();
         self.0.read_exact_at(buffer, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        before_disk();
         Ok(fdatasync(&self.0)?)
     }
 
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
+        before_disk();
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         match fallocate(&self.0, flags, offset, bytes) {
             Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(offset, bytes),
@@ -195,6 +209,7 @@ impl DiskFile for RealFile {
 
     /// On file systems without direct reads, drops the pages from the cache first.
     fn read_past_cache(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        before_disk();
         match self.read_directly(offset, buffer) {
             Err(error) if error.raw_os_error() != Some(libc::EIO) => {
                 let pages = whole_pages(offset, buffer.len());

@@ -1,6 +1,7 @@
 //! What all exporters report about their process, under the same names. A value that cannot be read is 0.
 
 use super::text::Writer;
+use crate::telemetry::{lines, stalls};
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use std::fmt::Result;
@@ -12,6 +13,13 @@ const TICK: Duration = Duration::from_millis(10);
 
 pub fn write(writer: &mut Writer) -> Result {
     writer.info("keelfs_build", "The version of the program", &[("version", env!("KEELFS_VERSION"))])?;
+    let help = "The longest time for which the tasks of this process did not run";
+    writer.gauge("keelfs_longest_stall_seconds", help, stalls::longest().as_secs_f64())?;
+    writer.counter(
+        "keelfs_dropped_log_lines",
+        "Lines that the log of this process did not take",
+        lines::dropped() as f64,
+    )?;
     let cpu = elapsed(ClockId::ProcessCPUTime).as_secs_f64();
     writer.counter("process_cpu_seconds", "Processor time that this process has used", cpu)?;
     writer.gauge("process_start_time_seconds", "When this process started, since 1970", started().as_secs_f64())?;

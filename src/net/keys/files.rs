@@ -1,5 +1,6 @@
 //! The files of a key directory: how they are read and written.
 
+use keelfs_base::durable;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::fmt;
@@ -149,16 +150,14 @@ pub(super) fn write_new(directory: &Path, files: &[NewFile]) -> Result<()> {
         let mode = if *secret == Secret::Yes { 0o600 } else { 0o644 };
         let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(path);
         let written = file.and_then(|mut file| file.write_all(text).and_then(|()| file.sync_all()));
-        written.map_err(|why| failed("write", path, &why))?;
+        written.and_then(|()| durable::sync_name(path)).map_err(|why| failed("write", path, &why))?;
     }
+    // Its parent may be closed to this user, if the directory existed.
+    let _ = durable::sync_name(directory);
     Ok(())
 }
 
 /// Write a public file, in place of an older one if there is one. On an error, the older one is unchanged.
 pub(super) fn replace(path: &Path, text: &str) -> Result<()> {
-    let new = path.with_extension("new");
-    let written =
-        File::create(&new).and_then(|mut file| file.write_all(text.as_bytes()).and_then(|()| file.sync_all()));
-    let written = written.and_then(|()| std::fs::rename(&new, path));
-    written.map_err(|why| failed("write", path, &why))
+    durable::replace(path, text.as_bytes(), 0o666).map_err(|why| failed("write", path, &why))
 }

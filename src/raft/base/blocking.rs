@@ -59,7 +59,10 @@ pub async fn in_background<T: Send + 'static>(call: impl FnOnce() -> io::Result<
 pub fn compute<T>(call: impl FnOnce() -> T) -> T {
     match Handle::current().runtime_flavor() {
         RuntimeFlavor::CurrentThread => call(),
-        _ => tokio::task::block_in_place(call),
+        _ => {
+            keelfs_base::telemetry::stalls::set_runs_tasks(false);
+            tokio::task::block_in_place(call)
+        }
     }
 }
 

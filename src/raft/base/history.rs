@@ -46,15 +46,15 @@ struct Kept {
     /// The events of all entries in `oldest + 1..=through` are here.
     oldest: LogIndex,
     through: LogIndex,
-    /// By watched path, so that a change wakes only those whom it concerns. Dropping the sender wakes them.
-    waiting: BTreeMap<Vec<u8>, watch::Sender<()>>,
+    /// By watched path, so that a change wakes only those whom it concerns. They get the last entry that did not.
+    waiting: BTreeMap<Vec<u8>, watch::Sender<u64>>,
 }
 
 /// A request that waits.
 struct Waiter<'a> {
     history: &'a History,
     top: &'a [u8],
-    woken: Option<watch::Receiver<()>>,
+    woken: Option<watch::Receiver<u64>>,
 }
 
 impl Drop for Waiter<'_> {
@@ -109,6 +109,11 @@ impl History {
         loop {
             let woken = {
                 let mut kept = self.0.lock();
+                // The events that have not woken it do not matter, even if they are gone.
+                if let Some(woken) = &waiter.woken {
+                    let still_waits = woken.has_changed().is_ok();
+                    after = after.max(if still_waits { kept.through } else { LogIndex(*woken.borrow()) });
+                }
                 let found = kept.read(top, after, except)?;
                 if !found.events.is_empty() || found.through < kept.through || Instant::now() >= until {
                     return Ok(found);
@@ -143,18 +148,19 @@ impl Kept {
     }
 
     fn wake(&mut self, event: &Event) {
+        let wake = |waiters: Option<watch::Sender<u64>>| waiters.map(|all| all.send(event.index.0.saturating_sub(1)));
         for path in event.sites().map(|site| &site.path[..]) {
             if self.waiting.is_empty() {
                 return;
             }
             for end in (0..=path.len()).filter(|end| matches!(path.get(*end), None | Some(b'/'))) {
-                self.waiting.remove(&path[..end]);
+                wake(self.waiting.remove(&path[..end]));
             }
             while event.moves_subtree()
                 && let Some((next, _)) = self.waiting.range::<[u8], _>((Included(path), Unbounded)).next()
                 && next.starts_with(path)
             {
-                self.waiting.remove(&next.clone());
+                wake(self.waiting.remove(&next.clone()));
             }
         }
     }
@@ -192,6 +198,19 @@ mod tests {
         }
         let own = history.wait(b"", LogIndex(1999), SessionId(7), Instant::now()).await;
         assert_eq!(own, Ok(Events { events: Vec::new(), through: LogIndex(2000) }));
+    }
+
+    #[tokio::test]
+    async fn events_elsewhere_do_not_end_a_watcher() {
+        let (history, long) = (History::new(LogIndex(0)), format!("/{}", "x".repeat(4000)));
+        let soon = Instant::now() + Duration::from_secs(2);
+        let mut waiting = [b"/a", b"/b"].map(|top| Box::pin(history.wait(top, LogIndex(0), NOBODY, soon)));
+        assert!(waiting.iter_mut().all(|waiting| waiting.now_or_never().is_none()));
+        history.add(vec![event(1, EventKind::Write, &long); 6000], LogIndex(1));
+        history.add(vec![event(2, EventKind::Write, "/a")], LogIndex(2));
+        for (waiting, count) in waiting.into_iter().zip([1, 0]) {
+            assert_eq!(waiting.await.map(|found| (found.events.len(), found.through)), Ok((count, LogIndex(2))));
+        }
     }
 
     #[tokio::test]

@@ -1,5 +1,6 @@
 //! What all other parts use: openraft's type parameters, formats, times, errors, the published states and their events.
 
+pub mod barrier;
 pub mod blocking;
 pub mod clock;
 pub mod errors;

@@ -1,6 +1,7 @@
 //! What only monitoring wants to know about a replica.
 
 use super::Replica;
+use crate::base::blocking::compute;
 use crate::leases::LeaseHolders;
 use crate::members::progress;
 use keelfs_base::telemetry::timings::Histogram;
@@ -25,7 +26,7 @@ impl Replica {
     pub fn gauges(&self) -> Gauges {
         let snapshot = self.parts.reports.now().snapshot.map_or(0, |id| id.index);
         Gauges {
-            snapshot_time: self.parts.log.snapshot_time(),
+            snapshot_time: compute(|| self.parts.log.snapshot_time()),
             log_bytes_since_snapshot: self.parts.log.bytes_since(snapshot),
             syncs: self.parts.log.syncs().histograms().next().map(|(_, histogram)| histogram).unwrap_or_default(),
             leases: self.parts.leases.holders(),

@@ -7,6 +7,7 @@ pub mod server;
 pub mod succession;
 pub mod term;
 
+use super::base::barrier::Barrier;
 use super::base::blocking::blocking;
 use super::base::clock::{self, Clock};
 use super::base::errors::{Ending, STOPPING, TryError, unless_stopped};
@@ -32,7 +33,7 @@ use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec::CodecError;
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
-use keelfs_fs::{ClusterTime, Command, LogIndex, NodeStart, Outcome, Refusal, Request, State};
+use keelfs_fs::{ClusterTime, Command, LogIndex, NodeStart, Outcome, Piece, Refusal, Request, State};
 use keelfs_log::{Body, StorageError};
 use keelfs_net::{AdmissionCheck, NodeId, Start};
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
@@ -99,6 +100,7 @@ pub struct Inner {
     pub(super) raft: Raft,
     pub(super) parts: Arc<Parts>,
     pub(super) clock: Clock,
+    pub(super) barrier: Barrier,
     /// Locked while the cluster time at the start of a term is determined.
     pub(super) beginning: tokio::sync::Mutex<()>,
     pub(super) installer: Installer,
@@ -139,8 +141,18 @@ impl Replica {
     ///
     /// A request that is too large is refused as `Invalid`. A request that makes the tree grow is refused as `NoSpace`
     /// if too many disks are full ([`crate::members::disks`]). Refused requests are not proposed.
-    #[inline(never)]
     pub fn propose(&self, request: Request, body: Bytes) -> BoxFuture<'_, Result<Outcome, TryError>> {
+        self.propose_unless_late(request, body, None)
+    }
+
+    /// The same for a request whose client had `heard` of this time ([`crate::base::barrier`]).
+    #[inline(never)]
+    pub fn propose_unless_late(
+        &self,
+        request: Request,
+        body: Bytes,
+        heard: Option<ClusterTime>,
+    ) -> BoxFuture<'_, Result<Outcome, TryError>> {
         Box::pin(async move {
             self.leading()?;
             if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
@@ -181,6 +193,9 @@ impl Replica {
                 return Err(TryError::NotLeader { leader: None });
             }
             self.begin_time(leader).await?;
+            if heard.is_some_and(|heard| !self.barrier.admits(leader.term, self.state().cluster_time(), heard)) {
+                return Err(TryError::NotLeader { leader: None });
+            }
             let proposal = self.stamp(leader, request, &encoded, body);
             let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
             // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
@@ -327,6 +342,22 @@ impl Replica {
         })
     }
 
+    /// The bytes of many pieces of a file, read on another thread. `None`: this node's log lacks some.
+    pub async fn read_pieces(&self, pieces: Vec<Piece>) -> Option<Bytes> {
+        let log = self.parts.log.clone();
+        let add = move |mut bytes: Vec<u8>, piece| {
+            match piece {
+                Piece::Hole { length } => bytes.resize(bytes.len() + length as usize, 0),
+                Piece::Body { index: LogIndex(index), offset, length } => {
+                    let part = log.read_body(index, offset, length).ok();
+                    bytes.extend_from_slice(&part.filter(|part| part.len() == length as usize)?);
+                }
+            }
+            Some(bytes)
+        };
+        blocking(move || Ok(pieces.into_iter().try_fold(Vec::new(), add))).await.ok()?.map(Bytes::from)
+    }
+
     /// Replace a damaged body with the copy of a peer, in a task of its own. Does nothing if the body is being
     /// repaired, or could not be repaired recently.
     pub fn repair_body(&self, index: LogIndex, damage: &StorageError) {
@@ -467,6 +498,7 @@ impl Replica {
             self.clock.stamp(leader.term, applied, Instant::now())
         };
         let command = payload::stamp(cluster, wall, encoded)?;
+        self.barrier.note(leader.term, &request.command, cluster);
         Ok(Proposal { command, stamped: Arc::new(Stamped { cluster, wall, request }), body: Body::Bytes(body) })
     }
 

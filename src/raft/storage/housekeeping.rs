@@ -15,7 +15,7 @@
 use super::machine::Raft;
 use super::snapshot::newest;
 use super::turns::Turns;
-use crate::base::blocking::{blocking, io_error};
+use crate::base::blocking::{blocking, compute, io_error};
 use crate::base::pauses::until_next;
 use crate::base::settings::Tuning;
 use crate::base::types::Member;
@@ -110,8 +110,8 @@ impl Housekeeping {
     /// Fill the reserve up as soon as a part of it was used. This runs beside everything else, because reclaiming takes
     /// long, and the disk may become full meanwhile.
     ///
-    /// The check runs on this thread, because frequent calls in the pool of blocking threads would keep idle threads
-    /// alive.
+    /// The check runs on this thread and opens no file, because frequent calls in the pool of blocking threads would keep
+    /// idle threads alive.
     async fn keep_reserve(&self) {
         let mut applied = self.parts.published.watch();
         loop {
@@ -212,8 +212,8 @@ impl Housekeeping {
         if !report.state.is_leader() || !(snapshot + 1..=published.applied().0).contains(&changed) {
             return false;
         }
-        let Some(meta) = newest(log).ok().flatten().and_then(|meta| meta.snapshot_meta().ok()) else { return false };
-        let (free, needed) = log.space_for_snapshot();
+        let (stored, (free, needed)) = compute(|| (newest(log), log.space_for_snapshot()));
+        let Some(meta) = stored.ok().flatten().and_then(|meta| meta.snapshot_meta().ok()) else { return false };
         let [then, now] = [&meta.last_membership, &*report.membership_config].map(|it| it.get_node(own).map(address));
         then != now && free >= needed
     }

@@ -9,6 +9,7 @@
 
 pub mod ahead;
 pub mod cache;
+pub mod caller;
 pub mod events;
 pub mod lease;
 pub mod nodes;
@@ -21,7 +22,7 @@ use super::server::Server;
 use super::status::NodeStatus;
 use bytes::Bytes;
 use futures_util::future::join_all;
-use keelfs_fs::{self as fs, Answer, LogIndex, Query, Refusal};
+use keelfs_fs::{self as fs, Answer, Command, LogIndex, Query, Refusal};
 use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
 use keelfs_raft::{MemberChange, MemberChanged, Roster, TryError};
 use nodes::Nodes;
@@ -257,7 +258,13 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Executed, Failure> {
-        let submit = |wait_ms| Submit { request: request.clone(), wait_ms };
+        // These harm nobody if they are late, and must not wait for a barrier.
+        let is_harmless = matches!(
+            request.command,
+            Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession | Command::Barrier
+        );
+        let heard = || self.inner.links.heard.lock().filter(|_| !is_harmless);
+        let submit = |wait_ms| (Submit { request: request.clone(), wait_ms }, heard());
         let Answered { response, body, uncertain, .. } = self.call(None, Repeat::Yes, submit, body, deadline).await?;
         let Executed { outcome, uncertain: so_far } = response.with_exact_refusal(&body);
         Ok(Executed { outcome, uncertain: uncertain || so_far })
@@ -370,7 +377,12 @@ impl Client {
                 (Route::At(_), Repeat::Yes) => deadline.min(Instant::now() + TRY_TIME),
                 _ => deadline,
             };
-            let tried = self.try_at(&target, request(wait_ms(until)), body, deadline.min(until + GRACE)).await;
+            let request = request(wait_ms(until));
+            // In this order: the caller has lived after the time that the request names.
+            if C::IS_COMMAND && caller::is_gone() {
+                break;
+            }
+            let tried = self.try_at(&target, request, body, deadline.min(until + GRACE)).await;
             match tried {
                 Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
                 Err(TryError::Unreadable { why }) => return Err(Failure::Damaged(why)),

@@ -15,7 +15,9 @@ use keelfs_base::limits::{
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX,
     SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
 };
-use keelfs_fs::{self as fs, Answer, Command, Ino, LogIndex, Object, Outcome, Query, Refusal, Sequence, SessionId};
+use keelfs_fs::{
+    self as fs, Answer, ClusterTime, Command, Ino, LogIndex, Object, Outcome, Query, Refusal, Sequence, SessionId,
+};
 use keelfs_net::{Message, NodeAddress, NodeId};
 use keelfs_raft::{Events, Gap, Invalidation, MemberChange, MemberChanged, Roster, TryError};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -92,6 +94,8 @@ pub(super) struct BodyPart {
 /// A request, and the type of its response.
 pub(super) trait Call: Into<Request> + Send {
     type Response: Send;
+    /// It is a client's command.
+    const IS_COMMAND: bool = false;
 
     fn from_response(response: Response) -> Result<Self::Response, TryError>;
     fn to_response(result: Result<Self::Response, TryError>) -> Response;
@@ -215,6 +219,10 @@ requests! {
     AwaitEvents { path: Bytes, after: Option<LogIndex>, except: SessionId, wait_ms: u32 } -> Events(Result<Events, Gap>);
     /// The newest format of the state that the node reads.
     GetFormat {} -> Format(u32);
+    /// From a client that has `heard` of this cluster time. The command is not proposed if it comes late.
+    TimelySubmit { submit: Submit, heard: ClusterTime };
+    /// The same from a node to the leader.
+    TimelyPropose { propose: Propose, heard: ClusterTime };
 }
 
 /// What a client that keeps answers has to drop, and how long it may keep the others.
@@ -322,6 +330,29 @@ impl Call for Submit {
     }
 }
 
+/// A [`Submit`], with the time that its client has heard of, if any.
+impl From<(Submit, Option<ClusterTime>)> for Request {
+    fn from((submit, heard): (Submit, Option<ClusterTime>)) -> Request {
+        match heard {
+            Some(heard) => TimelySubmit { submit, heard }.into(),
+            None => submit.into(),
+        }
+    }
+}
+
+impl Call for (Submit, Option<ClusterTime>) {
+    type Response = Executed;
+    const IS_COMMAND: bool = true;
+
+    fn from_response(response: Response) -> Result<Executed, TryError> {
+        Submit::from_response(response)
+    }
+
+    fn to_response(result: Result<Executed, TryError>) -> Response {
+        Submit::to_response(result)
+    }
+}
+
 impl Executed {
     /// Clients of earlier releases cannot decode a new refusal, and would send the command again and again. They get
     /// the older refusal that is most like it. Newer clients find the exact one in the body of the response.
@@ -352,10 +383,21 @@ impl Request {
         decode("request", message, KIND_REQUEST)
     }
 
+    /// A timely request as the plain one, and its time.
+    pub(super) fn without_time(self) -> (Request, Option<ClusterTime>) {
+        match self {
+            Request::TimelySubmit(TimelySubmit { submit, heard }) => (submit.into(), Some(heard)),
+            Request::TimelyPropose(TimelyPropose { propose, heard }) => (propose.into(), Some(heard)),
+            plain => (plain, None),
+        }
+    }
+
     /// Whether nodes of earlier releases refuse it as a whole.
     pub(super) fn is_new(&self) -> bool {
         match self {
-            Request::Submit(submit) => submit.request.command.is_newer_than_some_builds(),
+            Request::Submit(submit) | Request::TimelySubmit(TimelySubmit { submit, .. }) => {
+                submit.request.command.is_newer_than_some_builds()
+            }
             Request::ChangeMembers(_) => true,
             Request::RunQuery(RunQuery { query, freshness, .. }) => {
                 *freshness == Freshness::Confirmed || query.is_newer_than_some_builds()
@@ -407,7 +449,7 @@ impl Request {
             Request::AwaitEvents(AwaitEvents { path, .. }) if path.len() > PATH_BYTES_MAX => {
                 Err("the path is too long")
             }
-            Request::Propose(_) | Request::Submit(_) => Ok(()),
+            Request::Propose(_) | Request::Submit(_) | Request::TimelyPropose(_) | Request::TimelySubmit(_) => Ok(()),
             _ if !body.is_empty() => Err("this request has no body"),
             _ => Ok(()),
         }
@@ -431,6 +473,12 @@ impl Response {
 
     pub(super) fn from_message(message: &Message) -> Result<Response, CodecError> {
         decode("response", message, KIND_RESPONSE)
+    }
+
+    /// Once all nodes know timely requests, the body of the response to a command is a committed cluster time.
+    pub(super) fn time(&self, body: &[u8]) -> Option<ClusterTime> {
+        let is_to_command = matches!(self, Response::Submitted(_) | Response::Outcome(_) | Response::NotLeader { .. });
+        body.try_into().ok().filter(|_| is_to_command).map(|time| ClusterTime(u64::from_le_bytes(time)))
     }
 
     /// The reason of a response that is not the one that its request should have.

@@ -126,6 +126,8 @@ fn requests() -> Vec<Request> {
         NameSession { client: 6, session: SessionId(7), first: Sequence(3) }.into(),
         AwaitEvents { path: Bytes::from_static(b"/a"), after: Some(LogIndex(8)), except: SessionId(7), wait_ms }.into(),
         GetFormat {}.into(),
+        TimelySubmit { submit: Submit { request: command(), wait_ms }, heard: ClusterTime(9) }.into(),
+        TimelyPropose { propose: Propose { request: command(), wait_ms }, heard: ClusterTime(9) }.into(),
         query(Query::Path { ino: Ino(2) }),
     ]
 }

@@ -82,10 +82,12 @@ struct View<'a> {
 impl View<'_> {
     async fn answer(&self, request: Request, body: Bytes) -> Result<(Response, Bytes), &'static str> {
         let server = &self.limited.server;
+        let (request, heard) = request.without_time();
         let response = match request {
             Request::Submit(Submit { request, wait_ms }) => {
-                let outcome = self.submit(request, body, deadline(wait_ms)).await;
-                respond::<Submit>(outcome.map(|outcome| Executed { outcome, uncertain: false }))
+                let outcome = self.submit(request, body, heard, deadline(wait_ms)).await;
+                let executed = outcome.map(|outcome| Executed { outcome, uncertain: false });
+                return Ok((respond::<Submit>(executed), server.time()));
             }
             Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
                 respond::<RunQuery>(self.query(&query, freshness, deadline(wait_ms)).await)
@@ -145,6 +147,8 @@ impl View<'_> {
             | Request::StartScrub(_)
             | Request::TestAddress(_)
             | Request::Propose(_)
+            | Request::TimelyPropose(_)
+            | Request::TimelySubmit(_)
             | Request::ReadIndex(_)
             | Request::ConfirmIndex(_)
             | Request::FetchBody(_)
@@ -243,7 +247,13 @@ impl View<'_> {
 
     // --- changes
 
-    async fn submit(&self, request: fs::Request, body: Bytes, until: Instant) -> Tried<Reply> {
+    async fn submit(
+        &self,
+        request: fs::Request,
+        body: Bytes,
+        heard: Option<fs::ClusterTime>,
+        until: Instant,
+    ) -> Tried<Reply> {
         let server = &self.limited.server;
         if self.limit.read_only && !only_reads(&request) {
             return Ok(Err(Refusal::ReadOnly));
@@ -264,7 +274,7 @@ impl View<'_> {
                 Err(refusal) => return Ok(Err(refusal)),
             },
         };
-        Ok(match server.submit(fs::Request { command, ..request }, body, until).await? {
+        Ok(match server.submit(fs::Request { command, ..request }, body, heard, until).await? {
             Ok(Reply::Attributes(attributes)) => Ok(Reply::Attributes(self.shown(attributes, until).await)),
             outcome => outcome,
         })

@@ -19,7 +19,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use keelfs_base::telemetry::timings::Timings;
-use keelfs_fs::{self as fs, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State};
+use keelfs_fs::{self as fs, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State};
 use keelfs_net::{Identity, Message, NodeId, reaches};
 use keelfs_raft::{Events, Gap, MemberError, Replica, TryError};
 use leader::LeaderPath;
@@ -140,18 +140,22 @@ impl Server {
     }
 
     async fn execute(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
+        let (request, heard) = request.without_time();
         let _timed = self.inner.requests.begin(request.position());
         let Inner { replica, reader, .. } = &*self.inner;
         let response = match request {
             Request::Propose(Propose { request, wait_ms }) => {
-                respond::<Propose>(self.propose(from, request, body, deadline(wait_ms)).await)
+                let outcome = self.propose(from, request, body, heard, deadline(wait_ms)).await;
+                return (respond::<Propose>(outcome), self.time());
             }
             Request::Submit(Submit { request, wait_ms }) => {
-                return match self.submit(request, body, deadline(wait_ms)).await.map(Executed::for_all_releases) {
-                    Ok((executed, refusal)) => (respond::<Submit>(Ok(executed)), refusal),
-                    Err(error) => (respond::<Submit>(Err(error)), Bytes::new()),
+                return match self.submit(request, body, heard, deadline(wait_ms)).await.map(Executed::for_all_releases)
+                {
+                    Ok((executed, refusal)) if !refusal.is_empty() => (respond::<Submit>(Ok(executed)), refusal),
+                    result => (respond::<Submit>(result.map(|(executed, _)| executed)), self.time()),
                 };
             }
+            Request::TimelySubmit(_) | Request::TimelyPropose(_) => unreachable!("the time was taken off"),
             Request::ReadIndex(ReadIndex { wait_ms }) => {
                 respond::<ReadIndex>(within(deadline(wait_ms), replica.read_index()).await)
             }
@@ -256,6 +260,14 @@ impl Server {
         (response, Bytes::new())
     }
 
+    /// The body for [`Response::time`].
+    pub(super) fn time(&self) -> Bytes {
+        let state = self.inner.replica.state();
+        let own = (state.format() >= Command::Barrier.format()).then(|| state.cluster_time());
+        let newest = own.max(*self.inner.leader.links.heard.lock());
+        newest.map_or_else(Bytes::new, |time| Bytes::copy_from_slice(&time.0.to_le_bytes()))
+    }
+
     /// As [`respond`], for a response with bytes of a file.
     fn respond_with_bytes<C: Call<Response = Result<H, Refusal>>, H>(
         &self,
@@ -335,15 +347,22 @@ impl Server {
         from: Option<NodeId>,
         request: fs::Request,
         body: Bytes,
+        heard: Option<ClusterTime>,
         deadline: Instant,
     ) -> Result<Outcome, TryError> {
         match may_be_proposed(&request, &body) {
             Err(refusal) if !is_own_start(from, &request) => Ok(Err(refusal)),
-            _ => within(deadline, self.inner.replica.propose(request, body)).await,
+            _ => within(deadline, self.inner.replica.propose_unless_late(request, body, heard)).await,
         }
     }
 
-    pub(super) async fn submit(&self, request: fs::Request, body: Bytes, deadline: Instant) -> Tried<Reply> {
+    pub(super) async fn submit(
+        &self,
+        request: fs::Request,
+        body: Bytes,
+        heard: Option<ClusterTime>,
+        deadline: Instant,
+    ) -> Tried<Reply> {
         let replica = &self.inner.replica;
         let is_too_new = || request.command.format() > replica.state().format();
         // A new cluster gets its format before its first session, which has the number of the entry that has opened it.
@@ -358,14 +377,14 @@ impl Server {
         };
         match refused {
             Some(refusal) => Ok(Err(refusal)),
-            None => self.inner.leader.propose(request, body, deadline, self.is_leaderless()).await,
+            None => self.inner.leader.propose(request, body, heard, deadline, self.is_leaderless()).await,
         }
     }
 
     /// Propose what no client may, wherever the leader is. `false`: not executed, or unknown.
     pub async fn propose_own(&self, command: Command, deadline: Instant) -> bool {
         let request = fs::Request::sessionless(command);
-        matches!(self.inner.leader.propose(request, Bytes::new(), deadline, pending()).await, Ok(Ok(_)))
+        matches!(self.inner.leader.propose(request, Bytes::new(), None, deadline, pending()).await, Ok(Ok(_)))
     }
 
     async fn check_state(&self) -> Result<Option<String>, TryError> {
@@ -409,7 +428,7 @@ fn may_be_proposed(request: &fs::Request, body: &Bytes) -> Result<(), Refusal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use keelfs_fs::{ClusterTime, Ino, LogIndex, NodeStart, Request};
+    use keelfs_fs::{Ino, LogIndex, NodeStart, Request};
 
     #[test]
     fn requests_that_no_client_could_mean_are_refused_before_the_log() {

@@ -12,7 +12,7 @@ use crate::links::{Lane, To};
 use crate::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX};
 use crate::results::{Capacity, Tried};
 use bytes::{Bytes, BytesMut};
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
 use keelfs_raft::{Local, Replica, StorageError, TryError, compute};
@@ -24,8 +24,9 @@ use tokio::time::timeout_at;
 const ROUND_TIME: Duration = Duration::from_secs(5);
 /// How long one node may take to send a piece that this disk has lost.
 const FETCH_TIME: Duration = Duration::from_secs(3);
-/// Pieces of one read that are read at the same time.
-const PIECES_AT_ONCE: usize = 8;
+/// The pieces of one read are read in batches, so many at the same time.
+const BATCHES_AT_ONCE: usize = 8;
+const BATCH_PIECES_MAX: usize = 4096;
 /// How often a read starts again because the data was replaced and reclaimed meanwhile.
 const READ_TRIES: usize = 8;
 
@@ -194,15 +195,26 @@ impl Reader {
             [] => Ok(Bytes::new()),
             [piece] => self.piece(*piece, deadline).await,
             _ => {
-                let reads = stream::iter(pieces.to_vec()).map(|piece| self.piece(piece, deadline));
-                let mut reads = reads.buffered(PIECES_AT_ONCE);
-                let mut bytes = BytesMut::new();
-                while let Some(piece) = reads.next().await {
-                    bytes.extend_from_slice(&piece?);
-                }
-                Ok(bytes.freeze())
+                let batches = pieces.chunks(pieces.len().div_ceil(BATCHES_AT_ONCE).min(BATCH_PIECES_MAX));
+                let reads: Vec<_> = batches.map(|batch| self.batch(batch, deadline)).collect();
+                let parts: Vec<Bytes> = stream::iter(reads).buffered(BATCHES_AT_ONCE).try_collect().await?;
+                Ok(parts.concat().into())
             }
         }
+    }
+
+    async fn batch(&self, pieces: &[Piece], deadline: Instant) -> Result<Bytes, TryError> {
+        if let [piece] = pieces {
+            return self.piece(*piece, deadline).await;
+        }
+        if let Some(bytes) = self.replica.read_pieces(pieces.to_vec()).await {
+            return Ok(bytes);
+        }
+        let mut bytes = BytesMut::new();
+        for piece in pieces {
+            bytes.extend_from_slice(&self.piece(*piece, deadline).await?);
+        }
+        Ok(bytes.freeze())
     }
 
     async fn piece(&self, piece: Piece, deadline: Instant) -> Result<Bytes, TryError> {
@@ -272,5 +284,7 @@ fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
 }
 
 fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
-    Within::take(state.answer(query)?).ok_or(Refusal::WrongKind)
+    let is_long =
+        matches!(*query, Query::Content { ino, offset, length } if state.has_many_extents(ino, offset, length));
+    Within::take(if is_long { answer(state, query) } else { state.answer(query) }?).ok_or(Refusal::WrongKind)
 }

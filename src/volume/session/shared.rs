@@ -4,13 +4,14 @@ use super::current::CurrentSession;
 use super::opens::Opens;
 use crate::client::Client;
 use crate::client::cache::Cache;
-use crate::protocol::{Executed, check_body};
+use crate::protocol::{Executed, Freshness, check_body};
 use crate::results::Failure;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::limits::BODY_BYTES_MAX;
-use keelfs_fs::{Command, Credentials, Refusal, Reply, SessionId};
+use keelfs_fs::{Command, Credentials, Query, Refusal, Reply, SessionId};
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
@@ -31,6 +32,7 @@ pub(crate) struct Shared {
     pub(crate) cache: OnceLock<Arc<Cache>>,
     /// The cluster has asked about orphans.
     pub(crate) asked: Notify,
+    pub(crate) peeks_own_changes: AtomicBool,
     in_flight: Semaphore,
 }
 
@@ -38,7 +40,7 @@ impl Shared {
     pub(crate) fn new(client: Client, label: &str) -> Shared {
         let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
         let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
-        Shared { client, current, opens, cache, asked, in_flight }
+        Shared { client, current, opens, cache, asked, peeks_own_changes: AtomicBool::new(false), in_flight }
     }
 
     #[inline(never)]
@@ -107,6 +109,11 @@ impl Shared {
         // Otherwise the command was executed, or certainly will not be.
         if !matches!(result, Err(Failure::Unknown | Failure::Stopped(_) | Failure::Damaged(_))) {
             ticket.settled();
+        }
+        let is_visible = !matches!(command, Command::KeepAlive { .. } | Command::Closed { .. });
+        if is_visible && matches!(result, Ok(_) | Err(Failure::Refused(_))) && self.peeks_own_changes.load(Relaxed) {
+            // The node answers when it has applied the command. If none does, the command has still been executed.
+            let _ = Box::pin(self.client.query(&Query::Usage, Freshness::Linearizable, deadline)).await;
         }
         result
     }

@@ -1,19 +1,26 @@
-//! `keelfs lock` with a short ttl. Each command appends its token to a local file for as long as it runs, and ignores
-//! SIGTERM. If a token there is ever below the one before it, two commands have overlapped.
+//! `keelfs lock` with a short ttl. Each command ignores SIGTERM, and appends its token to a local file and to one on its
+//! mount for as long as it runs. If a token is ever below the one before it, two commands have overlapped, or a write
+//! has come late.
 
 use super::error_of;
 use crate::client::Worker;
 use crate::common::random::Choose;
 use crate::history::{Answer, Call};
 
-const COMMAND: &str = r#"trap '' TERM; for i in $(seq $1); do echo $KEELFS_LOCK_TOKEN >>"$0"; sleep 0.1; done"#;
+const COMMAND: &str = r#"trap '' TERM
+    write() { for i in $(seq $1); do echo $KEELFS_LOCK_TOKEN >>"$2" || break; sleep 0.1; done; }
+    write $1 "$2" 2>/dev/null & write $1 "$0"; wait"#;
 
 pub fn run(worker: &mut Worker) {
-    let tokens = worker.local("tokens");
+    let (tokens, shared) = (worker.local("tokens"), worker.own().join("holder/tokens"));
     while worker.running() {
         let tenths = if worker.rng.percent(20) { "40" } else { "3" };
         let mut command = worker.keelfs("lock");
-        command.args(["/holder/lock", "--ttl=2s", "--wait=1s", "--", "sh", "-c", COMMAND]).arg(&tokens).arg(tenths);
+        command
+            .args(["/holder/lock", "--ttl=2s", "--wait=1s", "--", "sh", "-c", COMMAND])
+            .arg(&tokens)
+            .arg(tenths)
+            .arg(&shared);
         worker.call(Call::Do { what: "hold".into() }, || {
             let output = command.output()?;
             match output.status.code() {
@@ -30,10 +37,14 @@ pub fn run(worker: &mut Worker) {
         });
         worker.pause(50, 250);
     }
-    let written = std::fs::read_to_string(&tokens).unwrap_or_default();
+    [tokens, shared].iter().for_each(|file| check_order(worker, file));
+}
+
+fn check_order(worker: &Worker, file: &std::path::Path) {
+    let written = std::fs::read_to_string(file).unwrap_or_default();
     let written: Vec<u64> =
         written.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.parse().ok()).collect();
     if let Some(pair) = written.windows(2).find(|pair| pair[1] < pair[0]) {
-        worker.violation(format!("the holder of token {} still ran after that of {} had begun", pair[1], pair[0]));
+        worker.violation(format!("{}: token {} was written after {}", file.display(), pair[1], pair[0]));
     }
 }

@@ -166,3 +166,20 @@ fn a_tree_of_small_and_large_files_is_saved_as_it_was_loaded() {
     "#,
     );
 }
+
+#[test]
+fn odd_archives_are_restored_as_by_tar_or_refused_with_a_remedy() {
+    script(
+        &Cluster::start(1, [1]),
+        r#"
+        # Headers without data, although they state a size.
+        pack() { python3 -c 'import sys, tarfile
+for kind, name in zip(sys.argv[1::2], sys.argv[2::2]):
+    member = tarfile.TarInfo(name); member.type, member.size = kind.encode(), name != "f"; sys.stdout.buffer.write(member.tobuf())
+sys.stdout.buffer.write(bytes(1024))' "$@"; }
+        pack 0 a/ 0 b/ 6 c 0 f | keelfs restore - /sized; is 'a b c f' sh -c 'ls mnt1/sized | xargs'
+        pack 5 "$(printf 'directory/%.0s' {1..9000})" >deep; refused 'pack them too' keelfs restore deep /deep
+        pack 0 f | xz --format=lzma >old; refused 'lzma -dc' keelfs restore old /old; is sized ls -A mnt1
+    "#,
+    );
+}

@@ -41,6 +41,14 @@ fn a_quorum_mount_needs_a_majority_for_each_read_and_a_local_one_does_not() {
     assert_eq!(remembered.expect("a local read"), b"known");
 }
 
+/// A follower without a lease learns of a commit some milliseconds after the mount. Holds [V9].
+#[test]
+fn a_local_mount_sees_its_own_changes() {
+    let cluster = Cluster::start(3, []);
+    let local = cluster.mount("local", cluster.wait_for_leader(None) % 3 + 1, "consistency=local");
+    alternate([&local, &local], 200);
+}
+
 fn alternate(mounts: [&Path; 2], rounds: usize) {
     let held = mounts.map(|mount| {
         let path = mount.join("held");

@@ -20,7 +20,7 @@ const FOREIGN_CRATES: &[(&str, &str)] = &[
     ("webpki", "net"),
 ];
 /// Open to all modules.
-const COMMON: [&str; 4] = ["limits", "bugs", "telemetry", "text"];
+const COMMON: [&str; 5] = ["limits", "durable", "bugs", "telemetry", "text"];
 /// The modules that list their layers.
 const LAYERED: [&str; 7] = ["cli", "client", "fs", "fuse", "log", "raft", "volume"];
 /// Circles that are allowed, each with its reason.

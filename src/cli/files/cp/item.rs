@@ -4,6 +4,7 @@
 use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::modes::hidden_beside;
 use crate::client::{self, DirEntry};
 use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
 use crate::fuse::table::mounts;
@@ -15,7 +16,6 @@ use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, PermissionsExt, chown, symlink};
 use std::path::Path;
-use tempfile::NamedTempFile;
 
 /// The attributes of a file that a copy can have as well.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -110,14 +110,17 @@ impl Copier<'_> {
 
     /// Make a directory, unless there is one. On this machine its owner may write to it, as the copy has to.
     pub async fn make_directory(&self, endpoint: &Endpoint, like: &Item, links: Links) -> CliResult {
-        let mode = self.new_mode(like.mode);
         let is_taken = match endpoint {
-            Endpoint::Local(path) => match DirBuilder::new().mode(mode | 0o700).create(path) {
+            Endpoint::Local(path) => match DirBuilder::new().mode(like.mode & 0o777 | 0o700).create(path) {
                 Err(why) if why.kind() == ErrorKind::AlreadyExists => true,
+                Ok(()) if like.mode & 0o700 != 0o700 && !self.preserve => {
+                    self.opened_up.lock().push((path.clone(), !like.mode & 0o700));
+                    false
+                }
                 made => return made.context(|| format!("cannot create {endpoint}")),
             },
             Endpoint::Tree(path) if path.is_root() => false,
-            Endpoint::Tree(path) => match self.tree.make_directory(path, mode).await {
+            Endpoint::Tree(path) => match self.tree.make_directory(path, like.mode & 0o777).await {
                 Err(error) if error.kind() == client::ErrorKind::AlreadyExists => true,
                 made => return Ok(made.map_err(|error| error.during("create", endpoint))?),
             },
@@ -134,6 +137,9 @@ impl Copier<'_> {
             Endpoint::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
             Endpoint::Tree(path) => self.tree.read_link(path).await?,
         };
+        if let (Endpoint::Tree(from), Endpoint::Tree(to)) = (from, to) {
+            crate::cli::remote::paths::check_not_own_target(self.tree, from, to).await?;
+        }
         match to {
             Endpoint::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),
             Endpoint::Tree(path) => Ok(self.tree.symlink(target, path).await?),
@@ -213,15 +219,6 @@ fn local_link(target: &Path, path: &Path) -> std::io::Result<()> {
         }
         made => made,
     }
-}
-
-/// Create something under a hidden name in the directory of `target`. Unless it gets a name, it is deleted when it is
-/// dropped, also if the copy is interrupted.
-pub fn hidden_beside<T>(
-    target: &Path,
-    create: impl FnMut(&Path) -> std::io::Result<T>,
-) -> std::io::Result<NamedTempFile<T>> {
-    tempfile::Builder::new().prefix(".keelfs-cp-").rand_bytes(32).make_in(target.with_file_name("."), create)
 }
 
 /// Set the owner, if this is root, the mode and the times.

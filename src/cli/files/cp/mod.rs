@@ -14,9 +14,9 @@ mod item;
 use super::input::Input;
 use crate::cli::args::CpArgs;
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
-use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::output::{Output, Progress, warn};
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Remote, paths};
 use crate::client::WriteOptions;
 use crate::fs::FileKind;
 use crate::node::signals::Signals;
@@ -25,7 +25,6 @@ use copier::Copier;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use item::{Item, Links};
-use rustix::fs::Mode;
 use serde_json::json;
 use std::collections::HashMap;
 
@@ -71,7 +70,8 @@ pub async fn cp(args: CpArgs, output: Output) -> CliResult {
         )));
     }
     let tree = Remote::new(&args.remote)?.tree().await?;
-    let copier = Copier { tree: &tree, recursive: args.recursive, preserve: args.preserve, umask: umask() };
+    let copier =
+        Copier { tree: &tree, recursive: args.recursive, preserve: args.preserve, opened_up: Default::default() };
     let mut signals = Signals::listen()?;
     let mut copied = Copied::default();
     let result = tokio::select! {
@@ -104,13 +104,6 @@ fn same_name(source: &CopyPath, other: &Endpoint) -> ExitError {
         "cannot copy both {} and {other}: they have the same name, so one would replace the other",
         source.endpoint
     ))
-}
-
-/// The permissions that new files do not get.
-fn umask() -> u32 {
-    let mask = rustix::process::umask(Mode::from_raw_mode(0o077));
-    rustix::process::umask(mask);
-    mask.as_raw_mode()
 }
 
 impl Copier<'_> {
@@ -147,12 +140,16 @@ impl Copier<'_> {
         while let Some((endpoint, item)) = copied.finished_last.pop() {
             self.finish(&endpoint, &item).await?;
         }
-        Ok(())
+        self.close_directories().context(|| format!("cannot set the modes of the directories in {}", target.endpoint))
     }
 
     async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> CliResult<Task> {
-        let from = source.endpoint.clone();
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
+        let from = match (&source.endpoint, &links) {
+            (Endpoint::Tree(path), Links::Follow) => Endpoint::Tree(paths::followed(self.tree, "copy", path).await?),
+            (Endpoint::Tree(path), _) => Endpoint::Tree(paths::followed_above(self.tree, "copy", path).await?),
+            (local, _) => local.clone(),
+        };
         let found = self.look(&from, links).await?;
         let mut item =
             found.ok_or_else(|| ExitError::new(Exit::NotFound, format!("cannot copy {from}: no such file")))?;
@@ -160,7 +157,7 @@ impl Copier<'_> {
             FileKind::Directory if !self.recursive => {
                 return Err(ExitError::failed(format!("cannot copy {from}: is a directory; use --recursive")));
             }
-            FileKind::Directory | FileKind::File => {}
+            FileKind::Directory => {}
             _ if source.is_directory => return Err(ExitError::failed(format!("cannot copy {from}: not a directory"))),
             // As with cp(1): what a pipe or a device delivers is the content.
             FileKind::Fifo | FileKind::CharDevice if !self.recursive && matches!(from, Endpoint::Local(_)) => {
@@ -255,7 +252,7 @@ impl Copier<'_> {
             (_, Endpoint::Tree(to)) => to,
             (Endpoint::Local(_), Endpoint::Local(_)) => unreachable!("`cp` refuses two paths of this machine"),
         };
-        let options = WriteOptions::new().mode(self.new_mode(item.mode));
+        let options = WriteOptions::new().mode(self.tree.new_mode(to, item.mode & 0o777).await?);
         let file = match from {
             Endpoint::Local(path) => self.tree.write_from(to, Input::open(path)?, options).await?,
             Endpoint::Tree(from) => self.tree.copy(from, to, options).await?,

@@ -5,12 +5,12 @@
 //! if the old leader's entry survives too. The session's sequence number prevents a second execution.
 
 use crate::links::{Lane, Links, To, lost};
-use crate::protocol::{Call, ConfirmIndex, GetWritable, Propose, ReadIndex, Request, wait_ms};
+use crate::protocol::{Call, ConfirmIndex, GetWritable, Propose, ReadIndex, Request, TimelyPropose, wait_ms};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use keelfs_base::limits::COMMAND_BYTES_MAX;
-use keelfs_fs::{self as fs, LogIndex, Outcome, Refusal};
+use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Refusal};
 use keelfs_net::{Identity, NodeId};
 use keelfs_raft::{Replica, TryError};
 use std::future::pending;
@@ -25,15 +25,25 @@ const WRITABLE_TIME: Duration = Duration::from_secs(2);
 
 /// What this module uses of a replica. Tests have a scripted one.
 pub(crate) trait Proposer: Clone + Send + Sync + 'static {
-    fn propose(&self, request: fs::Request, body: Bytes) -> impl Future<Output = Result<Outcome, TryError>> + Send;
+    fn propose(
+        &self,
+        request: fs::Request,
+        body: Bytes,
+        heard: Option<ClusterTime>,
+    ) -> impl Future<Output = Result<Outcome, TryError>> + Send;
     fn read_index(&self, confirmed: bool) -> impl Future<Output = Result<LogIndex, TryError>> + Send;
     fn leader(&self) -> watch::Receiver<Option<NodeId>>;
     fn address(&self, node: NodeId) -> Option<SocketAddr>;
 }
 
 impl Proposer for Replica {
-    fn propose(&self, request: fs::Request, body: Bytes) -> impl Future<Output = Result<Outcome, TryError>> + Send {
-        Replica::propose(self, request, body)
+    fn propose(
+        &self,
+        request: fs::Request,
+        body: Bytes,
+        heard: Option<ClusterTime>,
+    ) -> impl Future<Output = Result<Outcome, TryError>> + Send {
+        self.propose_unless_late(request, body, heard)
     }
     async fn read_index(&self, confirmed: bool) -> Result<LogIndex, TryError> {
         if confirmed { self.confirmed_index().await } else { Replica::read_index(self).await }
@@ -68,6 +78,7 @@ impl<P: Proposer> LeaderPath<P> {
         &self,
         request: fs::Request,
         body: Bytes,
+        heard: Option<ClusterTime>,
         deadline: Instant,
         cut_off: impl Future<Output = ()>,
     ) -> Result<Outcome, TryError> {
@@ -77,10 +88,10 @@ impl<P: Proposer> LeaderPath<P> {
             () = &mut cut_off => return Err(TryError::NoMajority),
         };
         let proposed = match self.other(leader)? {
-            None => Either::Left(self.replica.propose(request, body)),
+            None => Either::Left(self.replica.propose(request, body, heard)),
             Some(address) => {
                 let to = To { address, node: Some(leader), lane: Lane::of(&body) };
-                Either::Right(self.propose_at(to, request, body, deadline))
+                Either::Right(self.propose_at(to, request, body, heard, deadline))
             }
         };
         tokio::select! {
@@ -94,9 +105,14 @@ impl<P: Proposer> LeaderPath<P> {
         to: To,
         request: fs::Request,
         body: Bytes,
+        heard: Option<ClusterTime>,
         deadline: Instant,
     ) -> Result<Outcome, TryError> {
-        let request = Request::from(Propose { request, wait_ms: wait_ms(deadline) });
+        let propose = Propose { request, wait_ms: wait_ms(deadline) };
+        let request: Request = match heard {
+            Some(heard) => TimelyPropose { propose, heard }.into(),
+            None => propose.into(),
+        };
         let message = match request.message(body) {
             Ok(message) if message.header.len() <= COMMAND_BYTES_MAX => message,
             _ => return Ok(Err(Refusal::Invalid)),

@@ -19,7 +19,7 @@ struct Here {
 const OWN: NodeId = 9;
 
 impl Proposer for Here {
-    async fn propose(&self, _: fs::Request, _: Bytes) -> Result<Outcome, TryError> {
+    async fn propose(&self, _: fs::Request, _: Bytes, _: Option<ClusterTime>) -> Result<Outcome, TryError> {
         self.result.clone()
     }
     async fn read_index(&self, _: bool) -> Result<LogIndex, TryError> {
@@ -46,7 +46,7 @@ fn request() -> fs::Request {
 
 async fn propose(replica: &Here, time: Duration) -> Result<Outcome, TryError> {
     let path = LeaderPath::new(identity(OWN), replica.clone());
-    path.propose(request(), Bytes::from_static(b"four"), Instant::now() + time, pending()).await
+    path.propose(request(), Bytes::from_static(b"four"), None, Instant::now() + time, pending()).await
 }
 
 const LONG: Duration = Duration::from_secs(30);
@@ -123,7 +123,7 @@ async fn a_node_that_is_cut_off_says_whether_it_may_have_proposed_the_command() 
         };
         let path = LeaderPath::new(identity(OWN), replica);
         let body = Bytes::from_static(b"four");
-        assert_eq!(path.propose(request(), body, Instant::now() + 1000 * LONG, cut_off).await, Err(expected));
+        assert_eq!(path.propose(request(), body, None, Instant::now() + 1000 * LONG, cut_off).await, Err(expected));
     }
 }
 

@@ -1,5 +1,6 @@
 //! `keelfs lock`, `keelfs watch`, `keelfs txn`, the mount option `notify`, and the recipes.
 
+mod holders;
 mod lock;
 mod notify;
 mod recipes;

@@ -309,3 +309,48 @@ fn a_name_that_is_in_use_is_left_alone() {
     let link = format!("/proc/self/fd/{}", open.as_ref().expect("the file").as_raw_fd());
     assert_eq!(fs::read_link(link).expect("its path"), pair.point.join("f"));
 }
+
+#[test]
+fn each_file_of_a_drop_folder_is_announced_once() {
+    let Some(pair) = Pair::plain() else { return };
+    let mut watches = Watches::of(&pair.point, &["team"]);
+    pair.change("cd team; for n in $(seq 60); do echo >$n.part; mv $n.part $n.pdf; cp /bin/true $n.exe; done; : >last");
+    let seen = watches.until("team CLOSE_WRITE last");
+    for n in 1..=60 {
+        let events = [format!("MOVED_TO {n}.pdf"), format!("CLOSE_WRITE {n}.pdf"), format!("CLOSE_WRITE {n}.exe")];
+        assert_eq!(events.map(|event| seen.iter().filter(|seen| seen.ends_with(&event)).count()), [1, 0, 1], "{n}");
+    }
+}
+
+#[test]
+fn late_events_are_raised_for_names_that_were_only_looked_at() {
+    let Some(pair) = Pair::plain() else { return };
+    pair.change("mkdir -p old/sub; : >old/sub/f");
+    pair.settle();
+    let mut watches = Watches::of(&pair.point, &["team", "old", "old/sub"]);
+    let removed = File::open(pair.point.join("old/sub")).expect("a directory");
+    pair.delayed(|| {
+        pair.change("rm -r old; mkdir team/d; : >team/f; ls -lR ../point; ! ls ../point/old");
+        std::thread::sleep(Duration::from_secs(3));
+        std::thread::spawn(move || removed.metadata());
+        std::thread::sleep(Duration::from_millis(100));
+    });
+    pair.settle();
+    for event in ["old/sub DELETE f", "old DELETE sub", "team CREATE d", "team CREATE f"] {
+        assert!(watches.read().contains(&event.into()), "{event}: {:?}", watches.seen);
+    }
+}
+
+#[test]
+fn a_restore_deletes_the_old_entries_and_creates_the_new_ones() {
+    let Some(pair) = Pair::plain() else { return };
+    pair.change("mkdir team/d; tar -cf ../team.tar -C team .; mv team/d team/old");
+    pair.settle();
+    let mut watches = Watches::of(&pair.point, &["team"]);
+    finished(&pair.cluster, "restore team.tar /team --replace").expect_success();
+    finished(&pair.cluster, "restore team.tar /team/new").expect_success();
+    pair.settle();
+    let seen: Vec<_> =
+        watches.read().iter().filter(|seen| !seen.contains("ATTRIB") && !seen.contains(".keelfs")).collect();
+    assert_eq!(seen, ["team DELETE old", "team CREATE d", "team CREATE new"]);
+}

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 const PROGRAMS: [(&str, &str); 4] = [
     ("make-report", "hostname >>$MACHINES/reports; sleep 1"),
     ("scheduler", "trap '' TERM; while sleep 0.1; do echo $KEELFS_LOCK_TOKEN >>$MACHINES/tokens; done"),
-    ("server", "exec sleep 1200"),
+    ("check-server", "true"),
     ("reload-server", "cat /etc/site/site.pem /etc/site/site.key >$MACHINES/loaded-$(hostname)"),
 ];
 
@@ -41,7 +41,9 @@ fn the_recipes_work_while_the_leader_is_killed_and_a_machine_is_cut_off() {
         for machine in on {
             let loaded = || shared(&format!("loaded-keel{machine}")) == format!("pem {number}\nkey {number}\n");
             wait_for(&format!("a reload on machine {machine}"), || loaded().then_some(()));
-            wait_for(&backends, || (machines.run(*machine, "cat /run/backends").stdout == backends).then_some(()));
+            wait_for(&format!("{backends}on machine {machine}"), || {
+                (machines.run(*machine, "cat /run/backends").stdout == backends).then_some(())
+            });
         }
     };
     let scheduler = |on| machines.run(on, who).stdout.strip_prefix("keel")?.trim().parse::<u8>().ok();

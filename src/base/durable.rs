@@ -1,0 +1,23 @@
+//! Small files that survive a power failure.
+
+use std::fs::{File, OpenOptions};
+use std::io::{Result, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+/// Create or replace a file. After an error or a power failure, it has the old content or the new one.
+pub fn replace(file: &Path, bytes: &[u8], mode: u32) -> Result<()> {
+    let new = file.with_extension("new");
+    let mut to = OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&new)?;
+    to.write_all(bytes)?;
+    to.sync_all()?;
+    std::fs::rename(&new, file)?;
+    sync_name(file)
+}
+
+/// Sync the directory that contains this path.
+pub fn sync_name(path: &Path) -> Result<()> {
+    crate::telemetry::stalls::before_disk();
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
+    File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
+}

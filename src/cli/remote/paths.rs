@@ -1,0 +1,100 @@
+//! How all subcommands read the paths of the tree. `mv` and `rm` of coreutils are the model.
+
+use crate::cli::error::{CliResult, ExitError};
+use crate::client::{Client, ErrorKind, TreePath};
+use crate::fuse::table;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// Check a path at which a file is written, locked or read.
+pub async fn check_file(tree: &Client, path: &TreePath) -> CliResult {
+    if path.spelling().is_directory && !tree.metadata(path).await.is_ok_and(|found| found.is_dir()) {
+        return Err(not_directory(path));
+    }
+    check_unambiguous(tree, path).await
+}
+
+/// Check a path that is removed or moved.
+pub async fn check_source(tree: &Client, path: &TreePath) -> CliResult {
+    if path.spelling().ends_with_dot && !path.is_root() {
+        return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
+    }
+    if path.spelling().is_directory && !tree.metadata(path).await?.is_dir() {
+        return Err(not_directory(path));
+    }
+    check_unambiguous(tree, path).await
+}
+
+/// Check the new path of what is moved.
+pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> CliResult {
+    // Otherwise each file of a loop would replace the one before.
+    if to.spelling().is_directory && !tree.metadata(from).await.map_err(|error| error.during("move", from))?.is_dir() {
+        let why = match tree.metadata(to).await {
+            Ok(found) if found.is_dir() => "add the new name of the file",
+            _ => "that is no directory; create it, or leave out the slash to give the file that name",
+        };
+        return Err(ExitError::failed(format!("cannot move {from} into {to}: {why}")));
+    }
+    check_not_own_target(tree, from, to).await?;
+    check_unambiguous(tree, to).await
+}
+
+/// A symbolic link that replaces the file to which it leads would destroy it.
+pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath) -> CliResult {
+    match tree.real_path(link).await {
+        Ok(real) if link != to && real == *to && tree.metadata(to).await.is_ok() => {
+            Err(ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second")))
+        }
+        Err(error)
+            if !matches!(error.kind(), ErrorKind::WrongKind | ErrorKind::NotFound | ErrorKind::NotADirectory) =>
+        {
+            Err(error.during("find", link).into())
+        }
+        _ => Ok(()),
+    }
+}
+
+/// A path without its first slash begins at the root of the tree. In a mount, its user may mean another file.
+pub async fn check_unambiguous(tree: &Client, path: &TreePath) -> CliResult {
+    let relative = path.as_ref().strip_prefix("/").unwrap_or(path.as_ref());
+    if path.spelling().is_relative
+        && let Some(here) = std::path::absolute(relative).ok().and_then(|here| in_mount(&here))
+        && let (Ok(local), Ok(found)) = (relative.symlink_metadata(), tree.resolve(path).await)
+        && (local.ino() != found.ino.0 || here != *path)
+    {
+        return Err(ExitError::usage(format!(
+            "{} may mean {path}, or the file in the working directory: give its whole path from the root of the tree",
+            relative.display()
+        )));
+    }
+    Ok(())
+}
+
+/// What follows the mount point in a path of this machine, if it leads into a mount of keelfs.
+pub fn in_mount(local: &Path) -> Option<TreePath> {
+    let mount = table::mounts().into_iter().rfind(|entry| entry.is_ours() && local.starts_with(&entry.path))?;
+    TreePath::from_root(local.strip_prefix(mount.path).ok()?.as_os_str().as_bytes()).ok()
+}
+
+/// The path with all its symbolic links followed.
+pub async fn followed(tree: &Client, action: &str, path: &TreePath) -> CliResult<TreePath> {
+    let real = tree.real_path(path).await.map_err(|error| error.during(action, path))?;
+    if path.spelling().is_directory && tree.metadata(&real).await.is_ok_and(|found| !found.is_dir()) {
+        return Err(not_directory(path));
+    }
+    Ok(real)
+}
+
+/// The same, but a link at its end is followed only before a slash.
+pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> CliResult<TreePath> {
+    match path.split().filter(|_| !path.spelling().is_directory) {
+        Some((above, _)) if above.is_root() => Ok(path.clone()),
+        Some((above, name)) => Ok(tree.real_path(&above).await.map_err(|error| error.during(action, path))?.join(name)),
+        None => followed(tree, action, path).await,
+    }
+}
+
+fn not_directory(path: &TreePath) -> ExitError {
+    ExitError::failed(format!("{path} is not a directory: leave out the slash at its end"))
+}

@@ -1,0 +1,53 @@
+//! Following symbolic links, for the subcommands that read. The nodes follow none, so no link can lead beyond the limit
+//! of a key.
+
+use super::calls::Client;
+use super::error::{Error, ErrorKind, Result};
+use super::moment::of_view;
+use super::path::TreePath;
+use crate::fs::{FileKind, Refusal};
+use crate::text::printable;
+use crate::volume::{Failure, ask};
+
+/// As in Linux.
+const LINKS_MAX: usize = 40;
+
+impl Client {
+    /// The path without links that this one leads to. It need not exist.
+    pub(crate) async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
+        match self.resolve(path).await {
+            Ok(found) if found.kind == FileKind::Symlink => {}
+            Err(Failure::Refused(Refusal::NotDirectory)) => {}
+            Ok(_) | Err(Failure::Refused(_)) => return Ok(path.clone()),
+            Err(failure) => return Err(failure.into()),
+        }
+        let names = |path: &[u8]| path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect::<Vec<_>>();
+        let (mut real, mut left, mut links) = (TreePath::root(), names(path.as_bytes()), 0..LINKS_MAX);
+        let refused = |why: &str| Error::new(ErrorKind::WrongKind, format!("a symbolic link leads {why}"));
+        while let Some(name) = left.pop() {
+            let next = match &name[..] {
+                b"" | b"." => continue,
+                b".." => real.split().ok_or_else(|| refused("out of the tree"))?.0,
+                name => real.join(name),
+            };
+            let target = self.on_file(&next, |found| async move {
+                if found.kind == FileKind::Symlink {
+                    self.ask(ask::read_link(found.ino)).await.map(Some)
+                } else {
+                    Ok(None)
+                }
+            });
+            match target.await {
+                Ok(Some(target)) if target.starts_with(b"/") => {
+                    return Err(refused(&format!("out of the tree, to {}; make it relative", printable(&target))));
+                }
+                Ok(Some(_)) if links.next().is_none() => return Err(refused("in a circle")),
+                Ok(Some(target)) => left.extend(names(&target)),
+                Ok(None) => real = next,
+                Err(Failure::Refused(Refusal::NoSuchName)) if left.iter().all(|name| name != b"..") => real = next,
+                Err(failure) => return Err(of_view(failure)),
+            }
+        }
+        Ok(real)
+    }
+}

@@ -1,0 +1,29 @@
+//! The program for which a mount sends a command. Once it is killed, another one may get its lock, so the command must
+//! not be sent any more.
+
+use std::time::{Duration, Instant};
+
+/// A caller counts as alive for so long, because asking takes time. A lock passes on at least three times later.
+const ALIVE_FOR: Duration = Duration::from_millis(100);
+
+tokio::task_local! {
+    static CALLER: Caller;
+}
+
+#[derive(Clone, Copy)]
+pub struct Caller {
+    pub thread: u32,
+    pub arrived: Instant,
+    pub is_killed: fn(u32) -> bool,
+}
+
+impl Caller {
+    /// The commands of `work` are those of this caller.
+    pub fn waits_for<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
+        CALLER.scope(self, work)
+    }
+}
+
+pub fn is_gone() -> bool {
+    CALLER.try_with(|caller| caller.arrived.elapsed() > ALIVE_FOR && (caller.is_killed)(caller.thread)) == Ok(true)
+}
