@@ -1,7 +1,7 @@
 //! Files and directories that are in use after their names were removed.
 
 use crate::common::wait_for;
-use crate::fixture::{Fixture, assert_same, content, open, pattern};
+use crate::fixture::{Fixture, assert_same, content, pattern};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 use std::fs::{self, File};
@@ -107,12 +107,7 @@ pub fn the_last_close_frees_the_inode(fixture: &Fixture) {
     assert_eq!(other.metadata().expect("its attributes").ino(), inode);
     drop(other);
     // On a local file system other programs may create files, so one comparison may fail.
-    wait_for("fewer inodes than before the last close", || {
-        let made = open(&fixture.here.join("again"));
-        drop(made);
-        fs::remove_file(fixture.here.join("again")).expect("an unlink");
-        (inodes_used(&fixture.here) < before).then_some(())
-    });
+    wait_for("fewer inodes than before the last close", || (inodes_used(&fixture.here) < before).then_some(()));
 }
 
 fn inodes_used(path: &Path) -> u64 {
