@@ -8,6 +8,7 @@ use base64::prelude::{BASE64_STANDARD_NO_PAD, Engine};
 use bytes::Bytes;
 use keelfs_base::limits::{FILE_BYTES_MAX, SYMLINK_BYTES_MAX};
 use keelfs_fs::{AclKind, Name, Timestamp};
+use std::collections::HashSet;
 
 /// The longest path in an archive, in bytes. Longer ones cannot be created through a mount either, except step by step.
 const PATH_BYTES_MAX: usize = 1 << 20;
@@ -149,16 +150,17 @@ impl Headers<'_> {
             Some((Bytes::from(name), Bytes::copy_from_slice(record.value)))
         };
         let mut xattrs: Vec<_> = self.records.iter().filter_map(xattr).collect();
+        let mut names: HashSet<_> = xattrs.iter().map(|(name, _)| name.clone()).collect();
         for record in self.records.iter() {
-            let name = record.key.strip_prefix(b"LIBARCHIVE.xattr.").map(record::unescaped);
-            if let Some(name) = name.filter(|name| xattrs.iter().all(|(known, _)| known != name)) {
+            let name = record.key.strip_prefix(b"LIBARCHIVE.xattr.").map(record::unescaped).map(Bytes::from);
+            if let Some(name) = name.filter(|name| names.insert(name.clone())) {
                 let digits = record.value.split(|byte| *byte == b'=').next().unwrap_or_default();
                 let value = BASE64_STANDARD_NO_PAD.decode(digits).or(Err(DAMAGED))?;
-                xattrs.push((name.into(), value.into()));
+                xattrs.push((name, value.into()));
             }
         }
         for (key, kind) in [("SCHILY.acl.access", AclKind::Access), ("SCHILY.acl.default", AclKind::Default)] {
-            if let Some(text) = self.value(key).filter(|_| xattrs.iter().all(|(name, _)| name != kind.name())) {
+            if let Some(text) = self.value(key).filter(|_| !names.contains(kind.name())) {
                 xattrs.push((kind.name().into(), ids.parse(text)?.into()));
             }
         }

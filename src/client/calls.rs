@@ -1,9 +1,11 @@
 //! The client, and its calls by inode. The operations by path consist of these.
 
-use super::error::Result;
+use super::error::{Error, Result};
 use super::path::TreePath;
 use super::turns::Turns;
-use crate::fs::{Answer, Attributes, Command, Credentials, DirectoryEntry, Ino, Location, Query, Refusal, Reply};
+use crate::fs::{
+    AclKind, Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Query, Refusal, Reply,
+};
 use crate::volume::ask::{self, Ask, Within, typed};
 use crate::volume::{Failure, Sender, View, Volume};
 use bytes::Bytes;
@@ -165,23 +167,24 @@ impl Client {
     /// The directory and the name of a path that is to be created or removed.
     pub(crate) async fn locate(&self, path: &TreePath) -> Result<Location> {
         let (parent, name) = path.parent_and_name()?;
-        match if parent.is_root() { None } else { Some(self.resolve(&parent).await?) } {
-            Some(found) if found.kind != crate::fs::FileKind::Directory => {
-                Err(Failure::from(Refusal::NotDirectory).into())
-            }
-            found => Ok(Location { parent: found.map_or(Ino::ROOT, |found| found.ino), name }),
+        if parent.is_root() {
+            return Ok(Location { parent: Ino::ROOT, name });
+        }
+        match self.resolve(&parent).await? {
+            found if found.kind == FileKind::Directory => Ok(Location { parent: found.ino, name }),
+            _ => Err(Failure::from(Refusal::NotDirectory).into()),
         }
     }
 
     /// The mode of a new file at this path. A default access list replaces the umask.
     pub(crate) async fn new_mode(&self, path: &TreePath, mode: u32) -> Result<u32> {
         let Some((parent, _)) = path.split().filter(|_| mode & self.umask != 0) else { return Ok(mode) };
-        let name = crate::fs::AclKind::Default.name();
+        let name = AclKind::Default.name();
         match async { self.xattr(self.resolve(&parent).await?.ino, name.into()).await }.await {
             Ok(Some(_)) => Ok(mode),
             // The write has the better message.
             Ok(None) | Err(Failure::Refused(_)) => Ok(mode & !self.umask),
-            Err(failure) => Err(super::error::Error::from(failure).during("write", path)),
+            Err(failure) => Err(Error::from(failure).during("write", path)),
         }
     }
 

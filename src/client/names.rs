@@ -32,7 +32,7 @@ impl Client {
         Ok(by_name.into_iter().map(|(name, metadata)| DirEntry { name, metadata }).collect())
     }
 
-    /// Create a directory, with mode 755.
+    /// Create a directory, with mode 755, or as the default access list of its parent says.
     pub async fn create_dir(&self, path: impl AsRef<Path>) -> Result {
         TreePath::with(path.as_ref(), "create", |path| async move { self.make_directory(&path, 0o777).await }).await
     }

@@ -398,7 +398,8 @@ fn wait_for_expiries(mount: &Path, history: &History) {
 fn check_logs(cluster: &Cluster, agreed: u64, history: &History, report: &mut Report) -> Result<(), String> {
     let mut logs = Vec::new();
     for node in 1..=NODES {
-        let lines = fs::read_to_string(cluster.setup.directory.join(format!("node{node}.log"))).unwrap_or_default();
+        let path = cluster.setup.directory.join(format!("node{node}.log"));
+        let lines = fs::read_to_string(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
         let stall = lines.lines().find(|line| line.contains(keelfs::telemetry::stalls::REPORT));
         report.violations.extend(stall.map(|line| format!("node {node}: {line}")));
         logs.push((node, logcheck::print(&cluster.setup.binary, &cluster.data(node))?));

@@ -348,16 +348,10 @@ impl Node {
 }
 
 /// The first report of a stall in each log of this directory.
-pub fn stalls_in(directory: &Path) -> Vec<String> {
+fn stalls_in(directory: &Path) -> Vec<String> {
     let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = paths.filter(|path| path.extension().is_some_and(|e| e == "log")).flat_map(std::fs::read_to_string);
-    // On a shared processor, the time of the same work varies twofold.
-    let is_short =
-        |report: &str| report.split(' ').nth(4).and_then(|time| time.strip_suffix("ms")).is_some_and(|ms| ms < "450");
-    let first = |log: String| {
-        let mut reports = log.split(keelfs::telemetry::stalls::REPORT).skip(1);
-        reports.find(|report| !is_short(report)).map(|report| format!("a thread{report:.1500}"))
-    };
+    let first = |log: String| log.find(keelfs::telemetry::stalls::REPORT).map(|at| format!("{:.1500}", &log[at..]));
     logs.filter_map(first).collect()
 }
 

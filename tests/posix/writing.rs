@@ -13,7 +13,7 @@ const APPENDERS: usize = 4;
 const RECORDS: usize = 40;
 /// Each record begins with its appender, number and length, in four bytes each.
 const HEADER: usize = 12;
-/// Largest record, in bytes. Appends up to this size stay in one piece on every mount.
+/// Largest record, in bytes.
 const RECORD_MAX: usize = 64 << 10;
 
 /// Holds [A2].
@@ -52,6 +52,7 @@ fn append_records(path: &Path, appender: usize) {
 fn record(appender: usize, number: usize) -> Vec<u8> {
     let length =
         if number.is_multiple_of(8) { RECORD_MAX } else { HEADER + (number * 7919 + appender * 104_729) % 60_000 };
+    let length = length.min(atomic_bytes());
     let mut record: Vec<u8> = [appender, number, length].iter().flat_map(|n| (*n as u32).to_le_bytes()).collect();
     record.extend(pattern(length - HEADER, appender * 100 + number));
     record
@@ -65,19 +66,23 @@ fn header(bytes: &[u8]) -> [usize; 3] {
 }
 
 /// The largest write that the kernel sends in one request, whatever the alignment of its memory.
-const STEP: usize = (1 << 20) - 4096;
+fn atomic_bytes() -> usize {
+    let options = std::env::var("KEELFS_POSIX_OPTIONS").unwrap_or_default();
+    let kib = options.split(',').find_map(|option| option.strip_prefix("max_write=")?.strip_suffix('K')?.parse().ok());
+    kib.unwrap_or(1020_usize) << 10
+}
 
 /// Holds [A1]. A local file system promises less: a reader may see only some pages of a write.
 pub fn a_write_is_visible_as_a_whole_or_not_at_all(fixture: &Fixture) {
     if !fixture.is_fuse() {
         return fixture.skip("local file systems write page by page");
     }
-    let (one, other) = fixture.open_on_both("file", &vec![b'0'; STEP]);
+    let (one, other) = fixture.open_on_both("file", &vec![b'0'; atomic_bytes()]);
     let over = AtomicBool::new(false);
     let seen = std::thread::scope(|scope| {
         scope.spawn(|| {
             for letter in (b'a'..=b'z').cycle().take_while(|_| !over.load(Ordering::Relaxed)) {
-                one.write_all_at(&vec![letter; STEP], 0).expect("a write");
+                one.write_all_at(&vec![letter; atomic_bytes()], 0).expect("a write");
             }
         });
         let seen: Vec<_> = (0..40).map(|_| content(&other)).collect();
@@ -85,7 +90,7 @@ pub fn a_write_is_visible_as_a_whole_or_not_at_all(fixture: &Fixture) {
         seen
     });
     for bytes in &seen {
-        assert_same(bytes, &vec![bytes[0]; STEP], "a write that is visible as a whole");
+        assert_same(bytes, &vec![bytes[0]; atomic_bytes()], "a write that is visible as a whole");
     }
     let versions: BTreeSet<u8> = seen.iter().map(|bytes| bytes[0]).collect();
     assert!(versions.len() > 3, "the reader has seen only {} writes, so nothing was tested", versions.len());

@@ -164,7 +164,8 @@ pub enum Subcommand {
     /// Replace or create a whole file; prints its new version
     #[command(
         after_help = "This cancels the file's expiry unless --ttl gives a new one. The content is replaced in one step, \
-        and the file keeps its owner, permissions, attributes and other names.\n\n\
+        and the file keeps its owner, permissions, attributes and other names. Until all nodes run 0.3.0, a write above \
+        1 MiB leaves the old content under its other names.\n\n\
         Examples:\n  echo hello | keelfs write /greeting\n  keelfs write /token secret.txt --ttl 30s"
     )]
     Write(WriteArgs),

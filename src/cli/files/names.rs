@@ -2,7 +2,7 @@
 
 use super::stat::kind;
 use crate::cli::args::{MvArgs, PathArgs, RmArgs};
-use crate::cli::error::CliResult;
+use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, for_stdout, with_path};
 use crate::cli::remote::{Remote, paths};
 use crate::client::{Client, Error, ErrorKind, Metadata, TreePath};
@@ -54,8 +54,8 @@ async fn rename(client: &Client, args: &MvArgs) -> CliResult<TreePath> {
     };
     let to = match (client.metadata(named).await, from.split()) {
         (Ok(found), Some((_, name))) if found.is_dir() => named.join(name),
-        (Ok(found), _) if !found.is_dir() && leads_to_directory(named).await && !leads_to_directory(from).await => {
-            return Err(crate::cli::error::ExitError::failed(format!(
+        (Ok(_), Some(_)) if leads_to_directory(named).await && !leads_to_directory(from).await => {
+            return Err(ExitError::failed(format!(
                 "cannot move {from} to {named}, which is a link to a directory: name that directory, or remove the link"
             )));
         }

@@ -1,8 +1,10 @@
 //! How all subcommands read the paths of the tree. `mv` and `rm` of coreutils are the model.
 
 use crate::cli::error::{CliResult, ExitError};
-use crate::client::{Client, ErrorKind, TreePath};
+use crate::client::{Client, Error, ErrorKind, TreePath};
+use crate::fs::Ino;
 use crate::fuse::table;
+use crate::volume::Failure;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -43,14 +45,11 @@ pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> CliR
 /// A symbolic link that replaces the file to which it leads would destroy it.
 pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath) -> CliResult {
     match tree.real_path(link).await {
-        Ok(real) if link != to && real == *to && tree.metadata(to).await.is_ok() => {
+        Ok(real) if link != to && real == *to && inode(tree, to).await?.is_some() => {
             Err(ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second")))
         }
-        Err(error)
-            if !matches!(error.kind(), ErrorKind::WrongKind | ErrorKind::NotFound | ErrorKind::NotADirectory) =>
-        {
-            Err(error.during("find", link).into())
-        }
+        // Any other error means that the link leads to no file.
+        Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
         _ => Ok(()),
     }
 }
@@ -60,8 +59,9 @@ pub async fn check_unambiguous(tree: &Client, path: &TreePath) -> CliResult {
     let relative = path.as_ref().strip_prefix("/").unwrap_or(path.as_ref());
     if path.spelling().is_relative
         && let Some(here) = std::path::absolute(relative).ok().and_then(|here| in_mount(&here))
-        && let (Ok(local), Ok(found)) = (relative.symlink_metadata(), tree.resolve(path).await)
-        && (local.ino() != found.ino.0 || here != *path)
+        && let Ok(local) = relative.symlink_metadata()
+        && let Some(Ino(found)) = inode(tree, path).await?
+        && (local.ino() != found || here != *path)
     {
         return Err(ExitError::usage(format!(
             "{} may mean {path}, or the file in the working directory: give its whole path from the root of the tree",
@@ -92,6 +92,15 @@ pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> Cli
         Some((above, _)) if above.is_root() => Ok(path.clone()),
         Some((above, name)) => Ok(tree.real_path(&above).await.map_err(|error| error.during(action, path))?.join(name)),
         None => followed(tree, action, path).await,
+    }
+}
+
+/// `None`: the path leads to no file. A check must not pass because the cluster has not answered.
+async fn inode(tree: &Client, path: &TreePath) -> CliResult<Option<Ino>> {
+    match tree.resolve(path).await {
+        Ok(found) => Ok(Some(found.ino)),
+        Err(Failure::Refused(_)) => Ok(None),
+        Err(failure) => Err(Error::from(failure).during("find", path).into()),
     }
 }
 

@@ -7,6 +7,9 @@ use bytes::Bytes;
 use keelfs_fs::{Event, EventKind, Ino, RestoreStep, Site};
 use std::collections::HashMap;
 
+/// A restore whose last event was lost would be remembered for ever.
+const RESTORES_MAX: usize = 4096;
+
 /// By the path of each directory that contains a hidden one: its inode, once it has got the new entries.
 #[derive(Default)]
 pub struct Restores(HashMap<Bytes, Option<Ino>>);
@@ -35,6 +38,9 @@ impl Restores {
         let exchanged = self.0.get(&target).copied().flatten();
         match (&event.kind, below.iter().filter(|byte| **byte == b'/').count(), exchanged) {
             (EventKind::Create, 0, _) => {
+                if self.0.len() >= RESTORES_MAX {
+                    self.0.clear();
+                }
                 self.0.insert(target, None);
                 Shown::Nothing
             }

@@ -62,6 +62,8 @@ struct Done {
     snapshot_at: Instant,
     /// Since when a snapshot has waited for this node's turn.
     due_since: Option<Instant>,
+    /// A snapshot and a later membership that give this node the same address. They need not be compared again.
+    agreeing: Option<(u64, u64)>,
     /// At the last check the disk was full, or nearly full.
     full: bool,
     short: bool,
@@ -97,7 +99,8 @@ impl Housekeeping {
     pub async fn run(self) {
         let (at, applied) = (Instant::now(), self.parts.published.applied());
         let reclaimed = Reclaimed { at, applied, took: Duration::ZERO, more: false, protected: false };
-        let mut done = Done { purged: 0, reclaimed, snapshot_at: at, due_since: None, full: false, short: false };
+        let mut done =
+            Done { purged: 0, reclaimed, snapshot_at: at, due_since: None, agreeing: None, full: false, short: false };
         let looks = async {
             loop {
                 self.look(&mut done).await;
@@ -135,7 +138,7 @@ impl Housekeeping {
         self.parts.views.end_idle();
         let report = self.parts.reports.now();
         let (snapshot, purged) = (report.snapshot.map_or(0, |id| id.index), report.purged.map_or(0, |id| id.index));
-        if self.snapshot_is_due(snapshot, done) || self.leads_with_stale_snapshot(snapshot) {
+        if self.snapshot_is_due(snapshot, done) || self.leads_with_stale_snapshot(snapshot, done) {
             done.snapshot_at = Instant::now();
             // openraft ignores this while it builds a snapshot. An error means that it has stopped.
             let _ = self.raft.trigger().snapshot().await;
@@ -205,16 +208,18 @@ impl Housekeeping {
 
     /// The receiver of a snapshot fetches the bodies from the members that the snapshot names. All of them may have left,
     /// so a leader needs a snapshot that names itself.
-    fn leads_with_stale_snapshot(&self, snapshot: u64) -> bool {
+    fn leads_with_stale_snapshot(&self, snapshot: u64, done: &mut Done) -> bool {
         let (Parts { own, log, published, reports, .. }, address) = (&*self.parts, |it: &Member| it.address.clone());
         let report = reports.now();
         let changed = report.membership_config.log_id().map_or(0, |id| id.index);
-        if !report.state.is_leader() || !(snapshot + 1..=published.applied().0).contains(&changed) {
+        let is_after_snapshot = (snapshot + 1..=published.applied().0).contains(&changed);
+        if !report.state.is_leader() || !is_after_snapshot || done.agreeing == Some((snapshot, changed)) {
             return false;
         }
         let (stored, (free, needed)) = compute(|| (newest(log), log.space_for_snapshot()));
         let Some(meta) = stored.ok().flatten().and_then(|meta| meta.snapshot_meta().ok()) else { return false };
         let [then, now] = [&meta.last_membership, &*report.membership_config].map(|it| it.get_node(own).map(address));
+        done.agreeing = (then == now).then_some((snapshot, changed));
         then != now && free >= needed
     }
 

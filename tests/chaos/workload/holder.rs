@@ -5,14 +5,16 @@
 use super::error_of;
 use crate::client::Worker;
 use crate::common::random::Choose;
-use crate::history::{Answer, Call};
+use crate::final_tree::FinalTree;
+use crate::history::{Answer, Call, History};
 
+const SHARED: &str = "holder/tokens";
 const COMMAND: &str = r#"trap '' TERM
     write() { for i in $(seq $1); do echo $KEELFS_LOCK_TOKEN >>"$2" || break; sleep 0.1; done; }
     write $1 "$2" 2>/dev/null & write $1 "$0"; wait"#;
 
 pub fn run(worker: &mut Worker) {
-    let (tokens, shared) = (worker.local("tokens"), worker.own().join("holder/tokens"));
+    let (tokens, shared) = (worker.local("tokens"), worker.own().join(SHARED));
     while worker.running() {
         let tenths = if worker.rng.percent(20) { "40" } else { "3" };
         let mut command = worker.keelfs("lock");
@@ -37,14 +39,21 @@ pub fn run(worker: &mut Worker) {
         });
         worker.pause(50, 250);
     }
-    [tokens, shared].iter().for_each(|file| check_order(worker, file));
+    // It is missing until the first command has run.
+    let written = std::fs::read_to_string(&tokens).unwrap_or_default();
+    if let Some([later, earlier]) = first_descent(&written) {
+        worker.violation(format!("the holder of token {earlier} still ran after that of {later} had begun"));
+    }
 }
 
-fn check_order(worker: &Worker, file: &std::path::Path) {
-    let written = std::fs::read_to_string(file).unwrap_or_default();
-    let written: Vec<u64> =
-        written.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.parse().ok()).collect();
-    if let Some(pair) = written.windows(2).find(|pair| pair[1] < pair[0]) {
-        worker.violation(format!("{}: token {} was written after {}", file.display(), pair[1], pair[0]));
-    }
+pub fn check(_: &History, final_tree: &FinalTree) -> Vec<String> {
+    let Some(written) = final_tree.text(SHARED) else { return vec![format!("{SHARED} is missing at the end")] };
+    let late = |[later, earlier]: [u64; 2]| format!("{SHARED}: token {earlier} was written after {later}");
+    first_descent(&written).map(late).into_iter().collect()
+}
+
+fn first_descent(lines: &str) -> Option<[u64; 2]> {
+    let tokens: Vec<u64> =
+        lines.split_inclusive('\n').filter_map(|line| line.strip_suffix('\n')?.parse().ok()).collect();
+    tokens.windows(2).find(|pair| pair[1] < pair[0]).map(|pair| [pair[0], pair[1]])
 }

@@ -180,6 +180,23 @@ sys.stdout.buffer.write(bytes(1024))' "$@"; }
         pack 0 a/ 0 b/ 6 c 0 f | keelfs restore - /sized; is 'a b c f' sh -c 'ls mnt1/sized | xargs'
         pack 5 "$(printf 'directory/%.0s' {1..9000})" >deep; refused 'pack them too' keelfs restore deep /deep
         pack 0 f | xz --format=lzma >old; refused 'lzma -dc' keelfs restore old /old; is sized ls -A mnt1
+        touch f; setfattr -n user.a -v value f
+        for style in LIBARCHIVE ALL; do
+            bsdtar -c --options xattrheader=$style f | keelfs restore - /$style; says '"value"' getfattr -d mnt1/$style/f
+        done
+    "#,
+    );
+}
+
+#[test]
+fn the_copy_of_an_ephemeral_directory_stays_until_it_is_empty() {
+    script(
+        &Cluster::start(1, [1]),
+        r#"
+        cd mnt1; mkdir -p d/{empty,used}; echo kept >d/used/lasting; touch d/{empty,used}/brief
+        for name in d/{empty,used}{,/brief}; do set_attribute ephemeral session $name; done
+        keelfs backup /d | keelfs restore - /copy; is lasting ls copy/used; soon is used ls copy
+        is kept cat copy/used/lasting; rm copy/used/lasting; soon is '' ls copy
     "#,
     );
 }

@@ -26,6 +26,10 @@ fn owners_and_modes_are_those_of_cp() {
         chmod 555 mnt1/acl; keelfs cp -r :/acl closed; is 555 stat -c %a closed; chmod 755 closed
         (keelfs cp :/key /dev/stdout; echo after) >>log; says after cat log
         ln -s missing dangling; refused 'no file' keelfs cp :/key dangling
+        # Unlike with cp, an owner can renew a read-only copy, such as that of a key.
+        touch own foreign; chmod 400 own foreign; chown 33 foreign; plain='setpriv --bounding-set=-all keelfs'
+        $plain txn --read /key=own; $plain cp :/key own; cmp source own; is 400 stat -c %a own
+        refused denied $plain cp :/key foreign
     "#,
     );
 }
@@ -46,6 +50,7 @@ fn a_path_that_may_mean_something_else_changes_nothing() {
         done
         ln -s config mnt1/own; refused 'same file' keelfs mv /own /config; refused 'same file' keelfs cp -r :/own :/config
         refused 'link to a directory' keelfs mv /config /link; rm mnt1/own
+        ln -s "$(printf 'x%.0s' {1..300})" mnt1/odd; keelfs mv /odd /moved; rm mnt1/moved
         is 'app config link' sh -c 'ls mnt1 | xargs'
         (cd mnt1; keelfs txn --rm app/config); keelfs txn --rm config
     "#,

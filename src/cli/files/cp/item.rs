@@ -5,6 +5,7 @@ use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::modes::hidden_beside;
+use crate::cli::remote::paths;
 use crate::client::{self, DirEntry};
 use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
 use crate::fuse::table::mounts;
@@ -138,7 +139,7 @@ impl Copier<'_> {
             Endpoint::Tree(path) => self.tree.read_link(path).await?,
         };
         if let (Endpoint::Tree(from), Endpoint::Tree(to)) = (from, to) {
-            crate::cli::remote::paths::check_not_own_target(self.tree, from, to).await?;
+            paths::check_not_own_target(self.tree, from, to).await?;
         }
         match to {
             Endpoint::Local(path) => local_link(&target, path).context(|| format!("cannot create {to}")),

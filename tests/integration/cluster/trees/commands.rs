@@ -173,8 +173,8 @@ impl Maker<'_> {
             }
             9 => Command::SetExpiry { ino, expiry: self.expiry() },
             10 => Command::SetDefaultTtl { ino: self.directory(), ttl_ns: self.rng.percent(70).then_some(YEAR_NS + 1) },
-            // An ephemeral file is not restored.
-            11 => Command::SetEphemeral { ino, ephemeral: false },
+            // The copy of an ephemeral directory would expire during the comparison. It has a test of its own.
+            11 => Command::SetEphemeral { ino, ephemeral: !self.directories.contains(&ino) },
             12 => Command::SetReplaceIf { ino, version: self.rng.percent(50).then_some(LogIndex(0)) },
             _ => {
                 let mut limit = |highest| self.rng.percent(50).then(|| self.rng.u64(1..=highest));

@@ -78,6 +78,13 @@ impl Manifest {
         Manifest(found)
     }
 
+    /// A restore leaves out ephemeral files, which a backup notes as expired in the first second of 1970.
+    pub fn without_ephemeral(&self) -> Manifest {
+        let (mut kept, mark) = (self.0.clone(), format!("\"user.keelfs.expires\": {:?}", b"1"));
+        kept.retain(|_, (_, texts)| !texts[Detail::All as usize].contains(&mark));
+        Manifest(kept)
+    }
+
     pub fn expect(&self, what: &str, copy: &Manifest, detail: Detail) {
         assert_eq!(copy.0.keys().collect::<Vec<_>>(), self.0.keys().collect::<Vec<_>>(), "{what}");
         for path in self.0.keys() {

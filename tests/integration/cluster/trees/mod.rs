@@ -91,8 +91,9 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
         command.args(line.split(' ')).args(["--node", &cluster.address(1)]).current_dir(scratch);
         run(&mut command, None, PATIENCE).expect_success().stdout.trim().to_owned()
     };
-    let expect =
-        |what: &str, saved: &Manifest, path: &str| saved.expect(what, &Manifest::of_tree(tree, path), Detail::All);
+    let expect = |what: &str, saved: &Manifest, path: &str| {
+        saved.without_ephemeral().expect(what, &Manifest::of_tree(tree, path), Detail::All)
+    };
     let last = format!("2.tar{}", rng.pick(&["", ".gz", ".zst", ".xz"]));
     keelfs("mkdir /tree");
     let mut maker = Maker::new(tree, "/tree", rng);
