@@ -268,9 +268,11 @@ impl Change {
     /// Make one of [`OF_COMMANDS`] with the command line. `scene` is a path in the tree. Returns whether it succeeded.
     pub fn command(&self, mounts: &Mounts, scene: &str) -> bool {
         let [d, f, g, h, moved] = ["d", "d/f", "d/g", "d/h", "moved"].map(|name| format!("{scene}/{name}"));
-        let content = tempfile::NamedTempFile::new().expect("a file");
+        // A new file gets the mode of its source, so that is created like the oracle's file.
+        let directory = tempfile::tempdir().expect("a directory");
+        let content = directory.path().join("content");
         fs::write(&content, self.bytes()).expect("its content");
-        let content = text(content.path());
+        let content = text(&content);
         let run = |words: &[&str]| mounts.command(words).succeeded();
         match self.kind {
             Kind::Rewrite => run(&["write", &f, content]),
