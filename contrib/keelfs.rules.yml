@@ -119,6 +119,13 @@ groups:
         annotations:
           summary: "Programs on the mount {{ $labels.instance }} get the error {{ $labels.error }}"
 
+      - alert: KeelfsChangesLost
+        expr: max by (job) (keelfs_lost_changes > 0 or (keelfs_delegation_abandoned_timestamp_seconds > 0) > time() - 3600)
+        labels:
+          severity: critical
+        annotations:
+          summary: A mount with write-behind may have lost its last changes
+
       - alert: KeelfsRestarts
         expr: changes(process_start_time_seconds{job=~"keelfs.*"}[1h]) > 3
         labels:

@@ -51,7 +51,22 @@ tests:
       - {alertname: KeelfsDamage, eval_time: 2h}
       - {alertname: KeelfsStateDiffers, eval_time: 2h}
       - {alertname: KeelfsMountFails, eval_time: 2h}
+      - {alertname: KeelfsChangesLost, eval_time: 2h}
       - {alertname: KeelfsRestarts, eval_time: 2h}
+
+  - name: a mount that writes behind is killed
+    interval: 1m
+    input_series:
+      - series: keelfs_delegation_abandoned_timestamp_seconds{job="keelfs", instance="a"}
+        values: 0 0 100x80
+    alert_rule_test:
+      - {alertname: KeelfsChangesLost, eval_time: 1m}
+      - alertname: KeelfsChangesLost
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: keelfs}
+            exp_annotations: {summary: A mount with write-behind may have lost its last changes}
+      - {alertname: KeelfsChangesLost, eval_time: 70m}
 
   - name: two of five nodes are down
     interval: 1m

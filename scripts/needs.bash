@@ -90,6 +90,15 @@ build() {
     return "$ended"
 }
 
+# build_for_tests debug|release: builds the program for a script that tests it.
+build_for_tests() {
+    case $1 in
+        # `cargo build` would build the program with other features.
+        debug) cargo test --no-run --test posix --quiet --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml" ;;
+        release) build release ;;
+    esac
+}
+
 # Ends the script if the kernel does not provide FUSE.
 have_fuse() {
     [ -e /dev/fuse ] || die "/dev/fuse is missing: run modprobe fuse; for a container, use --device /dev/fuse --cap-add SYS_ADMIN"

@@ -61,10 +61,18 @@ pub enum Bug {
     HistoryWithGap,
     /// A transaction keeps its first step when the second one fails.
     TornTransaction,
+    /// A node answers a query about an inode that another client has borrowed.
+    ReadWithoutRecall,
+    /// A grant leaves the answers that a name is missing in the directory.
+    GrantWithoutMarker,
+    /// `fsync` does not wait for the queue.
+    SyncWithoutWait,
+    /// A client that has lost queued changes continues in a new session.
+    LossIgnored,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 26] = [
+    pub const ALL: [Bug; 30] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -91,6 +99,10 @@ impl Bug {
         Bug::LockOutlastsSession,
         Bug::HistoryWithGap,
         Bug::TornTransaction,
+        Bug::ReadWithoutRecall,
+        Bug::GrantWithoutMarker,
+        Bug::SyncWithoutWait,
+        Bug::LossIgnored,
     ];
 }
 

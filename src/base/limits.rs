@@ -93,6 +93,18 @@ pub const SESSION_TTL_NS: u64 = 30_000_000_000;
 /// The lifetimes that a session may choose instead, as the holder of a lock does: from two seconds to an hour.
 pub const SESSION_LIFETIMES_NS: RangeInclusive<u64> = 2_000_000_000..=3_600_000_000_000;
 
+/// Highest number of mounts that write behind at the same time.
+pub const DELEGATIONS_MAX: usize = 32;
+/// Highest number of inodes that one of them has borrowed, with the directories above them.
+pub const DELEGATED_INODES_MAX: usize = 16_384;
+/// Highest number of inodes in one grant, and of changes in one queued entry.
+pub const QUEUED_ITEMS_MAX: usize = 256;
+/// The most changes, and the most bytes, that such a mount has not made durable yet.
+pub const QUEUE_CHANGES_MAX: usize = 8192;
+pub const QUEUE_BYTES_MAX: usize = 16 << 20;
+/// How long it may be silent, in nanoseconds. A shorter time could pass during an election.
+pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
+
 /// Highest number of checks of one transaction, and of its steps.
 pub const TRANSACTION_STEPS_MAX: usize = 128;
 /// Largest total of the contents that one transaction writes, in bytes.

@@ -188,6 +188,14 @@ impl Client {
         }
     }
 
+    /// Nodes of earlier releases have none.
+    pub(crate) async fn delegations(&self) -> Result<Vec<crate::fs::DelegationEntry>, Failure> {
+        match self.ask(ask::delegations()).await {
+            Err(Failure::Refused(Refusal::Unsupported)) => Ok(Vec::new()),
+            all => all,
+        }
+    }
+
     /// An extended attribute, stored or virtual.
     pub(crate) async fn xattr(&self, ino: Ino, name: Bytes) -> Result<Option<Bytes>, Failure> {
         match self.ask(ask::xattr(ino, name)).await {

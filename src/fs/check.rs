@@ -3,13 +3,14 @@
 use super::commands::acl::{Acl, PERMISSIONS};
 use super::commands::xattrs;
 use super::state::State;
+use super::state::delegations::{Delegations, Share};
 use super::state::inode::{Inode, InodeKind};
 use crate::{AclKind, Broken, Ino, Quota, Sequence, ensure};
 use keelfs_base::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
-    /// Check I1 to I14 and I16 to I19 of [`State`], and L1 to L8 of its locks. O(n).
+    /// Check I1 to I14 and I16 to I21 of [`State`], and L1 to L8 of its locks. O(n).
     pub fn check(&self) -> Result<(), Broken> {
         self.check_sums()?;
         self.check_derived()?;
@@ -29,7 +30,18 @@ impl State {
         self.check_sessions()?;
         self.check_nodes()?;
         self.check_quota_owners()?;
+        self.check_delegations()?;
         self.check_locks()
+    }
+
+    fn check_delegations(&self) -> Result<(), Broken> {
+        let Delegations { active, shares, queues, .. } = &self.delegations;
+        let count = |id| shares.iter().filter(|((_, of), _)| of == id).count();
+        let is_alone = |ino, id, share| share == Share::Above || self.delegations.holder(ino) == Some(id);
+        let holds = queues.iter().all(|(id, queue)| self.sessions.contains(id) && queue.numbers.end <= self.next_ino)
+            && active.iter().all(|(id, delegation)| queues.contains(id) && count(id) == delegation.shares as usize)
+            && shares.iter().all(|((ino, id), share)| active.contains(id) && is_alone(*ino, *id, *share));
+        ensure("I21", holds, || "the delegations do not match their sessions and inodes".into())
     }
 
     fn check_sums(&self) -> Result<(), Broken> {
@@ -44,6 +56,9 @@ impl State {
             ("holds", self.holds.sum_is_correct()),
             ("nodes", self.nodes.sum_is_correct()),
             ("quotas", self.quotas.sum_is_correct()),
+            ("delegations", self.delegations.active.sum_is_correct()),
+            ("shares", self.delegations.shares.sum_is_correct()),
+            ("queues", self.delegations.queues.sum_is_correct()),
             ("lifetimes", self.lifetimes.sum_is_correct()),
         ];
         sums.iter().try_for_each(|(map, valid)| ensure("I11", *valid, || format!("wrong sum of {map}")))

@@ -12,7 +12,7 @@
 //! | 2 | `state` | the data, its numbered invariants, its hash, and its export |
 //! | 3 | `commands` | changes: one file for each group of commands |
 //! | 4 | `queries` | reads, and a directory as the whole tree for limited keys |
-//! | 5 | `check` | checks of the invariants |
+//! | 5 | `check` `shadow` | checks of the invariants; the part of the state that a client has borrowed |
 //!
 //! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An
 //! entry that caused a panic would stop all replicas, and again after each restart; hence the lints below.
@@ -32,6 +32,7 @@ mod check;
 mod commands;
 mod interface;
 mod queries;
+mod shadow;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -39,6 +40,7 @@ mod tests;
 pub use commands::members::RejectionReason;
 pub use commands::xattrs::CAPABILITIES;
 pub use interface::command::*;
+pub use interface::delegation::*;
 pub use interface::event::*;
 pub use interface::query::*;
 pub use interface::reply::*;
@@ -46,8 +48,10 @@ pub use interface::syntax;
 pub use interface::transaction::*;
 pub use interface::types::*;
 pub use queries::subtree::*;
+pub use shadow::{Image, Plan, Receipt, Shadow};
 pub use state::State;
 pub use state::export::{Importer, Item};
+pub use state::locks::Locks;
 pub use state::touched::Object;
 
 // Released names.

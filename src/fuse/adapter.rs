@@ -4,6 +4,7 @@
 //! the cluster. It may wait until the number of requests in flight is below [`FUSE_REQUESTS_MAX`]. Then the event loops
 //! read no further requests, and the callers of those that the kernel still queues can be killed.
 
+use super::abi::polling::Polling;
 use super::abi::start::start;
 use super::abi::waiting;
 use super::kernel_cache::notifier::PRUNES_SINCE;
@@ -33,7 +34,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 ///
 /// Absent on purpose:
 ///
-/// * WRITEBACK_CACHE: a write must be in the cluster when it returns.
+/// * WRITEBACK_CACHE: every mount must see a write when it returns.
 /// * DO_READDIRPLUS: the kernel caches no names, so it would look each of them up again.
 /// * CACHE_SYMLINKS: links could be stale.
 /// * ATOMIC_O_TRUNC: the kernel would not hold back the write-back of mapped pages during the truncation, as it does
@@ -73,6 +74,7 @@ pub struct Adapter {
     pub mounted: Arc<Mounted>,
     /// The mount point, if the options are `ro` and `notify`.
     read_only_at: Option<PathBuf>,
+    pub polling: Polling,
     timeout: Duration,
     write_bytes_max: u32,
     /// Access lists are supported only if the kernel enforces them.
@@ -84,10 +86,11 @@ pub struct Adapter {
 }
 
 impl Adapter {
-    pub fn new(mounted: Arc<Mounted>, point: &Path, options: &MountOptions) -> Adapter {
+    pub fn new(mounted: Arc<Mounted>, point: &Path, options: &MountOptions, polling: Polling) -> Adapter {
         Adapter {
             mounted,
             read_only_at: (options.read_only && options.notify).then(|| point.into()),
+            polling,
             timeout: options.timeout,
             write_bytes_max: options.write_bytes_max,
             supports_acls: false,
@@ -216,7 +219,7 @@ impl Adapter {
         let caller = Caller { thread: tid, arrived: call.arrived, is_killed: waiting::is_killed };
         // Boxed: each future around it would otherwise hold a copy.
         let work = caller.waits_for(Box::pin(work(call)));
-        self.start(async move {
+        self.start(request, async move {
             let outcome = waiting::bounded(tid, deadline, work).await;
             mounted.activity.end(begun, &outcome);
             reply.respond(outcome, &mounted);
@@ -224,8 +227,8 @@ impl Adapter {
         });
     }
 
-    fn start(&self, task: impl Future<Output = ()> + Send + 'static) {
-        start(&self.mounted.runtime, Box::pin(task));
+    fn start(&self, request: &Request, task: impl Future<Output = ()> + Send + 'static) {
+        self.polling.after_request(request.pid(), start(&self.mounted.runtime, Box::pin(task)));
     }
 
     /// As [`Adapter::run`], for pages that the kernel writes back. The program that stored in them has continued and
@@ -252,7 +255,7 @@ impl Adapter {
             Err(errno) => return reply.error(errno),
         };
         let begun = Begun::new(request, call.arrived);
-        self.start(async move {
+        self.start(request, async move {
             let filled = call.list(call.ino(directory), handle, offset, &mut reply);
             let outcome = waiting::bounded(call.tid, call.deadline, filled).await;
             call.mounted.activity.end(begun, &outcome);

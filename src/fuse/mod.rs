@@ -50,10 +50,11 @@ pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use state::activity::Activity;
 
+use abi::polling::Polling;
 use adapter::Adapter;
 use fuser::{Config, Session, SessionACL};
 use keelfs_fs::Ino;
-use keelfs_volume::{Freshness, OnDrop, Volume};
+use keelfs_volume::{Freshness, OnDrop, Volume, WriteBehind};
 use kernel_cache::attributes::CachedAttributes;
 use kernel_cache::inodes::KernelInodes;
 use kernel_cache::notifier::Notifier;
@@ -164,6 +165,7 @@ impl Unserved {
             overlay,
             freshness: self.options.freshness,
             closes: operations::closes::Closes::start(volume.clone(), &runtime),
+            activity: Arc::new(Activity::of(volume.clone())),
             stage: Default::default(),
             volume,
             root,
@@ -171,19 +173,30 @@ impl Unserved {
             write_back: Semaphore::new(operations::contents::WRITE_BACK_BYTES_MAX),
             doubts: Default::default(),
             prefetch: Default::default(),
-            activity: Arc::default(),
             warnings: Default::default(),
+            writes_behind: self.options.write_behind.is_some(),
             reads_pages: self.options.pages,
             has_read_only_attributes: self.options.read_only_attributes,
             device: self.device_numbers,
         });
-        let adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options);
+        let adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, Polling::new(device()?, EVENT_LOOPS));
         // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
         let session = Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(session_error)?;
         let notifier = session.notifier();
         if self.options.freshness == Freshness::Linearizable {
             let _context = mounted.runtime.enter();
             mounted.volume.enable_cache(self.options.memory_bytes, invalidate_kernel(&mounted));
+        }
+        if let Some(lifetime) = self.options.write_behind {
+            let (inodes, overlay, _context) =
+                (mounted.inodes.clone(), mounted.overlay.clone(), mounted.runtime.enter());
+            // Versions tell which of the kernel's pages are current.
+            let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |it| it.has_pages()) == Some(true);
+            mounted.volume.write_behind(WriteBehind {
+                lifetime,
+                close_time: self.options.timeout,
+                needs_versions: Box::new(has_pages),
+            });
         }
         if self.options.freshness == Freshness::Nearest {
             mounted.volume.peek_own_changes();

@@ -47,6 +47,15 @@ impl Adapter {
         self.run_change(request, 0, reply, move |call| async move { call.make(parent, &name, node?, mode).await });
     }
 
+    /// Without write-behind, completed writes are durable. The kernel takes `ENOSYS` for success, and never asks again.
+    /// It still writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
+    fn sync(&self, request: &Request, reply: ReplyEmpty) {
+        if !self.mounted.writes_behind {
+            return reply.error(Errno::ENOSYS);
+        }
+        self.run(request, 0, reply, |call| async move { call.sync().await });
+    }
+
     /// `unlink` and `rmdir`.
     fn remove(&self, request: &Request, parent: INodeNo, name: &OsStr, removal: Removal, reply: ReplyEmpty) {
         let (parent, name) = (self.mounted.ino(parent), name.to_owned());
@@ -170,13 +179,13 @@ impl Filesystem for Adapter {
         parent: INodeNo,
         mode: u32,
         umask: u32,
-        _flags: i32,
+        flags: i32,
         _kill_suid_gid: bool,
         _: Owner,
         reply: ReplyCreate,
     ) {
         let (parent, mode) = (self.mounted.ino(parent), CreateMode::new(mode, umask));
-        self.run_change(request, 0, reply, move |call| async move { call.create_nameless(parent, mode).await });
+        self.run_change(request, 0, reply, move |call| async move { call.create_nameless(parent, mode, flags).await });
     }
 
     // --- open files and directories
@@ -201,7 +210,8 @@ impl Filesystem for Adapter {
     fn flush(&self, r: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
         let owners = self.mounted.locks.flushed(self.mounted.ino(inode), owner.0);
         if owners.is_empty() {
-            return reply.ok();
+            reply.ok();
+            return self.polling.after_request(r.pid(), true);
         }
         let released = self.mounted.release(self.mounted.ino(inode), owners);
         self.run(r, 0, reply, move |call| async move {
@@ -225,7 +235,10 @@ impl Filesystem for Adapter {
         if handle.0 == answers::HANDLE {
             return reply.ok();
         }
-        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY && self.mounted.handles.take_written(self.mounted.ino(inode)) {
+        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY
+            && self.mounted.handles.take_written(self.mounted.ino(inode))
+            && !self.mounted.volume.queue_close(self.mounted.ino(inode))
+        {
             self.mounted.closes.add(self.mounted.ino(inode));
         }
         let owners = self.mounted.locks.released(self.mounted.ino(inode), handle.0);
@@ -234,6 +247,7 @@ impl Filesystem for Adapter {
         }
         self.mounted.handles.close(self.mounted.ino(inode));
         reply.ok();
+        self.polling.after_request(0, true);
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
@@ -245,14 +259,12 @@ impl Filesystem for Adapter {
         self.list(request, inode, handle.0, offset, reply);
     }
 
-    /// Completed writes are already durable. The kernel takes this error for success, and never asks again. It still
-    /// writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
-    fn fsync(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        reply.error(Errno::ENOSYS);
+    fn fsync(&self, request: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.sync(request, reply);
     }
 
-    fn fsyncdir(&self, _: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        reply.error(Errno::ENOSYS);
+    fn fsyncdir(&self, request: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.sync(request, reply);
     }
 
     // --- contents
@@ -299,7 +311,14 @@ impl Filesystem for Adapter {
             let ino = call.ino(inode);
             let ticket = target.register(&call.mounted.overlay, ino, data.len());
             let (call, data) = (call.into_writer(keeps_setuid), Bytes::copy_from_slice(data));
-            async move { call.write(Position { ino, offset }, handle.0, target, data, ticket).await }
+            async move {
+                let written = call.write(Position { ino, offset }, handle.0, target, data, ticket).await?;
+                // The kernel sends no `fsync` after direct IO. `O_SYNC` includes this flag.
+                if flags.0 & libc::O_DSYNC != 0 {
+                    call.sync().await?;
+                }
+                Ok(written)
+            }
         };
         if is_write_back {
             self.run_write_back(request, reply, work)
@@ -360,7 +379,7 @@ impl Filesystem for Adapter {
         }
         // At once: the requests that wait for this one may have used up the limit of those in flight.
         if self.mounted.refresher.as_ref().is_some_and(|refresher| refresher.tid == request.pid()) {
-            return match self.mounted.inodes.with(self.mounted.ino(inode), |inode| inode.refreshing).flatten() {
+            return match self.mounted.inodes.with(self.mounted.ino(inode), |inode| inode.size.refreshing).flatten() {
                 Some(attributes) => reply.attr(&Duration::ZERO, &translate::file_attr(&attributes)),
                 None => reply.error(Errno::EAGAIN),
             };
@@ -519,7 +538,8 @@ impl Filesystem for Adapter {
         };
         let (ino, range) = (self.mounted.ino(inode), translate::lock_range(start, end));
         let wait = sleep && mode != LockMode::Unlock;
-        self.lock(request, LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait }, reply);
+        let is_claimed = matches!(owner, LockOwner::Posix(_)) && self.mounted.locks.needs_claim(ino);
+        self.lock(request, LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed }, reply);
     }
 
     // --- not supported, or done by the kernel

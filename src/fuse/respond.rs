@@ -2,7 +2,7 @@
 
 use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
 use super::operations::call::Mounted;
-use super::operations::contents::{READS_PAGES, Reported};
+use super::operations::contents::{READS_PAGES, Reported, SYNCS};
 use super::operations::names::{Created, Entry, Opened};
 use super::state::handles::OpenGuard;
 use bytes::Bytes;
@@ -49,7 +49,7 @@ impl Mounted {
 
     /// The reply to a program that opens a file with these flags.
     fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
-        let handle = open.into_handle();
+        let handle = FileHandle(open.into_handle().0 | if flags & libc::O_DSYNC == 0 { 0 } else { SYNCS });
         if !self.reads_pages {
             return (handle, FILE_FLAGS);
         }
@@ -112,7 +112,7 @@ respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open }|
 respond!(ReplyCreate, Created, |reply, mounted, created| {
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
-    let (handle, flags) = mounted.opened(attributes.ino, libc::O_RDWR, created.open);
+    let (handle, flags) = mounted.opened(attributes.ino, libc::O_RDWR | created.flags & libc::O_DSYNC, created.open);
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });
 respond!(ReplyWrite, u32, |reply, length| reply.written(length));

@@ -71,6 +71,7 @@ within! { Answer:
     Answer::Space(space) => space, Space;
     Answer::Quotas(quotas) => quotas, Vec<QuotaUse>;
     Answer::Details(details) => details, Details;
+    Answer::Delegations(all) => all, Vec<DelegationEntry>;
 }
 
 within! { Reply:
@@ -85,6 +86,10 @@ fn of<T>(query: Query) -> Ask<T> {
 
 pub fn lookup(parent: Ino, name: Name) -> Ask<Attributes> {
     of(Query::Lookup { parent, name })
+}
+
+pub fn delegations() -> Ask<Vec<DelegationEntry>> {
+    of(Query::Delegations)
 }
 
 pub fn resolve(path: &[u8]) -> Ask<Attributes> {

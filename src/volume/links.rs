@@ -14,7 +14,7 @@ use std::time::Instant;
 
 /// Larger bodies use a connection of their own, so that they do not delay small requests.
 const SMALL_BYTES: usize = 32 << 10;
-/// Connections kept open at one time: five to each of some nodes.
+/// Connections kept open at one time: six to each of some nodes.
 const LINKS_MAX: usize = 96;
 
 /// The connection that a request uses.
@@ -26,6 +26,8 @@ pub(super) enum Lane {
     Renewal,
     /// Watchers, whose requests wait.
     Events,
+    /// Queued entries, for which requests on the other connections may wait.
+    Queue,
     Small,
     Bulk,
 }
@@ -101,7 +103,7 @@ impl Links {
     }
 
     #[inline(never)]
-    fn send(
+    pub(super) fn send(
         &self,
         to: To,
         request: Request,
@@ -109,7 +111,11 @@ impl Links {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(Response, Bytes), TryError>> {
         Box::pin(async move {
-            let to = if matches!(request, Request::AwaitEvents(_)) { To { lane: Lane::Events, ..to } } else { to };
+            let to = match request {
+                Request::AwaitEvents(_) => To { lane: Lane::Events, ..to },
+                Request::Flush(_) => To { lane: Lane::Queue, ..to },
+                _ => to,
+            };
             let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
             match self.call(to, message, deadline).await {
                 Ok(response) => Ok(response),

@@ -15,13 +15,15 @@
 //! | 3 | `server` | how a node answers: it tries each request once |
 //! | 4 | `client` | how a client sends a request: the only place that retries. Also the cache of a mount, and views for backups |
 //! | 5 | `session` | sequence numbers, files in use, and how a session is used and kept alive |
-//! | 6 | `transaction` | the several commands of one transaction |
+//! | 6 | `behind` | write-behind: changes that complete in memory, and are sent later |
+//! | 7 | `transaction` | the several commands of one transaction |
 //!
 //! Deliberately absent: errno, and everything else that only some front ends need.
 //!
 //! The design of sessions is from Ongaro's thesis, chapter 6.
 
 pub mod ask;
+mod behind;
 mod client;
 mod links;
 mod protocol;
@@ -31,6 +33,7 @@ mod session;
 mod status;
 mod transaction;
 
+pub use behind::{WriteBehind, WriteBehindStatus};
 pub use client::cache::{Held, OnDrop, Validity};
 pub use client::caller::Caller;
 pub use client::view::View;
@@ -45,26 +48,33 @@ pub use status::NodeStatus;
 pub use keelfs_raft::{Events, Gap, since_boot};
 pub use transaction::{InUse, Sender};
 
+use behind::Behind;
 use bytes::{Bytes, BytesMut};
 use client::Answered;
 use client::cache::Cache;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
-use keelfs_fs::{Answer, Command, Credentials, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId};
+use keelfs_fs::{
+    Answer, Command, Credentials, DirectoryEntry, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId,
+};
 use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
 use session::shared::Shared;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
 /// How long closing a volume may take to end its session.
 const CLOSE_TIME: Duration = Duration::from_secs(5);
 
+/// A session that has executed a command so recently counts as alive.
+const CONFIRMED_TIME: Duration = Duration::from_millis(500);
+
 /// The file system, for one front end. Clones share the session.
 #[derive(Clone)]
 pub struct Volume {
     shared: Arc<Shared>,
+    behind: Arc<OnceLock<Arc<Behind>>>,
 }
 
 /// [`Request::sessionless`], for programs that know it by this path.
@@ -83,9 +93,9 @@ impl Client {
 
 impl Volume {
     fn new(client: &Client, label: &str) -> Volume {
-        let shared = Arc::new(Shared::new(client.clone(), label));
+        let shared = Arc::new(Shared::new(client.for_session(), label));
         tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
-        Volume { shared }
+        Volume { shared, behind: Arc::default() }
     }
 
     /// Execute a command once. If the future is dropped, the command may or may not be executed.
@@ -96,7 +106,7 @@ impl Volume {
         body: Bytes,
         deadline: Instant,
     ) -> Result<Reply, Failure> {
-        self.shared.submit(None, credentials, command, body, deadline).await
+        self.execute(None, credentials, command, body, deadline).await
     }
 
     /// The same, but only in this session: after its end, the command is refused as `SessionEnded`. For commands that
@@ -109,7 +119,68 @@ impl Volume {
         body: Bytes,
         deadline: Instant,
     ) -> Result<Reply, Failure> {
-        self.shared.submit(Some(session), credentials, command, body, deadline).await
+        self.execute(Some(session), credentials, command, body, deadline).await
+    }
+
+    #[inline(never)]
+    fn execute(
+        &self,
+        within: Option<SessionId>,
+        credentials: Credentials,
+        command: Command,
+        body: Bytes,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<Reply, Failure>> {
+        let Some(behind) = self.behind.get() else {
+            return self.shared.submit(within, credentials, command, body, deadline);
+        };
+        Box::pin(async move {
+            let look_up = |query| self.query(query, deadline);
+            if let Some(reply) = behind.queue(within, credentials, (&command, &body), look_up, deadline).await? {
+                return Ok(reply);
+            }
+            let reply = self.shared.submit(within, credentials, command, body, deadline).await?;
+            if let Reply::Attributes(changed) = &reply {
+                behind.note_seen(changed);
+            }
+            Ok(reply)
+        })
+    }
+
+    /// Fails unless this session was alive a moment ago. That takes an entry if no other one has shown it.
+    pub async fn confirm_session(&self, session: SessionId, deadline: Instant) -> Result<(), Failure> {
+        let live = self.shared.current.session(deadline).await?;
+        if live.id == session && since_boot() < *live.confirmed.lock() + CONFIRMED_TIME {
+            return Ok(());
+        }
+        let sign = Command::KeepAlive { closed: Vec::new() };
+        self.shared.submit(Some(session), Credentials::default(), sign, Bytes::new(), deadline).await.map(drop)
+    }
+
+    /// From now on, a command may complete before it is durable. Its reply then has a lower version, change index or
+    /// fencing token than the real one, and so may attributes. Those in listings may lack such commands. Must be called
+    /// within a tokio runtime.
+    pub fn write_behind(&self, options: WriteBehind) {
+        self.behind.get_or_init(|| behind::start(self.shared.clone(), options));
+    }
+
+    pub fn write_behind_status(&self) -> WriteBehindStatus {
+        self.behind.get().map(|behind| behind.status()).unwrap_or_default()
+    }
+
+    /// Wait until all commands that have completed are durable.
+    pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
+        if let Some(behind) = self.behind.get() { behind.sync(deadline).await } else { Ok(()) }
+    }
+
+    /// Report the close of a changed file together with its changes. `false`: that takes a command of its own.
+    pub fn queue_close(&self, ino: Ino) -> bool {
+        self.behind.get().is_some_and(|behind| behind.queue_close(ino))
+    }
+
+    /// A program has listed these entries, and may change all of them.
+    pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
+        self.behind.get().inspect(|behind| behind.note_listed(directory, entries));
     }
 
     /// Keep answers in memory, at most about so many bytes, and give them again without asking a node, as long as
@@ -128,27 +199,51 @@ impl Volume {
 
     /// The answer of [`Volume::query`], if it is in memory.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
-        self.shared.cache.get()?.answer(query)
+        let kept = || self.shared.cache.get()?.answer(query);
+        self.behind.get().map_or_else(kept, |behind| behind.known(query, kept))
     }
 
     /// Run a linearizable query: the answer reflects every command that completed before this call began.
     #[inline(never)]
     pub fn query(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
+        match self.behind.get() {
+            Some(behind) => behind.query(query, move |query| self.query_cluster(query, deadline), deadline).boxed(),
+            None => self.query_cluster(query, deadline),
+        }
+    }
+
+    fn query_cluster(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
-            if let Some(cache) = self.shared.cache.get() {
-                if let Some(answer) = cache.answer(&query) {
-                    return Ok(answer?);
-                }
-                if let Some(fill) = cache.ask() {
-                    let ask = |wait_ms| LeasedQuery { query: query.clone(), wait_ms };
-                    if let Some((leased, _)) = self.shared.client.ask_at(fill.node, ask, deadline).await {
-                        cache.keep(fill, &query, &leased);
-                        return Ok(leased.answer?);
-                    }
-                }
+            match self.query_to_keep(&query, u32::MAX, deadline).await {
+                Some(answer) => Ok(answer?),
+                None => self.shared.client.query(&query, Freshness::Linearizable, deadline).await,
             }
-            self.shared.client.query(&query, Freshness::Linearizable, deadline).await
         })
+    }
+
+    /// `None`: there is no lease, or its node has not answered.
+    async fn query_to_keep(
+        &self,
+        query: &Query,
+        wait_ms_max: u32,
+        deadline: Instant,
+    ) -> Option<Result<Answer, Refusal>> {
+        let cache = self.shared.cache.get()?;
+        if let Some(answer) = cache.answer(query) {
+            return Some(answer);
+        }
+        let (fill, ask) =
+            (cache.ask()?, |wait_ms| LeasedQuery { query: query.clone(), wait_ms: wait_ms_max.min(wait_ms) });
+        let (leased, _) = self.shared.client.ask_at(fill.node, ask, deadline).await?;
+        cache.keep(fill, query, &leased);
+        Some(leased.answer)
+    }
+
+    /// Get an answer into memory, unless that would recall a delegation. The result may lack queued changes.
+    #[inline(never)]
+    pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
+        let wait_ms = server::delegations::RECALL_TIME_MIN.as_millis() as u32 - 1;
+        Box::pin(async move { self.query_to_keep(&query, wait_ms, deadline).await?.ok() })
     }
 
     /// The same, after a majority has confirmed that the answer is the newest one.
@@ -190,6 +285,9 @@ impl Volume {
         deadline: Instant,
     ) -> BoxFuture<'_, Result<(Head, Bytes), Failure>> {
         Box::pin(async move {
+            if let Some(behind) = self.behind.get() {
+                behind.before_read(ino, deadline).await?;
+            }
             if freshness == Freshness::Linearizable
                 && let Some(read) = self.read_kept(FileRange { ino, offset, length }, deadline).await
             {
@@ -358,6 +456,9 @@ impl Volume {
     /// End the session, as an unmount does: its locks and orphans are released at once. Later commands fail with
     /// [`Failure::Stopped`].
     pub async fn close(&self) {
+        if let Some(behind) = self.behind.get() {
+            behind.close().await;
+        }
         let Some(session) = self.shared.current.close() else { return };
         let deadline = Instant::now() + CLOSE_TIME;
         let Some(ticket) = session.begin(deadline).await else { return };

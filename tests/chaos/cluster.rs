@@ -33,6 +33,7 @@ pub struct Setup {
     pub timeout_s: u64,
     /// Mounts may serve stale data, which the checks must notice.
     pub stale_reads: bool,
+    pub write_behind: bool,
     /// Nodes get their wall clock from a file of the harness.
     pub own_clocks: bool,
 }
@@ -177,7 +178,9 @@ impl Cluster {
         let consistency = if self.setup.stale_reads { "local" } else { "strict" };
         // Its replay must not show the past to any client.
         let notify = if id == 2 { ",notify" } else { "" };
-        let options = format!("timeout={}s,consistency={consistency}{notify}", self.setup.timeout_s);
+        // No fault lasts so long, so no change may be lost.
+        let behind = if self.setup.write_behind { ",write-behind=2min" } else { "" };
+        let options = format!("timeout={}s,consistency={consistency}{notify}{behind}", self.setup.timeout_s);
         let words = ["mount".into(), nodes.join(","), path.display().to_string(), "-o".into(), options];
         self.node_mut(id).mounting = Some(self.spawn(id, "mount", &words, false)?);
         // Another process checks the mount, because the check hangs if the mount does.

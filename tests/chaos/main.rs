@@ -72,6 +72,9 @@ struct Arguments {
     /// Let the mounts serve stale data, which the checks must notice, so that the runs fail
     #[arg(long)]
     stale_reads: bool,
+    /// Mount with write-behind, unless the fault is meant to end a session
+    #[arg(long)]
+    write_behind: bool,
     /// Skip nemeses that this machine does not support; otherwise they are an error
     #[arg(long)]
     allow_skips: bool,
@@ -173,7 +176,14 @@ fn fail_over(arguments: &Arguments, kills: usize, root: &Path, network: &Rc<Netw
     let directory = root.join("failover");
     std::fs::create_dir_all(&directory).unwrap_or_else(|e| panic!("cannot make {}: {e}", directory.display()));
     let binary = binary(arguments);
-    let setup = Setup { binary, directory: directory.clone(), timeout_s: 30, stale_reads: false, own_clocks: false };
+    let setup = Setup {
+        binary,
+        directory: directory.clone(),
+        timeout_s: 30,
+        stale_reads: false,
+        write_behind: false,
+        own_clocks: false,
+    };
     match failover::measure(kills, setup, network) {
         Ok(()) => std::fs::remove_dir_all(&directory).is_ok(),
         Err(why) => {
@@ -215,6 +225,7 @@ fn run_all(arguments: &Arguments, chosen: &[&'static Nemesis], root: &Path, netw
             directory: directory.clone(),
             ease: arguments.ease,
             stale_reads: arguments.stale_reads,
+            write_behind: arguments.write_behind,
         };
         let run_begun = Instant::now();
         let report = run::run(&plan, network);
@@ -282,7 +293,7 @@ impl Totals {
             println!("{name:<20}  {runs:>4}  {episodes:>8}  {bad:>3}  {:>10.2} s", longest.as_secs_f64());
         }
         println!(
-            "chaos: {} runs, {} bad; {} calls ok, {} failed, {} unknown; {} log entries replayed; {:.0} s",
+            "chaos: {} runs, {} bad; {} calls ok, {} failed, {} unknown; {} log entries; {:.0} s",
             self.runs,
             self.bad,
             self.ok,

@@ -50,6 +50,7 @@ pub struct Plan {
     pub directory: PathBuf,
     pub ease: u64,
     pub stale_reads: bool,
+    pub write_behind: bool,
 }
 
 /// The result of a run.
@@ -100,6 +101,7 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
         directory: plan.directory.clone(),
         timeout_s: if plan.nemesis.unnoticed { DEFAULT_TIMEOUT_S } else { *rng.pick(&[4, 10, DEFAULT_TIMEOUT_S]) },
         stale_reads: plan.stale_reads,
+        write_behind: plan.write_behind && !plan.nemesis.errors.contains(&"ESTALE"),
         own_clocks: plan.nemesis.needs == Needs::Clocks,
     };
     let chosen = choose(&mut rng, plan.nemesis.wants)?;
@@ -407,7 +409,13 @@ fn check_logs(cluster: &Cluster, agreed: u64, history: &History, report: &mut Re
     report.violations.extend(logcheck::compare(&logs, agreed));
     // Use the longest one, because others may have purged more.
     let longest = logs.iter().max_by_key(|(_, log)| log.len()).map(|(_, log)| log);
-    if let Some(log) = longest {
+    if let Some(log) = longest.filter(|_| cluster.setup.write_behind) {
+        // It cannot be replayed: it is not in the order of real time, and does not show which tries met a delegation.
+        let queued = log.values().filter(|entry| entry.contains(r#""Changes""#)).count();
+        report.entries = log.len();
+        report.notes.push(format!("{queued} entries have queued changes"));
+        report.void.extend((queued == 0).then(|| "no change was queued".into()));
+    } else if let Some(log) = longest {
         let verdict = logcheck::check(log, agreed, history);
         report.violations.extend(verdict.wrong.into_iter().take(5));
         (report.entries, report.repeated) = (log.len(), verdict.repeated);

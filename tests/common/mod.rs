@@ -80,6 +80,7 @@ impl Cluster {
         if cluster.mounts.is_empty() {
             arguments.push("--no-mount".into());
         }
+        arguments.extend(mount_options().iter().flat_map(|options| words(&["-o", options])));
         arguments.extend(words(more));
         println!("start {nodes} nodes in {}, mounts {:?}", cluster.root.path().display(), cluster.mounts.keys());
         cluster.command(arguments).expect_success();
@@ -98,6 +99,7 @@ impl Cluster {
         std::fs::create_dir_all(&point).expect("a directory to mount at");
         let mut command = keelfs();
         command.args(["mount", &self.address(node)]).arg(&point);
+        command.args(mount_options().iter().flat_map(|more| ["-o", more]));
         command.args(["-o", options, "--background", "--log"]).arg(point.with_extension("log"));
         run(&mut command, None, COMMAND_LIMIT).expect_success();
         ManualMount(point)
@@ -345,6 +347,11 @@ impl Node {
     fn is_leader(&self) -> bool {
         self.role.eq_ignore_ascii_case("leader")
     }
+}
+
+/// Further options for all mounts.
+pub fn mount_options() -> Option<String> {
+    std::env::var("KEELFS_MOUNT_OPTIONS").ok()
 }
 
 /// The first report of a stall in each log of this directory.

@@ -9,7 +9,7 @@
 //! | variable | meaning | default |
 //! |---|---|---|
 //! | `KEELFS_POSIX_DIRS` | directories to test; empty: a new cluster | |
-//! | `KEELFS_POSIX_OPTIONS` | mount options, with a new cluster | |
+//! | `KEELFS_MOUNT_OPTIONS` | mount options, with a new cluster | |
 //! | `KEELFS_POSIX_ENTRIES` | entries of the large directory | 1,000 |
 //! | `KEELFS_POSIX_OPERATIONS` | number of random operations | 2,000 |
 //! | `KEELFS_SEED` | seed of the random operations | 1 |
@@ -140,12 +140,12 @@ fn directories() -> (Vec<PathBuf>, Option<(Vec<ManualMount>, Cluster)>) {
     let named: Vec<PathBuf> = named.split(':').filter(|name| !name.is_empty()).map(directory).collect();
     match named.as_slice() {
         [] => {
-            let options = std::env::var("KEELFS_POSIX_OPTIONS").unwrap_or_else(|_| "rw".into());
+            let options = common::mount_options().unwrap_or_default();
             let cluster = Cluster::start(5, []);
             let leader = cluster.wait_for_leader(None);
             // A local mount sees only its own changes at once. Its follower has no lease, and so lags.
             let nodes = &[leader % 5 + 1, leader][..if options.contains("consistency=local") { 1 } else { 2 }];
-            let mounts: Vec<_> = nodes.iter().map(|node| cluster.mount(&format!("m{node}"), *node, &options)).collect();
+            let mounts: Vec<_> = nodes.iter().map(|node| cluster.mount(&format!("m{node}"), *node, "rw")).collect();
             return (mounts.iter().map(|mount| mount.to_path_buf()).collect(), Some((mounts, cluster)));
         }
         [one] => println!("posix: {} (one directory: both sides are the same mount)", one.display()),

@@ -67,7 +67,7 @@ fn header(bytes: &[u8]) -> [usize; 3] {
 
 /// The largest write that the kernel sends in one request, whatever the alignment of its memory.
 fn atomic_bytes() -> usize {
-    let options = std::env::var("KEELFS_POSIX_OPTIONS").unwrap_or_default();
+    let options = std::env::var("KEELFS_MOUNT_OPTIONS").unwrap_or_default();
     let kib = options.split(',').find_map(|option| option.strip_prefix("max_write=")?.strip_suffix('K')?.parse().ok());
     kib.unwrap_or(1020_usize) << 10
 }

@@ -50,6 +50,9 @@ pub fn start(volume: &Volume, first: u64, count: u64, history: &History, rng: &R
     if history.with(|records| records.locks) {
         lockers::start(volume, first + count, history, rng);
     }
+    if history.with(|records| records.writes_behind) {
+        crate::borrowers::start(volume, first, history, rng);
+    }
     if history.with(|records| records.coordinates) {
         coordinators::start(volume, first, history, rng);
     }

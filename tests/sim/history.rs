@@ -208,6 +208,9 @@ pub struct Records {
     pub held_locks: Vec<HeldLock>,
     /// Whether this run has the programs of `coordinators`.
     pub coordinates: bool,
+    /// The same for `borrowers`.
+    pub writes_behind: bool,
+    pub journals: Vec<crate::borrowers::Journal>,
     pub watches: Vec<Watch>,
     pub transactions: u64,
     /// How often the session of a lock holder ended.

@@ -109,6 +109,9 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::LockOutlastsSession => &["locks: both were held "],
         Bug::HistoryWithGap => &["events: "],
         Bug::TornTransaction => &["half a transaction "],
+        Bug::ReadWithoutRecall | Bug::GrantWithoutMarker | Bug::SyncWithoutWait | Bug::LossIgnored => {
+            &["write-behind: "]
+        }
         Bug::LocalRead
         | Bug::TrustWithoutMajority
         | Bug::VoteAfterRestart

@@ -4,6 +4,7 @@
 //! runs until it is idle, every disk that is not busy executes one batch, and the invariants are checked. The first
 //! phase has faults and tests safety. Then all faults are healed, and everything must finish, which tests liveness.
 
+use crate::borrowers::Sleeper;
 use crate::clients::{self, History};
 use crate::history::Answered;
 use crate::invariants::{Check, Invariants, expiry, locks};
@@ -51,6 +52,7 @@ pub struct World {
     environment: Environment,
     nodes: Vec<Node>,
     client_machines: Vec<Machine>,
+    sleeper: Option<Sleeper>,
     /// Of the client machines. They are kept until the run ends.
     volumes: Vec<Volume>,
     orders: Orders,
@@ -113,6 +115,7 @@ impl World {
         let away = long_fault != LongFault::None;
         let locks = Rng::new(seed, 4).chance(LOCKS_PERCENT) || away;
         history.with(|records| (records.locks, records.wants_short_lived) = (locks, long_fault == LongFault::Blackout));
+        history.with(|records| records.writes_behind = seed % 2 == 1);
         history.with(|records| records.coordinates = Rng::new(seed, 6).chance(COORDINATES_PERCENT) && !away);
         let hosts: Vec<Host> = (1..FIRST_NEWCOMER + NEWCOMERS_MAX).collect();
         let safety_ms = *rng.pick(&[14_000, 20_000, 40_000]);
@@ -128,6 +131,7 @@ impl World {
         let mut world = World {
             nodes: founders.keys().map(|id| Node::new(*id, *id, founders.clone(), seed)).collect(),
             client_machines: Vec::new(),
+            sleeper: None,
             volumes: Vec::new(),
             orders: Orders::default(),
             nemesis: Nemesis::new(seed, safety_ms, hosts, long_fault),
@@ -142,6 +146,9 @@ impl World {
         };
         (NODES + 1..=NODES + CLIENT_MACHINES).for_each(|host| world.add_client_machine(host));
         world.start_operator();
+        if seed % 4 == 1 && !away {
+            world.add_sleeper();
+        }
         world
     }
 
@@ -166,6 +173,13 @@ impl World {
         });
         self.client_machines.push(machine);
         self.volumes.push(volume);
+    }
+
+    /// It shares the host of the first client machine.
+    fn add_sleeper(&mut self) {
+        let (client, Environment { seed, network, history, .. }) = (self.client(), &self.environment);
+        let machine = Machine::new(self.client_machines[0].host(), *seed);
+        self.sleeper = Some(Sleeper::new(machine, network, &client, history.clone(), Rng::new(*seed, 7)));
     }
 
     /// Start the operator on the first client machine.
@@ -329,6 +343,7 @@ impl World {
             self.tick_node(number)?;
         }
         self.set_up_newcomers();
+        self.sleeper.iter_mut().for_each(|sleeper| sleeper.tick(&self.environment.network, TICK_MS, faults));
         for machine in &mut self.client_machines {
             machine.tick(&self.environment.network, 0, TICK_MS);
         }

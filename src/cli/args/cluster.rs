@@ -46,6 +46,9 @@ pub struct StartArgs {
     /// Mount node NODE at PATH; may be repeated [default: 1=./mnt]
     #[arg(long, value_name = "NODE=PATH", conflicts_with = "no_mount")]
     pub mount: Vec<MountAt>,
+    /// Options of the mounts, comma-separated, as for `keelfs mount`. They are kept, and apply when a mount is next made
+    #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
+    pub options: Vec<String>,
     /// Mount nothing
     #[arg(long)]
     pub no_mount: bool,

@@ -97,6 +97,7 @@ mod tests {
 
     fn args(nodes: u64, mount: &[&str]) -> StartArgs {
         StartArgs {
+            options: Vec::new(),
             at: DirArgs { dir: "./cluster".into() },
             nodes: Some(nodes),
             mount: mount.iter().map(|text| text.parse().unwrap()).collect(),

@@ -36,6 +36,7 @@ const LOG_LINES: usize = 8;
 
 /// `keelfs cluster start`
 pub fn start(args: StartArgs, output: Output) -> CliResult {
+    crate::cli::mount::mount_options(&args.options)?;
     if !ClusterDir::exists(&args.at.dir) && !ClusterDir::is_lost(&args.at.dir) {
         check_directory(&args.at.dir)?;
         fs::create_dir_all(&args.at.dir).context(|| format!("cannot create {}", args.at.dir.display()))?;
@@ -45,12 +46,16 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
     if ClusterDir::is_lost(&args.at.dir) {
         recover::rebuild(&args)?;
     }
-    let cluster = if ClusterDir::exists(&args.at.dir) {
+    let mut cluster = if ClusterDir::exists(&args.at.dir) {
         load_existing(&args)?
     } else {
         // A failed start leaves nothing behind: remove the directory if it is empty.
         create(&args).inspect_err(|_| drop(fs::remove_dir(&args.at.dir)))?
     };
+    if !args.options.is_empty() {
+        cluster.config.mount_options = args.options.clone();
+        cluster.save()?;
+    }
     let all: Vec<_> = cluster.nodes().collect();
     all.iter().filter_map(|node| node.mount.as_deref()).try_for_each(|path| check_mount_point(&cluster, path))?;
     bring_up(&cluster, &all, args.timeout)?;
@@ -269,8 +274,7 @@ fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> CliResul
         cluster: cluster.config.cluster,
         nodes: [node].into_iter().chain(others).map(|node| node.address.to_string()).collect(),
         keys: cluster.client_directory(),
-        // Root's mounts are accessible to all users. Other users may not be allowed to choose this (fuse.conf).
-        options: if rustix::process::geteuid().is_root() { vec!["allow_other".into()] } else { Vec::new() },
+        options: cluster.config.mount_options.clone(),
         log: Some(log.clone()),
     };
     let log_from = length(&log);

@@ -97,6 +97,9 @@ fn unmount(cluster: &ClusterDir, path: &Path) -> CliResult {
         warn(&format!("{} is a mount that this cluster has not made: it is left alone", path.display()));
         return Ok(());
     }
+    if let Err(why) = points::sync(path) {
+        warn(&format!("the last changes in {} may be lost: {why}", path.display()));
+    }
     match points::release(path, Unmount::Clean) {
         Ok(()) => Ok(()),
         Err(_) => {

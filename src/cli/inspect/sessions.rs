@@ -5,7 +5,7 @@ use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
 use crate::client::Client;
-use crate::fs::{Refusal, SessionEntry, SessionId};
+use crate::fs::{DelegationEntry, Refusal, SessionEntry, SessionId};
 use crate::limits::SESSION_FILES_COUNTED_MAX;
 use crate::volume::{Failure, ask};
 use serde_json::{Value, json};
@@ -18,8 +18,9 @@ const STEP: u32 = 1000;
 pub async fn sessions(args: RemoteArgs, output: Output) -> CliResult {
     let tree = Remote::new(&args)?.tree().await?;
     let sessions = all(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
-    output.show(&sessions.iter().map(object).collect::<Vec<_>>(), || {
-        if sessions.is_empty() { "no client is connected".into() } else { table(&sessions) }
+    let lent = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
+    output.show(&sessions.iter().map(|entry| object(entry, &lent)).collect::<Vec<_>>(), || {
+        if sessions.is_empty() { "no client is connected".into() } else { table(&sessions, &lent) }
     })
 }
 
@@ -46,30 +47,50 @@ pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
     }
 }
 
-fn object(entry: &SessionEntry) -> Value {
+fn object(entry: &SessionEntry, lent: &[DelegationEntry]) -> Value {
+    let borrowed = lent.iter().find(|it| it.session == entry.session).map(|it| {
+        let awaited = it.awaited.as_deref().map(String::from_utf8_lossy);
+        json!({ "inodes": it.inodes, "path": String::from_utf8_lossy(&it.path), "awaited": awaited })
+    });
     json!({
         "session": entry.session.0, "client": entry.label, "idle_seconds": entry.idle_ns as f64 / 1e9,
         "locked_files": entry.locked, "ephemeral_files": entry.ephemeral, "deleted_files": entry.nameless,
+        "borrowed": borrowed,
     })
 }
 
-fn table(sessions: &[SessionEntry]) -> String {
+fn table(sessions: &[SessionEntry], lent: &[DelegationEntry]) -> String {
     let number = |files: u32| match files {
         0 => "-".into(),
         many if many as usize >= SESSION_FILES_COUNTED_MAX => format!("{many} or more"),
         few => few.to_string(),
     };
     let row = |entry: &SessionEntry| {
+        let borrowed = lent.iter().find(|it| it.session == entry.session);
         [
             entry.session.0.to_string(),
             format!("{} ago", humantime::format_duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
             number(entry.locked),
             number(entry.ephemeral),
             number(entry.nameless),
+            borrowed.map_or("-".into(), |it| match it.inodes {
+                ..=1 => for_stdout(&it.path),
+                all => format!("{} and {} more", for_stdout(&it.path), all - 1),
+            }),
+            borrowed.and_then(|it| it.awaited.as_deref()).map_or("-".into(), for_stdout),
             for_stdout(entry.label.as_bytes()),
         ]
     };
-    let heads = ["SESSION", "LAST SEEN", "LOCKED FILES", "EPHEMERAL FILES", "DELETED FILES", "CLIENT"];
+    let heads = [
+        "SESSION",
+        "LAST SEEN",
+        "LOCKED FILES",
+        "EPHEMERAL FILES",
+        "DELETED FILES",
+        "BORROWED",
+        "OTHERS WAIT FOR",
+        "CLIENT",
+    ];
     columns(heads, sessions.iter().map(row).collect())
 }
 
@@ -87,7 +108,7 @@ mod tests {
             ephemeral: 0,
             nameless: 0,
         };
-        let shown = table(&[entry(9, 0), entry(12, 1000)]);
+        let shown = table(&[entry(9, 0), entry(12, 1000)], &[]);
         let lines: Vec<_> = shown.lines().collect();
         assert_eq!(lines[0], "SESSION  LAST SEEN  LOCKED FILES  CLIENT");
         assert_eq!(lines[2], "12       2s ago     1000 or more  keel1, process 7, mount");

@@ -2,7 +2,7 @@
 
 use crate::cli::args::RemoteArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::output::{Output, columns, warn};
+use crate::cli::output::{Output, columns, for_stdout, warn};
 use crate::cli::remote::Remote;
 use crate::monitor::health::{NodeReport, damage, gather, leader, setup, summary};
 use std::collections::BTreeSet;
@@ -70,7 +70,21 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
     if !majority {
         return Err(no_majority(&reports));
     }
+    warn_of_awaited(&remote).await;
     output.print_text(&summary(&reports, &remote.roster().await?))
+}
+
+/// To a client that waits for a dead holder, the cluster seems to lack a majority.
+async fn warn_of_awaited(remote: &Remote) {
+    let Ok(tree) = remote.tree().await else { return };
+    for lent in tree.delegations().await.unwrap_or_default() {
+        if let Some(path) = lent.awaited.as_deref().map(for_stdout) {
+            warn(&format!(
+                "clients wait for {path}, until session {} returns it; see `keelfs sessions`",
+                lent.session.0
+            ));
+        }
+    }
 }
 
 fn no_majority(reports: &[NodeReport]) -> ExitError {

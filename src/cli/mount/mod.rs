@@ -10,7 +10,7 @@ pub mod points;
 mod serving;
 
 use crate::cli::args::{MountArgs, TLS_OPTION, UmountArgs};
-use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::mount::guard::hidden_by_mount;
 use crate::cli::mount::points::Unmount;
 use crate::cli::output::{Output, warn};
@@ -68,14 +68,30 @@ fn try_mount(args: &MountArgs, output: Output) -> CliResult {
 fn remount(args: &MountArgs, dir: &Path) -> CliResult {
     let what = || format!("cannot remount {}", dir.display());
     let mut options = fuse::flags_of(dir).context(what)?;
+    let was_synchronous = options.write_behind.is_none();
     take(&mut options, args)?;
+    if was_synchronous && options.write_behind.is_some() {
+        warn("write-behind takes effect only when you unmount, and mount again");
+    }
     fuse::remount(dir, &options).context(what)
 }
 
 /// `keelfs umount`
 pub fn umount(args: UmountArgs, output: Output) -> CliResult {
     let dir = points::absolute(&args.dir)?;
+    let failure = if args.lazy { None } else { points::sync(&dir).err().and_then(|error| error.raw_os_error()) };
+    if failure == Some(libc::ETIMEDOUT) {
+        let why =
+            "no majority answers, so its last changes may not be durable; try again later, or risk them with --lazy";
+        return Err(ExitError::new(Exit::NoMajority, format!("cannot unmount {}: {why}", dir.display())));
+    }
     points::release(&dir, if args.lazy { Unmount::Lazy } else { Unmount::Clean })?;
+    if failure == Some(libc::EIO) {
+        return Err(ExitError::failed(format!(
+            "{} is unmounted, but had lost its last changes; its log says why",
+            dir.display()
+        )));
+    }
     if output.json { output.show(&json!({ "unmounted": dir.to_string_lossy() }), String::new) } else { Ok(()) }
 }
 
@@ -106,7 +122,6 @@ fn bad(option: BadOption) -> ExitError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::exit::Exit;
 
     #[test]
     fn a_bad_option_is_a_usage_error() {

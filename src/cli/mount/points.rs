@@ -57,6 +57,8 @@ pub enum Health {
     Dead,
     /// It did not respond in time: its process is paused, or the cluster has no majority.
     Silent,
+    /// It has lost changes that it had queued (EIO).
+    Failed,
 }
 
 /// Read the root of the mount, in a separate thread because this may block.
@@ -71,8 +73,19 @@ pub fn health(path: &Path) -> Health {
     match receiver.recv_timeout(RESPONSE_TIMEOUT) {
         Ok(Ok(())) => Health::Responds,
         Ok(Err(rustix::io::Errno::NOTCONN)) => Health::Dead,
+        Ok(Err(rustix::io::Errno::IO)) => Health::Failed,
         Ok(Err(_)) | Err(_) => Health::Silent,
     }
+}
+
+/// Make the changes of a mount with `write-behind` durable. Other mounts are not touched, because that waits for a
+/// majority. A dead mount has nothing left to send.
+pub fn sync(path: &Path) -> std::io::Result<()> {
+    if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
+        return Ok(());
+    }
+    let synced = std::fs::File::open(path).and_then(|root| root.sync_all());
+    synced.or_else(|error| if error.raw_os_error() == Some(libc::ENOTCONN) { Ok(()) } else { Err(error) })
 }
 
 /// Check that something can be mounted here, and remove a dead keelfs mount. Returns the directory, or `None` if it

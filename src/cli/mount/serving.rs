@@ -95,7 +95,11 @@ async fn unmount(mounted: Mount, volume: &Volume) -> CliResult {
     let unmounted = tokio::task::spawn_blocking(move || mounted.unmount()).await;
     volume.close().await;
     let what = || format!("cannot unmount {}", path.display());
-    unmounted.context(what)?.context(what)
+    unmounted.context(what)?.context(what)?;
+    match volume.write_behind_status().lost_changes {
+        0 => Ok(()),
+        lost => Err(ExitError::failed(format!("the mount at {} has lost up to {lost} changes", path.display()))),
+    }
 }
 
 /// Check that the cluster could be mounted, without mounting it.

@@ -3,6 +3,7 @@
 use crate::cli::args::LogArgs;
 use crate::cli::error::{CliResult, Context};
 use crate::cli::output::{Output, raw};
+use crate::fs::{Command, Queued, QueuedStep};
 use crate::log::disk::read_only::ReadOnlyDisk;
 use crate::log::{Body, DirectoryLock, Entry, Log, Options, Threading};
 use crate::node::DataDirectory;
@@ -105,6 +106,14 @@ fn describe(object: &mut Value, recorded: &Recorded) -> serde_json::Result<()> {
             let command = serde_json::to_value(&request.command);
             object["command"] = command.unwrap_or_else(|_| format!("{:?}", request.command).into());
             readable(&mut object["command"]);
+            if let Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) = &request.command {
+                // These commands serialize as bytes.
+                for (at, change) in changes.iter().enumerate() {
+                    let shown = &mut object["command"]["Queued"]["step"]["Changes"][at]["command"];
+                    *shown = serde_json::to_value(&change.command)?;
+                    readable(shown);
+                }
+            }
         }
     }
     Ok(())
@@ -130,7 +139,7 @@ fn readable(value: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fs::{Command, Ino, Location, Name, RenameMode};
+    use crate::fs::{Ino, Location, Name, RenameMode};
 
     #[test]
     fn names_are_printed_as_text_at_any_depth() {

@@ -30,6 +30,8 @@ pub struct ClusterConfig {
     /// The nodes have keys, and accept only nodes and clients with keys.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mount_options: Vec<String>,
     #[serde(rename = "node")]
     pub nodes: Vec<NodeConfig>,
 }
@@ -55,7 +57,7 @@ pub struct ClusterDir {
 
 impl ClusterConfig {
     pub fn new(cluster: uuid::Uuid, nodes: Vec<NodeConfig>, tls: bool) -> ClusterConfig {
-        ClusterConfig { format: FORMAT, cluster, tls, nodes }
+        ClusterConfig { format: FORMAT, cluster, tls, mount_options: Vec::new(), nodes }
     }
 }
 

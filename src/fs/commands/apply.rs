@@ -4,7 +4,7 @@
 //! of each request until its client reports with `first_outstanding` that it no longer needs it. A request that arrives
 //! again gets the kept result. A request that was abandoned, or whose session has ended, is refused and not executed. A
 //! request beyond the limit of outstanding requests is refused as well, but this refusal is not kept: it may be
-//! executed when it arrives again.
+//! executed when it arrives again. The same holds for one that must wait for a delegation.
 
 use crate::state::events::Events;
 use crate::state::locks::TOKENS_FORMAT;
@@ -33,6 +33,8 @@ impl State {
             clock: self.clock,
             session: request.session,
             credentials: request.credentials,
+            body_offset: 0,
+            made: None,
         };
         match request.session {
             SessionId(0) => self.apply_outside_session(&entry, &request.command, body_length),
@@ -46,7 +48,7 @@ impl State {
         self.cluster = self.cluster.max(stamp.cluster);
         let nanos = stamp.wall.nanos.min(NANOS_PER_SECOND.saturating_sub(1));
         self.clock = Timestamp { seconds: stamp.wall.seconds, nanos };
-        self.wall = self.clock.max(next_nanosecond(self.wall));
+        self.wall = self.clock.max(self.wall.after(1));
         if self.format >= TOKENS_FORMAT {
             self.locks.raise_tokens(stamp.index);
         }
@@ -56,7 +58,9 @@ impl State {
         if body_length != 0 {
             return Err(Refusal::Invalid);
         }
+        self.refuse_for(self.conflicts(command))?;
         match command {
+            Command::Recall(blocked) => self.recall(*blocked),
             Command::OpenSession { label } => self.open_session(entry, label),
             Command::EndSession { session, last_seen } => self.end_idle_session(entry, *session, *last_seen),
             Command::Expire { ino, deadline } => self.expire(entry, *ino, *deadline),
@@ -68,6 +72,10 @@ impl State {
 
     fn apply_in_session(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
         let session = self.renew_session(entry, request)?;
+        if let Command::Queued(queued) = &request.command {
+            self.check_form(&request.command, body_length)?;
+            return self.apply_queued(entry, queued);
+        }
         if request.sequence < session.first_outstanding {
             return Err(Refusal::GivenUp);
         }
@@ -79,29 +87,36 @@ impl State {
         if session.kept as usize >= SESSION_OUTSTANDING_MAX {
             return Err(Refusal::TooManyOutstanding);
         }
-        let outcome = self.execute(entry, &request.command, body_length);
-        if let Ok(reply) = &outcome {
-            self.record_success(&request.command, reply);
-        }
+        let command = &request.command;
+        self.refuse_for(self.conflicts(command))?;
+        let outcome = self.check_form(command, body_length).and_then(|()| self.execute(entry, command));
+        self.refuse_for(self.reserves_in_the_way(command, &outcome))?;
         self.keep_reply(request.session, request.sequence, &outcome);
         outcome
     }
 
-    fn execute(&mut self, entry: &Entry, command: &Command, body_length: u64) -> Outcome {
-        let expected_length = command.body_length();
-        if expected_length != body_length || expected_length > BODY_BYTES_MAX as u64 {
+    fn check_form(&self, command: &Command, body_length: u64) -> Result<(), Refusal> {
+        let description = command.describe();
+        if description.body_length != body_length || body_length > BODY_BYTES_MAX as u64 {
             return Err(Refusal::Invalid);
         }
-        if command.format() > self.format {
-            return Err(Refusal::Unsupported);
-        }
+        if description.format > self.format { Err(Refusal::Unsupported) } else { Ok(()) }
+    }
+
+    pub(crate) fn execute(&mut self, entry: &Entry, command: &Command) -> Outcome {
+        self.dispatch(entry, command).inspect(|reply| self.record_success(command, reply))
+    }
+
+    fn dispatch(&mut self, entry: &Entry, command: &Command) -> Outcome {
         match command {
             // These are only valid outside sessions.
             Command::OpenSession { .. }
             | Command::EndSession { .. }
             | Command::Expire { .. }
             | Command::Tick
+            | Command::Recall(_)
             | Command::Node(_) => Err(Refusal::Invalid),
+            Command::Queued(_) => Err(Refusal::Invalid),
             Command::KeepAlive { closed } => self.keep_alive(entry, closed),
             Command::CloseSession => self.close_session(entry),
             Command::Make { parent, name, node, mode, umask } => self.make(entry, *parent, name, node, (*mode, *umask)),
@@ -155,12 +170,5 @@ impl State {
                 self.apply_lock_command(entry, command)
             }
         }
-    }
-}
-
-fn next_nanosecond(time: Timestamp) -> Timestamp {
-    match time.nanos.saturating_add(1) {
-        NANOS_PER_SECOND => Timestamp { seconds: time.seconds.saturating_add(1), nanos: 0 },
-        nanos => Timestamp { nanos, ..time },
     }
 }

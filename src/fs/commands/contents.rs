@@ -26,7 +26,7 @@ impl State {
         if length > 0 {
             self.update_content(entry, ino, |state, size| {
                 state.punch_hole(ino, offset, end);
-                state.put_extent(ino, offset, Extent { length, index: entry.index, offset: 0 });
+                state.put_extent(ino, offset, Extent { length, index: entry.index, offset: entry.body_offset });
                 size.max(end)
             });
         }

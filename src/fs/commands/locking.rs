@@ -1,7 +1,8 @@
 //! Lock commands. Locks are on existing inodes.
 
+use crate::state::locks::Locks;
 use crate::state::{Entry, State};
-use crate::{Command, LockHolder, Outcome, Refusal, Reply};
+use crate::{Command, LockHolder, Outcome, Refusal, Reply, SessionId};
 
 impl State {
     /// The files with locks or waiting requests. A file counts once for each session that has some.
@@ -16,15 +17,23 @@ impl State {
 
     /// Apply `Lock`, `CancelLock` or `ReleaseOwner`. The latter two succeed if the inode no longer exists.
     pub(super) fn apply_lock_command(&mut self, entry: &Entry, command: &Command) -> Outcome {
-        let session = entry.session;
+        if let Command::Lock { ino, .. } = command {
+            self.inode(*ino)?;
+        }
+        self.locks.apply(entry.session, command)
+    }
+}
+
+impl Locks {
+    /// Execute `Lock`, `CancelLock` or `ReleaseOwner`.
+    pub fn apply(&mut self, session: SessionId, command: &Command) -> Outcome {
         match *command {
             Command::Lock { ino, owner, range, mode, pid, wait } => {
-                self.inode(ino)?;
-                self.locks.lock(ino, LockHolder { session, owner, range, mode, pid }, wait)
+                self.lock(ino, LockHolder { session, owner, range, mode, pid }, wait)
             }
-            Command::CancelLock { ino, owner, range } => self.locks.cancel(ino, session, owner, range),
+            Command::CancelLock { ino, owner, range } => self.cancel(ino, session, owner, range),
             Command::ReleaseOwner { ino, owner } => {
-                self.locks.release_owner(ino, session, owner);
+                self.release_owner(ino, session, owner);
                 Ok(Reply::Done)
             }
             _ => Err(Refusal::Invalid),

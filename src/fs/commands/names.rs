@@ -63,14 +63,14 @@ impl State {
         (mode, umask): (u32, u32),
     ) -> Ino {
         let inherited = self.inherit(parent, &kind, mode, umask);
-        let ino = self.allocate_inode(new_inode(entry, directory, kind, inherited.mode));
+        let ino = self.allocate_inode(entry, new_inode(entry, directory, kind, inherited.mode));
         self.put_inherited_acls(ino, &inherited);
         ino
     }
 
-    pub(super) fn allocate_inode(&mut self, inode: Inode) -> Ino {
-        let ino = Ino(self.next_ino);
-        self.next_ino = self.next_ino.saturating_add(1);
+    pub(super) fn allocate_inode(&mut self, entry: &Entry, inode: Inode) -> Ino {
+        let ino = entry.made.unwrap_or(Ino(self.next_ino));
+        self.next_ino = self.next_ino.max(ino.0.saturating_add(1));
         self.put_inode(ino, inode);
         ino
     }

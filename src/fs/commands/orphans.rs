@@ -19,7 +19,8 @@ const LOCK_SESSIONS_FORMAT: u32 = 8;
 impl State {
     /// At most `limit` orphans with numbers above `after` that this session holds, in order.
     pub fn orphans_of(&self, session: SessionId, after: Ino, limit: usize) -> Vec<Ino> {
-        self.holds_of(session, Ino(after.0.saturating_add(1))).take(limit).collect()
+        let held = self.holds_of(session, Ino(after.0.saturating_add(1)));
+        held.filter(|ino| !self.delegations.holds(session, *ino)).take(limit).collect()
     }
 
     pub(crate) fn holds_of(&self, session: SessionId, from: Ino) -> impl Iterator<Item = Ino> + '_ {
@@ -45,7 +46,7 @@ impl State {
     /// A session that has chosen its lifetime is that of one lock, and opens no other file. It may be dead for an hour.
     fn may_use(&self, session: SessionId, ino: Ino) -> bool {
         self.format < LOCK_SESSIONS_FORMAT
-            || self.lifetime(session).is_none()
+            || !self.lifetimes.contains(&session)
             || self.locks.held(ino).chain(self.locks.waiting(ino)).any(|lock| lock.session == session)
     }
 
@@ -69,7 +70,8 @@ impl State {
 
     /// The session does not have the inode open. Deletes the inode if no other session holds it.
     pub(super) fn release_hold(&mut self, session: SessionId, ino: Ino) {
-        if self.holds.remove(&(session, ino)).is_none() {
+        // Queued changes may still use it.
+        if self.delegations.holds(session, ino) || self.holds.remove(&(session, ino)).is_none() {
             return;
         }
         match self.orphans.get(&ino).copied() {

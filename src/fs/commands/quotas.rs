@@ -55,13 +55,14 @@ impl State {
     }
 
     /// Whether this change below a directory keeps the directory's own quota.
-    fn allows(&self, directory: Ino, added: Total, removed: Total) -> bool {
+    pub(super) fn allows(&self, directory: Ino, added: Total, removed: Total) -> bool {
         self.keeps_quota(directory, self.derived.total(directory), added, removed)
     }
 
     /// The same for a directory that held `used` before the change.
     pub(super) fn keeps_quota(&self, directory: Ino, used: Total, added: Total, removed: Total) -> bool {
         self.quotas.get(&directory).is_none_or(|quota| {
+            let used = used.plus(self.reserved(directory));
             fits(quota.bytes, used.bytes, added.bytes, removed.bytes)
                 && fits(quota.files, used.files, added.files, removed.files)
         })

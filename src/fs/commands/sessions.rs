@@ -35,7 +35,9 @@ impl State {
     /// session.
     pub(super) fn renew_session(&mut self, entry: &Entry, request: &Request) -> Result<Session, Refusal> {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
-        session.last_seen = entry.now;
+        if self.renews(request) {
+            session.last_seen = entry.now;
+        }
         session.first_outstanding = session.first_outstanding.max(request.first_outstanding);
         let deleted = self.delete_replies(request.session, session.first_outstanding);
         session.kept = session.kept.saturating_sub(deleted);
@@ -87,6 +89,9 @@ impl State {
     pub(super) fn end_idle_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
         let is_idle = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         if self.sessions.get(&id).is_some_and(is_idle) {
+            if self.delegations.active.contains(&id) {
+                self.delegations.abandoned = entry.clock;
+            }
             self.end_session(entry, id);
         }
         Ok(Reply::Done)
@@ -95,6 +100,8 @@ impl State {
     fn end_session(&mut self, entry: &Entry, id: SessionId) {
         self.delete_replies(id, Sequence(u64::MAX));
         self.replies.remove(&(id, Sequence(u64::MAX)));
+        self.put_delegation(id, None);
+        self.delegations.queues.remove(&id);
         // Before the ephemeral files, so that the session does not become a holder of the orphans that their removal
         // leaves.
         self.remove_session(id);
@@ -112,7 +119,9 @@ impl State {
             Some(Command::EndSession { session: *id, last_seen: self.sessions.get(id)?.last_seen })
         });
         let expiries = expired.map(|(deadline, ino)| Command::Expire { ino: *ino, deadline: *deadline });
-        ends.chain(expiries)
+        let has_recalled =
+            |expiry: &Command| self.conflicts(expiry).iter().any(|it| self.is_recalled(it.delegation) == Some(true));
+        ends.chain(expiries.filter(move |expiry| !has_recalled(expiry)))
     }
 
     /// The earliest deadline of an expiry or a session, if any.

@@ -5,12 +5,12 @@
 //! [`Refusal::Raced`](crate::Refusal::Raced). The data bytes of a command (its *body*) are stored beside it; the
 //! command holds only their length.
 
-use super::transaction::{Step, Transaction};
-use super::types::{
-    ClusterTime, Credentials, FORMAT_MIN, Ino, Location, LogIndex, Name, Sequence, SessionId, Timestamp,
-};
+use super::delegation::{Blocked, Grant};
+use super::transaction::Transaction;
+use super::types::{ClusterTime, Credentials, Ino, Location, LogIndex, Name, Sequence, SessionId, Timestamp};
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use keelfs_base::codec;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 
 /// A command and what is needed to execute it exactly once (Ongaro's thesis, section 6.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -284,6 +284,52 @@ pub enum Command {
     },
     /// Changes nothing. The leader proposes no later command that was sent before this one.
     Barrier,
+
+    // --- since format 9
+    /// An entry of the queue of a client that writes behind. Its own number makes it execute once, and in order.
+    Queued(Queued),
+    /// Proposed by a node: a query waits for this delegation.
+    Recall(Blocked),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Queued {
+    /// Consecutive within a session.
+    pub number: u64,
+    pub step: QueuedStep,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum QueuedStep {
+    Grant(Grant),
+    /// Their bodies follow each other in that of the entry. At most one file gets a new version (I18).
+    Changes(Vec<Change>),
+    /// End the delegation.
+    Return,
+}
+
+/// A command that has succeeded in the client's [`Shadow`](crate::Shadow).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    pub credentials: Credentials,
+    pub time: Timestamp,
+    /// The inode that it creates.
+    pub made: Option<Ino>,
+    #[serde(serialize_with = "wrap", deserialize_with = "unwrap")]
+    pub command: Command,
+}
+
+fn wrap<S: Serializer>(command: &Command, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_bytes(&codec::encode("change", command).map_err(ser::Error::custom)?)
+}
+
+/// The first byte says which command follows. Queued entries within each other would overflow the stack.
+fn unwrap<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Command, D::Error> {
+    let encoded = Bytes::deserialize(deserializer)?;
+    if encoded.first() > codec::encode("change", &Command::Barrier).map_err(de::Error::custom)?.first() {
+        return Err(de::Error::custom("this command cannot be queued"));
+    }
+    codec::decode("change", &encoded).map_err(de::Error::custom)
 }
 
 /// A step of a restore. Quotas judge only the last one, which makes the tree visible (see `restore`).
@@ -375,84 +421,6 @@ pub struct NodeHolds {
     pub node: u64,
     pub run: u64,
     pub upto: LogIndex,
-}
-
-impl Command {
-    /// The oldest state format that has this command. The command may be proposed only once the state has that format.
-    pub fn format(&self) -> u32 {
-        match self {
-            Command::MakeNameless { .. } | Command::LinkNameless { .. } => 3,
-            Command::SetQuota { .. } | Command::ExchangeEntries { .. } => 5,
-            Command::Overwrite { .. } | Command::Restore(_) => 6,
-            Command::SetLifetime { .. } | Command::Closed { .. } | Command::Stage { .. } | Command::Transaction(_) => 7,
-            Command::PutFile { .. } | Command::Barrier => 8,
-            _ => FORMAT_MIN,
-        }
-    }
-
-    /// Whether some supported builds cannot decode this command.
-    pub fn is_newer_than_some_builds(&self) -> bool {
-        self.format() > FORMAT_MIN
-    }
-
-    /// Length of the command's body in bytes; 0 if it has none.
-    pub fn body_length(&self) -> u64 {
-        match self {
-            Command::Write { length, .. }
-            | Command::Overwrite { length, .. }
-            | Command::Append { length, .. }
-            | Command::Replace { length, .. }
-            | Command::Put { length, .. }
-            | Command::Stage { length }
-            | Command::Restore(RestoreStep::Make { length, .. } | RestoreStep::Write { length, .. }) => {
-                u64::from(*length)
-            }
-            _ => 0,
-        }
-    }
-
-    /// Whether the command can add data, inodes or attributes. Leaders refuse such commands while disks are full.
-    /// Commands that only change, remove or unlock, and those that keep sessions alive, remain possible.
-    pub fn grows(&self) -> bool {
-        match self {
-            Command::Make { .. } | Command::Link { .. } | Command::CopyRange { .. } | Command::SetXattr { .. } => true,
-            Command::MakeNameless { .. } | Command::LinkNameless { .. } => true,
-            Command::Write { length, .. } | Command::Append { length, .. } => *length > 0,
-            Command::Overwrite { length, .. } | Command::Replace { length, .. } => *length > 0,
-            // Even without content it may create the file.
-            Command::Put { .. } => true,
-            Command::Transaction(all) => all.steps.iter().any(|step| matches!(step, Step::Write { .. })),
-            Command::Stage { length } => *length > 0,
-            Command::Allocate { mode, .. } => !matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse),
-            Command::Rename { mode, .. } => matches!(mode, RenameMode::Whiteout),
-            Command::SetAcl { acl, .. } => acl.is_some(),
-            Command::Restore(step) => !matches!(step, RestoreStep::Rename { .. } | RestoreStep::Exchange { .. }),
-            Command::OpenSession { .. }
-            | Command::KeepAlive { .. }
-            | Command::CloseSession
-            | Command::SetLifetime { .. }
-            | Command::Closed { .. }
-            | Command::PutFile { .. }
-            | Command::Barrier
-            | Command::EndSession { .. }
-            | Command::Expire { .. }
-            | Command::Tick
-            | Command::Node(_)
-            | Command::Unlink { .. }
-            | Command::RemoveDirectory { .. }
-            | Command::SetAttributes { .. }
-            | Command::RemoveXattr { .. }
-            | Command::SetReplaceIf { .. }
-            | Command::SetExpiry { .. }
-            | Command::SetDefaultTtl { .. }
-            | Command::SetEphemeral { .. }
-            | Command::SetQuota { .. }
-            | Command::Lock { .. }
-            | Command::CancelLock { .. }
-            | Command::ReleaseOwner { .. }
-            | Command::ExchangeEntries { .. } => false,
-        }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

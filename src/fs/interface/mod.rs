@@ -2,6 +2,8 @@
 //! syntax of virtual attributes.
 
 pub mod command;
+pub mod delegation;
+pub mod description;
 pub mod event;
 pub mod query;
 pub mod reply;

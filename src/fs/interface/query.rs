@@ -1,6 +1,7 @@
 //! Queries: reads of one state, as plain data, so that clients without a replica can send them.
 
 use super::command::{LockMode, LockOwner, LockRange, Quota};
+use super::delegation::DelegationEntry;
 use super::types::{Attributes, Ino, LogIndex, Name, SessionId};
 use bytes::Bytes;
 use keelfs_base::limits::PATH_BYTES_MAX;
@@ -52,6 +53,8 @@ pub enum Query {
     Details { ino: Ino },
     /// One path of an inode, in the form of [`Site::path`](crate::Site::path). → [`Answer::Bytes`]
     Path { ino: Ino },
+    /// → [`Answer::Delegations`]
+    Delegations,
 }
 
 impl Query {
@@ -66,7 +69,8 @@ impl Query {
             | Query::Locks { .. }
             | Query::Space { .. }
             | Query::Quotas { .. }
-            | Query::Path { .. } => true,
+            | Query::Path { .. }
+            | Query::Delegations => true,
             Query::Lookup { .. }
             | Query::Attributes { .. }
             | Query::Parent { .. }
@@ -91,6 +95,7 @@ impl Query {
                 | Query::Quotas { .. }
                 | Query::Details { .. }
                 | Query::Path { .. }
+                | Query::Delegations
         )
     }
 }
@@ -120,6 +125,7 @@ pub enum Answer {
     Space(Space),
     Quotas(Vec<QuotaUse>),
     Details(Details),
+    Delegations(Vec<DelegationEntry>),
 }
 
 /// What a copy of an inode needs, beside its attributes and its content.

@@ -1,6 +1,7 @@
 //! Results of commands. Replies and refusals are both replicated: all replicas return the same, and a request that is
 //! retried gets the result of its first execution.
 
+use super::delegation::Blocked;
 use super::types::{Attributes, LogIndex, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -106,4 +107,7 @@ pub enum Refusal {
     /// A directory has a quota, and the command would exceed it. Since format 5.
     #[error("a quota would be exceeded")]
     QuotaExceeded,
+    /// The request may be executed when it arrives again. No client gets this: its node waits. Since format 9.
+    #[error("a client that writes behind has borrowed the inode")]
+    Delegated(Blocked),
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines the items of an export and the rules by
 /// which entries are applied.
-pub const FORMAT: u32 = 8;
+pub const FORMAT: u32 = 9;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
@@ -45,6 +45,14 @@ pub struct ClusterTime(pub u64);
 pub struct Timestamp {
     pub seconds: i64,
     pub nanos: u32,
+}
+
+impl Timestamp {
+    /// This time, and so many nanoseconds.
+    pub fn after(self, ns: u64) -> Timestamp {
+        let later = std::time::Duration::from_nanos(ns.saturating_add(self.nanos.into()));
+        Timestamp { seconds: self.seconds.saturating_add_unsigned(later.as_secs()), nanos: later.subsec_nanos() }
+    }
 }
 
 /// Index and times of a log entry. The leader sets the times when it proposes the entry. Apply adjusts both, so that

@@ -1,7 +1,8 @@
 //! Which commands are cheap to apply. A node applies these on the thread that also sends its heartbeats.
 
+use crate::interface::description::Effort;
 use crate::state::State;
-use crate::{Command, Ino};
+use crate::{Command, Ino, Queued, QueuedStep};
 
 /// The most extents or locks that a cheap command visits.
 const ITEMS_MAX: usize = 64;
@@ -15,55 +16,18 @@ impl State {
     /// Whether this command may take more than some milliseconds if it is applied next: its work grows with the number
     /// of extents, locks, orphans or files.
     pub fn may_take_long(&self, command: &Command) -> bool {
-        let has_many_extents = |ino, from, length| self.has_many_extents(ino, from, length);
-        match command {
-            Command::Write { ino, offset, length } | Command::Overwrite { ino, offset, length } => {
-                has_many_extents(*ino, *offset, u64::from(*length))
+        if let Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) = command {
+            return changes.len() > ITEMS_MAX || changes.iter().any(|change| self.may_take_long(&change.command));
+        }
+        match command.describe().effort {
+            Effort::Nothing => false,
+            Effort::Extents(ino, from, length) => self.has_many_extents(ino, from, length),
+            Effort::ExtentsAt(parent, name) => {
+                self.dentry(parent, name).is_some_and(|old| self.has_many_extents(old.ino, 0, u64::MAX))
             }
-            Command::SetAttributes { ino, changes } => {
-                changes.size.is_some_and(|size| has_many_extents(*ino, size, u64::MAX))
-            }
-            Command::Replace { ino, .. } => has_many_extents(*ino, 0, u64::MAX),
-            Command::Put { parent, name, .. } => {
-                self.dentry(*parent, name).is_some_and(|old| has_many_extents(old.ino, 0, u64::MAX))
-            }
-            Command::Lock { ino, .. } | Command::CancelLock { ino, .. } | Command::ReleaseOwner { ino, .. } => {
-                self.locks.held(*ino).chain(self.locks.waiting(*ino)).nth(ITEMS_MAX).is_some()
-            }
-            Command::KeepAlive { closed } => !closed.is_empty(),
-            Command::Closed { inodes } => inodes.len() > ITEMS_MAX,
-            Command::CloseSession
-            | Command::Transaction(_)
-            | Command::PutFile { .. }
-            | Command::EndSession { .. }
-            | Command::Expire { .. }
-            | Command::ExchangeEntries { .. }
-            | Command::Allocate { .. }
-            | Command::CopyRange { .. }
-            | Command::SetQuota { .. }
-            | Command::Restore(_) => true,
-            // A file that loses its last name becomes an orphan, and keeps its extents for now.
-            Command::Unlink { .. }
-            | Command::RemoveDirectory { .. }
-            | Command::Rename { .. }
-            | Command::Make { .. }
-            | Command::MakeNameless { .. }
-            | Command::Link { .. }
-            | Command::LinkNameless { .. }
-            | Command::Append { .. }
-            | Command::SetXattr { .. }
-            | Command::RemoveXattr { .. }
-            | Command::SetAcl { .. }
-            | Command::SetReplaceIf { .. }
-            | Command::SetExpiry { .. }
-            | Command::SetDefaultTtl { .. }
-            | Command::SetEphemeral { .. }
-            | Command::OpenSession { .. }
-            | Command::SetLifetime { .. }
-            | Command::Stage { .. }
-            | Command::Barrier
-            | Command::Tick
-            | Command::Node(_) => false,
+            Effort::Locks(ino) => self.locks.held(ino).chain(self.locks.waiting(ino)).nth(ITEMS_MAX).is_some(),
+            Effort::Items(count) => count > ITEMS_MAX,
+            Effort::Anything => true,
         }
     }
 }

@@ -1,6 +1,7 @@
 //! How the state is read. [`answers`] calls the file for each query.
 
 pub mod answers;
+pub mod delegated;
 pub mod effort;
 pub mod listings;
 pub mod paths;

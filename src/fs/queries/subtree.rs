@@ -17,13 +17,14 @@
 //!   else.
 //! * Whoever opens, creates or locks something remains unknown, also within the directory: sessions name machines.
 
+use crate::interface::description::Senders;
 use crate::state::State;
 use crate::state::derived::Branch;
 use crate::state::touched::{Object, at_most};
 use crate::syntax::{self, Virtual};
 use crate::{
-    Answer, Attributes, Command, Details, FileKind, Ino, LockHolder, LockMode, LogIndex, Name, Query, QuotaUse,
-    Refusal, Request, RestoreStep, SessionId, Space, Usage,
+    Answer, Attributes, Blocked, Command, Details, FileKind, Ino, LockHolder, LockMode, LogIndex, Name, Query,
+    QuotaUse, Refusal, Request, RestoreStep, SessionId, Space, Usage,
 };
 use bytes::Bytes;
 use keelfs_base::limits::{OBJECTS_MAX, PATH_BYTES_MAX};
@@ -163,6 +164,17 @@ impl Subtree<'_> {
 
     // --- queries
 
+    pub fn root(&self) -> Ino {
+        self.root
+    }
+
+    /// As [`State::blocks`]. The client cannot recall what lies outside.
+    pub fn blocks(&self, query: &Query, holder: SessionId) -> Option<Blocked> {
+        let mut query = self.state.has_delegations().then(|| query.clone())?;
+        inode_of(&mut query).map(|ino| self.enter(ino, &mut Vec::new())).transpose().ok()?;
+        self.state.blocks_within(self.root, &query, holder)
+    }
+
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
         let (mut query, mut found) = (query.clone(), self.above.clone());
         if let Some(ino) = inode_of(&mut query)
@@ -191,7 +203,7 @@ impl Subtree<'_> {
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
             Query::Usage => Ok(Answer::Usage(Usage::default())),
             // They name other clients, and files by their full paths.
-            Query::Sessions { .. } | Query::Locks { .. } => Err(Refusal::NotPermitted),
+            Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations => Err(Refusal::NotPermitted),
             Query::Quotas { below, after, limit } => {
                 let quotas = self.state.quotas_below(*below, *after, *limit)?;
                 Ok(Answer::Quotas(quotas.into_iter().map(|quota| self.shown_quota(quota)).collect()))
@@ -279,6 +291,7 @@ impl Subtree<'_> {
             | Answer::Locks { .. }
             | Answer::Space(_)
             | Answer::Quotas(_)
+            | Answer::Delegations(_)
             | Answer::Details(_) => answer,
         }
     }
@@ -322,52 +335,9 @@ impl Subtree<'_> {
     }
 }
 
-/// Whether a client that may only read can send this request. It needs a session, and may keep others from changing
-/// what it reads.
+/// Whether a client that may only read can send this request.
 pub fn only_reads(request: &Request) -> bool {
-    match &request.command {
-        Command::OpenSession { .. }
-        | Command::KeepAlive { .. }
-        | Command::CloseSession
-        | Command::SetLifetime { .. }
-        | Command::CancelLock { .. }
-        | Command::ReleaseOwner { .. } => true,
-        Command::Lock { mode, .. } => *mode != LockMode::Exclusive,
-        Command::EndSession { .. }
-        | Command::Expire { .. }
-        | Command::Tick
-        | Command::Make { .. }
-        | Command::Link { .. }
-        | Command::Unlink { .. }
-        | Command::RemoveDirectory { .. }
-        | Command::Rename { .. }
-        | Command::Write { .. }
-        | Command::Overwrite { .. }
-        | Command::Append { .. }
-        | Command::Replace { .. }
-        | Command::Put { .. }
-        | Command::Allocate { .. }
-        | Command::CopyRange { .. }
-        | Command::SetAttributes { .. }
-        | Command::SetXattr { .. }
-        | Command::RemoveXattr { .. }
-        | Command::SetAcl { .. }
-        | Command::SetReplaceIf { .. }
-        | Command::SetExpiry { .. }
-        | Command::SetDefaultTtl { .. }
-        | Command::SetEphemeral { .. }
-        | Command::SetQuota { .. }
-        | Command::Node(_)
-        | Command::MakeNameless { .. }
-        | Command::LinkNameless { .. }
-        | Command::ExchangeEntries { .. }
-        | Command::Restore(_)
-        | Command::Closed { .. }
-        | Command::Stage { .. }
-        | Command::PutFile { .. }
-        | Command::Barrier
-        | Command::Transaction(_) => false,
-    }
+    request.command.describe().senders == Senders::Readers
 }
 
 /// Whether the command can only release locks of its own session.
@@ -380,7 +350,7 @@ fn releases_locks(command: &Command) -> bool {
 }
 
 /// The inode that a query names.
-fn inode_of(query: &mut Query) -> Option<&mut Ino> {
+pub(crate) fn inode_of(query: &mut Query) -> Option<&mut Ino> {
     match query {
         Query::Lookup { parent: ino, .. }
         | Query::Attributes { ino }
@@ -398,12 +368,12 @@ fn inode_of(query: &mut Query) -> Option<&mut Ino> {
         | Query::Details { ino }
         | Query::Path { ino }
         | Query::Quotas { below: ino, .. } => Some(ino),
-        Query::Resolve { .. } | Query::Usage | Query::Sessions { .. } => None,
+        Query::Resolve { .. } | Query::Usage | Query::Sessions { .. } | Query::Delegations => None,
     }
 }
 
 /// The inodes that a command acts on. Those that it only expects at a name are not among them.
-fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
+pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
     match command {
         Command::Make { parent, .. }
         | Command::Unlink { parent, .. }
@@ -447,6 +417,9 @@ fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::Transaction(transaction) => transaction.directories_mut(),
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
+        Command::Recall(_) => Vec::new(),
+        // The state machine keeps them within the root that the grant names.
+        Command::Queued(_) => Vec::new(),
     }
 }
 

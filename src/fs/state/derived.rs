@@ -129,7 +129,7 @@ impl Derived {
     }
 
     /// The directories in which an inode has names, from this one on. One step each, however many names it has there.
-    pub(super) fn parents_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
+    pub(crate) fn parents_from(&self, ino: Ino, directory: Ino) -> impl Iterator<Item = Ino> + '_ {
         let first = move |from| self.links_from(ino, from).next().map(|(parent, _)| parent);
         std::iter::successors(first(directory), move |parent| first(Ino(parent.0.checked_add(1)?)))
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
-//! Lifetimes*, End
+//! Lifetimes*, Queues*, Delegations*, Shares*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -13,6 +13,7 @@
 //!     state has the hash that the header names.
 
 use super::State;
+use super::delegations::{Delegation, Delegations, Queue, Share};
 use super::inode::Inode;
 use super::locks::InodeLocks;
 use super::records::{Dentry, Extent, NodeRecord, Session};
@@ -49,6 +50,10 @@ pub enum Item {
     NextToken(u64),
     /// Since format 7.
     Lifetimes(Vec<(SessionId, u64)>),
+    /// These three since format 9.
+    Queues(Vec<(SessionId, Queue)>),
+    Delegations(Vec<(SessionId, Delegation)>),
+    Shares(Vec<((Ino, SessionId), Share)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,6 +82,7 @@ impl State {
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
         let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
+        let Delegations { active, shares, queues, .. } = &self.delegations;
         once(Item::Header(self.header()))
             .chain(batches(inodes, |(_, inode)| inode.target_bytes()).map(Item::Inodes))
             .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
@@ -91,6 +97,9 @@ impl State {
             .chain(batches(quotas, |_| 0).map(Item::Quotas))
             .chain(next_token.map(Item::NextToken))
             .chain(batches(self.lifetimes.iter().map(|(id, ns)| (*id, *ns)), |_| 0).map(Item::Lifetimes))
+            .chain(batches(queues.iter().map(|(id, queue)| (*id, queue.clone())), |_| 0).map(Item::Queues))
+            .chain(batches(active.iter().map(|(id, it)| (*id, it.clone())), |_| 0).map(Item::Delegations))
+            .chain(batches(shares.iter().map(|(key, share)| (*key, *share)), |_| 0).map(Item::Shares))
             .chain(once(Item::End))
     }
 
@@ -223,6 +232,9 @@ impl State {
             Item::Nodes(items) => self.nodes.extend(items.into_iter()),
             Item::Quotas(items) => self.quotas.extend(items.into_iter()),
             Item::Lifetimes(items) => self.lifetimes.extend(items.into_iter()),
+            Item::Queues(items) => self.delegations.queues.extend(items.into_iter()),
+            Item::Delegations(items) => self.delegations.active.extend(items.into_iter()),
+            Item::Shares(items) => self.delegations.shares.extend(items.into_iter()),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

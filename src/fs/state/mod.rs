@@ -8,6 +8,7 @@
 //! each inode. With a million small files, the latter would mean a million nearly empty tree nodes of half a kilobyte
 //! each; and an export is a plain iteration. Cost: a lookup compares pairs, and its depth is that of the whole tree.
 
+pub mod delegations;
 pub mod derived;
 pub mod events;
 pub mod export;
@@ -26,6 +27,7 @@ use crate::{
     Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
+use delegations::{Delegation, Delegations};
 use derived::Derived;
 use events::Events;
 use hash::hash_of;
@@ -64,6 +66,8 @@ use totals::{Counted, Total, Totals};
 /// I18 No two regular files have the same version.
 /// I19 Quotas belong to existing directories, and limit something.
 /// I20 Lifetimes belong to existing sessions.
+/// I21 Queues belong to existing sessions, delegations to queues, and shares to delegations, which count them. At most
+///     one session holds an inode.
 #[derive(Clone)]
 pub struct State {
     /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that
@@ -93,6 +97,8 @@ pub struct State {
     pub(super) quotas: HashedMap<Ino, Quota>,
     /// In nanoseconds, of the sessions that have chosen one. Since format 7.
     pub(super) lifetimes: HashedMap<SessionId, u64>,
+    /// Since format 9.
+    pub(super) delegations: Delegations,
     pub(super) derived: Derived,
     pub(super) last_parents: LastParents,
     pub(super) events: Events,
@@ -110,6 +116,9 @@ pub(super) struct Entry {
     pub(super) clock: Timestamp,
     pub(super) session: SessionId,
     pub(super) credentials: Credentials,
+    /// Of a queued change: where its data begins in the body, and the number of the inode that it creates.
+    pub(super) body_offset: u32,
+    pub(super) made: Option<Ino>,
 }
 
 impl Entry {
@@ -164,6 +173,7 @@ impl State {
             locks: Locks::default(),
             quotas: HashedMap::default(),
             lifetimes: HashedMap::default(),
+            delegations: Delegations::default(),
             events: Events::default(),
             derived: Derived::default(),
             last_parents: LastParents::default(),
@@ -205,7 +215,8 @@ impl State {
             format @ 6 => hash_of(&(self.hash_of_items(), format, self.quotas.digest(), self.locks.next_token())),
             format => {
                 let maps = [self.quotas.digest(), self.lifetimes.digest()];
-                hash_of(&(self.hash_of_items(), format, maps, self.locks.next_token()))
+                let hash = hash_of(&(self.hash_of_items(), format, maps, self.locks.next_token()));
+                if format < crate::DELEGATIONS_FORMAT { hash } else { hash_of(&(hash, self.delegations.digests())) }
             }
         }
     }
@@ -408,9 +419,27 @@ impl State {
         ClusterTime(session.last_seen.0.saturating_add(self.lifetime(id).unwrap_or(SESSION_TTL_NS)))
     }
 
-    /// The lifetime that a session has chosen, in nanoseconds.
+    /// The lifetime that a session has chosen, for itself or for its delegation, in nanoseconds.
     pub fn lifetime(&self, id: SessionId) -> Option<u64> {
-        self.lifetimes.get(&id).copied()
+        self.lifetimes.get(&id).copied().or_else(|| Some(self.delegations.active.get(&id)?.lifetime_ns))
+    }
+
+    /// Begin or change the delegation of a session, or end it with `None`.
+    pub(super) fn put_delegation(&mut self, id: SessionId, delegation: Option<Delegation>) {
+        let Some(session) = self.sessions.get(&id) else { return };
+        self.derived.session_deadlines.remove(&(self.deadline_of(id, session), id));
+        let Delegations { active, shares, .. } = &mut self.delegations;
+        if let Some(delegation) = delegation {
+            active.insert(id, delegation);
+        } else if active.remove(&id).is_some() {
+            let all = std::mem::take(shares);
+            shares.extend(all.iter().filter(|((_, of), _)| *of != id).map(|(key, share)| (*key, *share)));
+        }
+        self.derived.session_deadlines.insert((self.deadline_of(id, session), id));
+    }
+
+    pub fn has_delegations(&self) -> bool {
+        self.delegations.active.len() > 0
     }
 
     pub(super) fn put_session(&mut self, id: SessionId, session: Session) {

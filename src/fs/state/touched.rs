@@ -8,8 +8,10 @@
 //! directory. So for a file with many names, the directories stand for most of them.
 
 use super::State;
+use crate::interface::description::Operand;
 use crate::syntax::{self, Virtual};
-use crate::{Answer, Attributes, Command, FileKind, Ino, Name, Query, Refusal, Request, RestoreStep, SessionId, Step};
+use crate::{Answer, Attributes, Command, FileKind, Ino, Name, Query, Refusal, Request, RestoreStep, SessionId};
+use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{DEPENDENT_DIRECTORIES_MAX, DEPENDENT_NAMES_MAX, OBJECTS_MAX};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -26,62 +28,28 @@ pub enum Object {
 impl Command {
     /// What this command touches. `None`: it depends on the state to which the command is applied ([`State::touched`]).
     pub fn touched(&self) -> Option<Vec<Object>> {
-        let named = |parent: &Ino, name: &Name| [Object::Inode(*parent), Object::Name(*parent, name.clone())];
-        Some(match self {
-            Command::CloseSession
-            | Command::EndSession { .. }
-            | Command::Expire { .. }
-            | Command::ExchangeEntries { .. }
-            | Command::Restore(RestoreStep::Exchange { .. }) => return None,
-            Command::OpenSession { .. }
-            | Command::Tick
-            | Command::Node(_)
-            | Command::Lock { .. }
-            | Command::CancelLock { .. }
-            | Command::ReleaseOwner { .. }
-            | Command::MakeNameless { .. }
-            | Command::SetLifetime { .. }
-            | Command::Closed { .. }
-            | Command::Barrier
-            | Command::Stage { .. } => Vec::new(),
-            Command::PutFile { parent, source, name, .. } => [named(parent, &source.0), named(parent, name)].concat(),
-            Command::Transaction(all) => {
-                let names = all.steps.iter().flat_map(Step::locations).flat_map(|at| named(&at.parent, &at.name));
-                names.chain(all.pieces().map(Object::Inode)).collect()
+        let (description, mut objects) = (self.describe(), Vec::new());
+        for operand in description.operands {
+            match operand {
+                Operand::Inode(ino) | Operand::WithDirectories(ino) | Operand::Tree(ino) | Operand::Released(ino) => {
+                    objects.push(Object::Inode(ino));
+                }
+                Operand::Name(parent, name) => {
+                    objects.extend([Object::Inode(parent), Object::Name(parent, name.clone())])
+                }
+                Operand::Granted(ino) if bugs::is_enabled(Bug::GrantWithoutMarker) => objects.push(Object::Inode(ino)),
+                Operand::Granted(ino) => objects.extend([Object::Inode(ino), marker(ino)]),
+                Operand::Read(_) | Operand::CheckedName(..) | Operand::Mentioned(_) => {}
             }
-            Command::KeepAlive { closed } => closed.iter().map(|ino| Object::Inode(*ino)).collect(),
-            Command::Make { parent, name, .. }
-            | Command::Unlink { parent, name, .. }
-            | Command::RemoveDirectory { parent, name, .. }
-            | Command::Put { parent, name, .. }
-            | Command::Restore(RestoreStep::Make { parent, name, .. }) => named(parent, name).into(),
-            Command::Link { ino, parent, name }
-            | Command::LinkNameless { ino, parent, name }
-            | Command::Restore(RestoreStep::Link { ino, parent, name }) => {
-                [&named(parent, name)[..], &[Object::Inode(*ino)]].concat()
-            }
-            Command::Rename { from, to, .. } => [named(&from.parent, &from.name), named(&to.parent, &to.name)].concat(),
-            Command::Restore(RestoreStep::Rename { directory, name, to, .. }) => {
-                [named(directory, name), named(directory, to)].concat()
-            }
-            Command::CopyRange { from, to, .. } => vec![Object::Inode(*from), Object::Inode(*to)],
-            Command::Write { ino, .. }
-            | Command::Overwrite { ino, .. }
-            | Command::Append { ino, .. }
-            | Command::Replace { ino, .. }
-            | Command::Allocate { ino, .. }
-            | Command::SetAttributes { ino, .. }
-            | Command::SetXattr { ino, .. }
-            | Command::RemoveXattr { ino, .. }
-            | Command::SetAcl { ino, .. }
-            | Command::SetReplaceIf { ino, .. }
-            | Command::SetExpiry { ino, .. }
-            | Command::SetDefaultTtl { ino, .. }
-            | Command::SetEphemeral { ino, .. }
-            | Command::SetQuota { ino, .. }
-            | Command::Restore(RestoreStep::Write { ino, .. }) => vec![Object::Inode(*ino)],
-        })
+        }
+        objects.dedup();
+        (!description.touches_more).then_some(objects)
     }
+}
+
+/// Stands for all missing names of a directory. Only grants touch it. Earlier releases take it for an inode.
+fn marker(directory: Ino) -> Object {
+    Object::Inode(Ino(directory.0 | 1 << 63))
 }
 
 impl State {
@@ -121,7 +89,7 @@ impl State {
         let mut found = Vec::new();
         match (query, answer) {
             (Query::Lookup { parent, name }, Err(Refusal::NoSuchName)) => {
-                found.push(Object::Name(*parent, name.clone()));
+                found.extend([Object::Name(*parent, name.clone()), marker(*parent)]);
             }
             (Query::Lookup { .. } | Query::Attributes { .. }, Ok(Answer::Attributes(attributes))) => {
                 self.add_inode(attributes.ino, &mut found)?;

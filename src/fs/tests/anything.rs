@@ -329,7 +329,7 @@ fn apply(fs: &mut TestFs, entry: &Entry) -> Outcome {
     outcome
 }
 
-fn reimport(state: &State) -> State {
+pub fn reimport(state: &State) -> State {
     let mut importer = Importer::new();
     for item in state.export() {
         let bytes = keelfs_base::codec::encode("item", &item).unwrap();
@@ -367,7 +367,7 @@ proptest! {
 }
 
 /// Queries about all inodes and names of a small tree.
-fn queries() -> Vec<Query> {
+pub fn queries() -> Vec<Query> {
     let names = [b'a', b'b', b'c', b'd'].map(|letter| Name::new(&[letter]).unwrap());
     let about = |ino: Ino| {
         let lookups = names.iter().map(move |name| Query::Lookup { parent: ino, name: name.clone() });

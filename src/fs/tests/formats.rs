@@ -15,6 +15,8 @@ const ITEMS_5: &str = include_str!("items-5.hex");
 const ITEMS_6: &str = include_str!("items-6.hex");
 const ITEMS_7: &str = include_str!("items-7.hex");
 const ITEMS_8: &str = include_str!("items-8.hex");
+const ITEMS_9: &str = include_str!("items-9.hex");
+const STATE_HASH_9: &str = "6f4d853d15f4baa884ae7efd32ac4c63";
 const STATE_HASH_8: &str = "5654b686f8483033ba049eef5b04b34f";
 const STATE_HASH_7: &str = "f405f09276a9887eaa8f291323b7ed2c";
 const STATE_HASH_6: &str = "8dc4f7803e4a6237b687c29db5eb16c9";
@@ -190,6 +192,17 @@ fn since_format_8() -> Vec<Command> {
     vec![Command::PutFile { parent: Ino(2), source, name: name("b"), expected, expiry, mode: 0o600 }, Command::Barrier]
 }
 
+fn since_format_9() -> Vec<Command> {
+    let grant =
+        Grant { inodes: (2..9).map(Ino).collect(), format: 9, lifetime_ns: 15 * SECOND, within: Some(Ino::ROOT) };
+    let command = Command::MakeNameless { parent: Ino(2), mode: 0o600, umask: 0 };
+    let change = Change { credentials: USER, time: Timestamp { seconds: 5, nanos: 6 }, made: Some(Ino(7)), command };
+    let steps = [QueuedStep::Grant(grant), QueuedStep::Changes(vec![change]), QueuedStep::Return];
+    let causes = [Cause::Inode(Ino(2)), Cause::View, Cause::Space, Cause::Upgrade];
+    let recalls = causes.map(|cause| Command::Recall(Blocked { delegation: LogIndex(8), cause }));
+    steps.map(|step| Command::Queued(Queued { number: 1, step })).into_iter().chain(recalls).collect()
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -204,6 +217,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_6(),
         since_format_7(),
         since_format_8(),
+        since_format_9(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -279,7 +293,16 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     apply(raise(8));
     let unlink = Command::Unlink { parent: Ino(2), name: name("l"), expected: None };
     compare_state(&apply(request(SessionId(1), 103, 103, USER, unlink)), ITEMS_8, STATE_HASH_8);
-    assert_eq!(apply(raise(2)).format(), 8, "the format never falls");
+    apply(raise(9));
+    let holder = SessionId(apply(Request::sessionless(Command::OpenSession { label: "holder".into() })).applied().0);
+    let make = Command::Make { parent: Ino::ROOT, name: name("lent"), node: NewNode::File, mode: 0o600, umask: 0 };
+    let inodes = vec![Ino(apply(request(holder, 1, 1, USER, make)).next_ino - 1)];
+    let step = QueuedStep::Grant(Grant { inodes, format: 9, lifetime_ns: 15 * SECOND, within: None });
+    let lent = apply(request(holder, 2, 2, USER, Command::Queued(Queued { number: 1, step })));
+    assert!(lent.has_delegations());
+    compare_state(&lent, ITEMS_9, STATE_HASH_9);
+    apply(request(holder, 2, 2, USER, Command::CloseSession));
+    assert_eq!(apply(raise(2)).format(), 9, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

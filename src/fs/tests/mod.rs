@@ -12,6 +12,7 @@
 mod acl;
 mod anything;
 mod bytes;
+mod delegations;
 mod endings;
 mod events;
 mod exactly_once;

@@ -38,7 +38,7 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
         // Returned if the name kept changing until the deadline. EBUSY would look like a version mismatch.
         Refusal::Raced => Errno::ETIMEDOUT,
         Refusal::SessionEnded => Errno::EIO,
-        Refusal::GivenUp => Errno::ETIMEDOUT,
+        Refusal::GivenUp | Refusal::Delegated(_) => Errno::ETIMEDOUT,
         Refusal::TooManySessions => Errno::EUSERS,
         Refusal::TooManyOutstanding => Errno::ENOBUFS,
         Refusal::Unsupported => Errno::EOPNOTSUPP,

@@ -29,16 +29,19 @@ impl Wake for Waiting {
     }
 }
 
-pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) {
+/// Returns whether the task has ended already.
+pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
     let _context = runtime.enter();
     let waiting = Arc::new(Waiting { runtime: runtime.clone(), state: Mutex::new(State::FirstPoll) });
     let waker = Waker::from(waiting.clone());
-    if task.as_mut().poll(&mut Context::from_waker(&waker)).is_pending() {
-        let before = std::mem::replace(&mut *waiting.state.lock(), State::Pending(task));
-        if matches!(before, State::Woken) {
-            waker.wake();
-        }
+    if task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+        return true;
     }
+    let before = std::mem::replace(&mut *waiting.state.lock(), State::Pending(task));
+    if matches!(before, State::Woken) {
+        waker.wake();
+    }
+    false
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 //! ([`coherence`](crate::operations::coherence)). Two rules make this harmless, because the old copy is then
 //! still current:
 //!
-//! * The kernel may cache only attributes on which it has [settled](super::inodes::KernelInode::settle).
+//! * The kernel may cache only attributes on which it has [settled](super::inode::KernelInode::settle).
 //! * It is notified only of attributes that it may cache: once, and within the lease under which it got them.
 //!
 //! Absent on purpose: cached names. The kernel drops a name only under the lock of its directory, so two mounts that
@@ -60,7 +60,7 @@ impl CachedAttributes {
         let dependents = self.dependents.lock().take(objects);
         let end = Instant::now() + SCHEDULING_TIME;
         for ino in dependents {
-            let lease_end = self.inodes.with(ino, |inode| inode.granted.take()).flatten();
+            let lease_end = self.inodes.with(ino, |inode| inode.caching.granted.take()).flatten();
             if lease_end.is_some_and(|lease_end| objects.is_some() || lease_end > Instant::now()) {
                 // The kernel may have evicted the inode just before the reply, and not have created it again yet.
                 let is_known = || self.inodes.with(ino, |_| ()).is_some();

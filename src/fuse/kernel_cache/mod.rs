@@ -2,6 +2,7 @@
 
 pub mod attributes;
 pub mod expiring;
+pub mod inode;
 pub mod inodes;
 pub mod notifier;
 pub mod readers;

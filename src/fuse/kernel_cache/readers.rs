@@ -22,8 +22,7 @@ pub struct Readers {
 
 impl Readers {
     /// `tid` is 0 for unknown threads.
-    pub fn note(&mut self, tid: u32) {
-        let now = Instant::now();
+    pub fn note(&mut self, tid: u32, now: Instant) {
         if tid == 0 {
             self.unknown = Some(now);
         } else {

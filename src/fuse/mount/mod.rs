@@ -27,7 +27,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 use std::time::Duration;
-use table::{FILE_SYSTEM_TYPE, is_automounted, mounted_at};
+use table::{FILE_SYSTEM_TYPE, WRITE_BEHIND_MARK, is_automounted, mounted_at};
 
 const SUBTYPE: &str = "keelfs";
 const DEVICE: &str = "/dev/fuse";
@@ -144,12 +144,16 @@ pub fn mount(path: &Path, options: &MountOptions, device: Option<File>) -> Resul
     }
 }
 
+fn fuse_options(options: &MountOptions) -> String {
+    let (other, mark) = (options.allow_other.then_some("allow_other"), options.write_behind.map(|_| WRITE_BEHIND_MARK));
+    Vec::from_iter(["default_permissions"].into_iter().chain(other).chain(mark)).join(",")
+}
+
 fn mount_as_root(path: &Path, options: &MountOptions, device: File) -> Result<OwnedFd, MountError> {
     let user = format!("user_id={},group_id={}", rustix::process::getuid(), rustix::process::getgid());
-    let other = if options.allow_other { ",allow_other" } else { "" };
     let labels: String = labels(options).iter().map(|label| format!(",{label}")).collect();
     // 40000 is the octal file type of a directory. The kernel requests the other attributes of the root.
-    let data = format!("fd={},rootmode=40000,{user},default_permissions{other}{labels}", device.as_raw_fd());
+    let data = format!("fd={},rootmode=40000,{user},{}{labels}", device.as_raw_fd(), fuse_options(options));
     let data = CString::new(data).map_err(|error| refused(&error))?;
     let source = sanitized(&options.source);
     rustix::mount::mount(source, path, FILE_SYSTEM_TYPE, flags(options), Some(data.as_c_str())).map_err(|errno| {
@@ -200,6 +204,7 @@ pub fn flags_of(path: &Path) -> Result<MountOptions, MountError> {
         devices: !entry.has("nodev"),
         execute: !entry.has("noexec"),
         follow_links: !entry.has("nosymfollow"),
+        write_behind: entry.has("write-behind").then_some(Duration::from_nanos(keelfs_fs::DELEGATION_LIFETIME_NS)),
         ..MountOptions::default()
     })
 }
@@ -242,8 +247,7 @@ fn mount_as_user(path: &Path, options: &MountOptions) -> Result<OwnedFd, MountEr
     ignored.for_each(|option| warn_without_effect(option, "only root can use it"));
     // A comma would end the option.
     let source = sanitized(&options.source).replace(',', "_");
-    let mut words = format!("fsname={source},subtype={SUBTYPE},default_permissions,nosuid,nodev");
-    words.push_str(if options.allow_other { ",allow_other" } else { "" });
+    let mut words = format!("fsname={source},subtype={SUBTYPE},{},nosuid,nodev", fuse_options(options));
     words.push_str(if options.read_only { ",ro" } else { "" });
     words.push_str(if options.execute { "" } else { ",noexec" });
     let child = Command::new(FUSERMOUNT)

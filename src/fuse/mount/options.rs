@@ -4,8 +4,8 @@
 //! is known. It is applied, or it asks for the existing behaviour, or it has no effect, which is logged once. Any other
 //! option is probably misspelt, and is refused.
 
-use keelfs_base::limits::BODY_BYTES_MAX;
-use keelfs_fs::syntax;
+use keelfs_base::limits::{BODY_BYTES_MAX, DELEGATION_LIFETIMES_NS};
+use keelfs_fs::{DELEGATION_LIFETIME_NS, syntax};
 use keelfs_volume::Freshness;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
@@ -52,6 +52,8 @@ pub struct MountOptions {
     pub pages: bool,
     /// inotify reports the changes of other mounts too.
     pub notify: bool,
+    /// Changes may complete before they are durable. The cluster waits so long for a mount that falls silent with some.
+    pub write_behind: Option<Duration>,
     /// The attributes `user.keelfs.*` can only be read.
     pub read_only_attributes: bool,
     /// The largest write request, in bytes. The kernel splits larger writes.
@@ -94,6 +96,7 @@ impl Default for MountOptions {
             memory_bytes: 256 << 20,
             pages: false,
             notify: false,
+            write_behind: None,
             read_only_attributes: false,
             write_bytes_max: BODY_BYTES_MAX as u32,
             retry: Retry::default(),
@@ -105,7 +108,7 @@ impl Default for MountOptions {
 }
 
 /// Options that are applied.
-const APPLIED: [&str; 32] = [
+const APPLIED: [&str; 33] = [
     "ro",
     "rw",
     "allow_other",
@@ -129,6 +132,7 @@ const APPLIED: [&str; 32] = [
     "memory",
     "pages",
     "notify",
+    "write-behind",
     "ro_attributes",
     "max_write",
     "retry",
@@ -233,7 +237,7 @@ fn suggestion(option: &str) -> String {
     match near {
         Some((distance, known)) if distance <= 1 + key(option).len() / 5 => format!("; did you mean '{known}'?"),
         _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
-              or an option of mount(8)"
+              write-behind, or an option of mount(8)"
             .to_owned(),
     }
 }
@@ -252,9 +256,17 @@ impl MountOptions {
     /// Apply options. `nosuid` and `nodev` override `allow_suid` and `allow_dev` in any order, because mount(8) may
     /// change it.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
+        let is_synchronous = options.iter().any(|option| matches!(option.as_ref(), "sync" | "dirsync"));
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
         options.sort_by_key(|option| !option.starts_with("allow_"));
-        options.into_iter().try_for_each(|option| self.set(option))
+        options.into_iter().try_for_each(|option| self.set(option))?;
+        if self.write_behind.is_some() && (is_synchronous || self.freshness != Freshness::Linearizable) {
+            return Err(BadOption::Value {
+                option: "write-behind".into(),
+                expected: "consistency=strict, and neither sync nor dirsync",
+            });
+        }
+        Ok(())
     }
 
     /// As [`MountOptions::take`], but unknown options have no effect instead of being refused (`mount -s`).
@@ -292,6 +304,7 @@ impl MountOptions {
             "exec" | "noexec" => self.execute = option == "exec",
             "symfollow" | "nosymfollow" => self.follow_links = option == "symfollow",
             "pages" => self.pages = true,
+            "write-behind" => self.write_behind = Some(Duration::from_nanos(DELEGATION_LIFETIME_NS)),
             "notify" => self.notify = true,
             "ro_attributes" => self.read_only_attributes = true,
             "bg" | "fg" => self.retry.background = Some(option == "bg"),
@@ -310,6 +323,10 @@ impl MountOptions {
             ("consistency", "local") => self.freshness = Freshness::Nearest,
             ("consistency", "quorum") => self.freshness = Freshness::Confirmed,
             ("consistency", _) => return Err(Some("consistency=strict, consistency=quorum or consistency=local")),
+            ("write-behind", _) => {
+                let time = duration(value).filter(|time| DELEGATION_LIFETIMES_NS.contains(&(time.as_nanos() as u64)));
+                self.write_behind = Some(time.ok_or(Some("a time from 10s to 1h, as in write-behind=15s"))?);
+            }
             ("memory", _) => {
                 let expected = Some("a size from 1M, as in memory=256M");
                 self.memory_bytes = memory_bytes(value).ok_or(expected)?;
@@ -402,6 +419,7 @@ mod tests {
         let text = "ro,allow_other,allow_dev,allow_suid,noexec,nosymfollow,timeout=1m30s,consistency=local,memory=1M,pages,notify,max_write=64K,\
                      fsname=shared,bg,retry=3,metrics=127.0.0.1:9,metrics_password=/p,context=\"u:r:t:s0:c1,c2\"";
         let expected = MountOptions {
+            write_behind: None,
             read_only_attributes: false,
             source: "shared".into(),
             allow_other: true,

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// The file system type of keelfs mounts.
 pub const FILE_SYSTEM_TYPE: &str = "fuse.keelfs";
+/// Marks a mount with `write-behind`, because the kernel lists only its own options. No read is that large.
+pub(super) const WRITE_BEHIND_MARK: &str = "max_read=2147483647";
 
 /// One line of the table.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -17,7 +19,7 @@ pub struct MountEntry {
     pub device: String,
     pub path: PathBuf,
     pub fs_type: String,
-    /// The mount options, separated by commas: `rw,nosuid,nodev,relatime`.
+    /// The mount options, separated by commas: `rw,nosuid,nodev,relatime`. Of those of keelfs, only `write-behind`.
     pub options: String,
 }
 
@@ -50,7 +52,11 @@ impl MountEntry {
         fields.find(|field| *field == b"-")?;
         let fs_type = fields.next()?;
         let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        Some(MountEntry { device: text(device), path, fs_type: text(fs_type), options: text(options) })
+        let mut entry = MountEntry { device: text(device), path, fs_type: text(fs_type), options: text(options) };
+        if entry.is_ours() && fields.next_back().is_some_and(|of_fuse| text(of_fuse).contains(WRITE_BEHIND_MARK)) {
+            entry.options.push_str(",write-behind");
+        }
+        Some(entry)
     }
 }
 

@@ -49,6 +49,7 @@ pub struct Mounted {
     pub warnings: Repeated,
     /// The mount option `pages`.
     pub reads_pages: bool,
+    pub writes_behind: bool,
     /// The mount option `ro_attributes`.
     pub has_read_only_attributes: bool,
     /// The major and minor number of the mount.

@@ -22,7 +22,7 @@
 //! until `umount -f`. So they are sent when no page is being read, if possible.
 
 use super::call::{Call, Mounted};
-use crate::kernel_cache::inodes::{Asker, KernelInode, Purpose, Update};
+use crate::kernel_cache::inode::{Asker, KernelInode, Purpose, Update};
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Ino};
@@ -60,11 +60,15 @@ impl Call {
                 return None;
             }
             if is_open {
-                inode.readers.note(asker.tid);
+                inode.pages.readers.note(asker.tid, Instant::now());
             }
             let update = inode.update(asker, is_open, purpose);
             update.inspect(|update| inode.note_update(*update, asker));
-            Some((inode.newest, update, inode.note_reply(asker, update.is_some()).max(inode.unlinking.until(asker))))
+            Some((
+                inode.newest,
+                update,
+                inode.note_reply(asker, update.is_some()).max(inode.replies.unlinking.until(asker)),
+            ))
         };
         let (turn, (newest, update, until)) = loop {
             match (turn.clone().lock_owned().await, inodes.learn(&found, prepare)) {
@@ -144,7 +148,7 @@ impl Call {
     pub async fn after_truncation(&self, changed: &Attributes) {
         let (inodes, end) = (&self.mounted.inodes, Instant::now() + EXTEND_TIME);
         // Not the turn: its holder may wait for pages, and the kernel writes none back during a truncation.
-        while inodes.learn(changed, |inode| inode.is_extending) && Instant::now() < end {
+        while inodes.learn(changed, |inode| inode.size.is_extending) && Instant::now() < end {
             sleep(POLL_PAUSE).await;
         }
         inodes.learn(changed, |inode| inode.note_truncation(changed, self.tid));
@@ -186,7 +190,7 @@ impl Call {
         }
         let _turn = self.turn(seen.ino).await;
         let changed = change.await?;
-        self.mounted.inodes.with(seen.ino, |inode| inode.unlinking.add(self.tid, Instant::now() + PROCESS_TIME));
+        self.mounted.inodes.with(seen.ino, |inode| inode.replies.unlinking.add(self.tid, Instant::now(), PROCESS_TIME));
         Ok(changed)
     }
 
@@ -220,7 +224,7 @@ impl Call {
     }
 
     fn protected_until(&self, ino: Ino) -> Option<Instant> {
-        let until = self.mounted.inodes.with(ino, |inode| inode.protected.until(self.asker())).flatten();
+        let until = self.mounted.inodes.with(ino, |inode| inode.replies.protected.until(self.asker())).flatten();
         until.filter(|until| *until > Instant::now())
     }
 
@@ -234,16 +238,16 @@ impl Call {
                 None => {}
             }
             if awaits_readers {
-                mounted.inodes.with(ino, |inode| inode.readers.take_others(asker.tid)).unwrap_or_default().wait();
+                mounted.inodes.with(ino, |inode| inode.pages.readers.take_others(asker.tid)).unwrap_or_default().wait();
             }
             // The file may have been truncated meanwhile.
             let size = mounted.inodes.with(ino, |inode| {
-                inode.is_extending = extend_to.is_some();
+                inode.size.is_extending = extend_to.is_some();
                 extend_to.unwrap_or(0).min(inode.newest.size)
             });
             size.filter(|size| *size > 0).inspect(|size| mounted.notifier.extend(ino, *size));
             mounted.inodes.with(ino, |inode| {
-                inode.is_extending = false;
+                inode.size.is_extending = false;
                 inode.note_change(size.unwrap_or(0), asker);
             });
         };

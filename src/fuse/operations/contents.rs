@@ -1,18 +1,18 @@
 //! File contents: read, write, allocate, seek, copy.
 //!
-//! A completed write is durable on a majority, so `fsync` has nothing to do. A write with `O_APPEND` becomes an
-//! `Append` command, whose offset is determined when it is applied: the offset that the kernel sends is only the size
-//! that this mount last saw. Pages of a shared mapping are never appended, whatever handle the kernel writes them back
-//! with.
+//! A write with `O_APPEND` becomes an `Append` command, whose offset is determined when it is applied: the offset that
+//! the kernel sends is only the size that this mount last saw. Pages of a shared mapping are never appended, whatever
+//! handle the kernel writes them back with.
 
 use super::call::{Call, typed};
 use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate;
-use crate::kernel_cache::inodes::{Asker, Purpose};
+use crate::kernel_cache::inode::{Asker, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
 use crate::state::overlay::{Overlay, PageRead, Ticket};
 use bytes::Bytes;
 use fuser::Errno;
+use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{
     AllocateMode, Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Query, Refusal, Reply, Space,
     TimeChange,
@@ -24,6 +24,8 @@ use std::time::{Duration, Instant};
 
 /// This bit of a handle means that the kernel reads through its page cache.
 pub const READS_PAGES: u64 = 1 << 63;
+/// This one, that it was opened with `O_SYNC` or `O_DSYNC`. The kernel says that only with a write.
+pub const SYNCS: u64 = 1 << 61;
 /// The most bytes that one copy reply can report, in whole pages.
 const COPY_BYTES_MAX: u64 = !4095u32 as u64;
 /// Allocations of at least this size are checked against the free space.
@@ -208,6 +210,14 @@ impl Call {
         self.mounted.warnings.warn(&why, message);
     }
 
+    pub async fn sync(&self) -> Result<(), Errno> {
+        self.volume().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))
+    }
+
+    async fn sync_for(&self, handle: u64) -> Result<(), Errno> {
+        if handle & SYNCS == 0 { Ok(()) } else { self.sync().await }
+    }
+
     /// Change any attributes, including the size.
     pub async fn set_attributes(
         &self,
@@ -255,7 +265,7 @@ impl Call {
             self.mounted.inodes.with(ino, |inode| inode.note_hole(self.tid));
         }
         self.after_change(ino, Some(&allocated), end).await;
-        Ok(())
+        self.sync_for(handle).await
     }
 
     /// An allocation reserves nothing, but fails at once if it is larger than the free space.
@@ -294,10 +304,32 @@ impl Call {
             to_offset: to.offset,
             length: length.min(COPY_BYTES_MAX),
         };
-        let Copied(bytes) = typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?;
+        let Copied(bytes) = match self.small_source(from, to, length).await? {
+            Some(data) if data.is_empty() => return Ok(0),
+            Some(data) => {
+                let write = Command::Write { ino: to.ino, offset: to.offset, length: data.len() as u32 };
+                self.change(to.ino, Some(to_handle), write, data.clone()).await.map(|_| Copied(data.len() as u64))?
+            }
+            None => typed(self.change(to.ino, Some(to_handle), command, Bytes::new()).await?)?,
+        };
         let end = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
         self.after_change(to.ino, None, end).await;
+        self.sync_for(to_handle).await?;
         u32::try_from(bytes).map_err(|_| Errno::EIO)
+    }
+
+    /// The bytes of a copy that is faster as a write, because that can be queued.
+    async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
+        if !self.mounted.writes_behind || from.ino == to.ino {
+            return Ok(None);
+        }
+        let Attributes { size, allocated, .. } = self.attributes(from.ino).await?;
+        if size > BODY_BYTES_MAX as u64 || allocated != size {
+            return Ok(None);
+        }
+        let read =
+            self.volume().read(from.ino, from.offset, length.min(BODY_BYTES_MAX as u64) as u32, self.deadline).await;
+        read.map(Some).map_err(|failure| of_failure(&failure, Kind::Change))
     }
 
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.

@@ -9,7 +9,7 @@ use super::call::{Call, typed};
 use crate::abi::translate::file_type;
 use crate::state::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
-use keelfs_fs::{Attributes, DirectoryEntry, Ino};
+use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino};
 use keelfs_volume::ask::{self, Ask, Page};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -47,6 +47,7 @@ impl Call {
         // The kernel asks once more after the last entry, which needs no query.
         while let Some(from) = after.filter(|after| listing_end.is_none_or(|end| listed.max(*after) + 1 < end)) {
             let (page, end) = self.page(ino, from).await?;
+            self.volume().note_listed(ino, &page);
             let end = *listing_end.get_or_insert(end);
             self.mounted.handles.set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
             (after, last) = (fill(before(&page, end), listed, listing), from);
@@ -77,8 +78,9 @@ impl Call {
     /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::state::prefetch).
     pub async fn prefetch(&self, directory: Ino) {
         if let Some(after) = self.mounted.prefetch.missed(directory)
-            && let Ok((page, _)) = self.page(directory, after).await
-            && let Some(next) = next_page(&page)
+            && let Some(Answer::Directory { entries, .. }) =
+                self.volume().prefetch(page_query(directory, after).query, self.deadline).await
+            && let Some(next) = next_page(&entries)
         {
             self.mounted.prefetch.continues(directory, next);
         }

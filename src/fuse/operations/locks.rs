@@ -1,4 +1,4 @@
-//! Locks: `flock`, `fcntl` and open file description locks. The cluster keeps them all.
+//! Locks: `flock`, `fcntl` and open file description locks. The cluster keeps them, except under a claim.
 //!
 //! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release`
 //! names the flock owner; nothing names the owner of open file description locks. So the mount records which owner took
@@ -13,18 +13,19 @@
 //! or with a signal to the caller. If both happen at once, the caller may keep the lock, as POSIX allows. If the caller
 //! is killed, the lock that its request may have got is released.
 //!
-//! On some files, the locks of one mount exclude all other mounts ([`claims`]).
+//! On some files, the locks of one mount exclude all other mounts ([`claims`](crate::state::claims)).
 //!
 //! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
 //! so that a program cannot continue as if it still held the lock.
 
 use super::call::{Call, Mounted};
-use crate::abi::errno::{Kind, of_failure};
+use crate::abi::errno::{Kind, of_failure, of_refusal};
 use crate::abi::waiting;
-use crate::state::claims::{self, CLAIM_MODE, CLAIMANT, CLAIMED};
+use crate::state::claims::{CLAIM_MODE, CLAIMANT, CLAIMED};
 use crate::state::lock_table::{Begin, Requester};
 use bytes::Bytes;
 use fuser::Errno;
+use futures_util::future::BoxFuture;
 use keelfs_fs::{
     Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Refusal, Reply,
     SessionId,
@@ -53,6 +54,8 @@ pub struct LockRequest {
     pub mode: LockMode,
     pub pid: u32,
     pub wait: bool,
+    /// The mount keeps the lock, under its claim.
+    pub is_claimed: bool,
 }
 
 impl LockRequest {
@@ -84,9 +87,12 @@ impl Call {
         let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
         let holder = if self.mounted.locks.needs_claim(ino) {
-            let claim = test(CLAIMANT, CLAIMED, CLAIM_MODE).await?;
-            let holder = if claim.is_some() { claim } else { test(owner, claims::to_stored(range), mode).await? };
-            holder.map(|holder| LockHolder { range: claims::to_program(holder.range), ..holder })
+            let own = self
+                .mounted
+                .locks
+                .claimed
+                .of(session, |locks| locks.test(ino, LockHolder { session, owner, range, mode, pid: 0 }));
+            test(CLAIMANT, CLAIMED, CLAIM_MODE).await?.or(own.map_err(|refusal| of_refusal(&refusal))?)
         } else {
             test(owner, range, mode).await?
         };
@@ -94,12 +100,6 @@ impl Call {
     }
 
     pub async fn lock(&self, request: LockRequest) -> Result<(), Errno> {
-        let request = match request.owner {
-            LockOwner::Posix(_) if self.mounted.locks.needs_claim(request.ino) => {
-                LockRequest { range: claims::to_stored(request.range), ..request }
-            }
-            _ => request,
-        };
         match request.mode {
             LockMode::Unlock => self.unlock(request).await,
             LockMode::Shared | LockMode::Exclusive => self.acquire(request).await,
@@ -108,7 +108,15 @@ impl Call {
 
     async fn unlock(&self, request: LockRequest) -> Result<(), Errno> {
         let grants = self.mounted.locks.grants();
-        self.submit(request.command()).await?;
+        if request.is_claimed {
+            // Without a session, no lock is left.
+            match self.mounted.under_claim(self.volume().live_session(), &request.command()) {
+                Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
+                Err(failure) => return Err(of_failure(&failure, Kind::Change)),
+            }
+        } else {
+            self.submit(request.command()).await?;
+        }
         self.mounted.locks.unlocked(request.ino, request.owner, request.range, grants);
         self.mounted.release_unused_claim(request.ino);
         Ok(())
@@ -192,7 +200,9 @@ impl Call {
                 Some(LockStatus::Waiting) | None => {}
             }
             tokio::time::sleep(QUERY_INTERVAL).await;
-            seen = self.volume().changed_since(seen, Instant::now() + SIGNAL_INTERVAL).await;
+            if !request.is_claimed {
+                seen = self.volume().changed_since(seen, Instant::now() + SIGNAL_INTERVAL).await;
+            }
         }
     }
 
@@ -203,6 +213,14 @@ impl Call {
         let LockRequest { ino, owner, range, .. } = request;
         let query = ask::lock_status(ino, session, owner, range).query;
         let deadline = Instant::now() + SIGNAL_INTERVAL;
+        if request.is_claimed {
+            let standing =
+                || self.mounted.locks.claimed.of(session, |locks| Ok(locks.standing(ino, session, owner, range)));
+            return match self.volume().confirm_session(session, deadline).await.and_then(|()| Ok(standing()?)) {
+                Err(Failure::Refused(_)) => Some(LockStatus::Gone),
+                standing => standing.ok(),
+            };
+        }
         if let Ok(LockStatus::Waiting) = self.volume().peek(query.clone(), deadline).await.and_then(ask::typed) {
             return Some(LockStatus::Waiting);
         }
@@ -216,7 +234,7 @@ impl Call {
 
     async fn cancel(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<Outcome, Failure> {
         self.mounted.locks.count_cancel();
-        match self.submit_briefly(request.cancel(), session).await? {
+        match self.submit_briefly(request, request.cancel(), session).await? {
             Reply::Locked { .. } if self.mounted.locks.cancels() == cancels + 1 => Ok(Outcome::Held),
             Reply::Locked { .. } => self.confirm(request, session, Outcome::Interrupted).await,
             _ => Ok(Outcome::Interrupted),
@@ -227,7 +245,7 @@ impl Call {
     /// owner, which held the range before, perhaps in another mode. So request the lock again without waiting. On a
     /// conflict this returns `otherwise`.
     async fn confirm(&self, request: LockRequest, session: SessionId, otherwise: Outcome) -> Result<Outcome, Failure> {
-        match self.submit_briefly(LockRequest { wait: false, ..request }.command(), session).await {
+        match self.submit_briefly(request, LockRequest { wait: false, ..request }.command(), session).await {
             Ok(_) => Ok(Outcome::Held),
             Err(Failure::Refused(Refusal::LockConflict)) => Ok(otherwise),
             // The lock may be held nevertheless.
@@ -237,7 +255,15 @@ impl Call {
 
     /// Submit a command about a wait that the cluster already has. Even if the command fails, the lock may still be
     /// granted.
-    async fn submit_briefly(&self, command: Command, session: SessionId) -> Result<Reply, Failure> {
+    async fn submit_briefly(
+        &self,
+        request: LockRequest,
+        command: Command,
+        session: SessionId,
+    ) -> Result<Reply, Failure> {
+        if request.is_claimed {
+            return self.mounted.under_claim(session, &command);
+        }
         let deadline = Instant::now() + SIGNAL_INTERVAL * 5;
         let reply = self.volume().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
         reply.map_err(|failure| if failure == Failure::NoMajority { Failure::Unknown } else { failure })
@@ -269,7 +295,7 @@ struct Attempt {
     mounted: Arc<Mounted>,
     request: LockRequest,
     requester: Requester,
-    task: Option<JoinHandle<Result<Reply, Failure>>>,
+    task: Option<BoxFuture<'static, Result<Reply, Failure>>>,
     /// The outcome is recorded in the lock table.
     ended: bool,
 }
@@ -278,9 +304,11 @@ impl Attempt {
     fn start(call: &Call, request: LockRequest, requester: Requester, deadline: Instant) -> Attempt {
         let (mounted, credentials) = (call.mounted.clone(), call.credentials);
         let shared = mounted.clone();
-        let task = mounted.runtime.spawn(async move {
-            if claims::is_stored(request.range) {
+        let task = Box::pin(async move {
+            if request.is_claimed {
                 shared.claim(request.ino, requester.session, deadline).await?;
+                shared.volume.confirm_session(requester.session, deadline).await?;
+                return shared.under_claim(requester.session, &request.command());
             }
             let command = request.command();
             shared.volume.submit_within(requester.session, credentials, command, Bytes::new(), deadline).await
@@ -305,9 +333,9 @@ impl Attempt {
 
     async fn reply(&mut self) -> Result<Reply, Failure> {
         let Some(task) = &mut self.task else { return Err(Failure::Unknown) };
-        let joined = task.await;
+        let reply = task.await;
         self.task = None;
-        joined.unwrap_or(Err(Failure::Unknown))
+        reply
     }
 }
 
@@ -339,6 +367,7 @@ impl Mounted {
         let mounted = self.clone();
         self.runtime.spawn(async move {
             for owner in owners {
+                mounted.locks.claimed.release(ino, owner);
                 mounted.submit_until_done(Command::ReleaseOwner { ino, owner }).await;
                 mounted.locks.release_ended(ino);
             }
@@ -361,6 +390,10 @@ impl Mounted {
         claimed.map(drop)
     }
 
+    fn under_claim(&self, session: SessionId, command: &Command) -> Result<Reply, Failure> {
+        Ok(self.locks.claimed.of(session, |locks| locks.apply(session, command))?)
+    }
+
     fn release_unused_claim(self: &Arc<Self>, ino: Ino) {
         if let Some(claimant) = self.locks.take_unused_claim(ino) {
             self.release(ino, vec![claimant]);
@@ -370,13 +403,17 @@ impl Mounted {
     /// Cancel an abandoned request and release the lock that it got, unless the owner may be using it.
     async fn undo(&self, request: LockRequest, requester: Requester) {
         self.locks.count_cancel();
-        let is_held = matches!(self.submit_until_done(request.cancel()).await, Some(Reply::Locked { .. }));
+        let submit = async |command| match request.is_claimed {
+            true => self.under_claim(requester.session, &command).ok(),
+            false => self.submit_until_done(command).await,
+        };
+        let is_held = matches!(submit(request.cancel()).await, Some(Reply::Locked { .. }));
         if is_held && !self.locks.must_release(request.ino, requester, request.range) {
             return;
         }
         if is_held {
             let unlock = LockRequest { mode: LockMode::Unlock, wait: false, ..request };
-            self.submit_until_done(unlock.command()).await;
+            submit(unlock.command()).await;
         }
         self.locks.abandoned_ended(request.ino, requester);
     }

@@ -10,7 +10,7 @@ use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
 use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate::{self, CreateMode, RenameOptions};
-use crate::kernel_cache::inodes::{Asker, Purpose};
+use crate::kernel_cache::inode::{Asker, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
 use crate::state::handles::{LookupGuard, OpenGuard};
 use fuser::Errno;
@@ -48,6 +48,7 @@ pub struct Opened {
 /// An open file that a reply returns to the kernel together with its inode.
 pub struct Created {
     pub entry: Entry,
+    pub flags: i32,
     pub open: OpenGuard,
 }
 
@@ -124,13 +125,13 @@ impl Call {
     }
 
     /// `O_TMPFILE`.
-    pub async fn create_nameless(&self, parent: Ino, mode: CreateMode) -> Result<Created, Errno> {
+    pub async fn create_nameless(&self, parent: Ino, mode: CreateMode, flags: i32) -> Result<Created, Errno> {
         let CreateMode { mode, umask } = mode;
         while !self.is_past_deadline() {
             let made: Attributes = typed(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
             // This fails if the cluster has already asked whether this mount uses the inode, and the answer was no.
             if let Some(open) = self.mounted.handles.open_nameless(made.ino) {
-                return Ok(Created { entry: self.entry(made).await?, open });
+                return Ok(Created { entry: self.entry(made).await?, flags, open });
             }
         }
         Err(Errno::ETIMEDOUT)
@@ -198,7 +199,7 @@ impl Call {
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
                 self.mounted.handles.note_written(made.ino);
-                Ok(Created { entry: self.entry(made).await?, open })
+                Ok(Created { entry: self.entry(made).await?, flags, open })
             }
         }
     }
@@ -216,7 +217,7 @@ impl Call {
         }
         self.mounted.locks.indexes.record(found.ino, location.name.as_bytes());
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
-        Ok(Created { entry: self.entry(attributes).await?, open })
+        Ok(Created { entry: self.entry(attributes).await?, flags, open })
     }
 
     /// Open an inode whose permissions the kernel has checked.

@@ -5,7 +5,7 @@
 
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::abi::translate;
-use crate::kernel_cache::inodes::Purpose;
+use crate::kernel_cache::inode::Purpose;
 use crate::kernel_cache::times::LATE_TIME;
 use crate::operations::call::Call;
 use crate::operations::contents::Reported;

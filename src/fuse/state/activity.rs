@@ -7,6 +7,7 @@
 use crate::abi::wire;
 use fuser::{Errno, Request};
 use keelfs_base::telemetry::timings::{Histogram, Timings};
+use keelfs_volume::{Volume, WriteBehindStatus};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
@@ -77,6 +78,7 @@ const FAILURES: [(Errno, &str); 3] = [(Errno::ETIMEDOUT, "ETIMEDOUT"), (Errno::E
 pub struct Activity {
     requests: Timings,
     failures: [AtomicU64; FAILURES.len()],
+    volume: Option<Volume>,
 }
 
 /// A request in progress.
@@ -95,11 +97,19 @@ impl Begun {
 
 impl Default for Activity {
     fn default() -> Activity {
-        Activity { requests: Timings::new(OPERATIONS), failures: Default::default() }
+        Activity { requests: Timings::new(OPERATIONS), failures: Default::default(), volume: None }
     }
 }
 
 impl Activity {
+    pub(crate) fn of(volume: Volume) -> Activity {
+        Activity { volume: Some(volume), ..Activity::default() }
+    }
+
+    pub fn write_behind(&self) -> WriteBehindStatus {
+        self.volume.as_ref().map(Volume::write_behind_status).unwrap_or_default()
+    }
+
     /// Call this before the reply, so that a program finds its own requests counted.
     pub fn end<T>(&self, begun: Begun, outcome: &Result<T, Errno>) {
         self.requests.record(begun.operation, begun.at.elapsed());

@@ -5,14 +5,13 @@
 //! a mount hold `fcntl` locks on an index, the mount itself holds a lock on it, the *claim*, which excludes the
 //! programs of all other mounts.
 //!
-//! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use. The locks of the
-//! mount's own programs are stored at greater offsets. So the exclusion also works with mounts of earlier releases,
-//! which have no claims.
+//! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use, so the exclusion also
+//! works with mounts of earlier releases, which have no claims. The locks of the mount's own programs stay in the mount.
 //!
 //! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
 //! it does right before an open.
 
-use keelfs_fs::{Ino, LockMode, LockOwner, LockRange};
+use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, Refusal, SessionId};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 
@@ -22,24 +21,28 @@ const INDEX_SUFFIX: &[u8] = b"-shm";
 const SEEN_MAX: usize = 32_768;
 /// The owner of a claim. The kernel's owner numbers are scrambled addresses, and never this one.
 pub const CLAIMANT: LockOwner = LockOwner::Posix(u64::MAX);
-/// The first offset that no program can use.
-const STORED_START: u64 = 1 << 63;
 /// The range of a claim.
-pub const CLAIMED: LockRange = LockRange { start: 0, end: STORED_START - 1 };
+pub const CLAIMED: LockRange = LockRange { start: 0, end: i64::MAX as u64 };
 pub const CLAIM_MODE: LockMode = LockMode::Exclusive;
 
-/// The range at which a program's lock on a claimed file is stored.
-pub fn to_stored(range: LockRange) -> LockRange {
-    LockRange { start: range.start | STORED_START, end: range.end | STORED_START }
-}
+/// The locks of programs on claimed files.
+#[derive(Default)]
+pub struct ClaimedLocks(Mutex<(SessionId, Locks)>);
 
-pub fn is_stored(range: LockRange) -> bool {
-    range.start >= STORED_START
-}
+impl ClaimedLocks {
+    /// Use the locks of this session. Those of an earlier one have ended with their claims.
+    pub fn of<T>(&self, session: SessionId, work: impl FnOnce(&mut Locks) -> Result<T, Refusal>) -> Result<T, Refusal> {
+        let mut newest = self.0.lock();
+        if session > newest.0 {
+            *newest = (session, Locks::default());
+        }
+        if session == newest.0 { work(&mut newest.1) } else { Err(Refusal::SessionEnded) }
+    }
 
-/// The program's range of a stored one.
-pub fn to_program(range: LockRange) -> LockRange {
-    LockRange { start: range.start & !STORED_START, end: range.end & !STORED_START }
+    pub fn release(&self, ino: Ino, owner: LockOwner) {
+        let (session, locks) = &mut *self.0.lock();
+        if owner == CLAIMANT { locks.forget(ino) } else { locks.release_owner(ino, *session, owner) }
+    }
 }
 
 /// The most recently looked up indexes.
@@ -73,21 +76,6 @@ impl Indexes {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_range_of_a_program_is_stored_beyond_the_claim() {
-        let range = |start, end| LockRange { start, end };
-        // As `translate` returns them: a range to the end of the file has no end.
-        for (program, stored) in [
-            (range(120, 128), range(STORED_START + 120, STORED_START + 128)),
-            (range(0, u64::MAX), range(STORED_START, u64::MAX)),
-        ] {
-            assert_eq!(to_stored(program), stored);
-            assert!(is_stored(stored) && !is_stored(program) && stored.start > CLAIMED.end);
-        }
-        assert_eq!(to_program(range(STORED_START + 120, STORED_START + 128)), range(120, 128));
-        assert_eq!(to_program(to_stored(range(7, u64::MAX))), range(7, i64::MAX as u64), "the kernel's end of a file");
-    }
 
     #[test]
     fn an_index_is_remembered_until_enough_others_were_looked_up() {

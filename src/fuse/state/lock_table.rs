@@ -21,6 +21,7 @@ pub struct LockTable {
     release_notify: Notify,
     cancels: AtomicU64,
     pub indexes: Indexes,
+    pub claimed: super::claims::ClaimedLocks,
 }
 
 #[derive(Default)]

@@ -110,6 +110,10 @@ impl Overlay {
         Overlay { page_bytes: page_bytes as u64, state: Mutex::default(), ended: Notify::new() }
     }
 
+    pub fn has_pages(&self, ino: Ino) -> bool {
+        self.state.lock().inodes.get(&ino).is_some_and(|inode| inode.has_pages)
+    }
+
     /// A write has arrived; `None` means an append. Must be called in the order of arrival.
     pub fn write_arrived(self: &Arc<Self>, ino: Ino, range: Option<Range<u64>>) -> Ticket {
         self.arrived(ino, false, range)

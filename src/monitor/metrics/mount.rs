@@ -14,6 +14,25 @@ pub fn mount_metrics(activity: Arc<Activity>) -> String {
             "operation",
             activity.requests(),
         )?;
+        let behind = activity.write_behind();
+        writer.gauge(
+            "keelfs_borrowed_inodes",
+            "Files and directories that the mount has borrowed",
+            behind.borrowed_inodes as u64,
+        )?;
+        writer.gauge(
+            "keelfs_queued_changes",
+            "Completed changes that are not durable yet",
+            behind.queued_changes as u64,
+        )?;
+        writer.gauge("keelfs_lost_changes", "Completed changes that may be lost", behind.lost_changes as u64)?;
+        writer.counter(
+            "keelfs_recalls",
+            "How often the mount had to return what it had borrowed",
+            behind.recalls as f64,
+        )?;
+        let help = "Changes that waited for the cluster despite write-behind, by reason";
+        writer.counters("keelfs_synchronous_changes", help, "reason", behind.synchronous)?;
         writer.counters(
             "keelfs_fuse_failures",
             "Requests that failed because of the cluster, by error",

@@ -39,12 +39,19 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
             "files": quota.files, "files_max": quota.quota.files,
         }));
     }
+    let mut borrowed = Vec::new();
+    for it in tree.delegations().await? {
+        // The check of a path would wait for a holder that hangs.
+        borrowed.push(json!({ "client": client(it.session), "inodes": it.inodes, "awaited": it.awaited.is_some() }));
+    }
     let clients = sessions.iter().map(|session| {
         json!({ "client": client(session.session), "idle_seconds": session.idle_ns / 1_000_000_000, "locked_files": session.locked })
     });
     let (clients, locks, quotas) =
         (table(clients.collect(), false), table(locks, next.is_some()), table(limited, false));
-    Ok(json(encoded(&json!({ "clients": clients, "locks": locks, "quotas": quotas }))))
+    Ok(json(encoded(
+        &json!({ "clients": clients, "locks": locks, "quotas": quotas, "borrowed": table(borrowed, false) }),
+    )))
 }
 
 fn table(mut rows: Vec<Value>, has_more: bool) -> Value {

@@ -140,6 +140,8 @@ const users = () => {
   return [
     ...list('Mounts and other clients', clients.clients, 'sessions', ['Client', 'Last seen', 'Locked files'],
       row => [row.client, `${number(row.idle_seconds)} s ago`, number(row.locked_files)]),
+    ...(clients.borrowed.rows.length ? list('Writing behind', clients.borrowed, 'sessions', ['Client', 'Borrowed files', 'Others wait'],
+      row => [row.client, number(row.inodes), row.awaited ? 'Yes' : 'No']) : []),
     ...list('Locks', clients.locks, 'locks', ['File', 'Client', 'Lock'],
       row => [path(row), row.client, `${row.exclusive ? 'Exclusive' : 'Shared'}, ${row.waits ? 'waits' : 'held'}`]),
     ...list('Quotas', clients.quotas, 'quota', ['Directory', 'Data', 'Files'],

@@ -45,7 +45,7 @@ use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{Semaphore, watch};
 
 /// The most bytes of proposals that a leader has in flight: queued, replicated, not applied yet.
 pub(super) const PROPOSED_BYTES_MAX: usize = 64 << 20;
@@ -153,56 +153,92 @@ impl Replica {
         body: Bytes,
         heard: Option<ClusterTime>,
     ) -> BoxFuture<'_, Result<Outcome, TryError>> {
+        Box::pin(async move { outcome(self.begin_proposal(request, body, heard).await?).await })
+    }
+
+    /// The same for several requests, which get entries in their order. Returns the first refusal, if any.
+    #[inline(never)]
+    pub fn propose_all(&self, requests: Vec<(Request, Bytes)>) -> BoxFuture<'_, Result<Option<Refusal>, TryError>> {
         Box::pin(async move {
-            self.leading()?;
-            if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
-                // After a failure, the proposal below fails as well, or the membership task tries again.
-                let _ = self.raise_format_boxed().await;
+            let mut proposals = Vec::new();
+            for (request, body) in requests {
+                proposals.push(self.begin_proposal(request, body, None).await?);
             }
-            #[cfg(feature = "bugs")]
-            let request = decide_early(&self.state(), request);
-            let encoded = match payload::encode_request(&request) {
-                Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
-                _ => return Ok(Err(Refusal::Invalid)),
-            };
-            let bytes = (encoded.len() + STAMP_BYTES_MAX + body.len()).max(PROPOSAL_BYTES_MIN);
-            let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
-            let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
-            // Checked again after the wait: the stamp belongs to this term.
-            let leader = self.leading()?;
-            if request.command.format() > self.parts.published.root().format() {
-                return Ok(Err(Refusal::Unsupported));
-            }
-            if request.command.grows() {
-                match self.parts.disks.decide(&self.parts.voters(), self.in_flight()) {
-                    Decision::Propose => {}
-                    // The housekeeping transfers leadership, and the client looks for the next leader.
-                    Decision::Transfer if self.parts.disks.begin_transfer() => {
-                        return Err(TryError::NotLeader { leader: None });
-                    }
-                    Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
+            for proposal in proposals {
+                if let Err(refusal) = outcome(proposal).await? {
+                    return Ok(Some(refusal));
                 }
             }
-            // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an
-            // unlock, are served as soon as there is space, or by another leader.
-            if self.parts.disks.is_exhausted(self.in_flight()) {
-                let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_space(*node);
-                if self.parts.voters().all().iter().any(is_other) {
-                    self.parts.disks.begin_transfer();
-                }
-                return Err(TryError::NotLeader { leader: None });
-            }
-            self.begin_time(leader).await?;
-            if heard.is_some_and(|heard| !self.barrier.admits(leader.term, self.state().cluster_time(), heard)) {
-                return Err(TryError::NotLeader { leader: None });
-            }
-            let proposal = self.stamp(leader, request, &encoded, body);
-            let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
-            // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
-            // is cancelled.
-            let written = tokio::spawn(write(self.clone(), leader, proposal, permit));
-            written.await.unwrap_or(Err(TryError::Unknown))
+            Ok(None)
         })
+    }
+
+    /// Returns when openraft has queued the proposal, for this term only.
+    async fn begin_proposal(
+        &self,
+        request: Request,
+        body: Bytes,
+        heard: Option<ClusterTime>,
+    ) -> Result<Proposed, TryError> {
+        self.leading()?;
+        if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
+            // After a failure, the proposal below fails as well, or the membership task tries again.
+            let _ = self.raise_format_boxed().await;
+        }
+        #[cfg(feature = "bugs")]
+        let request = decide_early(&self.state(), request);
+        let encoded = match payload::encode_request(&request) {
+            Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
+            _ => return Ok(Err(Refusal::Invalid)),
+        };
+        let bytes = (encoded.len() + STAMP_BYTES_MAX + body.len()).max(PROPOSAL_BYTES_MIN);
+        let permit = self.proposed_bytes.clone().acquire_many_owned(bytes as u32).await;
+        let permit = permit.map_err(|e| TryError::Stopped { why: e.to_string() })?;
+        // Checked again after the wait: the stamp belongs to this term.
+        let leader = self.leading()?;
+        if request.command.format() > self.parts.published.root().format() {
+            return Ok(Err(Refusal::Unsupported));
+        }
+        if request.command.grows() {
+            match self.parts.disks.decide(&self.parts.voters(), self.in_flight()) {
+                Decision::Propose => {}
+                // The housekeeping transfers leadership, and the client looks for the next leader.
+                Decision::Transfer if self.parts.disks.begin_transfer() => {
+                    return Err(TryError::NotLeader { leader: None });
+                }
+                Decision::Transfer | Decision::Refuse => return Ok(Err(Refusal::NoSpace)),
+            }
+        }
+        // The log has only space for votes. This is not a refusal: clients that must repeat their request, as for an
+        // unlock, are served as soon as there is space, or by another leader.
+        if self.parts.disks.is_exhausted(self.in_flight()) {
+            let is_other = |node: &NodeId| *node != self.parts.own && self.parts.disks.has_space(*node);
+            if self.parts.voters().all().iter().any(is_other) {
+                self.parts.disks.begin_transfer();
+            }
+            return Err(TryError::NotLeader { leader: None });
+        }
+        self.begin_time(leader).await?;
+        if heard.is_some_and(|heard| !self.barrier.admits(leader.term, self.state().cluster_time(), heard)) {
+            return Err(TryError::NotLeader { leader: None });
+        }
+        let proposal = self.stamp(leader, request, &encoded, body);
+        let Ok(proposal) = proposal else { return Ok(Err(Refusal::Invalid)) };
+        let (responder, done) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
+        let queued = self.raft.write(proposal).with_leader(leader).responder(responder).await;
+        queued.map_err(|fatal| TryError::Stopped { why: fatal.to_string() })?;
+        let replica = self.clone();
+        // A task of its own, because the proposal occupies its bytes until openraft is done with it, even if the caller
+        // is cancelled.
+        Ok(Ok(tokio::spawn(async move {
+            let _permit = permit;
+            match done.await.map(|written| written.map(|response| response.data)) {
+                Ok(Ok(Applied::Outcome(outcome))) => Ok(outcome),
+                // It was not appended.
+                Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(replica.not_leader(forward.leader_id)),
+                Ok(Ok(Applied::Nothing) | Err(_)) | Err(_) => Err(TryError::Unknown),
+            }
+        })))
     }
 
     /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is
@@ -532,23 +568,12 @@ pub(super) fn leader_of(metrics: &RaftMetrics<Types>) -> Option<NodeId> {
     metrics.current_leader.filter(|leader| *leader != metrics.id || metrics.state.is_leader())
 }
 
-/// Pass a proposal to openraft, for this term only, and wait for the outcome.
-async fn write(
-    replica: Replica,
-    leader: LeaderId,
-    proposal: Proposal,
-    _permit: OwnedSemaphorePermit,
-) -> Result<Outcome, TryError> {
-    let (responder, done) = ProgressResponder::<Types, ClientWriteResult<Types>>::complete_only();
-    let queued = replica.raft.write(proposal).with_leader(leader).responder(responder).await;
-    queued.map_err(|fatal| TryError::Stopped { why: fatal.to_string() })?;
-    match done.await {
-        Ok(Ok(response)) => match response.data {
-            Applied::Outcome(outcome) => Ok(outcome),
-            Applied::Nothing => Err(TryError::Unknown),
-        },
-        // It was not appended.
-        Ok(Err(ClientWriteError::ForwardToLeader(forward))) => Err(replica.not_leader(forward.leader_id)),
-        Ok(Err(_)) | Err(_) => Err(TryError::Unknown),
+/// `Err`: it was refused before the log.
+type Proposed = Result<tokio::task::JoinHandle<Result<Outcome, TryError>>, Refusal>;
+
+async fn outcome(proposed: Proposed) -> Result<Outcome, TryError> {
+    match proposed {
+        Ok(written) => written.await.unwrap_or(Err(TryError::Unknown)),
+        Err(refusal) => Ok(Err(refusal)),
     }
 }

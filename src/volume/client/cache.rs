@@ -271,6 +271,17 @@ impl Cache {
         OwnChange { cache: self, objects, is_settled: false }
     }
 
+    /// A queued change touches these objects, until [`Cache::end_queued`].
+    pub(crate) fn begin_queued(&self, objects: &[Object]) {
+        let mut lease = self.lease.write();
+        (self.on_drop)(Some(objects));
+        objects.iter().for_each(|object| *lease.changing.entry(object.clone()).or_default() += 1);
+    }
+
+    pub(crate) fn end_queued(&self, objects: Vec<Object>) {
+        drop(OwnChange { cache: self, objects, is_settled: true });
+    }
+
     /// The first request of the newest session that has not begun yet.
     pub(super) fn next_change(&self) -> Option<(SessionId, Sequence)> {
         self.lease.read().next_change

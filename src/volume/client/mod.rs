@@ -29,6 +29,7 @@ use nodes::Nodes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until, timeout_at};
@@ -54,6 +55,8 @@ const TEST_TIME: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
+    /// The session whose delegation the reads of this client do not recall; 0: none.
+    pub(super) holder: Arc<AtomicU64>,
 }
 
 struct Inner {
@@ -114,7 +117,16 @@ impl Client {
 
     fn of(own: Identity, addresses: Vec<SocketAddr>, here: Option<Server>) -> Client {
         let (nodes, links) = (Mutex::new(Nodes::new(addresses)), Links::new(own));
-        Client { inner: Arc::new(Inner { here, nodes, links, resolver: Resolver::default() }) }
+        Client { inner: Arc::new(Inner { here, nodes, links, resolver: Resolver::default() }), holder: Arc::default() }
+    }
+
+    /// The same connections, for another session.
+    pub(super) fn for_session(&self) -> Client {
+        Client { inner: self.inner.clone(), holder: Arc::default() }
+    }
+
+    fn as_holder(&self, request: impl Call) -> Request {
+        request.into().with_holder(fs::SessionId(self.holder.load(SeqCst)))
     }
 
     /// Keep the addresses those of the members, as long as the client exists.
@@ -270,6 +282,11 @@ impl Client {
         Ok(Executed { outcome, uncertain: uncertain || so_far })
     }
 
+    pub(super) async fn flush(&self, flush: &Flush, body: &Bytes, deadline: Instant) -> Result<fs::Receipt, Failure> {
+        let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
+        Ok(*self.call(None, Repeat::Yes, request, body, deadline).await?.response?)
+    }
+
     pub(super) async fn query(
         &self,
         query: &Query,
@@ -325,8 +342,9 @@ impl Client {
     pub(super) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
         let (to, deadline) = (To { address: node, node: None, lane: Lane::Bulk }, Instant::now() + RENEWAL_TIME);
         let request = LeasedRead { range, wait_ms: wait_ms(deadline) };
-        let (leased, bytes) = self.inner.links.ask(to, request, Bytes::new(), deadline).await.ok()?;
-        Some((leased.ok()?, bytes))
+        let (response, bytes) =
+            self.inner.links.send(to, self.as_holder(request), Bytes::new(), deadline).await.ok()?;
+        Some((LeasedRead::from_response(response).ok()?.ok()?, bytes))
     }
 
     /// Ask one node, once.
@@ -418,16 +436,15 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<(C::Response, Bytes), TryError> {
-        match target {
-            Route::Here(server) => {
-                let (response, body) = server.answer(None, request.into(), body.clone()).await;
-                Ok((C::from_response(response)?, body))
-            }
+        let request = self.as_holder(request);
+        let (response, body) = match target {
+            Route::Here(server) => server.answer(None, request, body.clone()).await,
             Route::At(address) => {
                 let to = To { address: *address, node: None, lane: Lane::of(body) };
-                self.inner.links.ask(to, request, body.clone(), deadline).await
+                self.inner.links.send(to, request, body.clone(), deadline).await?
             }
-        }
+        };
+        Ok((C::from_response(response)?, body))
     }
 
     fn target(&self) -> Option<Route> {
@@ -467,7 +484,7 @@ async fn follow_members(client: Weak<Inner>) {
     loop {
         sleep(MEMBERS_EVERY).await;
         let Some(inner) = client.upgrade() else { return };
-        let client = Client { inner };
+        let client = Client { inner, holder: Arc::default() };
         client.learn_members(Instant::now() + MEMBERS_TIME).await;
         client.test_preferred_node().await;
     }

@@ -16,7 +16,8 @@ use keelfs_base::limits::{
     SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 use keelfs_fs::{
-    self as fs, Answer, ClusterTime, Command, Ino, LogIndex, Object, Outcome, Query, Refusal, Sequence, SessionId,
+    self as fs, Answer, ClusterTime, Command, Ino, LogIndex, Object, Outcome, Query, Queued, Receipt, Refusal,
+    Sequence, SessionId,
 };
 use keelfs_net::{Message, NodeAddress, NodeId};
 use keelfs_raft::{Events, Gap, Invalidation, MemberChange, MemberChanged, Roster, TryError};
@@ -223,6 +224,20 @@ requests! {
     TimelySubmit { submit: Submit, heard: ClusterTime };
     /// The same from a node to the leader.
     TimelyPropose { propose: Propose, heard: ClusterTime };
+    /// From a client that writes behind, and from its node to the leader: propose these entries in order. Their bodies
+    /// follow each other in that of the message. Without entries, the node answers from its own state.
+    Flush { session: SessionId, first_outstanding: Sequence, entries: Vec<Queued>, wait_ms: u32 }
+        -> Receipt(Result<Box<Receipt>, Refusal>);
+    /// A read that does not recall the delegation of this session.
+    HolderRead { holder: SessionId, read: Read };
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Read {
+    Query(RunQuery),
+    File(ReadFile),
+    LeasedQuery(LeasedQuery),
+    LeasedFile(LeasedRead),
 }
 
 /// What a client that keeps answers has to drop, and how long it may keep the others.
@@ -286,6 +301,7 @@ pub(super) enum Response {
     View(Option<LogIndex>),
     Events(Result<Events, Gap>),
     Format(u32),
+    Receipt(Result<Box<Receipt>, Refusal>),
 }
 
 /// The response to [`Submit`] on the wire.
@@ -392,6 +408,29 @@ impl Request {
         }
     }
 
+    /// This request from the holder of a delegation; 0: from any other client.
+    pub(super) fn with_holder(self, holder: SessionId) -> Request {
+        let read = match self {
+            _ if holder == SessionId(0) => return self,
+            Request::RunQuery(read) => Read::Query(read),
+            Request::ReadFile(read) => Read::File(read),
+            Request::LeasedQuery(read) => Read::LeasedQuery(read),
+            Request::LeasedRead(read) => Read::LeasedFile(read),
+            other => return other,
+        };
+        HolderRead { holder, read }.into()
+    }
+
+    pub(super) fn without_holder(self) -> (Request, SessionId) {
+        let Request::HolderRead(HolderRead { holder, read }) = self else { return (self, SessionId(0)) };
+        match read {
+            Read::Query(read) => (read.into(), holder),
+            Read::File(read) => (read.into(), holder),
+            Read::LeasedQuery(read) => (read.into(), holder),
+            Read::LeasedFile(read) => (read.into(), holder),
+        }
+    }
+
     /// Whether nodes of earlier releases refuse it as a whole.
     pub(super) fn is_new(&self) -> bool {
         match self {
@@ -411,6 +450,7 @@ impl Request {
     /// The most bytes that the response may have; 0 if it is always small.
     pub(super) fn response_bytes(&self) -> usize {
         let data = match self {
+            Request::HolderRead(_) => return self.clone().without_holder().0.response_bytes(),
             Request::ReadFile(ReadFile { range, .. })
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
@@ -450,6 +490,8 @@ impl Request {
                 Err("the path is too long")
             }
             Request::Propose(_) | Request::Submit(_) | Request::TimelyPropose(_) | Request::TimelySubmit(_) => Ok(()),
+            Request::Flush(_) => Ok(()),
+            Request::HolderRead(_) => self.clone().without_holder().0.check(body),
             _ if !body.is_empty() => Err("this request has no body"),
             _ => Ok(()),
         }

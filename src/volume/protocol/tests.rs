@@ -129,6 +129,8 @@ fn requests() -> Vec<Request> {
         TimelySubmit { submit: Submit { request: command(), wait_ms }, heard: ClusterTime(9) }.into(),
         TimelyPropose { propose: Propose { request: command(), wait_ms }, heard: ClusterTime(9) }.into(),
         query(Query::Path { ino: Ino(2) }),
+        query(Query::Delegations).with_holder(SessionId(7)),
+        Flush { session: SessionId(7), first_outstanding: Sequence(3), entries: Vec::new(), wait_ms }.into(),
     ]
 }
 
@@ -188,6 +190,7 @@ fn responses() -> Vec<Response> {
         Response::Events(Err(Gap::Gone { oldest: LogIndex(3) })),
         Response::Events(Err(Gap::Future { newest: LogIndex(4) })),
         Response::Format(7),
+        Response::Receipt(Ok(Box::default())),
     ]
 }
 

@@ -26,8 +26,8 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use keelfs_base::limits::{SESSION_LABEL_BYTES_MAX, VIEWS_MAX};
 use keelfs_fs::{
-    self as fs, Answer, Attributes, Command, FileKind, Ino, LogIndex, Query, Refusal, Reply, SessionId, State,
-    only_reads,
+    self as fs, Answer, Attributes, Command, FileKind, Ino, LogIndex, Query, QueuedStep, Refusal, Reply, SessionId,
+    State, only_reads,
 };
 use keelfs_net::{Limit, Message};
 use keelfs_raft::{MemberChanged, ReplicaStatus, Roster, RosterEntry, TryError, compute};
@@ -60,7 +60,10 @@ impl Limited {
         let limited = self.clone();
         async move {
             let answered = match Server::decode(&message) {
-                Ok(request) => View { limited: &limited, limit: &limit, key }.answer(request, message.body).await,
+                Ok(request) => {
+                    let (request, holder) = request.without_holder();
+                    View { limited: &limited, limit: &limit, key, holder }.answer(request, message.body).await
+                }
                 Err(refused) => return refused,
             };
             match answered {
@@ -77,6 +80,8 @@ struct View<'a> {
     limited: &'a Limited,
     limit: &'a Limit,
     key: u64,
+    /// A false one only gives this client old answers.
+    holder: SessionId,
 }
 
 impl View<'_> {
@@ -92,6 +97,7 @@ impl View<'_> {
             Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
                 respond::<RunQuery>(self.query(&query, freshness, deadline(wait_ms)).await)
             }
+            Request::Flush(flush) => respond::<Flush>(self.flush(flush, body).await),
             Request::ReadFile(read) => return Ok(self.read(read).await),
             Request::GetCapacity(GetCapacity { wait_ms }) => {
                 let Capacity { free_bytes, .. } = server.inner.reader.capacity(deadline(wait_ms)).await;
@@ -149,6 +155,7 @@ impl View<'_> {
             | Request::Propose(_)
             | Request::TimelyPropose(_)
             | Request::TimelySubmit(_)
+            | Request::HolderRead(_)
             | Request::ReadIndex(_)
             | Request::ConfirmIndex(_)
             | Request::FetchBody(_)
@@ -187,11 +194,20 @@ impl View<'_> {
             Ok(subtree) => compute(|| subtree.answer(query).into_parts()),
             Err(refusal) => (Err(refusal), None),
         };
-        let answer = self.limited.server.look(freshness, until, answer).await?;
+        let blocks = |state: &State| match state.has_delegations().then(|| state.subtree(&self.limit.path, &orphans))? {
+            Ok(subtree) => compute(|| subtree.blocks(query, self.holder)),
+            Err(_) => self.blocks_root(state),
+        };
+        let answer = self.limited.server.look(freshness, until, blocks, answer).await?;
         if let Ok(Answer::Attributes(attributes)) = &answer {
             self.remember(attributes);
         }
         Ok(answer)
+    }
+
+    /// The creation of the client's root may still be queued.
+    fn blocks_root(&self, state: &State) -> Option<fs::Blocked> {
+        state.blocks(&Query::Resolve { path: self.limit.path.clone().into() }, self.holder)
     }
 
     /// The file must lie within the directory before and after it is read: somebody may move it out and write secrets
@@ -207,7 +223,8 @@ impl View<'_> {
             Ok(Err(refusal)) => return refused(Ok(Err(refusal))),
             Err(error) => return refused(Err(error)),
         }
-        let (response, body) = self.limited.server.answer(None, read.into(), Bytes::new()).await;
+        let (response, body) =
+            self.limited.server.answer(None, Request::from(read).with_holder(self.holder), Bytes::new()).await;
         match self.query(&attributes, Freshness::Nearest, Instant::now()).await {
             Ok(Ok(_)) => (response, body),
             _ => refused(Ok(Err(Refusal::NoSuchInode))),
@@ -218,7 +235,7 @@ impl View<'_> {
 
     async fn keep_view(&self, keep: KeepView) -> Response {
         let Limited { server, views, .. } = self.limited;
-        let (response, _) = server.answer(None, keep.into(), Bytes::new()).await;
+        let response = server.keep_view(keep, self.limit.path.clone().into()).await;
         let Response::View(Some(at)) = response else { return response };
         let (mut kept, all) = (views.lock(), server.inner.replica.views());
         kept.retain(|(_, at)| all.contains(*at));
@@ -258,14 +275,8 @@ impl View<'_> {
         if self.limit.read_only && !only_reads(&request) {
             return Ok(Err(Refusal::ReadOnly));
         }
-        if request.session != SessionId(0) {
-            // A session has the number of the entry that has opened it.
-            if !server.inner.replica.wait_applied(LogIndex(request.session.0), until).await {
-                return Err(TryError::NoMajority);
-            }
-            if !self.owns(&server.inner.replica.state(), request.session) {
-                return Ok(Err(Refusal::SessionEnded));
-            }
+        if request.session != SessionId(0) && !self.owns_session(request.session, until).await? {
+            return Ok(Err(Refusal::SessionEnded));
         }
         let command = match request.command {
             Command::OpenSession { label } => Command::OpenSession { label: self.label(&label) },
@@ -280,10 +291,48 @@ impl View<'_> {
         })
     }
 
+    async fn owns_session(&self, session: SessionId, until: Instant) -> Result<bool, TryError> {
+        let replica = &self.limited.server.inner.replica;
+        // A session has the number of the entry that has opened it.
+        let is_known = replica.wait_applied(LogIndex(session.0), until).await;
+        if is_known { Ok(self.owns(&replica.state(), session)) } else { Err(TryError::NoMajority) }
+    }
+
+    /// The state machine grants only what lies within the root, and lets queued changes use nothing else.
+    async fn flush(&self, mut flush: Flush, body: Bytes) -> Tried<Box<fs::Receipt>> {
+        let (server, until) = (&self.limited.server, deadline(flush.wait_ms));
+        if self.limit.read_only {
+            return Ok(Err(Refusal::ReadOnly));
+        }
+        if !self.owns_session(flush.session, until).await? {
+            return Ok(Err(Refusal::SessionEnded));
+        }
+        let root =
+            |state: &Arc<State>| (state.subtree(&self.limit.path, &|_, _| false).map_or(Ino(0), |it| it.root()), None);
+        for entry in &mut flush.entries {
+            match &mut entry.step {
+                QueuedStep::Grant(grant) => {
+                    grant.within = Some(server.look(Freshness::Linearizable, until, |_| None, root).await?)
+                }
+                // The client may delete a file before it has asked for it. This version counts only within its root.
+                QueuedStep::Changes(changes) => {
+                    let made = changes.iter().filter_map(|change| change.made);
+                    made.for_each(|ino| self.limited.used.insert((self.key, ino), LogIndex(0)));
+                }
+                QueuedStep::Return => {}
+            }
+        }
+        server.inner.reader.delegations.flush(flush, body, false).await
+    }
+
     async fn admit(&self, command: &Command, until: Instant) -> Tried<Command> {
         let orphans = |ino, version| self.has_used(ino, version);
         let admit = |state: &Arc<State>| compute(|| state.admit(command, &self.limit.path, &orphans).into_parts());
-        self.limited.server.look(Freshness::Linearizable, until, admit).await
+        let needs_root = !matches!(command, Command::KeepAlive { .. });
+        let blocks = |state: &State| {
+            self.blocks_root(state).filter(|_| needs_root && state.subtree(&self.limit.path, &orphans).is_err())
+        };
+        self.limited.server.look(Freshness::Linearizable, until, blocks, admit).await
     }
 
     /// Attributes in a reply as the client may see them.

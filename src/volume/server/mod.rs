@@ -5,6 +5,7 @@
 //! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body
 //! whose length is not the command's, sizes beyond the limits.
 
+pub mod delegations;
 pub mod dispatch;
 pub mod gate;
 pub mod leader;
@@ -19,11 +20,13 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use keelfs_base::telemetry::timings::Timings;
-use keelfs_fs::{self as fs, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State};
+use keelfs_fs::{
+    self as fs, Blocked, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State,
+};
 use keelfs_net::{Identity, Message, NodeId, reaches};
 use keelfs_raft::{Events, Gap, MemberError, Replica, TryError};
 use leader::LeaderPath;
-use reading::Reader;
+use reading::{Reader, Terms};
 use std::future::pending;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -39,6 +42,8 @@ const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
+/// How long one try of a command waits for a delegation. Each try renews its session.
+const BLOCKED_TIME: Duration = Duration::from_millis(400);
 /// The most orphans in one response.
 const ORPHANS_MAX: usize = 4096;
 
@@ -141,6 +146,8 @@ impl Server {
 
     async fn execute(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
         let (request, heard) = request.without_time();
+        let (request, holder) = request.without_holder();
+        let terms = |freshness, wait_ms| Terms { freshness, holder, deadline: self.patience(deadline(wait_ms)) };
         let _timed = self.inner.requests.begin(request.position());
         let Inner { replica, reader, .. } = &*self.inner;
         let response = match request {
@@ -155,16 +162,23 @@ impl Server {
                     result => (respond::<Submit>(result.map(|(executed, _)| executed)), self.time()),
                 };
             }
-            Request::TimelySubmit(_) | Request::TimelyPropose(_) => unreachable!("the time was taken off"),
+            Request::TimelySubmit(_) | Request::TimelyPropose(_) | Request::HolderRead(_) => {
+                unreachable!("it was unwrapped")
+            }
+            Request::Flush(flush) => {
+                self.inner.traffic.written.fetch_add(if from.is_none() { body.len() as u64 } else { 0 }, Relaxed);
+                respond::<Flush>(reader.delegations.flush(flush, body, from.is_some()).boxed().await)
+            }
             Request::ReadIndex(ReadIndex { wait_ms }) => {
                 respond::<ReadIndex>(within(deadline(wait_ms), replica.read_index()).await)
             }
             Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
-                let answer = reader.query(&query, freshness, self.patience(deadline(wait_ms))).boxed();
+                let answer = reader.query(&query, terms(freshness, wait_ms)).map_ok(|leased| leased.answer).boxed();
                 respond::<RunQuery>(self.unless_leaderless(freshness, answer).await)
             }
             Request::ReadFile(ReadFile { range, freshness, wait_ms }) => {
-                let read = reader.read(range, freshness, self.patience(deadline(wait_ms))).boxed();
+                let read = reader.read(range, terms(freshness, wait_ms)).boxed();
+                let read = read.map_ok(|read| read.map(|(leased, bytes)| (leased.head, bytes)));
                 return self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await);
             }
             Request::FetchBody(FetchBody { part }) => {
@@ -229,11 +243,11 @@ impl Server {
                 respond::<NameSession>(Ok(()))
             }
             Request::LeasedQuery(LeasedQuery { query, wait_ms }) => {
-                let answer = reader.leased_answer(&query, self.patience(deadline(wait_ms))).map_ok(Box::new).boxed();
+                let answer = reader.query(&query, terms(Freshness::Linearizable, wait_ms)).map_ok(Box::new).boxed();
                 respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)
             }
             Request::LeasedRead(LeasedRead { range, wait_ms }) => {
-                let read = reader.read_kept(range, self.patience(deadline(wait_ms))).boxed();
+                let read = reader.read(range, terms(Freshness::Linearizable, wait_ms)).boxed();
                 return self
                     .respond_with_bytes::<LeasedRead, _>(self.unless_leaderless(Freshness::Linearizable, read).await);
             }
@@ -241,10 +255,7 @@ impl Server {
                 let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
                 respond::<GetClock>(Ok(now.as_nanos() as u64))
             }
-            Request::KeepView(KeepView { wait_ms }) => {
-                let kept = reader.keep_view(self.patience(deadline(wait_ms))).boxed();
-                respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
-            }
+            Request::KeepView(keep) => self.keep_view(keep, "/".into()).await,
             Request::EndView(EndView { at }) => {
                 replica.views().end(at);
                 respond::<EndView>(Ok(Some(at)))
@@ -283,14 +294,21 @@ impl Server {
         }
     }
 
+    async fn keep_view(&self, KeepView { wait_ms }: KeepView, path: Bytes) -> Response {
+        let kept = self.inner.reader.keep_view(path, self.patience(deadline(wait_ms))).boxed();
+        respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
+    }
+
     /// Look at this node's state, as fresh as requested. `look` returns also what its result depends on.
     pub(super) async fn look<T: Send>(
         &self,
         freshness: Freshness,
         deadline: Instant,
+        blocks: impl Fn(&State) -> Option<Blocked> + Send + Sync,
         look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
-        let look = self.inner.reader.look(freshness, self.patience(deadline), look).boxed();
+        let terms = Terms { freshness, holder: SessionId(0), deadline: self.patience(deadline) };
+        let look = self.inner.reader.look(terms, blocks, look).map_ok(|local| local.value).boxed();
         self.unless_leaderless(freshness, look).await
     }
 
@@ -302,7 +320,7 @@ impl Server {
         // Without dependencies, a node with a lease need not wait for the entries that it has heard of.
         let is_enough = |applied| after.is_some_and(|after| after <= applied);
         let look = |state: &Arc<State>| (state.applied(), is_enough(state.applied()).then(Vec::new));
-        let newest = self.look(Freshness::Linearizable, deadline, look).await?;
+        let newest = self.look(Freshness::Linearizable, deadline, |_| None, look).await?;
         Ok(match after {
             None => Ok(Events { events: Vec::new(), through: newest }),
             Some(after) if after > newest => Err(Gap::Future { newest }),
@@ -350,8 +368,9 @@ impl Server {
         heard: Option<ClusterTime>,
         deadline: Instant,
     ) -> Result<Outcome, TryError> {
+        let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
         match may_be_proposed(&request, &body) {
-            Err(refusal) if !is_own_start(from, &request) => Ok(Err(refusal)),
+            Err(refusal) if !is_recall && !is_own_start(from, &request) => Ok(Err(refusal)),
             _ => within(deadline, self.inner.replica.propose_unless_late(request, body, heard)).await,
         }
     }
@@ -375,9 +394,16 @@ impl Server {
             Ok(()) if is_too_new() => Some(Refusal::Unsupported),
             checked => checked.err(),
         };
-        match refused {
-            Some(refusal) => Ok(Err(refusal)),
-            None => self.inner.leader.propose(request, body, heard, deadline, self.is_leaderless()).await,
+        if let Some(refusal) = refused {
+            return Ok(Err(refusal));
+        }
+        match self.inner.leader.propose(request, body, heard, deadline, self.is_leaderless()).await? {
+            // The client then sends the command again, if its caller still waits.
+            Err(Refusal::Delegated(blocked)) => {
+                let _ = self.inner.reader.delegations.ended(blocked, deadline.min(Instant::now() + BLOCKED_TIME)).await;
+                Err(TryError::NotLeader { leader: None })
+            }
+            outcome => Ok(outcome),
         }
     }
 
@@ -414,12 +440,11 @@ fn is_own_start(from: Option<NodeId>, request: &fs::Request) -> bool {
 
 /// Whether a client may send this request.
 fn may_be_proposed(request: &fs::Request, body: &Bytes) -> Result<(), Refusal> {
-    let by_leaders_only = matches!(
-        request.command,
-        Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_)
-    );
     let opens = matches!(request.command, Command::OpenSession { .. });
-    if by_leaders_only || opens != (request.session == SessionId(0)) {
+    if request.command.is_for_nodes()
+        || matches!(request.command, Command::Queued(_))
+        || opens != (request.session == SessionId(0))
+    {
         return Err(Refusal::Invalid);
     }
     check_body(&request.command, body)

@@ -5,6 +5,7 @@
 //! published state. The bytes of files come from this node's log. If its disk has lost some, they come from another
 //! node.
 
+use super::delegations::Delegations;
 use super::gate::ReadGate;
 use super::leader::LeaderPath;
 use crate::ask::Within;
@@ -12,9 +13,10 @@ use crate::links::{Lane, To};
 use crate::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX};
 use crate::results::{Capacity, Tried};
 use bytes::{Bytes, BytesMut};
+use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
-use keelfs_fs::{Answer, Content, Ino, LogIndex, Object, Piece, Query, Refusal, State};
+use keelfs_fs::{Answer, Blocked, Cause, Content, Ino, LogIndex, Object, Piece, Query, Refusal, SessionId, State};
 use keelfs_raft::{Local, Replica, StorageError, TryError, compute};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,6 +36,16 @@ pub(crate) struct Reader {
     replica: Replica,
     leader: Arc<LeaderPath<Replica>>,
     gate: ReadGate,
+    pub(super) delegations: Delegations,
+}
+
+/// How a client asks.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    pub freshness: Freshness,
+    /// The session whose delegation the answer need not wait for.
+    pub holder: SessionId,
+    pub deadline: Instant,
 }
 
 impl Reader {
@@ -43,7 +55,7 @@ impl Reader {
             let leader = asked.clone();
             async move { leader.read_index(false, Instant::now() + ROUND_TIME).await }.boxed()
         });
-        Reader { replica, leader, gate }
+        Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
     }
 
     /// An index at or above everything that completed before this call.
@@ -70,33 +82,55 @@ impl Reader {
         Ok(self.replica.state())
     }
 
-    /// Look at a state that is as fresh as requested. `look` returns also what its result depends on.
+    /// Look at a state that is as fresh as requested, and in which no delegation `blocks`. `look` returns also what its
+    /// result depends on.
     pub(super) async fn look<T>(
         &self,
-        freshness: Freshness,
-        deadline: Instant,
+        Terms { freshness, deadline, .. }: Terms,
+        blocks: impl Fn(&State) -> Option<Blocked>,
         look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
-    ) -> Result<T, TryError> {
+    ) -> Result<Local<T>, TryError> {
         self.replica.going_on()?;
-        if freshness == Freshness::Linearizable
-            && let Some(Local { value, .. }) = self.replica.leases().answer(deadline, &look).await
-        {
-            return Ok(value);
+        let look = |state: &Arc<State>| match blocks(state).filter(|_| freshness != Freshness::Nearest) {
+            Some(blocked) => (Err(blocked), Some(Vec::new())),
+            None => {
+                let (value, dependencies) = look(state);
+                (Ok(value), dependencies)
+            }
+        };
+        loop {
+            let Local { value, dependencies } = if freshness == Freshness::Linearizable
+                && let Some(local) = self.replica.leases().answer(deadline, &look).await
+            {
+                local
+            } else {
+                Local { value: look(&self.state(freshness, deadline).await?).0, dependencies: None }
+            };
+            match value {
+                Ok(value) => return Ok(Local { value, dependencies }),
+                Err(blocked) => Box::pin(self.delegations.recall(blocked, deadline)).await?,
+            }
         }
-        Ok(look(&self.state(freshness, deadline).await?).0)
     }
 
-    pub(crate) async fn query(&self, query: &Query, freshness: Freshness, deadline: Instant) -> Tried<Answer> {
-        match freshness {
-            Freshness::Linearizable => Ok(self.leased_answer(query, deadline).await?.answer),
-            _ => Ok(answer(&*self.state(freshness, deadline).await?, query)),
-        }
-    }
-
-    /// Keep the published state, linearizable, for a backup. `None`: too many are kept.
-    pub(super) async fn keep_view(&self, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
+    /// Keep a linearizable state for a backup, in which nothing below `path` is borrowed: it could have a later change
+    /// of another client, but not an earlier queued one. `None`: too many are kept.
+    pub(super) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
+        let (views, top) = (self.replica.views(), Query::Resolve { path });
+        let borrowed = |state: Arc<State>| match state.answer(&top) {
+            Ok(Answer::Attributes(found)) => state.delegations_below(found.ino, Cause::View),
+            _ => Vec::from_iter(state.blocks(&top, SessionId(0))),
+        };
         self.state(Freshness::Linearizable, deadline).await?;
-        Ok(self.replica.views().keep())
+        while let Some(at) = views.keep() {
+            let all = views.get(at).map(borrowed).unwrap_or_default();
+            if all.is_empty() {
+                return Ok(Some(at));
+            }
+            views.end(at);
+            try_join_all(all.into_iter().map(|blocked| self.delegations.recall(blocked, deadline))).await?;
+        }
+        Ok(None)
     }
 
     pub(super) fn query_view(&self, at: LogIndex, query: &Query) -> Tried<Answer> {
@@ -116,47 +150,33 @@ impl Reader {
         self.replica.views().get(at).ok_or(Refusal::SessionEnded)
     }
 
-    /// A linearizable answer, for a client that may keep it.
-    pub(super) async fn leased_answer(&self, query: &Query, deadline: Instant) -> Result<LeasedAnswer, TryError> {
-        self.replica.going_on()?;
-        let leased_answer = |state: &Arc<State>| {
+    /// An answer, and whether a client may keep it.
+    pub(super) async fn query(&self, query: &Query, terms: Terms) -> Result<LeasedAnswer, TryError> {
+        let look = |state: &Arc<State>| {
             let answer = answer(state, query);
             let dependencies = state.dependencies(query, &answer);
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
-            (LeasedAnswer { answer, dependencies: None, without_xattrs }, dependencies)
+            ((answer, without_xattrs), dependencies)
         };
-        match self.replica.leases().answer(deadline, leased_answer).await {
-            Some(Local { value, dependencies }) => Ok(LeasedAnswer { dependencies, ..value }),
-            None => Ok(leased_answer(&self.state(Freshness::Linearizable, deadline).await?).0),
-        }
+        let Local { value: (answer, without_xattrs), dependencies } =
+            self.look(terms, |state| state.blocks(query, terms.holder), look).await?;
+        Ok(LeasedAnswer { answer, dependencies, without_xattrs })
     }
 
-    /// At most [`READ_BYTES_MAX`] bytes of a file, linearizable, for a client that may keep them.
-    pub(crate) async fn read_kept(&self, range: FileRange, deadline: Instant) -> Tried<(LeasedHead, Bytes)> {
-        self.replica.going_on()?;
+    /// At most [`READ_BYTES_MAX`] bytes of a file, and whether a client may keep them.
+    pub(crate) async fn read(&self, range: FileRange, terms: Terms) -> Tried<(LeasedHead, Bytes)> {
         // An empty range has the same version and dependencies, and no extents to list.
         let empty = content_query(FileRange { length: 0, ..range });
         let find = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
-        let (state, dependencies) = match self.replica.leases().answer(deadline, find).await {
-            Some(Local { value, dependencies }) => (value, dependencies),
-            None => (self.state(Freshness::Linearizable, deadline).await?, None),
-        };
+        let Local { value: state, dependencies } =
+            self.look(terms, |state| state.blocks(&empty, terms.holder), find).await?;
         let version = content(&state, &empty).map(|content| content.version);
-        let read = self.read_from(state, &content_query(range), deadline).await?;
+        let read = self.read_from(state, &content_query(range), terms.deadline).await?;
         Ok(read.map(|(head, bytes)| {
             // If the content was replaced while it was read, the bytes are newer than the state.
             let dependencies = dependencies.filter(|_| version == Ok(head.version));
             (LeasedHead { head, dependencies }, bytes)
         }))
-    }
-
-    /// At most [`READ_BYTES_MAX`] bytes.
-    pub(crate) async fn read(&self, range: FileRange, freshness: Freshness, deadline: Instant) -> Tried<(Head, Bytes)> {
-        if freshness == Freshness::Linearizable {
-            return Ok(self.read_kept(range, deadline).await?.map(|(leased, bytes)| (leased.head, bytes)));
-        }
-        let state = self.state(freshness, deadline).await?;
-        self.read_from(state, &content_query(range), deadline).await
     }
 
     async fn read_content(&self, content: &Content, deadline: Instant) -> Result<(Head, Bytes), TryError> {

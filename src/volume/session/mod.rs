@@ -67,13 +67,21 @@ pub(super) struct Session {
     pub(super) id: SessionId,
     window: Mutex<Window>,
     slid: Notify,
+    /// The session was alive after this time since the boot.
+    pub(super) confirmed: Mutex<std::time::Duration>,
     /// Held by the first request that waits for a number. Thousands may wait, and each number is for one of them.
     front: tokio::sync::Mutex<()>,
 }
 
 impl Session {
     pub(super) fn new(id: SessionId) -> Arc<Session> {
-        Arc::new(Session { id, window: Mutex::new(Window::new()), slid: Notify::new(), front: Default::default() })
+        Arc::new(Session {
+            id,
+            window: Mutex::new(Window::new()),
+            slid: Notify::new(),
+            confirmed: Mutex::default(),
+            front: Default::default(),
+        })
     }
 
     /// Take a sequence number, waiting until the window has space. `None`: not in time.
@@ -86,6 +94,10 @@ impl Session {
             }
             timeout_at(deadline.into(), slid).await.ok()?;
         }
+    }
+
+    pub(super) fn first_outstanding(&self) -> Sequence {
+        Sequence(self.window.lock().first_outstanding())
     }
 
     fn try_begin(self: &Arc<Session>) -> Option<Ticket> {

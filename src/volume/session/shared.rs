@@ -84,7 +84,11 @@ impl Shared {
         let ticket = session.begin(deadline).await.ok_or(Failure::NoMajority)?;
         let request = ticket.request(credentials, command.clone());
         let change = self.cache.get().map(|cache| cache.begin_change(&request));
+        let sent = keelfs_raft::since_boot();
         let executed = self.client.submit(&request, body, deadline).await;
+        if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
+            *session.confirmed.lock() = sent;
+        }
         if let (Some(change), Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority)) = (change, &executed) {
             change.settled();
         }
@@ -121,6 +125,6 @@ impl Shared {
 
 /// Whether an earlier command of the same program would undo this one if it were executed later. For example, an unlock
 /// whose caller has given up would release a lock that the program has acquired since.
-fn is_about_locks(command: &Command) -> bool {
+pub(crate) fn is_about_locks(command: &Command) -> bool {
     matches!(command, Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. })
 }

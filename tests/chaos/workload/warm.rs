@@ -16,8 +16,13 @@ struct Step {
     shows: &'static str,
 }
 
-const STEPS: [Step; 7] = [
+const STEPS: [Step; 8] = [
     Step { change: |own| fs::create_dir(own), shows: "0 names" },
+    // So that a mount with write-behind borrows the file.
+    Step {
+        change: |own| (0..6).try_for_each(|n| fs::write(own.join("a"), n.to_string())),
+        shows: "1 names, a: mode 6, 1 links, 1 bytes, 5",
+    },
     Step { change: |own| fs::write(own.join("a"), "old"), shows: "1 names, a: mode 6, 1 links, 3 bytes, old" },
     Step { change: |own| fs::write(own.join("a"), "newer"), shows: "1 names, a: mode 6, 1 links, 5 bytes, newer" },
     Step {

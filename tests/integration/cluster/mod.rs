@@ -9,6 +9,7 @@
 mod archives;
 mod attributes;
 mod backup;
+mod behind;
 mod churn;
 mod client;
 mod coherence;

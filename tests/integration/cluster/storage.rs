@@ -287,3 +287,19 @@ fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
     assert_eq!(pids(&setup).len(), before.len());
     cluster.expect_agreement();
 }
+
+#[test]
+fn a_disk_that_fills_up_below_write_behind_loses_nothing() {
+    let Some(setup) = SmallDisks::begin(1, [1], 2000) else { return };
+    super::behind::run(
+        &setup.cluster,
+        r#"
+        mounted behind $at1 -o write-behind; holding behind/d
+        fallocate -l 2G disk-1/ballast || true
+        refused 'No space' dd if=/dev/zero of=behind/d/large bs=64k count=5000
+        touch stop; wait $writer || true; sync behind
+        is $(grep -oP '^\d+(?= bytes)' said) stat -c %s mnt1/d/large; cmp completed mnt1/d/log
+        rm behind/d/large
+    "#,
+    );
+}

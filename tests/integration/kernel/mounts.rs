@@ -46,6 +46,7 @@ impl Mounts {
         let (point, log) = (self.cluster.outside(kind), self.cluster.outside(&format!("{kind}.log")));
         fs::create_dir(&point).expect("a directory to mount at");
         let export = format!("{}:{path}", self.cluster.address(node));
+        let options = &format!("{options},{}", crate::common::mount_options().unwrap_or_default());
         let words =
             ["mount", &export, text(&point), "--tls", text(keys), "-o", options, "--background", "--log", text(&log)];
         self.cluster.keelfs(&words).expect_success();

@@ -25,7 +25,7 @@ pub struct Operation {
 }
 
 /// Later operations use the files of earlier ones.
-pub const OPERATIONS: [Operation; 13] = [
+pub const OPERATIONS: [Operation; 16] = [
     Operation {
         name: "create files",
         unit: "files",
@@ -55,6 +55,9 @@ pub const OPERATIONS: [Operation; 13] = [
         run: |work, time| time.repeat(|step| fs::create_dir(work.path.join(format!("d{step}")))),
     },
     Operation { name: "delete files", unit: "files", run: |work, time| work.each_file(time, fs::remove_file) },
+    Operation { name: "unpack a tree, as tar", unit: "files", run: unpack },
+    Operation { name: "append lines to a log", unit: "lines", run: append },
+    Operation { name: "commit, as SQLite", unit: "commits", run: commit },
 ];
 
 /// How long an operation may run.
@@ -174,5 +177,39 @@ fn read_large(work: &Work, time: &Time) -> io::Result<usize> {
             file.read_exact(&mut buffer)
         }
         read => read,
+    })
+}
+
+fn unpack(work: &Work, time: &Time) -> io::Result<usize> {
+    let files = time.repeat(|step| {
+        let directory = work.path.join(format!("tree{}", step / 10));
+        if step % 10 == 0 {
+            fs::create_dir(&directory)?;
+        }
+        let mut file = File::create_new(directory.join(step.to_string()))?;
+        file.write_all(&[0; FILE_BYTES])?;
+        file.set_modified(std::time::UNIX_EPOCH)?;
+        file.set_permissions(std::os::unix::fs::PermissionsExt::from_mode(0o644))
+    })?;
+    File::open(&work.path)?.sync_all().map(|()| files)
+}
+
+fn append(work: &Work, time: &Time) -> io::Result<usize> {
+    let open = || OpenOptions::new().append(true).create(true).open(work.path.join("log"));
+    let lines = time.repeat(|_| open()?.write_all(b"a line\n"))?;
+    open()?.sync_data().map(|()| lines)
+}
+
+/// With a rollback journal.
+fn commit(work: &Work, time: &Time) -> io::Result<usize> {
+    let (database, journal) = (File::create_new(work.path.join("database"))?, work.path.join("journal"));
+    time.repeat(|_| {
+        flock(&database, FlockOperation::LockExclusive)?;
+        for file in [&File::create_new(&journal)?, &database] {
+            (0..3).try_for_each(|page| file.write_all_at(&[1; FILE_BYTES], page * FILE_BYTES as u64))?;
+            file.sync_data()?;
+        }
+        fs::remove_file(&journal)?;
+        Ok(flock(&database, FlockOperation::Unlock)?)
     })
 }

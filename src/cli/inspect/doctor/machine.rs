@@ -112,6 +112,10 @@ fn judge_mount(path: &Path) -> Finding {
             format!("the process that served {shown} has ended"),
             format!("run `keelfs umount {shown}`, and mount it again"),
         ),
+        Health::Failed => check.bad(
+            format!("every call on {shown} fails"),
+            format!("its log says why; run `keelfs umount {shown}`, and mount it again"),
+        ),
         Health::Silent => check.bad(
             format!("{shown} does not respond"),
             "programs there wait: see `keelfs status`, and the log of the mount",

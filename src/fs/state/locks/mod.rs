@@ -235,7 +235,7 @@ impl Locks {
         ensure("L8", computed.hash == self.hash, || "the hash does not match the locks".into())
     }
 
-    fn get(&self, ino: Ino) -> Option<&InodeLocks> {
+    pub(crate) fn get(&self, ino: Ino) -> Option<&InodeLocks> {
         self.inodes.get(&ino).map(|locks| &**locks)
     }
 

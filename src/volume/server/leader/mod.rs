@@ -5,12 +5,13 @@
 //! if the old leader's entry survives too. The session's sequence number prevents a second execution.
 
 use crate::links::{Lane, Links, To, lost};
-use crate::protocol::{Call, ConfirmIndex, GetWritable, Propose, ReadIndex, Request, TimelyPropose, wait_ms};
+use crate::protocol::{Call, ConfirmIndex, Flush, GetWritable, Propose, ReadIndex, Request, TimelyPropose, wait_ms};
+use crate::results::Tried;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use keelfs_base::limits::COMMAND_BYTES_MAX;
-use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Refusal};
+use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Receipt, Refusal};
 use keelfs_net::{Identity, NodeId};
 use keelfs_raft::{Replica, TryError};
 use std::future::pending;
@@ -124,6 +125,21 @@ impl<P: Proposer> LeaderPath<P> {
             Err(TryError::Stopped { .. } | TryError::Unreadable { .. }) => Err(TryError::Unknown),
             outcome => outcome,
         }
+    }
+
+    /// Pass queued entries to the leader. `here` proposes them, if this node leads.
+    pub(super) async fn flush<F: Future<Output = Tried<Box<Receipt>>>>(
+        &self,
+        (flush, body): (Flush, Bytes),
+        deadline: Instant,
+        here: impl FnOnce(Flush, Bytes) -> F,
+    ) -> Tried<Box<Receipt>> {
+        let leader = self.known(deadline).await?;
+        let Some(address) = self.other(leader)? else {
+            return self.while_it_leads(leader, deadline, here(flush, body)).await;
+        };
+        let asked = self.links.ask(To { address, node: Some(leader), lane: Lane::Queue }, flush, body, deadline);
+        self.while_it_leads(leader, deadline, asked).await.map(|(receipt, _)| receipt)
     }
 
     /// A log index at or above everything that completed before this call; `confirmed`: by a majority.

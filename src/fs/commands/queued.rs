@@ -1,0 +1,149 @@
+//! The entries of a client that writes behind.
+//!
+//! Apply executes the next number, confirms a lower one, and refuses a higher one. So the state has a prefix of the
+//! client's changes. A change that fails is a defect of the client: its delegation ends, and it can queue nothing more.
+
+use super::grants::NAMES_MAX;
+use crate::interface::description::Operand;
+use crate::state::delegations::{Queue, Share};
+use crate::state::totals::Total;
+use crate::state::{Entry, State};
+use crate::{
+    CLOCK_AHEAD_NS_MAX, Cause, Change, Command, Ino, NANOS_PER_SECOND, NewNode, Outcome, Queued, QueuedStep, Refusal,
+    Reply, Request, SessionId,
+};
+use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
+
+impl State {
+    pub(super) fn apply_queued(&mut self, entry: &Entry, Queued { number, step }: &Queued) -> Outcome {
+        let first = Queue { next: Some(*number), numbers: 0..0, clock: entry.clock };
+        let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(first);
+        match queue.next.ok_or(Refusal::Invalid)? {
+            next if *number < next => return Ok(Reply::Done),
+            next if *number > next => return Err(Refusal::Raced),
+            _ => (queue.next, queue.clock) = (number.checked_add(1), queue.clock.max(entry.clock)),
+        }
+        match step {
+            QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
+            QueuedStep::Return => self.put_delegation(entry.session, None),
+            QueuedStep::Changes(changes) => {
+                // Without the delegations, quotas have no reserves.
+                let (active, before) = (std::mem::take(&mut self.delegations.active), self.delegations.shares.len());
+                queue.next = self.apply_changes(*entry, changes, &mut queue).and(queue.next);
+                self.delegations.active = active;
+                self.account(entry.session, self.delegations.shares.len().saturating_sub(before));
+            }
+        }
+        let outcome = queue.next.map(|_| Reply::Done).ok_or(Refusal::Invalid);
+        self.delegations.queues.insert(entry.session, queue);
+        outcome.inspect_err(|_| self.put_delegation(entry.session, None))
+    }
+
+    /// `None`: one of them has failed.
+    fn apply_changes(&mut self, mut entry: Entry, changes: &[Change], queue: &mut Queue) -> Option<()> {
+        // Each change takes a nanosecond, also while the wall time is ahead of the clock.
+        let latest = queue.clock.after(CLOCK_AHEAD_NS_MAX).max(self.wall.after(QUEUE_CHANGES_MAX as u64));
+        let mut file = None;
+        for Change { credentials, time, made, command } in changes {
+            let is_held_since_before = |ino: Ino| {
+                self.delegations.holds(entry.session, ino) && self.inode(ino).is_ok_and(|inode| inode.ctime < *time)
+            };
+            let is_valid = changes.len() <= QUEUED_ITEMS_MAX
+                && self.may_be_queued(command)
+                && self.uses(command).into_iter().all(is_held_since_before)
+                && *time <= latest
+                && time.nanos < NANOS_PER_SECOND
+                && *made == if command.creates() { Some(Ino(queue.numbers.next()?)) } else { None }
+                && self.versioned(command, *made).is_none_or(|ino| *file.get_or_insert(ino) == ino);
+            is_valid.then_some(())?;
+            self.execute(&Entry { credentials: *credentials, wall: *time, made: *made, ..entry }, command).ok()?;
+            made.inspect(|ino| _ = self.delegations.shares.insert((*ino, entry.session), Share::Held));
+            self.wall = self.wall.max(*time);
+            entry.body_offset = entry.body_offset.saturating_add(command.body_length() as u32);
+        }
+        Some(())
+    }
+
+    /// Count the inodes that queued changes have made, and recall the delegations whose reserve they have entered.
+    fn account(&mut self, session: SessionId, made: usize) {
+        let Some(mut delegation) = self.delegations.active.get(&session).cloned() else { return };
+        let entered = delegation.quotas.iter().filter(|at| !self.allows(**at, Total::file(1), Total::ZERO));
+        let recalls: Vec<_> = entered.flat_map(|at| self.delegations_below(*at, Cause::Space)).collect();
+        delegation.shares = delegation.shares.saturating_add(made as u32);
+        self.delegations.active.insert(session, delegation);
+        recalls.into_iter().for_each(|blocked| _ = self.recall(blocked));
+    }
+
+    /// The inodes that a command reads or changes.
+    pub(crate) fn uses(&self, command: &Command) -> Vec<Ino> {
+        command.describe().operands.into_iter().flat_map(|operand| self.inodes_of(operand)).collect()
+    }
+
+    pub(super) fn inodes_of(&self, operand: Operand) -> impl Iterator<Item = Ino> + use<'_> {
+        let (ino, name) = match operand {
+            Operand::Name(parent, name) | Operand::CheckedName(parent, name) => (parent, Some(name)),
+            Operand::Inode(ino)
+            | Operand::WithDirectories(ino)
+            | Operand::Tree(ino)
+            | Operand::Read(ino)
+            | Operand::Released(ino)
+            | Operand::Mentioned(ino)
+            | Operand::Granted(ino) => (ino, None),
+        };
+        let parents = matches!(operand, Operand::WithDirectories(_)).then(|| self.derived.parents_from(ino, Ino(0)));
+        [ino]
+            .into_iter()
+            .chain(name.and_then(|name| Some(self.dentry(ino, name)?.ino)))
+            .chain(parents.into_iter().flatten())
+    }
+
+    /// Whether the inodes that a command uses are enough to predict its result.
+    pub(crate) fn may_be_queued(&self, command: &Command) -> bool {
+        let needs_more = match command {
+            Command::Rename { from, .. } => {
+                self.dentry(from.parent, &from.name).is_some_and(|moved| self.directory(moved.ino).is_ok())
+            }
+            Command::Link { ino, .. } | Command::LinkNameless { ino, .. } => {
+                self.inode(*ino).is_ok_and(|inode| inode.nlink >= NAMES_MAX)
+            }
+            _ => false,
+        };
+        command.describe().may_be_queued && !needs_more
+    }
+
+    /// The file that may get a new version from a queued command.
+    pub(crate) fn versioned(&self, command: &Command, made: Option<Ino>) -> Option<Ino> {
+        match command {
+            Command::Make { node: NewNode::File, .. } | Command::MakeNameless { .. } => made,
+            Command::Rename { from, to, .. } => {
+                self.dentry(to.parent, &to.name).and(self.dentry(from.parent, &from.name)).map(|moved| moved.ino)
+            }
+            _ => command.changed_content(),
+        }
+    }
+
+    /// Whether a request renews its session. While others wait for a delegation, only progress does; with a limited
+    /// key, nothing.
+    pub(super) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
+        let Some(delegation) = self.delegations.active.get(session).filter(|it| it.recalled.is_some()) else {
+            return true;
+        };
+        let next = self.delegations.queues.get(session).and_then(|queue| queue.next);
+        delegation.within.is_none() && matches!(command, Command::Queued(queued) if Some(queued.number) == next)
+    }
+}
+
+impl Command {
+    /// The file whose content a command changes that may be queued.
+    pub fn changed_content(&self) -> Option<Ino> {
+        match self {
+            Command::Write { ino, .. } | Command::Append { ino, .. } | Command::Allocate { ino, .. } => Some(*ino),
+            Command::SetAttributes { ino, changes } => changes.size.map(|_| *ino),
+            _ => None,
+        }
+    }
+
+    pub(crate) fn creates(&self) -> bool {
+        matches!(self, Command::Make { .. } | Command::MakeNameless { .. })
+    }
+}

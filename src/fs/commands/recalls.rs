@@ -1,0 +1,68 @@
+//! An ordinary command that needs a borrowed inode is refused, and recalls the delegation.
+
+use crate::interface::description::Operand;
+use crate::state::State;
+use crate::state::delegations::Delegation;
+use crate::{Blocked, Cause, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply};
+
+impl State {
+    /// `None`: the delegation has ended, or has not begun in this state.
+    pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
+        Some(self.delegations.find(delegation)?.1.recalled.is_some())
+    }
+
+    /// The delegations that have this inode, or something below it.
+    pub fn delegations_below(&self, ino: Ino, cause: Cause) -> Vec<Blocked> {
+        let all = self.delegations.active.iter();
+        let is_below = |session| ino == Ino::ROOT || self.delegations.shares.contains(&(ino, session));
+        all.filter(|(session, _)| is_below(**session)).map(|(_, it)| Blocked { delegation: it.id, cause }).collect()
+    }
+
+    pub(super) fn recall(&mut self, Blocked { delegation, cause }: Blocked) -> Outcome {
+        if let Some((session, found)) = self.delegations.find(delegation).filter(|(_, it)| it.recalled.is_none()) {
+            self.delegations.active.insert(session, Delegation { recalled: Some(cause), ..found.clone() });
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Recalls all at once. Otherwise the first holder would borrow again before the last has returned.
+    pub(super) fn refuse_for(&mut self, conflicts: Vec<Blocked>) -> Result<(), Refusal> {
+        conflicts.iter().for_each(|blocked| _ = self.recall(*blocked));
+        conflicts.first().map_or(Ok(()), |first| Err(Refusal::Delegated(*first)))
+    }
+
+    /// The delegations that must end before this command can be executed.
+    pub(super) fn conflicts(&self, command: &Command) -> Vec<Blocked> {
+        let mut found = match command {
+            _ if !self.has_delegations() => return Vec::new(),
+            Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
+            // No quota refuses these steps, so they could use up a reserve.
+            Command::Restore(_) => self.reserves_above(command),
+            _ => Vec::new(),
+        };
+        let held = |ino| self.delegations.blocked(self.delegations.holder(ino)?, Cause::Inode(ino));
+        for operand in command.describe().operands {
+            let tree = match operand {
+                Operand::Released(_) | Operand::Mentioned(_) | Operand::Granted(_) => continue,
+                Operand::Tree(ino) => Some(ino),
+                Operand::Name(parent, name) => self.dentry(parent, name).map(|dentry| dentry.ino),
+                Operand::Inode(_) | Operand::WithDirectories(_) | Operand::Read(_) | Operand::CheckedName(..) => None,
+            };
+            found.extend(self.inodes_of(operand).filter_map(held));
+            found.extend(tree.into_iter().flat_map(|ino| self.delegations_below(ino, Cause::Inode(ino))));
+        }
+        found
+    }
+
+    /// The delegations whose reserves may be the reason why a quota has refused this command.
+    pub(super) fn reserves_in_the_way(&self, command: &Command, outcome: &Outcome) -> Vec<Blocked> {
+        let is_refused = matches!(outcome, Err(why) | Ok(Reply::Aborted { why, .. }) if *why == Refusal::QuotaExceeded);
+        if is_refused && self.has_delegations() { self.reserves_above(command) } else { Vec::new() }
+    }
+
+    fn reserves_above(&self, command: &Command) -> Vec<Blocked> {
+        let upwards = |ino: Ino| self.derived.names_below(ino).into_keys().chain([ino]);
+        let limited = self.uses(command).into_iter().flat_map(upwards).filter(|at| self.quotas.contains(at));
+        limited.flat_map(|at| self.delegations_below(at, Cause::Space)).collect()
+    }
+}

@@ -1,0 +1,55 @@
+//! Write-behind, as plain data: a client borrows inodes, changes them in its memory, and sends the changes later.
+
+use super::types::{Ino, LogIndex, SessionId};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The first format of the state that has delegations.
+pub const DELEGATIONS_FORMAT: u32 = 9;
+/// How long a holder may be silent by default, and at most with a limited key, in nanoseconds. It is below the timeout
+/// of other clients, so their calls wait and then succeed.
+pub const DELEGATION_LIFETIME_NS: u64 = 15_000_000_000;
+/// The time of a queued change may be so far ahead of the leader's clock, in nanoseconds.
+pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
+
+/// Adds inodes to the delegation of its session. It never waits, and leaves out those that it cannot have.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Grant {
+    pub inodes: Vec<Ino>,
+    /// The newest format whose rules the client can predict.
+    pub format: u32,
+    /// How long the session may be idle until the delegation ends.
+    pub lifetime_ns: u64,
+    /// The root of a client with a limited key, as its node has found it.
+    pub within: Option<Ino>,
+}
+
+/// What a request waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Blocked {
+    /// The entry with the first grant of the delegation.
+    pub delegation: LogIndex,
+    pub cause: Cause,
+}
+
+/// Why a delegation must end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Cause {
+    Inode(Ino),
+    /// The whole tree is read.
+    View,
+    /// A quota or the disks are nearly full.
+    Space,
+    Upgrade,
+}
+
+/// A delegation, for operators.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DelegationEntry {
+    pub session: SessionId,
+    pub inodes: u32,
+    /// The path of the oldest of them.
+    pub path: Bytes,
+    /// The path for which another client waits.
+    pub awaited: Option<Bytes>,
+}

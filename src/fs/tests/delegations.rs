@@ -1,0 +1,233 @@
+//! A client that writes behind, between the commands of others.
+
+use super::anything::{entry, queries, reimport};
+use super::*;
+use crate::queries::subtree::{inode_of, inodes_of};
+use keelfs_base::codec::{decode, encode};
+use proptest::prelude::*;
+
+struct Holder {
+    shadow: Shadow,
+    number: u64,
+    queue: Vec<Change>,
+    within: Option<Ino>,
+}
+
+impl Holder {
+    fn new(fs: &mut TestFs) -> Holder {
+        Holder { shadow: Shadow::new(fs.open_session()), number: 0, queue: Vec::new(), within: None }
+    }
+
+    fn send(&mut self, fs: &mut TestFs, step: QueuedStep) -> Outcome {
+        self.number += 1;
+        let sent = request(self.shadow.session(), 0, 0, USER, Command::Queued(Queued { number: self.number, step }));
+        fs.apply(&decode("request", &encode("request", &sent).unwrap()).unwrap(), sent.command.body_length())
+    }
+
+    fn flush(&mut self, fs: &mut TestFs) {
+        for change in std::mem::take(&mut self.queue) {
+            assert_eq!(self.send(fs, QueuedStep::Changes(vec![change.clone()])), Ok(Reply::Done), "{change:?}");
+        }
+    }
+
+    fn borrow(&mut self, fs: &mut TestFs, inodes: &[Ino]) -> bool {
+        self.flush(fs);
+        let grant = Grant {
+            inodes: inodes.into(),
+            format: FORMAT,
+            lifetime_ns: if self.within.is_some() { 3600 } else { 15 } * SECOND,
+            within: self.within,
+        };
+        self.send(fs, QueuedStep::Grant(grant)).unwrap();
+        let receipt = fs.state.receipt(self.shadow.session(), inodes);
+        receipt.delegation.inspect(|_| self.shadow.take(receipt));
+        inodes.iter().all(|ino| self.shadow.holds(*ino))
+    }
+
+    fn give_back(&mut self, fs: &mut TestFs) {
+        self.flush(fs);
+        self.send(fs, QueuedStep::Return).unwrap();
+        self.shadow = Shadow::new(self.shadow.session());
+    }
+
+    /// `None`: it would be synchronous.
+    fn run(&mut self, fs: &mut TestFs, who: Credentials, command: &Command) -> Option<Outcome> {
+        while let Plan::Lacks { mut inodes, names } = self.shadow.plan(command) {
+            for Location { parent, name } in names {
+                match fs.state.dentry(parent, &name) {
+                    Some(found) => inodes.push(found.ino),
+                    None if self.shadow.holds(parent) => self.shadow.note_free(parent, &name),
+                    None => {}
+                }
+            }
+            (inodes.is_empty() || self.borrow(fs, &inodes)).then_some(())?;
+        }
+        let executed =
+            (self.shadow.plan(command) != Plan::Never).then(|| self.shadow.execute(who, fs.state.clock, command))?;
+        Some(executed.map(|(reply, change)| {
+            self.queue.push(change);
+            reply
+        }))
+    }
+
+    /// The state with all queued changes, after the return.
+    fn future(&self, fs: &TestFs) -> TestFs {
+        let (mut future, shadow) = (fs.clone(), Shadow::new(self.shadow.session()));
+        Holder { shadow, queue: self.queue.clone(), ..*self }.give_back(&mut future);
+        future
+    }
+}
+
+fn without_indexes(answer: Result<Answer, Refusal>) -> Result<Answer, Refusal> {
+    let Ok(Answer::Attributes(found)) = answer else { return answer };
+    Ok(Answer::Attributes(Attributes { version: LogIndex(0), change: LogIndex(0), ..found }))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+    /// Holds [V1].
+    #[test]
+    fn the_shadow_predicts_the_cluster_and_nobody_else_gets_a_stale_answer(
+        steps in proptest::collection::vec((entry(), 0..5_u8), 150)
+    ) {
+        let mut fs = TestFs::with_newest_format();
+        for directory in [fs.directory("a"), fs.directory("b")] {
+            for (at, node) in [("a", NewNode::File), ("b", NewNode::File), ("c", NewNode::Directory)] {
+                fs.make_in(directory, at, node);
+            }
+        }
+        let (mut holder, mut future) = (Holder::new(&mut fs), fs.clone());
+        for (turn, (entry, by)) in steps.into_iter().enumerate() {
+            let all: Vec<Ino> = future.state.inodes.iter().map(|(ino, _)| *ino).collect();
+            let any = |ino: Ino| all[(ino.0 as usize).wrapping_add(turn) % all.len()];
+            let existing = |ino: &mut Ino| *ino = if ino.0 < 4 && by > 0 { Ino(2 + ino.0 % 2) } else { any(*ino) };
+            let Request { mut command, credentials, .. } = entry.request;
+            inodes_of(&mut command).into_iter().for_each(existing);
+            // The volume refuses a body that is too large before the shadow gets it.
+            if by == 0 || command.body_length() > keelfs_base::limits::BODY_BYTES_MAX as u64 {
+                match fs.run(command) {
+                    Err(Refusal::Delegated(_)) if turn % 3 == 0 => holder.give_back(&mut fs),
+                    Err(Refusal::SessionEnded) => fs.session = fs.open_session(),
+                    _ => {}
+                }
+            } else if let Some(Err(refusal)) = holder.run(&mut fs, credentials, &command) {
+                (future.session, future.who) = (holder.shadow.session(), credentials);
+                prop_assert_eq!(future.run(command), Err(refusal));
+            }
+            fs.due(ClusterTime(fs.now)).into_iter().for_each(|command| _ = fs.propose(command));
+            future = holder.future(&fs);
+            let paths = ["a/a", "a/d", "b/c/a", "a/c/../b"].map(|path| Query::Resolve { path: path.into() });
+            for mut query in queries().into_iter().chain(paths) {
+                inode_of(&mut query).map(existing);
+                let (stored, real) = (fs.state.answer(&query), future.state.answer(&query));
+                let counts_down = matches!(&query, Query::Xattr { name, .. } if name.ends_with(b"ttl"));
+                prop_assert!(stored == real || counts_down || fs.state.blocks(&query, fs.session).is_some(), "{query:?}");
+                if let Some(predicted) = holder.shadow.answer(&query) {
+                    prop_assert_eq!(without_indexes(predicted), without_indexes(real), "{:?}", query);
+                }
+            }
+        }
+        prop_assert_eq!(reimport(&fs.state).hash(), fs.state.hash());
+    }
+}
+
+/// A holder of the file `d/f`.
+fn holding() -> (TestFs, Holder, Ino, Ino) {
+    let mut fs = TestFs::with_newest_format();
+    let directory = fs.directory("d");
+    let (ino, mut holder) = (fs.make_in(directory, "f", NewNode::File), Holder::new(&mut fs));
+    fs.run(Command::SetQuota { ino: directory, quota: Quota { bytes: Some(34 << 20), files: None } }).unwrap();
+    holder.within = Some(directory);
+    assert!(holder.borrow(&mut fs, &[ino]));
+    (fs, holder, directory, ino)
+}
+
+#[test]
+fn entries_are_executed_once_and_in_order_and_none_follows_a_defect() {
+    let (mut fs, mut holder, directory, ino) = holding();
+    holder.run(&mut fs, USER, &Command::Append { ino, length: 1 });
+    let change = holder.queue.remove(0);
+    let outside =
+        Change { command: Command::SetAttributes { ino: directory, changes: Default::default() }, ..change.clone() };
+    let (done, early, refused) = (Ok(Reply::Done), Err(Refusal::Raced), Err(Refusal::Invalid));
+    for (number, change, outcome) in [
+        (3, &change, &early),
+        (2, &change, &done),
+        (2, &change, &done),
+        (3, &outside, &refused),
+        (4, &change, &refused),
+    ] {
+        holder.number = number - 1;
+        assert_eq!(holder.send(&mut fs, QueuedStep::Changes(vec![change.clone()])), *outcome);
+    }
+    assert_eq!((fs.stat(ino).size, fs.state.has_delegations()), (1, false));
+    let nested = Change { command: Command::Queued(Queued { number: 1, step: QueuedStep::Return }), ..change };
+    assert!(decode::<Change>("change", &encode("change", &nested).unwrap()).is_err());
+}
+
+#[test]
+fn a_limited_key_borrows_only_what_lies_wholly_below_its_root() {
+    let (mut fs, mut holder, directory, _) = holding();
+    let (outside, both) = (fs.file("outside"), fs.make_in(directory, "both", NewNode::File));
+    fs.run(Command::Link { ino: both, parent: Ino::ROOT, name: name("link") }).unwrap();
+    assert_eq!([outside, both, directory, Ino::ROOT].map(|ino| holder.borrow(&mut fs, &[ino])), [false; 4]);
+    assert!(matches!(fs.rename((Ino::ROOT, "d"), (Ino::ROOT, "e"), RenameMode::Replace), Err(Refusal::Delegated(_))));
+}
+
+#[test]
+fn whoever_enters_the_reserve_of_a_quota_recalls_it() {
+    for is_queued in [true, false] {
+        let (mut fs, mut holder, directory, held) = holding();
+        let ino = if is_queued { held } else { fs.make_in(directory, "other", NewNode::File) };
+        let append = Command::Append { ino, length: 900 << 10 };
+        let recalls = [(); 3].map(|()| {
+            _ = if is_queued { holder.run(&mut fs, USER, &append).unwrap() } else { fs.run(append.clone()) };
+            holder.flush(&mut fs);
+            fs.state.receipt(holder.shadow.session(), &[]).recalled
+        });
+        assert_eq!(recalls, [None, None, Some(Cause::Space)]);
+        holder.give_back(&mut fs);
+        assert!(fs.run(append).is_ok() && !holder.borrow(&mut fs, &[held]));
+    }
+}
+
+#[test]
+fn a_restore_waits_for_the_reserves_of_its_quotas() {
+    let (mut fs, _, directory, _) = holding();
+    let (inside, outside) = (fs.make_in(directory, "new", NewNode::File), fs.file("new"));
+    fs.who = Credentials::default();
+    let outcomes =
+        [outside, inside].map(|ino| fs.run(Command::Restore(RestoreStep::Write { ino, offset: 0, length: 9 })));
+    assert!(matches!(outcomes, [Ok(_), Err(Refusal::Delegated(_))]), "{outcomes:?}");
+}
+
+#[test]
+fn busy_holders_cannot_take_turns_to_keep_others_waiting() {
+    let mut fs = TestFs::with_newest_format();
+    let directory = fs.directory("d");
+    let mut holders = ["a", "b"].map(|at| (Holder::new(&mut fs), fs.make_in(directory, at, NewNode::File)));
+    assert!(holders.iter_mut().all(|(holder, ino)| holder.borrow(&mut fs, &[*ino])));
+    let (mut moving, all) = (fs.clone(), fs.state.delegations_below(directory, Cause::View));
+    moving.rename((Ino::ROOT, "d"), (Ino::ROOT, "e"), RenameMode::Replace).unwrap_err();
+    assert_eq!([0, 1].map(|at| moving.state.is_recalled(all[at].delegation)), [Some(true); 2]);
+    all.into_iter().for_each(|blocked| _ = fs.propose(Command::Recall(blocked)));
+    let borrows_again = holders.map(|(mut holder, ino)| {
+        holder.give_back(&mut fs);
+        holder.borrow(&mut fs, &[ino])
+    });
+    assert_eq!(borrows_again, [false, true]);
+}
+
+/// It has a limited key, and so does not get the lifetime that it asks for.
+///
+/// Holds [L6].
+#[test]
+fn a_holder_that_ignores_a_recall_loses_its_session() {
+    let (mut fs, holder, ..) = holding();
+    assert!(matches!(fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })), Err(Refusal::Delegated(_))));
+    fs.session = holder.shadow.session();
+    fs.expire_until(14 * SECOND);
+    fs.run(Command::KeepAlive { closed: Vec::new() }).unwrap();
+    fs.expire_until(16 * SECOND);
+    assert!(!fs.state.has_delegations() && !fs.state.session_exists(fs.session));
+}

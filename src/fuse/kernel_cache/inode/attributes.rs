@@ -1,0 +1,65 @@
+//! Whether the kernel has taken the attributes and permissions in a reply, and may cache them.
+
+use super::known::{Accepted, KernelInode};
+use super::replies::Asker;
+use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME, SETTLE_TIME};
+use keelfs_fs::Attributes;
+use std::time::{Duration, Instant};
+
+impl KernelInode {
+    /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the
+    /// time after which it will accept the reply to the asker's next request.
+    pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
+        self.replies.all.add(asker.tid, self.now, LATE_TIME);
+        let (newest, new) = (self.newest, Accepted::of(&self.newest));
+        self.size.most = self.size.most.max(new.size);
+        let needs_reply = self.needs_reply();
+        let quiet = self.replies.overtaking.until(asker).filter(|_| needs_reply);
+        if needs_reply {
+            self.has_new_permissions |= self.accepted.permissions != new.permissions;
+            self.replies.protected.add(
+                asker.tid,
+                self.now,
+                quiet.map_or(Duration::ZERO, |quiet| quiet - self.now) + PROCESS_TIME,
+            );
+        }
+        let least_size = self.size.least.min(new.size);
+        let is_accepted = !needs_reply || (quiet.is_none() && !is_discarded);
+        if is_accepted {
+            self.accept(&newest);
+        }
+        // An older reply that is still unprocessed may make the kernel discard this one.
+        if !is_accepted || self.replies.outdated.until(asker).is_some() {
+            self.size.least = least_size;
+        }
+        quiet
+    }
+
+    /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel
+    /// dropped its access lists before the request, which it does not always do for a lookup.
+    pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, asker: Asker) -> bool {
+        if *replied != self.newest {
+            return false;
+        }
+        if self.replies.outdated.until(asker).or(self.replies.overtaking.until(asker)).is_none() && !self.needs_reply()
+        {
+            let sent = *self.caching.sent.get_or_insert(self.now);
+            self.caching.is_settled |= drops_acls && asker.arrived >= sent + SETTLE_TIME;
+        }
+        if self.caching.is_settled {
+            self.size.most = self.accepted.size;
+        }
+        self.caching.is_settled && !self.has_outdated_pages()
+    }
+
+    /// The kernel may cache the attributes until this time. Threads then read pages without a request.
+    pub fn note_grant(&mut self, lease_end: Instant) {
+        self.caching.granted = Some(lease_end);
+        self.pages.readers.note(0, self.now);
+    }
+
+    /// Whether the kernel may still have older permissions than the newest ones.
+    pub fn is_in_doubt(&self) -> bool {
+        self.has_new_permissions && !self.caching.is_settled
+    }
+}

@@ -1,0 +1,48 @@
+//! The replies about an inode that their threads may not have processed yet.
+
+use std::time::{Duration, Instant};
+
+/// The thread that waits for a reply.
+#[derive(Clone, Copy)]
+pub struct Asker {
+    /// 0: unknown.
+    pub tid: u32,
+    pub arrived: Instant,
+}
+
+#[derive(Default)]
+pub struct Replies {
+    /// All that update the kernel's copy, and those from before the newest attributes.
+    pub(super) all: Unprocessed,
+    pub(super) outdated: Unprocessed,
+    /// Replies and notifications that make the kernel discard the replies in flight.
+    pub(super) overtaking: Unprocessed,
+    /// Those that the kernel must not discard.
+    pub protected: Unprocessed,
+    /// The last one that the kernel takes even after newer ones. The kernel locks the inode for such a request.
+    pub(super) forced: Unprocessed,
+    /// Those after which the kernel lowers the number of links.
+    pub unlinking: Unprocessed,
+}
+
+#[derive(Clone, Copy, Default)]
+pub struct Unprocessed {
+    pub(super) until: Option<Instant>,
+    /// The thread that has got all of them; 0: several, or an unknown one.
+    pub(super) tid: u32,
+}
+
+impl Unprocessed {
+    /// This thread gets a reply, and will have processed it within this time.
+    pub fn add(&mut self, tid: u32, now: Instant, time: Duration) {
+        let is_alone = self.tid == tid || self.until.is_none_or(|until| until <= now);
+        self.tid = if is_alone { tid } else { 0 };
+        self.until = self.until.max(Some(now + time));
+    }
+
+    /// `None`: all replies were processed when the asker's request arrived. A thread that asks has processed its own
+    /// ones.
+    pub fn until(&self, asker: Asker) -> Option<Instant> {
+        self.until.filter(|until| *until > asker.arrived && (asker.tid == 0 || asker.tid != self.tid))
+    }
+}

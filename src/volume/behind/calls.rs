@@ -1,0 +1,362 @@
+//! What the calls of a volume do while it writes behind.
+
+use super::holder::Holder;
+use super::policy::Reason;
+use crate::client::caller;
+use crate::protocol::check_body;
+use crate::results::Failure;
+use crate::session::shared::{Shared, is_about_locks};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_base::telemetry::repeated::Repeated;
+use keelfs_fs::{
+    Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, LogIndex, Plan, Query, Refusal,
+    Reply, SessionId, Shadow, syntax,
+};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::time::timeout_at;
+
+/// How a volume writes behind.
+pub struct WriteBehind {
+    /// How long the cluster waits for this client if it falls silent with borrowed inodes.
+    pub lifetime: Duration,
+    /// How long closing the volume waits for the queue.
+    pub close_time: Duration,
+    /// Whether changes of this file's content must return their real versions.
+    pub needs_versions: Box<dyn Fn(Ino) -> bool + Send + Sync>,
+}
+
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WriteBehindStatus {
+    pub borrowed_inodes: usize,
+    pub queued_changes: usize,
+    /// Not 0: every call fails.
+    pub lost_changes: usize,
+    pub recalls: u64,
+    /// How many changes were synchronous, by the reason.
+    pub synchronous: Vec<(&'static str, u64)>,
+}
+
+pub(crate) struct Behind {
+    pub(super) shared: Arc<Shared>,
+    pub(super) options: WriteBehind,
+    pub(super) holder: Mutex<Holder>,
+    /// Tells what a command needs while there is no delegation.
+    empty: Shadow,
+    /// To the sender: somebody waits. From it: the holder has changed.
+    pub(super) urgent: Notify,
+    pub(super) progress: Notify,
+    pub(super) warnings: Repeated,
+}
+
+/// What a command needs next.
+enum Next {
+    Done(Result<Reply, Refusal>),
+    LookUp(Location),
+    Synchronous(Reason),
+}
+
+type Asked<'a> = BoxFuture<'a, Result<Answer, Failure>>;
+
+impl Behind {
+    pub fn new(shared: Arc<Shared>, options: WriteBehind) -> Behind {
+        let (holder, urgent, progress, warnings) = Default::default();
+        Behind { shared, options, holder, empty: Shadow::new(SessionId(0)), urgent, progress, warnings }
+    }
+
+    /// Wait until the sender has made `check` succeed.
+    async fn until<T>(&self, deadline: Instant, mut check: impl FnMut(&mut Holder) -> Option<T>) -> Result<T, Failure> {
+        loop {
+            let progress = self.progress.notified();
+            match &mut *self.holder.lock() {
+                Holder { lost: 1.., .. } => return Err(Failure::Stopped("queued changes are lost".into())),
+                holder => {
+                    if let Some(value) = check(holder) {
+                        return Ok(value);
+                    }
+                }
+            }
+            self.urgent.notify_one();
+            timeout_at(deadline.into(), progress).await.or(Err(Failure::NoMajority))?;
+        }
+    }
+
+    /// Wait for the entry that `last` names now.
+    async fn confirmed(&self, deadline: Instant, last: impl Fn(&Holder) -> u64) -> Result<(), Failure> {
+        let mut entry = None;
+        self.until(deadline, |it| (it.queue.confirmed >= *entry.get_or_insert_with(|| last(it))).then_some(())).await
+    }
+
+    // --- changes
+
+    /// Execute a command in the shadow. `None`: the caller must send it, and all earlier changes are durable.
+    pub async fn queue<'a>(
+        &self,
+        within: Option<SessionId>,
+        credentials: Credentials,
+        (command, body): (&Command, &Bytes),
+        look_up: impl Fn(Query) -> Asked<'a>,
+        deadline: Instant,
+    ) -> Result<Option<Reply>, Failure> {
+        check_body(command, body)?;
+        if matches!(command, Command::Closed { .. }) {
+            return self.confirmed(deadline, |it| it.queue.last_change).await.map(|()| None);
+        }
+        if is_about_locks(command) {
+            self.shared.current.session(deadline).await?.pass_unknown(deadline).await.ok_or(Failure::NoMajority)?;
+        }
+        // Waiters exist only in the cluster.
+        let mut at_once = command.clone();
+        let would_wait = if let Command::Lock { wait, .. } = &mut at_once { std::mem::take(wait) } else { false };
+        let mut found = Vec::new();
+        let reason = loop {
+            match self
+                .until(deadline, |it| self.try_queue(it, within, credentials, (&at_once, body), &mut found))
+                .await?
+            {
+                Next::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
+                Next::Done(outcome) => return Ok(Some(outcome?)),
+                Next::Synchronous(reason) => break reason,
+                Next::LookUp(at) => match look_up(Query::Lookup { parent: at.parent, name: at.name.clone() }).await {
+                    Ok(Answer::Attributes(it))
+                        if it.kind != FileKind::Directory || !matches!(command, Command::Rename { .. }) =>
+                    {
+                        found.push((at, Some(it.ino)));
+                    }
+                    Err(Failure::Refused(Refusal::NoSuchName)) => found.push((at, None)),
+                    Ok(_) | Err(Failure::Refused(_)) => break Reason::Command,
+                    Err(failure) => return Err(failure),
+                },
+            }
+        };
+        self.before_synchronous(command, reason, deadline).await.map(|()| None)
+    }
+
+    /// `found`: what lookups have found at the names of the command. `None`: the command must wait for the sender.
+    fn try_queue(
+        &self,
+        holder: &mut Holder,
+        within: Option<SessionId>,
+        credentials: Credentials,
+        (command, body): (&Command, &Bytes),
+        found: &mut Vec<(Location, Option<Ino>)>,
+    ) -> Option<Next> {
+        let shadow = match &holder.delegation {
+            _ if holder.is_closing || caller::is_gone() => return Some(Next::Synchronous(Reason::Command)),
+            Some(it) if !it.is_usable() || !holder.queue.has_space() => return None,
+            Some(it) if within.is_some_and(|only| only != it.shadow.session()) => {
+                return Some(Next::Synchronous(Reason::Command));
+            }
+            Some(it) => &it.shadow,
+            None => &self.empty,
+        };
+        let is_mapped = |ino| (self.options.needs_versions)(ino);
+        let (mut inodes, names) = match shadow.plan(command) {
+            Plan::Never => return Some(Next::Synchronous(Reason::Command)),
+            _ if command.changed_content().is_some_and(is_mapped) => return Some(Next::Synchronous(Reason::Mapped)),
+            Plan::Ready { file } => return self.execute(holder, credentials, (command, body), file).map(Next::Done),
+            Plan::Lacks { inodes, names } => (inodes, names),
+        };
+        // What was found before a grant may have changed until then.
+        found.retain(|(at, ino)| !shadow.holds(ino.unwrap_or(at.parent)));
+        inodes.extend(found.iter().filter_map(|(_, ino)| *ino));
+        if let Some(reason) = holder.policy.may_ask(&inodes, Instant::now()).err().filter(|_| !inodes.is_empty()) {
+            return Some(Next::Synchronous(reason));
+        }
+        if let Some(unknown) = names.into_iter().find(|name| found.iter().all(|(at, _)| at != name)) {
+            return Some(Next::LookUp(unknown));
+        }
+        holder.wanted.get_or_insert_default().extend(inodes);
+        None
+    }
+
+    fn execute(
+        &self,
+        holder: &mut Holder,
+        credentials: Credentials,
+        (command, body): (&Command, &Bytes),
+        file: Option<Ino>,
+    ) -> Option<Result<Reply, Refusal>> {
+        let delegation = holder.delegation.as_mut()?;
+        let time = delegation.time().max(holder.seen.after(1));
+        Some(delegation.shadow.execute(credentials, time, command).map(|(reply, change)| {
+            let touched = command.touched().unwrap_or_default();
+            self.shared.cache.get().filter(|_| !touched.is_empty()).inspect(|cache| cache.begin_queued(&touched));
+            holder.queue.push_change(change, body.clone(), file, touched);
+            holder.policy.note_change(None, Instant::now());
+            if holder.queue.bytes >= BODY_BYTES_MAX {
+                self.urgent.notify_one();
+            }
+            reply
+        }))
+    }
+
+    async fn before_synchronous(&self, command: &Command, reason: Reason, deadline: Instant) -> Result<(), Failure> {
+        let returned = {
+            let mut holder = self.holder.lock();
+            holder.policy.note_change(Some(reason), Instant::now());
+            *holder.synchronous.entry(reason).or_default() += 1;
+            // Otherwise the cluster would recall it, which takes longer.
+            holder.delegation.as_mut().filter(|it| it.shadow.is_used_by(command)).map(|delegation| {
+                delegation.end();
+                delegation.id
+            })
+        };
+        self.confirmed(deadline, |it| it.queue.last_change).await?;
+        self.until(deadline, |it| it.delegation.as_ref().is_none_or(|it| Some(it.id) != returned).then_some(())).await
+    }
+
+    pub fn queue_close(&self, ino: Ino) -> bool {
+        let (mut holder, close) = (self.holder.lock(), Command::Closed { inodes: vec![ino] });
+        holder.queue.has_space()
+            && usable(&holder, ino).is_some()
+            && self.execute(&mut holder, Credentials::default(), (&close, &Bytes::new()), None).is_some()
+    }
+
+    pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
+        let last = |it: &Holder| if bugs::is_enabled(Bug::SyncWithoutWait) { 0 } else { it.queue.last_change };
+        // The changes stay queued.
+        self.confirmed(deadline, last).await.map_err(|it| if it == Failure::NoMajority { Failure::Unknown } else { it })
+    }
+
+    pub async fn close(&self) {
+        let is_returned = |holder: &mut Holder| {
+            holder.is_closing = true;
+            holder.delegation.as_mut().map(|it| it.end()).is_none().then_some(())
+        };
+        if self.until(Instant::now() + self.options.close_time, is_returned).await.is_err() {
+            self.holder.lock().fail("no majority has answered before the mount ended");
+        }
+    }
+
+    // --- reads
+
+    /// The answer of the shadow, or else the `kept` one.
+    pub fn known(
+        &self,
+        query: &Query,
+        kept: impl FnOnce() -> Option<Result<Answer, Refusal>>,
+    ) -> Option<Result<Answer, Refusal>> {
+        let mut holder = self.holder.lock();
+        (holder.lost == 0).then_some(())?;
+        if let Some((delegation, answer)) =
+            holder.delegation.as_ref().and_then(|it| Some((it, it.shadow.answer(query)?)))
+        {
+            return delegation.is_usable().then_some(answer);
+        }
+        let answer = kept()?;
+        note_answer(&mut holder, query, answer.as_ref(), true);
+        Some(answer)
+    }
+
+    pub async fn query<'a>(
+        &self,
+        query: Query,
+        cluster: impl Fn(Query) -> Asked<'a>,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        match (self.query_once(&query, &cluster, deadline).await?, &query) {
+            // The number is right, because no queue moves a directory.
+            (Answer::Attributes(parent), Query::Parent { .. }) => {
+                self.query_once(&Query::Attributes { ino: parent.ino }, &cluster, deadline).await
+            }
+            (answer, _) => Ok(answer),
+        }
+    }
+
+    async fn query_once<'a>(
+        &self,
+        query: &Query,
+        cluster: &impl Fn(Query) -> Asked<'a>,
+        deadline: Instant,
+    ) -> Result<Answer, Failure> {
+        let directory =
+            |holder: &Holder| if let Query::Lookup { parent, .. } = query { usable(holder, *parent) } else { None };
+        let in_shadow = |holder: &mut Holder| match holder
+            .delegation
+            .as_ref()
+            .and_then(|it| Some((it, it.shadow.answer(query)?)))
+        {
+            Some((delegation, answer)) => delegation.is_usable().then_some(Ok(answer)),
+            None => Some(Err(directory(holder))),
+        };
+        let held_before = match self.until(deadline, in_shadow).await? {
+            Ok(answer) => return Ok(answer?),
+            Err(held) => held,
+        };
+        self.confirmed(deadline, |holder| awaited(holder, query)).await?;
+        let answer = cluster(query.clone()).await;
+        let mut holder = self.holder.lock();
+        let is_same_grant = directory(&holder) == held_before;
+        match &answer {
+            Ok(answer) => note_answer(&mut holder, query, Ok(answer), is_same_grant),
+            Err(Failure::Refused(refusal)) => note_answer(&mut holder, query, Err(refusal), is_same_grant),
+            Err(_) => {}
+        }
+        answer
+    }
+
+    pub async fn before_read(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {
+        self.confirmed(deadline, |holder| holder.queue.last_of(ino)).await
+    }
+
+    pub fn note_seen(&self, inode: &Attributes) {
+        let mut holder = self.holder.lock();
+        holder.seen = holder.seen.max(inode.ctime);
+    }
+
+    pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
+        self.holder.lock().policy.note_listed(directory, entries, Instant::now());
+    }
+
+    pub fn status(&self) -> WriteBehindStatus {
+        let holder = self.holder.lock();
+        WriteBehindStatus {
+            borrowed_inodes: holder.delegation.as_ref().map_or(0, |it| it.shadow.inodes()),
+            queued_changes: holder.queue.changes,
+            lost_changes: holder.lost,
+            recalls: holder.recalls,
+            synchronous: holder.synchronous.iter().map(|(why, count)| (why.name(), *count)).collect(),
+        }
+    }
+}
+
+/// The delegation in which this inode can be changed now.
+fn usable(holder: &Holder, ino: Ino) -> Option<LogIndex> {
+    holder.delegation.as_ref().filter(|it| it.shadow.holds(ino) && it.is_usable()).map(|it| it.id)
+}
+
+/// The entry that the cluster needs for a query that the shadow cannot answer.
+fn awaited(holder: &Holder, query: &Query) -> u64 {
+    match query {
+        Query::ReadDirectory { ino, .. } | Query::Parent { ino } | Query::Space { ino } => holder.queue.last_of(*ino),
+        Query::Xattr { name, .. } if syntax::virtual_name(name).is_none() => 0,
+        // These are about an inode that the shadow lacks, and so has not changed.
+        Query::Lookup { .. }
+        | Query::Attributes { .. }
+        | Query::ReadLink { .. }
+        | Query::ListXattrs { .. }
+        | Query::Seek { .. }
+        | Query::TestLock { .. } => 0,
+        _ => holder.queue.last_change,
+    }
+}
+
+/// `is_same_grant`: if the directory of a lookup is held now, it was so when the lookup began.
+fn note_answer(holder: &mut Holder, query: &Query, answer: Result<&Answer, &Refusal>, is_same_grant: bool) {
+    match (query, answer) {
+        (_, Ok(Answer::Attributes(found))) => holder.seen = holder.seen.max(found.ctime),
+        (Query::Lookup { parent, name }, Err(Refusal::NoSuchName))
+            if is_same_grant && usable(holder, *parent).is_some() =>
+        {
+            holder.delegation.iter_mut().for_each(|it| it.shadow.note_free(*parent, name));
+        }
+        _ => {}
+    }
+}

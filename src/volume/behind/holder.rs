@@ -1,0 +1,172 @@
+//! A client's side of its delegation. Nothing here waits.
+
+use super::policy::{Policy, Reason};
+use super::queue::{Load, Queue};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_base::limits::{DELEGATION_LIFETIMES_NS, QUEUED_ITEMS_MAX};
+use keelfs_fs::{
+    CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Queued, QueuedStep, Receipt, SessionId, Shadow, Timestamp,
+};
+use keelfs_raft::since_boot;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+/// A shadow is used for so long after its last confirmed entry was first sent. Its session lives much longer.
+const VALID_TIME: Duration = Duration::from_secs(2);
+/// Everything is returned after this time, so that a holder that dies blocks only what it has just used.
+const HOLD_TIME: Duration = Duration::from_secs(10);
+
+const _: () = assert!(VALID_TIME.as_nanos() as u64 * 4 < *DELEGATION_LIFETIMES_NS.start());
+
+#[derive(Default)]
+pub struct Holder {
+    pub delegation: Option<Delegation>,
+    pub queue: Queue,
+    pub policy: Policy,
+    /// What callers wait for, and what the grant on its way has of that.
+    pub wanted: Option<BTreeSet<Ino>>,
+    asked: Option<Vec<Ino>>,
+    /// The latest change time that a program has seen.
+    pub seen: Timestamp,
+    pub is_closing: bool,
+    pub lost: usize,
+    pub recalls: u64,
+    pub synchronous: BTreeMap<Reason, u64>,
+}
+
+pub struct Delegation {
+    pub id: LogIndex,
+    pub shadow: Shadow,
+    phase: Phase,
+    is_recalled: bool,
+    begun: Instant,
+    /// Since the boot, so that sleep counts.
+    valid_until: Duration,
+    /// The leader's clock, and when that arrived.
+    clock: (Timestamp, Instant),
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    InUse,
+    Ending,
+    ReturnQueued,
+}
+
+impl Delegation {
+    pub fn is_usable(&self) -> bool {
+        self.phase == Phase::InUse && since_boot() < self.valid_until
+    }
+
+    pub fn end(&mut self) {
+        self.phase = self.phase.max(Phase::Ending);
+    }
+
+    pub fn time(&self) -> Timestamp {
+        self.clock.0.after((self.clock.1.elapsed().as_nanos() as u64).min(CLOCK_AHEAD_NS_MAX / 4 * 3))
+    }
+}
+
+impl Holder {
+    pub fn is_idle(&self) -> bool {
+        self.delegation.is_none() && self.wanted.is_none() && !self.queue.has_unsent()
+    }
+
+    pub fn holds(&self, ino: Ino) -> bool {
+        self.delegation.as_ref().is_some_and(|it| it.shadow.holds(ino))
+    }
+
+    /// The entries of the next request, with a grant or the return if one is due.
+    pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> (Vec<Queued>, Load) {
+        match &mut self.delegation {
+            Some(it) if it.phase == Phase::ReturnQueued => {}
+            Some(it)
+                if !it.is_usable() || it.shadow.is_full() || self.policy.is_idle(now) || now > it.begun + HOLD_TIME =>
+            {
+                it.phase = Phase::ReturnQueued;
+                self.queue.push(QueuedStep::Return);
+            }
+            _ if self.asked.is_none() => self.ask(lifetime, now),
+            _ => {}
+        }
+        self.queue.take()
+    }
+
+    fn ask(&mut self, lifetime: Duration, now: Instant) {
+        let Some(wanted) = self.wanted.take() else { return };
+        let is_new = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
+        let asked: Vec<Ino> = wanted.into_iter().filter(is_new).take(QUEUED_ITEMS_MAX).collect();
+        if asked.is_empty() && self.delegation.as_ref().is_none_or(|it| it.shadow.has_numbers()) {
+            return;
+        }
+        let ahead = asked
+            .iter()
+            .flat_map(|ino| self.policy.beside(*ino, now))
+            .filter(|ino| is_new(ino) && !asked.contains(ino));
+        let inodes = asked.iter().chain(ahead).copied().take(QUEUED_ITEMS_MAX).collect();
+        self.queue.push(QueuedStep::Grant(Grant {
+            inodes,
+            format: FORMAT,
+            lifetime_ns: lifetime.as_nanos() as u64,
+            within: None,
+        }));
+        self.asked = Some(asked);
+    }
+
+    /// The cluster has applied these entries, which were first `sent` at this time since the boot.
+    pub fn confirm(&mut self, session: SessionId, entries: &[Queued], receipt: Receipt, sent: Duration, now: Instant) {
+        let (recalled, valid_until, clock) = (receipt.recalled, sent + VALID_TIME, (receipt.clock, now));
+        match (receipt.delegation, &mut self.delegation) {
+            (Some(id), held) => {
+                let (shadow, phase) = (|| Shadow::new(session), Phase::InUse);
+                let new =
+                    || Delegation { id, shadow: shadow(), phase, is_recalled: false, begun: now, valid_until, clock };
+                let delegation = held.get_or_insert_with(new);
+                (delegation.valid_until, delegation.clock) = (valid_until, clock);
+                delegation.shadow.take(receipt);
+            }
+            (None, _) if entries.iter().any(|entry| entry.step == QueuedStep::Return) => self.forget(),
+            // The session has ended since. The next request finds out what that has lost.
+            (None, Some(delegation)) => delegation.end(),
+            (None, None) => {}
+        }
+        let has_grant = entries.iter().any(|entry| matches!(entry.step, QueuedStep::Grant(_)));
+        for ino in self.asked.take_if(|_| has_grant).into_iter().flatten() {
+            if !self.holds(ino) && recalled.is_none() {
+                self.policy.pause(ino, now);
+            }
+        }
+        recalled.inspect(|cause| self.recall(*cause, now));
+    }
+
+    pub fn recall(&mut self, cause: Cause, now: Instant) {
+        if let Some(delegation) = &mut self.delegation {
+            if std::mem::replace(&mut delegation.is_recalled, true) {
+                return;
+            }
+            delegation.end();
+            self.recalls += 1;
+        }
+        self.policy.note_recall(cause, matches!(cause, Cause::Inode(ino) if !self.holds(ino)), now);
+        self.wanted = None;
+    }
+
+    /// The cluster takes no more entries.
+    pub fn fail(&mut self, why: &str) {
+        if self.queue.changes_files() && !bugs::is_enabled(Bug::LossIgnored) {
+            self.lost = self.queue.changes;
+            tracing::error!(
+                "up to {} changes are lost, the last ones that programs have made, because {why}; mount again, and \
+                 repeat their work",
+                self.lost
+            );
+        }
+        self.queue.clear();
+        self.forget();
+    }
+
+    fn forget(&mut self) {
+        self.policy.note_return(self.delegation.take().is_some_and(|it| it.is_recalled), Instant::now());
+        (self.wanted, self.asked) = (None, None);
+    }
+}

@@ -1,0 +1,29 @@
+//! Write-behind: a busy client borrows the inodes that it changes, changes them in a [`Shadow`], and sends the commands
+//! later, in order. Whoever else needs one of them waits until the client has returned them all.
+//!
+//! | a call | waits for |
+//! |---|---|
+//! | a change or a query that the shadow can answer | nothing, unless the delegation is being returned |
+//! | a read of contents or of a listing | the queued changes of that inode |
+//! | `sync`, a synchronous command, a query for what only the cluster computes | all queued changes |
+//!
+//! So the cluster has a prefix of the completed changes. If the rest is lost, every later call fails: a program must
+//! not build on changes that nobody else will see.
+
+mod calls;
+mod holder;
+mod policy;
+mod queue;
+mod sender;
+
+pub(crate) use calls::Behind;
+pub use calls::{WriteBehind, WriteBehindStatus};
+
+use crate::session::shared::Shared;
+use std::sync::Arc;
+
+pub(crate) fn start(shared: Arc<Shared>, options: WriteBehind) -> Arc<Behind> {
+    let behind = Arc::new(Behind::new(shared, options));
+    tokio::spawn(sender::run(Arc::downgrade(&behind)));
+    behind
+}

@@ -1,0 +1,129 @@
+//! When a client asks for inodes, and for which. This decides only the speed.
+
+use keelfs_base::limits::QUEUED_ITEMS_MAX;
+use keelfs_fs::{Cause, DirectoryEntry, FileKind, Ino};
+use std::collections::{HashMap, VecDeque};
+use std::time::{Duration, Instant};
+
+/// A client asks after so many changes in a row that could have been queued. So grants that do not pay add at most a
+/// fifth to its rounds.
+const STREAK: u32 = 4;
+/// A client is no longer busy after this time without a change.
+pub const IDLE_TIME: Duration = Duration::from_millis(500);
+/// What was refused or recalled is not asked for during this time, which doubles up to the longest.
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+const PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Nothing is asked for so long after a recall: whoever waits may have to recall other clients too.
+const YIELD_TIME: Duration = Duration::from_millis(100);
+const PAUSES_MAX: usize = 16_384;
+const PAGES_MAX: usize = 1024;
+
+/// Why a change is synchronous.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    Idle,
+    Command,
+    Mapped,
+    Root,
+    Shared,
+    Space,
+    Upgrade,
+}
+
+impl Reason {
+    pub fn name(self) -> &'static str {
+        match self {
+            Reason::Idle => "idle",
+            Reason::Command => "command",
+            Reason::Mapped => "mapped",
+            Reason::Root => "root",
+            Reason::Shared => "shared",
+            Reason::Space => "space",
+            Reason::Upgrade => "upgrade",
+        }
+    }
+}
+
+#[derive(Default)]
+pub struct Policy {
+    streak: u32,
+    last_change: Option<Instant>,
+    /// The end and the length of each pause.
+    pauses: HashMap<Ino, (Instant, Duration)>,
+    /// Since when nothing is asked for, how long, and why.
+    stop: Option<(Instant, Duration, Reason)>,
+    /// The latest pages of listings: the time, and the files followed by their directory.
+    pages: VecDeque<(Instant, Vec<Ino>)>,
+}
+
+impl Policy {
+    pub fn is_idle(&self, now: Instant) -> bool {
+        self.last_change.is_none_or(|last| now > last + IDLE_TIME)
+    }
+
+    /// `reason`: why the change was not queued.
+    pub fn note_change(&mut self, reason: Option<Reason>, now: Instant) {
+        let before = if self.is_idle(now) { 0 } else { self.streak };
+        self.streak = if matches!(reason, None | Some(Reason::Idle)) { STREAK.min(before + 1) } else { 0 };
+        self.last_change = Some(now);
+    }
+
+    pub fn note_return(&mut self, was_recalled: bool, now: Instant) {
+        // Whoever waits can go on only now.
+        self.stop.iter_mut().filter(|_| was_recalled).for_each(|(since, ..)| *since = now);
+        self.streak = 0;
+    }
+
+    pub fn may_ask(&self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
+        match self.stop {
+            Some((since, time, reason)) if now < since + time => Err(reason),
+            _ if inodes.contains(&Ino::ROOT) => Err(Reason::Root),
+            _ if inodes.iter().any(|ino| self.is_paused(*ino, now)) => Err(Reason::Shared),
+            _ if self.streak < STREAK || self.is_idle(now) => Err(Reason::Idle),
+            _ => Ok(()),
+        }
+    }
+
+    pub fn is_paused(&self, ino: Ino, now: Instant) -> bool {
+        self.pauses.get(&ino).is_some_and(|(until, _)| now < *until)
+    }
+
+    /// Returns for how long.
+    pub fn pause(&mut self, ino: Ino, now: Instant) -> Duration {
+        if self.pauses.len() >= PAUSES_MAX {
+            self.pauses.clear();
+        }
+        let recent = self.pauses.get(&ino).filter(|(until, _)| now < *until + PAUSE_MAX);
+        let time = recent.map_or(PAUSE_MIN, |(_, time)| PAUSE_MAX.min(*time * 2));
+        self.pauses.insert(ino, (now + time, time));
+        time
+    }
+
+    /// `is_above`: the cause is a directory above what was borrowed. Pausing only that would not keep it free.
+    pub fn note_recall(&mut self, cause: Cause, is_above: bool, now: Instant) {
+        self.stop = Some(match cause {
+            Cause::Inode(ino) => {
+                let pause = self.pause(ino, now);
+                (now, if is_above { pause } else { YIELD_TIME }, Reason::Shared)
+            }
+            Cause::View => (now, YIELD_TIME, Reason::Shared),
+            Cause::Space => (now, PAUSE_MIN, Reason::Space),
+            Cause::Upgrade => (now, 5 * PAUSE_MIN, Reason::Upgrade),
+        });
+    }
+
+    pub fn note_listed(&mut self, directory: Ino, entries: &[DirectoryEntry], now: Instant) {
+        let files = entries.iter().map(|entry| entry.attributes).filter(|found| found.kind != FileKind::Directory);
+        self.pages.push_front((now, files.map(|found| found.ino).take(QUEUED_ITEMS_MAX).chain([directory]).collect()));
+        self.pages.truncate(PAGES_MAX);
+    }
+
+    /// The files that were listed with this one, and their directory: `rm -r` and `chown -R` change them next.
+    pub fn beside(&self, ino: Ino, now: Instant) -> &[Ino] {
+        let mut recent = self.pages.iter().take_while(|(listed, ..)| now < *listed + PAUSE_MAX);
+        match recent.find(|(_, page)| page[..page.len() - 1].contains(&ino)) {
+            Some((_, page)) if !page.iter().any(|ino| self.is_paused(*ino, now)) => page,
+            _ => &[],
+        }
+    }
+}

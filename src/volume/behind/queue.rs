@@ -1,0 +1,182 @@
+//! The entries that the cluster has not confirmed yet.
+
+use bytes::Bytes;
+use keelfs_base::codec;
+use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
+use keelfs_fs::{Change, Command, Ino, Object, Queued, QueuedStep};
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+
+/// The most that one request has: entries, and bytes of encoded commands. It has as much data as one entry.
+const BATCH_ENTRIES_MAX: usize = 256;
+const HEADER_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4 * 3;
+/// What a change takes beside its command.
+const CHANGE_BYTES: usize = 64;
+/// The cluster is taken to accept at least so many bytes a second.
+const RATE_MIN: usize = 256 << 10;
+/// A request that takes less says nothing against a higher rate, because it may just have been small.
+const SLOW_TIME: Duration = Duration::from_millis(200);
+
+#[derive(Default)]
+pub struct Queue {
+    unsent: VecDeque<(Queued, Load)>,
+    /// The numbers of the last entry, of the last one with changes, and of the last confirmed one.
+    last: u64,
+    pub last_change: u64,
+    pub confirmed: u64,
+    /// The last unconfirmed entry that changes each inode.
+    changed: HashMap<Ino, u64>,
+    /// The file that gets a new version from the last entry.
+    file: Option<Ino>,
+    pub changes: usize,
+    pub bytes: usize,
+    /// How many bytes the cluster has lately accepted in a second.
+    rate: usize,
+}
+
+/// What belongs to one entry, or to those of one request.
+#[derive(Default)]
+pub struct Load {
+    pub bodies: Vec<Bytes>,
+    pub touched: Vec<Object>,
+    changes: usize,
+    body_bytes: usize,
+    header_bytes: usize,
+}
+
+impl Load {
+    fn add(&mut self, more: Load) {
+        self.bodies.extend(more.bodies);
+        self.touched.extend(more.touched);
+        self.changes += more.changes;
+        self.body_bytes += more.body_bytes;
+        self.header_bytes += more.header_bytes;
+    }
+
+    fn fits(&self, more: &Load) -> bool {
+        self.body_bytes + more.body_bytes <= BODY_BYTES_MAX && self.header_bytes + more.header_bytes <= HEADER_BYTES_MAX
+    }
+}
+
+impl Queue {
+    pub fn has_unsent(&self) -> bool {
+        !self.unsent.is_empty()
+    }
+
+    /// The queue holds what can be sent in about a second. So on a slow network too, a recall is answered in time.
+    pub fn has_space(&self) -> bool {
+        let bytes_max = self.rate.clamp(RATE_MIN, QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX);
+        self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_max
+    }
+
+    pub fn time_to_send(&self, load: &Load) -> Duration {
+        Duration::from_secs_f64(load.body_bytes as f64 / self.rate.max(RATE_MIN) as f64)
+    }
+
+    /// Whether more than locks and closes is unconfirmed.
+    pub fn changes_files(&self) -> bool {
+        !self.changed.is_empty()
+    }
+
+    /// The entry for which a read of this inode must wait.
+    pub fn last_of(&self, ino: Ino) -> u64 {
+        self.changed.get(&ino).copied().unwrap_or(0)
+    }
+
+    pub fn push(&mut self, step: QueuedStep) {
+        (self.last, self.file) = (self.last + 1, None);
+        self.unsent.push_back((Queued { number: self.last, step }, Load::default()));
+    }
+
+    /// `file` may get a new version.
+    pub fn push_change(&mut self, change: Change, body: Bytes, file: Option<Ino>, touched: Vec<Object>) {
+        let header_bytes = CHANGE_BYTES + codec::encode("change", &change.command).map_or(0, |encoded| encoded.len());
+        let more = Load { body_bytes: body.len(), bodies: vec![body], touched, changes: 1, header_bytes };
+        let continues = self.unsent.back().is_some_and(|(entry, load)| {
+            matches!(&entry.step, QueuedStep::Changes(changes) if changes.len() < QUEUED_ITEMS_MAX)
+                && load.fits(&more)
+                && self.file.zip(file).is_none_or(|(one, other)| one == other)
+        });
+        if !continues {
+            self.push(QueuedStep::Changes(Vec::new()));
+        }
+        let inodes = more.touched.iter().map(|(Object::Inode(ino) | Object::Name(ino, _))| *ino);
+        self.changed.extend(inodes.chain(file).chain(change.made).map(|ino| (ino, self.last)));
+        (self.last_change, self.file) = (self.last, self.file.or(file));
+        self.changes += 1;
+        self.bytes += more.body_bytes + more.header_bytes;
+        if let Some((Queued { step: QueuedStep::Changes(changes), .. }, load)) = self.unsent.back_mut() {
+            load.add(more);
+            if !changes.last_mut().is_some_and(|last| join(last, &change)) {
+                changes.push(change);
+            }
+        }
+    }
+
+    /// The entries of the next request.
+    pub fn take(&mut self) -> (Vec<Queued>, Load) {
+        let (mut entries, mut all) = (Vec::new(), Load::default());
+        while entries.len() < BATCH_ENTRIES_MAX
+            && let Some((entry, load)) = self.unsent.pop_front_if(|(_, load)| all.fits(load))
+        {
+            entries.push(entry);
+            all.add(load);
+        }
+        (entries, all)
+    }
+
+    pub fn confirm(&mut self, through: u64, load: &Load, took: Duration) {
+        let rate = (load.body_bytes + load.header_bytes) * 1000 / (took.as_millis() as usize + 1);
+        self.rate = if took < SLOW_TIME { self.rate.max(rate) } else { rate };
+        self.confirmed = through;
+        self.changed.retain(|_, number| *number > through);
+        self.changes -= load.changes;
+        self.bytes -= load.body_bytes + load.header_bytes;
+    }
+
+    pub fn clear(&mut self) {
+        *self = Queue { last: self.last, confirmed: self.last, ..Queue::default() };
+    }
+}
+
+/// Make one write of two that follow each other. Each extent takes memory on all nodes.
+fn join(last: &mut Change, next: &Change) -> bool {
+    match (&mut last.command, &next.command) {
+        _ if last.credentials != next.credentials || next.command.body_length() == 0 => return false,
+        (Command::Append { ino, length }, Command::Append { ino: same, length: more }) if ino == same => {
+            *length += more
+        }
+        (Command::Write { ino, offset, length }, Command::Write { ino: same, offset: end, length: more })
+            if ino == same && *offset + u64::from(*length) == *end =>
+        {
+            *length += more
+        }
+        _ => return false,
+    }
+    last.time = next.time;
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_queue_holds_what_can_be_sent_in_a_second() {
+        let (mut queue, body) = (Queue::default(), Bytes::from(vec![0; BODY_BYTES_MAX]));
+        let command = Command::Append { ino: Ino(2), length: body.len() as u32 };
+        let change = Change { credentials: Default::default(), time: Default::default(), made: None, command };
+        let mebibytes = [10, 400, 3000, 10].map(|ms_for_each| {
+            while queue.has_space() {
+                queue.push_change(change.clone(), body.clone(), None, Vec::new());
+            }
+            let queued = queue.changes;
+            while queue.has_unsent() {
+                let (entries, load) = queue.take();
+                queue.confirm(entries[0].number, &load, Duration::from_millis(ms_for_each));
+            }
+            queued
+        });
+        assert_eq!(mebibytes, [1, 15, 3, 1]);
+    }
+}

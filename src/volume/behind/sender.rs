@@ -1,0 +1,132 @@
+//! The task that sends the queue: one request at a time, until the cluster has it or the session has ended. It never
+//! waits for a synchronous command, so holders cannot deadlock.
+
+use super::calls::Behind;
+use crate::protocol::Flush;
+use crate::results::Failure;
+use crate::session::Session;
+use crate::session::current::State;
+use bytes::Bytes;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::{Cause, Queued, Receipt, Refusal};
+use keelfs_raft::since_boot;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
+
+/// How long changes are gathered if nobody waits for them. Without any, the node is asked so often for a recall.
+const GATHER_TIME: Duration = Duration::from_millis(20);
+/// How often an idle task checks whether its volume still exists.
+const IDLE_TIME: Duration = Duration::from_secs(5);
+/// After this time, and that for sending its data, a request goes to another node. It doubles up to the longest.
+const TRY_TIME: Duration = Duration::from_secs(2);
+const TRY_TIME_MAX: Duration = Duration::from_secs(8);
+
+pub async fn run(behind: Weak<Behind>) {
+    let mut session = None;
+    while let Some(behind) = behind.upgrade().filter(|behind| !behind.is_closed()) {
+        let is_idle = || behind.holder.lock().is_idle();
+        let _ = timeout(if is_idle() { IDLE_TIME } else { GATHER_TIME }, behind.urgent.notified()).await;
+        if is_idle() {
+            continue;
+        }
+        if behind.holder.lock().delegation.is_none() {
+            session = behind.session_for_grant().await;
+        }
+        if let Some(session) = &session {
+            behind.send_next(session).await;
+        }
+        behind.progress.notify_waiters();
+    }
+}
+
+fn request(session: &Session, entries: Vec<Queued>) -> Flush {
+    Flush { session: session.id, first_outstanding: session.first_outstanding(), entries, wait_ms: 0 }
+}
+
+impl Behind {
+    fn is_closed(&self) -> bool {
+        matches!(self.shared.current.state(), State::Closed)
+    }
+
+    /// The live session, if all nodes know delegations. That is asked first, because an entry cannot be taken back.
+    async fn session_for_grant(&self) -> Option<Arc<Session>> {
+        let session = self.shared.current.session(Instant::now() + TRY_TIME).await.ok()?;
+        if self.shared.client.holder.load(SeqCst) == 0
+            && let Err(failure) = self.ask_node(&session).await
+        {
+            if failure == Failure::Refused(Refusal::Unsupported) {
+                self.warnings.warn("upgrade", "write-behind has no effect until all nodes run this release");
+            }
+            self.holder.lock().recall(Cause::Upgrade, Instant::now());
+            return None;
+        }
+        self.shared.client.holder.store(session.id.0, SeqCst);
+        Some(session)
+    }
+
+    async fn ask_node(&self, session: &Session) -> Result<Receipt, Failure> {
+        self.shared.client.flush(&request(session, Vec::new()), &Bytes::new(), Instant::now() + TRY_TIME).await
+    }
+
+    async fn send_next(&self, session: &Session) {
+        let (entries, load) = self.holder.lock().next_request(self.options.lifetime, Instant::now());
+        let Some(last) = entries.last().map(|entry| entry.number) else { return self.poll(session).await };
+        let (flush, sent) = (request(session, entries), since_boot());
+        let sending = self.holder.lock().queue.time_to_send(&load);
+        let delivered = self.deliver(&flush, load.bodies.concat().into(), sending).await;
+        let mut holder = self.holder.lock();
+        match delivered {
+            // Closing may have given the queue up.
+            Ok(_) if holder.queue.confirmed >= last => {}
+            Ok(receipt) => {
+                holder.queue.confirm(last, &load, since_boot() - sent);
+                holder.confirm(session.id, &flush.entries, receipt, sent, Instant::now());
+            }
+            Err(Refusal::SessionEnded) => {
+                holder.fail("the cluster has not heard from this mount in time");
+                self.shared.current.ended(session, self.shared.opens.lock().len());
+            }
+            Err(_) => {
+                // Locks that programs count on may be missing, although their session lives.
+                holder.lost = holder.queue.changes;
+                holder.fail("the cluster has refused one of them, which is a defect of keelfs");
+            }
+        }
+        self.shared.cache.get().inspect(|cache| cache.end_queued(load.touched));
+        if holder.queue.bytes >= BODY_BYTES_MAX || holder.delegation.as_ref().is_some_and(|it| !it.is_usable()) {
+            self.urgent.notify_one();
+        }
+    }
+
+    async fn deliver(&self, flush: &Flush, body: Bytes, sending: Duration) -> Result<Receipt, Refusal> {
+        let mut time = TRY_TIME + sending;
+        loop {
+            match self.shared.client.flush(flush, &body, Instant::now() + time).await {
+                Ok(receipt) => return Ok(receipt),
+                Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::Invalid))) => return Err(refusal),
+                Err(_) if self.is_closed() => return Err(Refusal::SessionEnded),
+                Err(_) => sleep(GATHER_TIME).await,
+            }
+            time = TRY_TIME_MAX.min(time * 2);
+        }
+    }
+
+    /// Ask for a recall, unless entries must be sent meanwhile.
+    async fn poll(&self, session: &Session) {
+        tokio::select! {
+            biased;
+            () = self.urgent.notified() => {}
+            receipt = self.ask_node(session) => {
+                let Ok(Receipt { delegation, recalled: Some(cause), .. }) = receipt else { return };
+                let mut holder = self.holder.lock();
+                if holder.delegation.as_ref().map(|it| it.id) != delegation {
+                    return;
+                }
+                holder.recall(cause, Instant::now());
+            }
+        }
+        self.urgent.notify_one();
+    }
+}

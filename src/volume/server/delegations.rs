@@ -1,0 +1,114 @@
+//! What a node does for write-behind: it passes on the entries of holders, and waits for them on behalf of all others.
+//! So other clients need to know nothing of delegations.
+
+use super::leader::LeaderPath;
+use crate::protocol::{Flush, check_body, deadline};
+use crate::results::Tried;
+use bytes::Bytes;
+use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
+use keelfs_fs::{
+    Blocked, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request, Sequence,
+};
+use keelfs_raft::{Replica, TryError};
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::sync::Mutex;
+use tokio::time::timeout_at;
+
+/// A request with less time recalls nothing. A listing that is only read ahead has less.
+pub(crate) const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
+/// With less free space, all changes are synchronous, so that the call which finds the disks full gets the error.
+const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
+
+pub(crate) struct Delegations {
+    replica: Replica,
+    leader: Arc<LeaderPath<Replica>>,
+    /// The delegation that this node has last recalled. Thousands of requests may wait for it.
+    recalled: Mutex<LogIndex>,
+}
+
+impl Delegations {
+    pub fn new(replica: Replica, leader: Arc<LeaderPath<Replica>>) -> Delegations {
+        Delegations { replica, leader, recalled: Mutex::default() }
+    }
+
+    /// Recall a delegation, and wait until it has ended.
+    pub async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
+        let mut last = timeout_at(deadline.into(), self.recalled.lock()).await.or(Err(TryError::NoMajority))?;
+        if Instant::now() + RECALL_TIME_MIN > deadline {
+            return Err(TryError::NoMajority);
+        }
+        if *last != blocked.delegation && self.replica.state().is_recalled(blocked.delegation) == Some(false) {
+            let recall = Request::sessionless(Command::Recall(blocked));
+            self.leader.propose(recall, Bytes::new(), None, deadline, pending()).await.or(Err(TryError::Unknown))?.ok();
+            *last = blocked.delegation;
+        }
+        drop(last);
+        self.ended(blocked, deadline).await
+    }
+
+    pub async fn ended(&self, Blocked { delegation, .. }: Blocked, deadline: Instant) -> Result<(), TryError> {
+        let mut applied = self.replica.applied();
+        loop {
+            let state = self.replica.state();
+            if state.applied() >= delegation && state.is_recalled(delegation).is_none() {
+                return Ok(());
+            }
+            drop(state);
+            timeout_at(deadline.into(), applied.changed())
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .ok_or(TryError::NoMajority)?;
+        }
+    }
+
+    /// `is_forwarded`: another node takes this one for the leader.
+    pub async fn flush(&self, flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<Receipt>> {
+        if flush.entries.is_empty() {
+            let state = self.replica.state();
+            let is_supported = state.format() >= DELEGATIONS_FORMAT;
+            return Ok(is_supported.then(|| state.receipt(flush.session, &[]).into()).ok_or(Refusal::Unsupported));
+        }
+        if is_forwarded && !self.leader.is_here() {
+            return Err(TryError::NotLeader { leader: None });
+        }
+        let deadline = deadline(flush.wait_ms);
+        self.leader.flush((flush, body), deadline, |flush, body| self.propose(flush, body)).await
+    }
+
+    async fn propose(
+        &self,
+        Flush { session, first_outstanding, entries, .. }: Flush,
+        mut bodies: Bytes,
+    ) -> Tried<Box<Receipt>> {
+        let has_space = self.replica.writable_bytes() >= FREE_BYTES_MIN;
+        let (mut asked, mut requests) = (Vec::new(), Vec::new());
+        for mut entry in entries {
+            if let QueuedStep::Grant(grant) = &mut entry.step {
+                asked = grant.inodes.clone();
+                grant.inodes.truncate(if has_space { QUEUED_ITEMS_MAX } else { 0 });
+            }
+            let command = Command::Queued(entry);
+            let body = bodies.split_to(bodies.len().min(command.body_length() as usize));
+            if let Err(refusal) = check_body(&command, &body) {
+                return Ok(Err(refusal));
+            }
+            // With this sequence number, the holder's lease does not tell it of its own entries.
+            let sequence = Sequence(u64::MAX);
+            requests.push((Request { session, sequence, first_outstanding, ..Request::sessionless(command) }, body));
+        }
+        // Also in the state, so that a limited key cannot ignore it.
+        if !has_space && let Some(delegation) = self.replica.state().receipt(session, &[]).delegation {
+            let recall = Command::Recall(Blocked { delegation, cause: Cause::Space });
+            requests.push((Request::sessionless(recall), Bytes::new()));
+        }
+        if let Some(refusal) = self.replica.propose_all(requests).await? {
+            return Ok(Err(refusal));
+        }
+        let mut receipt = self.replica.state().receipt(session, &asked);
+        receipt.recalled = receipt.recalled.or((!has_space).then_some(Cause::Space));
+        Ok(Ok(receipt.into()))
+    }
+}
