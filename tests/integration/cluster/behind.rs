@@ -11,7 +11,7 @@ const FUNCTIONS: &str = r#"
     holding() {
         mkdir -p "$1"; rm -f stop
         (set +x; n=0; until [ -e stop ]; do echo $((++n)) >>"$1/log"; echo $n >>completed; done) &
-        writer=$!; pids+=($!); soon says BORROWED keelfs sessions
+        writer=$!; pids+=($!); soon test -s completed; soon says BORROWED keelfs sessions
     }
     process() { pgrep -f -- "mount .*$PWD/$1"; }
 "#;
@@ -115,7 +115,7 @@ fn the_recipe_records_a_job_only_when_its_files_are_durable() {
         mkdir mnt1/{locks,dies,lives}
         echo 'for n in $(seq 99); do echo $n >>$at/$at/report; done; [ $at = lives ] || kill -9 $pid' >bin/make-report
         chmod +x bin/make-report; export at pid
-        at=dies; mounted $at $at1 -o write-behind; pid=$(process $at); refused 'not connected' job; is '' cat mnt1/locks/report
+        at=dies; mounted $at $at1 -o write-behind; pid=$(process $at); refused 'sync: error' job; is '' cat mnt1/locks/report
         at=lives; mounted $at $at1 -o write-behind; job; [ -s mnt1/locks/report ]; seq 99 | cmp - mnt1/lives/report
     "#;
     run(&Cluster::start(1, [1]), &format!("job() {{\n{}\n}}{text}", job.text.replace("/srv/shared", "$at")));
