@@ -56,6 +56,8 @@ struct OrdersState {
     leaving: BTreeSet<NodeId>,
     /// New nodes that never became members. Their machines are switched off.
     given_up: BTreeSet<NodeId>,
+    /// Nodes that refuse to start. A new one of these never becomes a voter.
+    damaged: BTreeSet<NodeId>,
 }
 
 impl Orders {
@@ -88,6 +90,10 @@ impl Orders {
 
     pub fn is_given_up(&self, node: NodeId) -> bool {
         self.inner.lock().given_up.contains(&node)
+    }
+
+    pub fn note_damaged(&self, node: NodeId) {
+        self.inner.lock().damaged.insert(node);
     }
 
     fn mark_leaving(&self, node: NodeId) {
@@ -194,6 +200,7 @@ impl Operator {
             sleep(LOOK_EVERY).await;
             match self.roster().await.map(|roster| roster.nodes.get(&id).map(|entry| entry.voter)) {
                 Some(Some(true)) => return true,
+                Some(Some(false)) if self.orders.inner.lock().damaged.contains(&id) => {}
                 Some(Some(false)) | None => seen = Instant::now(),
                 Some(None) => {}
             }

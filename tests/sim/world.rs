@@ -447,6 +447,7 @@ impl World {
             }
             Err(StorageError::Damaged { .. }) if node.corrupted => {
                 node.state = NodeState::Refused;
+                self.orders.note_damaged(node.id);
                 self.count("refused to start: corruption");
                 Ok(())
             }
