@@ -111,6 +111,13 @@ groups:
         annotations:
           summary: "A directory of {{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota"
 
+      - alert: KeelfsScheduleFails
+        expr: max by (job, name) (keelfs_tree_snapshot_schedule_failing) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The schedule {{ $labels.name }} of {{ $labels.job }} cannot take or keep its snapshots"
+
       - alert: KeelfsMountFails
         expr: sum by (job, instance, error) (rate(keelfs_fuse_failures_total[5m])) > 0
         for: 5m

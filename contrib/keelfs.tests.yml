@@ -212,3 +212,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs}
             exp_annotations: {summary: A directory of keelfs uses 95% of its quota}
+
+  - name: a schedule of snapshots fails
+    interval: 1m
+    input_series:
+      - series: keelfs_tree_snapshot_schedule_failing{job="keelfs", instance="a", name="hourly"}
+        values: 0x10 1x10
+    alert_rule_test:
+      - {alertname: KeelfsScheduleFails, eval_time: 5m}
+      - alertname: KeelfsScheduleFails
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, name: hourly}
+            exp_annotations: {summary: The schedule hourly of keelfs cannot take or keep its snapshots}

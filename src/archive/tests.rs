@@ -49,7 +49,14 @@ fn a_huge_header_is_refused_before_it_is_read() {
 
 #[test]
 fn a_size_that_no_file_can_have_is_refused() {
-    let start = Start { format: FORMAT, cluster: uuid::Uuid::nil(), path: "/".into(), entry: 1, since: None };
+    let start = Start {
+        format: FORMAT,
+        cluster: uuid::Uuid::nil(),
+        path: "/".into(),
+        entry: 1,
+        since: None,
+        of_snapshot: false,
+    };
     let mut archive = Vec::new();
     let (mut writer, time) = (Writer::new(&mut archive, &start).unwrap(), Timestamp::default());
     let (path, kind) = (b"file".to_vec(), Kind::File(Content { size: 1 << 62, segments: None }));

@@ -30,6 +30,9 @@ pub struct Start {
     pub entry: u64,
     /// The archive contains only what later entries have changed.
     pub since: Option<u64>,
+    /// It is of a snapshot, and so lacks the files that expire. Earlier releases ignore this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub of_snapshot: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

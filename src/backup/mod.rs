@@ -2,8 +2,8 @@
 //!
 //! | part | contents |
 //! |---|---|
-//! | [`save`] | from a [view](crate::volume::View) of the tree to an archive |
-//! | [`restore`] | from archives to a hidden directory, which one log entry makes visible |
+//! | [`save`] | from a [view](crate::volume::View) or a snapshot to an archive |
+//! | [`restore`] | from archives or a snapshot to a hidden directory, which one log entry makes visible |
 //!
 //! Deliberately absent: arguments, files of this machine, signals and the terminal. The command line has them.
 

@@ -12,12 +12,11 @@
 use crate::archive::{Content, Kind, Listed, Member, Segment, Writer};
 use crate::client::{Client, Pages, TreePath};
 use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
-use crate::volume::{Failure, View, ask};
+use crate::volume::{Failure, ask};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use std::collections::HashMap;
 use std::io;
-use std::sync::Arc;
 use std::vec::IntoIter;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -42,9 +41,8 @@ impl From<io::Error> for Error {
 }
 
 struct Walk<'a, 'w> {
-    /// Answers as of the view.
+    /// Answers as of a view or a snapshot.
     client: &'a Client,
-    view: &'a Arc<View>,
     writer: &'a mut Writer<'w>,
     since: Option<LogIndex>,
     /// The first name of each file that may have more.
@@ -80,16 +78,15 @@ struct Found {
     content: Option<Bytes>,
 }
 
-/// Write the directory `top` of a view, or what has changed there `since` an entry. Returns the number of sockets,
+/// Write the directory `top` of a view or a snapshot, or what has changed there `since` an entry. Returns the number of sockets,
 /// which an archive cannot contain.
 pub async fn save(
-    (client, view): (&Client, &Arc<View>),
+    client: &Client,
     (top, since): (&TreePath, Option<LogIndex>),
     writer: &mut Writer<'_>,
     progress: &mut dyn FnMut(u64, u64),
 ) -> Result<u64, Error> {
-    let client = &client.as_of(view.clone());
-    let mut walk = Walk { client, view, writer, since, linked: HashMap::new(), sockets: 0, progress, top };
+    let mut walk = Walk { client, writer, since, linked: HashMap::new(), sockets: 0, progress, top };
     walk.run().await?;
     Ok(walk.sockets)
 }
@@ -172,8 +169,8 @@ impl Walk<'_, '_> {
                 self.linked.entry(entry.attributes.ino).or_insert(first);
             }
         }
-        let (client, view) = (self.client, self.view);
-        let find = |entry| in_task(find(client.clone(), view.clone(), entry));
+        let client = self.client;
+        let find = |entry| in_task(find(client.clone(), entry));
         let mut ahead = stream::iter(wanted).map(find).buffered(FILES_AHEAD);
         while let Some((entry, found)) = ahead.next().await {
             let path = join(&level.path, &entry);
@@ -220,14 +217,14 @@ impl Walk<'_, '_> {
     }
 
     async fn content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
-        let (client, view) = (self.client, self.view);
+        let client = self.client;
         let pieces = content.blocks().into_iter().flat_map(|Segment { offset, length }| {
             let starts = (offset..offset + length).step_by(PIECE_BYTES as usize);
             starts.map(move |start| (start, (offset + length - start).min(PIECE_BYTES) as u32))
         });
         let read = |(offset, length)| {
-            let (view, deadline) = (view.clone(), client.deadline());
-            in_task(async move { view.read(ino, offset, length, deadline).await })
+            let client = client.clone();
+            in_task(async move { client.bytes(ino, offset, length).await })
         };
         let mut pieces = stream::iter(pieces).map(read).buffered(PIECES_AHEAD);
         while let Some(piece) = pieces.next().await {
@@ -269,7 +266,7 @@ impl Walk<'_, '_> {
             if self.client.ask(ask::details(at)).await?.moved > since {
                 return Ok(true);
             }
-            if at == Ino::ROOT {
+            if at == self.client.root {
                 return Ok(false);
             }
             at = self.client.ask(ask::parent(at)).await?.ino;
@@ -287,12 +284,12 @@ impl Walk<'_, '_> {
 
 /// Nobody polls a read ahead while an earlier file is written. It would miss its deadline, or keep its place at the
 /// connection, for which the reads of that file wait.
-async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
+pub(super) async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + Send + 'static) -> T {
     AbortOnDropHandle::new(tokio::spawn(read)).await.expect("a read does not panic")
 }
 
 /// Read ahead what is needed to write this entry.
-async fn find(client: Client, view: Arc<View>, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
+async fn find(client: Client, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
     let found = async {
         let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
         let target = match kind {
@@ -302,7 +299,7 @@ async fn find(client: Client, view: Arc<View>, entry: DirectoryEntry) -> (Direct
         let content = match kind {
             FileKind::File if size == 0 => Some(Bytes::new()),
             FileKind::File if size <= SMALL_BYTES && allocated == size => {
-                Some(view.read(ino, 0, size as u32, client.deadline()).await?)
+                Some(client.bytes(ino, 0, size as u32).await?)
             }
             _ => None,
         };
@@ -317,7 +314,7 @@ fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: Kind) -> M
     Member { path, kind, mode, uid, gid, atime, mtime, xattrs: details.xattrs.clone() }
 }
 
-fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
+pub(super) fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {
     let slash: &[u8] = if directory.is_empty() { b"" } else { b"/" };
     [directory, slash, entry.name.as_bytes()].concat()
 }

@@ -69,10 +69,12 @@ pub enum Bug {
     SyncWithoutWait,
     /// A client that has lost queued changes continues in a new session.
     LossIgnored,
+    /// The log frees data that only a snapshot of the tree has.
+    SnapshotDataFreed,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 30] = [
+    pub const ALL: [Bug; 31] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -103,6 +105,7 @@ impl Bug {
         Bug::GrantWithoutMarker,
         Bug::SyncWithoutWait,
         Bug::LossIgnored,
+        Bug::SnapshotDataFreed,
     ];
 }
 

@@ -105,6 +105,18 @@ pub const QUEUE_BYTES_MAX: usize = 16 << 20;
 /// How long it may be silent, in nanoseconds. A shorter time could pass during an election.
 pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
 
+/// Highest number of snapshots of the tree.
+pub const SNAPSHOTS_MAX: usize = 64;
+/// The memory that they may be charged together, in bytes, unless the cluster has another limit.
+pub const SNAPSHOTS_MEMORY_BYTES: u64 = 1 << 30;
+/// Longest name of a schedule, in bytes. Its snapshots add their time to it.
+pub const SCHEDULE_NAME_BYTES_MAX: usize = 200;
+/// The intervals of a schedule, in nanoseconds: from a second to ten years.
+pub const SCHEDULE_INTERVALS_NS: RangeInclusive<u64> = 1_000_000_000..=316_000_000_000_000_000;
+/// Highest number of inodes and names that one answer to `Differences` examines, and the largest total of its paths.
+pub const DIFFERENCES_ANSWER_STEPS_MAX: usize = 8192;
+pub const DIFFERENCES_ANSWER_PATH_BYTES_MAX: usize = 1 << 20;
+
 /// Highest number of checks of one transaction, and of its steps.
 pub const TRANSACTION_STEPS_MAX: usize = 128;
 /// Largest total of the contents that one transaction writes, in bytes.

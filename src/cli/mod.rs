@@ -33,7 +33,7 @@ use args::{CommandLine, Subcommand};
 use clap::Parser;
 use coordinate::{guard, lock, txn, watch};
 use error::{CliResult, Context};
-use files::{backup, contents, cp, names, quota, restore, stat};
+use files::{backup, contents, cp, names, quota, restore, snapshot, stat};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
 use node::{generate, keys, log, member, recover, serve};
 use output::Output;
@@ -97,6 +97,8 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Stat(args) => block_on(stat::stat(args, output)),
         Subcommand::Backup(args) => block_on(backup::backup(args, output)),
         Subcommand::Restore(args) => block_on(restore::restore(args, output)),
+        Subcommand::Snapshot(subcommand) => block_on(snapshot::run(subcommand, output)),
+        Subcommand::History(args) => block_on(snapshot::history(args, output)),
         Subcommand::Ttl(args) => block_on(stat::ttl(args, output)),
         Subcommand::Quota(args) => block_on(quota::quota(args, output)),
         Subcommand::Lock(args) => lock::lock(args),

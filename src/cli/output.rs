@@ -126,10 +126,15 @@ pub fn for_stderr(text: &[u8]) -> String {
 }
 
 /// Add a path to a JSON object: as `path`, or in hexadecimal as `path_hex` if it is not UTF-8, which JSON requires.
-pub fn with_path(path: &TreePath, mut object: Value) -> Value {
-    match std::str::from_utf8(path.as_bytes()) {
-        Ok(text) => object["path"] = text.into(),
-        Err(_) => object["path_hex"] = hex(path.as_bytes()).into(),
+pub fn with_path(path: &TreePath, object: Value) -> Value {
+    with_bytes("path", path.as_bytes(), object)
+}
+
+/// The same with any key.
+pub fn with_bytes(key: &str, bytes: &[u8], mut object: Value) -> Value {
+    match std::str::from_utf8(bytes) {
+        Ok(text) => object[key] = text.into(),
+        Err(_) => object[format!("{key}_hex")] = hex(bytes).into(),
     }
     object
 }

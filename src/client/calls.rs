@@ -4,7 +4,8 @@ use super::error::{Error, Result};
 use super::path::TreePath;
 use super::turns::Turns;
 use crate::fs::{
-    AclKind, Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Query, Refusal, Reply,
+    AclKind, Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Name, Query, Refusal,
+    Reply,
 };
 use crate::volume::ask::{self, Ask, Within, typed};
 use crate::volume::{Failure, Sender, View, Volume};
@@ -29,6 +30,8 @@ pub struct Client {
     pub(crate) volume: Volume,
     /// Answers the queries instead of the volume.
     view: Option<Arc<View>>,
+    /// Where paths begin. A client whose root is in a snapshot is only for reading.
+    pub(crate) root: Ino,
     /// Applies to each call and not to a whole operation, because an upload takes as long as its size requires.
     pub(crate) timeout: Duration,
     credentials: Credentials,
@@ -68,7 +71,16 @@ impl Client {
     #[doc(hidden)]
     pub fn new(volume: Volume, timeout: Duration) -> Client {
         let (turns, releases) = Default::default();
-        Client { volume, view: None, timeout, credentials: own_credentials(), umask: 0o022, turns, releases }
+        Client {
+            volume,
+            view: None,
+            root: Ino::ROOT,
+            timeout,
+            credentials: own_credentials(),
+            umask: 0o022,
+            turns,
+            releases,
+        }
     }
 
     /// A client with the same connections and another session.
@@ -89,7 +101,7 @@ impl Client {
         Ok(Sender { session, credentials: self.credentials, timeout: self.timeout })
     }
 
-    /// A client whose metadata are those of one log entry. Its contents must be read from the view.
+    /// A client whose metadata are those of one log entry. Its contents must be read with [`Client::bytes`].
     pub(crate) fn as_of(&self, view: Arc<View>) -> Client {
         Client { view: Some(view), ..self.clone() }
     }
@@ -139,7 +151,23 @@ impl Client {
     }
 
     pub(crate) async fn resolve(&self, path: &TreePath) -> Result<Attributes, Failure> {
-        self.ask(ask::resolve(path.as_bytes())).await
+        if self.root == Ino::ROOT {
+            return self.ask(ask::resolve(path.as_bytes())).await;
+        }
+        // A snapshot does not change between the steps.
+        let mut at = self.ask(ask::attributes(self.root)).await?;
+        for name in path.as_bytes().split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            at = self.ask(ask::lookup(at.ino, Name::new(name).or(Err(Refusal::Invalid))?)).await?;
+        }
+        Ok(at)
+    }
+
+    /// A part of a file, from the view if this client has one.
+    pub(crate) async fn bytes(&self, ino: Ino, offset: u64, length: u32) -> Result<Bytes, Failure> {
+        match &self.view {
+            Some(view) => view.read(ino, offset, length, self.deadline()).await,
+            None => self.volume.read(ino, offset, length, self.deadline()).await,
+        }
     }
 
     /// The same. `None`: there is nothing.

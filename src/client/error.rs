@@ -1,6 +1,6 @@
 //! The error of all operations.
 
-use crate::fs::Refusal;
+use crate::fs::{Refusal, Shortage};
 use crate::volume::{Failure, NoAddress};
 use std::{fmt, io};
 
@@ -56,7 +56,7 @@ pub enum ErrorKind {
     PermissionDenied,
     /// The disks of the cluster are full.
     StorageFull,
-    /// The quota of a directory would be exceeded.
+    /// The quota of a directory, or a limit of snapshots, would be exceeded.
     QuotaExceeded,
     /// An argument is invalid.
     InvalidInput,
@@ -151,8 +151,8 @@ fn kind_of(refusal: &Refusal) -> ErrorKind {
         Refusal::WrongKind => ErrorKind::WrongKind,
         Refusal::NotEmpty => ErrorKind::DirectoryNotEmpty,
         Refusal::NotPermitted | Refusal::ReadOnly => ErrorKind::PermissionDenied,
-        Refusal::NoSpace => ErrorKind::StorageFull,
-        Refusal::QuotaExceeded => ErrorKind::QuotaExceeded,
+        Refusal::NoSpace | Refusal::NoSnapshot(Shortage::Disks) => ErrorKind::StorageFull,
+        Refusal::QuotaExceeded | Refusal::NoSnapshot(_) => ErrorKind::QuotaExceeded,
         Refusal::Invalid | Refusal::IntoItself => ErrorKind::InvalidInput,
         Refusal::Unsupported => ErrorKind::Unsupported,
         _ => ErrorKind::Other,

@@ -1,6 +1,6 @@
 //! What is known about a file, besides its contents.
 
-use crate::fs::{Attributes, FileKind, Name};
+use crate::fs::{Attributes, FileKind, Name, Timestamp};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -52,11 +52,14 @@ impl Metadata {
 
     /// The time of the last change of the contents, unless somebody has set another one.
     pub fn modified(&self) -> SystemTime {
-        let time = self.0.mtime;
-        let seconds = Duration::from_secs(time.seconds.unsigned_abs());
-        let whole = if time.seconds < 0 { UNIX_EPOCH.checked_sub(seconds) } else { UNIX_EPOCH.checked_add(seconds) };
-        whole.and_then(|whole| whole.checked_add(Duration::from_nanos(time.nanos.into()))).unwrap_or(UNIX_EPOCH)
+        system_time(self.0.mtime)
     }
+}
+
+pub fn system_time(time: Timestamp) -> SystemTime {
+    let seconds = Duration::from_secs(time.seconds.unsigned_abs());
+    let whole = if time.seconds < 0 { UNIX_EPOCH.checked_sub(seconds) } else { UNIX_EPOCH.checked_add(seconds) };
+    whole.and_then(|whole| whole.checked_add(Duration::from_nanos(time.nanos.into()))).unwrap_or(UNIX_EPOCH)
 }
 
 /// An entry of a directory.

@@ -1,5 +1,5 @@
-//! The tree by path, for Rust programs: files, directories, compare-and-swap, expiry, locks, events and
-//! transactions, without a mount.
+//! The tree by path, for Rust programs: files, directories, compare-and-swap, expiry, locks, events,
+//! transactions and snapshots, without a mount.
 //!
 //! [`Client`] has all operations, and [`Error`] is their only error. Every operation is linearizable: it sees all
 //! changes that completed before it began, through any client or mount. A change that has returned is durable on a
@@ -16,12 +16,14 @@
 // | 3 | `survey` `connect` `upgrade` | which nodes, which keys, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 // | 5 | `moment` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
+// | 6 | `snapshot` `schedule` `diff` | snapshots. `backup` adds their restore |
 //
 // The commands, backups, the status page and the cs733 protocol use this module, and only translate. Mounts do not: the
 // kernel speaks of inodes.
 
 mod calls;
 mod connect;
+mod diff;
 mod error;
 mod expiry;
 mod links;
@@ -32,6 +34,8 @@ mod names;
 mod path;
 mod read;
 mod remove;
+mod schedule;
+mod snapshot;
 mod survey;
 mod transaction;
 mod turns;
@@ -43,10 +47,13 @@ mod write;
 pub use crate::fs::FileKind;
 pub use calls::Client;
 pub use connect::ConnectOptions;
+pub use diff::{Difference, DifferenceKind};
 pub use error::{Error, ErrorKind, Result};
 pub use lock::{Lock, LockOptions};
 pub use metadata::{DirEntry, Metadata};
 pub use read::{Contents, Reader};
+pub use schedule::Schedule;
+pub use snapshot::{FileVersion, RestoreOptions, Snapshot, SnapshotUsage};
 pub use transaction::{Committed, Transaction};
 pub use watch::{Event, EventKind, WatchOptions, Watcher};
 pub use write::WriteOptions;

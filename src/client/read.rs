@@ -131,7 +131,7 @@ impl Reader {
     async fn read_next(&self) -> Result<Bytes> {
         match self.client.read_range(self.ino, self.offset, BODY_BYTES_MAX as u32).await {
             Ok((head, bytes)) if head == self.head && !bytes.is_empty() => Ok(bytes),
-            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            Err(error) if error.kind() != ErrorKind::NotFound || self.ino.snapshot().is_some() => Err(error),
             _ => Err(changed()),
         }
     }

@@ -5,23 +5,21 @@ use super::commands::xattrs;
 use super::state::State;
 use super::state::delegations::{Delegations, Share};
 use super::state::inode::{Inode, InodeKind};
+use super::state::trees::Snapshot;
 use crate::{AclKind, Broken, Ino, Quota, Sequence, ensure};
+use itertools::Itertools;
 use keelfs_base::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_MAX};
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
-    /// Check I1 to I14 and I16 to I21 of [`State`], and L1 to L8 of its locks. O(n).
+    /// Check I1 to I14 and I16 to I22 of [`State`], and L1 to L8 of its locks. O(n).
     pub fn check(&self) -> Result<(), Broken> {
         self.check_sums()?;
         self.check_derived()?;
         self.check_dentries()?;
         for (ino, inode) in self.inodes.iter() {
-            self.check_links(*ino, inode)?;
-            self.check_numbers(*ino, inode)?;
-            self.check_content(*ino, inode)?;
+            self.check_inode(*ino, inode)?;
             self.check_orphan(*ino, inode)?;
-            self.check_xattrs(*ino, inode)?;
-            self.check_acls(*ino, inode)?;
             self.check_lifetime(*ino, inode)?;
         }
         self.check_versions()?;
@@ -31,7 +29,70 @@ impl State {
         self.check_nodes()?;
         self.check_quota_owners()?;
         self.check_delegations()?;
+        self.check_snapshots()?;
         self.check_locks()
+    }
+
+    fn check_snapshots(&self) -> Result<(), Broken> {
+        let records = || self.snapshots.records();
+        let are_unique = records().map(|it| &it.name).all_unique() && records().map(|it| it.number).all_unique();
+        ensure("I22", are_unique, || "two snapshots have the same name or number".into())?;
+        self.with_newer_trees().try_for_each(|(Snapshot { record, tree, .. }, newer)| {
+            let with_hidden = State { is_snapshot: false, ..State::clone(tree) };
+            ensure("I22", tree.tree_hash() == record.hash, || "it has changed".into())
+                .and_then(|()| with_hidden.check_against(newer))
+                .map_err(|broken| Broken { what: format!("snapshot {}: {}", record.name, broken.what), ..broken })
+        })
+    }
+
+    /// Check the inodes in which this tree differs from one that is checked. All of them would take 64 times as long.
+    fn check_against(&self, newer: &State) -> Result<(), Broken> {
+        let State { inodes, dentries, extents, xattrs, derived, .. } = self;
+        let sums = [
+            inodes.diff_is_complete(&newer.inodes),
+            dentries.diff_is_complete(&newer.dentries),
+            extents.diff_is_complete(&newer.extents),
+            xattrs.diff_is_complete(&newer.xattrs),
+        ];
+        ensure("I11", !sums.contains(&false), || "a sum is wrong".into())?;
+        let mut changed: BTreeSet<Ino> = inodes.diff(&newer.inodes, None).map(|(ino, ..)| *ino).collect();
+        changed.extend(extents.diff(&newer.extents, None).map(|(key, ..)| key.0));
+        changed.extend(xattrs.diff(&newer.xattrs, None).map(|(key, ..)| key.0));
+        for ((parent, _), old, new) in dentries.diff(&newer.dentries, None) {
+            changed.extend(old.into_iter().chain(new).map(|dentry| dentry.ino).chain([*parent]));
+        }
+        let has_bodies = |ino: &Ino| self.extents_of(*ino).all(|(_, it)| derived.bodies.contains_key(&it.index));
+        let is_indexed =
+            [derived.cookies.len(), derived.links.len()] == [dentries.len(); 2] && changed.iter().all(has_bodies);
+        ensure("I10", is_indexed, || "the derived indexes do not match the data".into())?;
+        changed.into_iter().try_for_each(|ino| self.check_alone(ino))
+    }
+
+    fn check_alone(&self, ino: Ino) -> Result<(), Broken> {
+        let Some(inode) = self.inodes.get(&ino) else {
+            let items = [
+                self.links_of(ino).count(),
+                self.entries_of(ino).count(),
+                self.extents_of(ino).count(),
+                self.xattrs_of(ino).count(),
+            ];
+            return ensure("I1", items == [0; 4], || format!("inode {} is missing", ino.0));
+        };
+        let entries = self.entries_of(ino).filter(|(_, dentry)| dentry.cookie < inode.cookie_next()).count() as u64;
+        ensure("I5", entries == inode.entries(), || format!("inode {} has {entries} valid entries", ino.0))?;
+        let top = self.derived.upwards(ino).take(self.inodes.len()).last();
+        ensure("I3", !inode.is_linked() || top == Some(Ino::ROOT), || {
+            format!("inode {} is not below the root", ino.0)
+        })?;
+        self.check_inode(ino, inode)
+    }
+
+    fn check_inode(&self, ino: Ino, inode: &Inode) -> Result<(), Broken> {
+        self.check_links(ino, inode)?;
+        self.check_numbers(ino, inode)?;
+        self.check_content(ino, inode)?;
+        self.check_xattrs(ino, inode)?;
+        self.check_acls(ino, inode)
     }
 
     fn check_delegations(&self) -> Result<(), Broken> {
@@ -59,6 +120,7 @@ impl State {
             ("delegations", self.delegations.active.sum_is_correct()),
             ("shares", self.delegations.shares.sum_is_correct()),
             ("queues", self.delegations.queues.sum_is_correct()),
+            ("schedules", self.snapshots.schedules.sum_is_correct()),
             ("lifetimes", self.lifetimes.sum_is_correct()),
         ];
         sums.iter().try_for_each(|(map, valid)| ensure("I11", *valid, || format!("wrong sum of {map}")))

@@ -44,6 +44,7 @@ pub use interface::delegation::*;
 pub use interface::event::*;
 pub use interface::query::*;
 pub use interface::reply::*;
+pub use interface::snapshot::*;
 pub use interface::syntax;
 pub use interface::transaction::*;
 pub use interface::types::*;

@@ -43,7 +43,7 @@ mod state;
 mod tests;
 
 pub use mount::namespace::Namespace;
-pub use mount::options::{BadOption, MountOptions, Retry, split};
+pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
 pub use mount::{MountError, flags_of, remount};
 pub use mount::{kernel, table};
 pub use replay::calls::replay_orders;
@@ -177,6 +177,7 @@ impl Unserved {
             writes_behind: self.options.write_behind.is_some(),
             reads_pages: self.options.pages,
             has_read_only_attributes: self.options.read_only_attributes,
+            snapshots: self.options.snapshots,
             device: self.device_numbers,
         });
         let adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, Polling::new(device()?, EVENT_LOOPS));

@@ -13,6 +13,7 @@ use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::replay::answers;
 use super::respond::{DirectoryReply, XattrReply};
+use super::state::alias::is_alias;
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,
@@ -38,13 +39,16 @@ impl Adapter {
         node: Result<NewNode, Errno>,
         reply: ReplyEntry,
     ) {
-        let (parent, name) = (self.mounted.ino(parent), name.to_owned());
+        let name = name.to_owned();
         if self.is_replay(request) {
+            let parent = self.mounted.ino(parent);
             let is_directory = node == Ok(NewNode::Directory);
             return self
                 .run_replayed(request, reply, move |past| async move { past.make(parent, &name, is_directory).await });
         }
-        self.run_change(request, 0, reply, move |call| async move { call.make(parent, &name, node?, mode).await });
+        self.run_change(request, 0, reply, move |call| async move {
+            call.make(call.changed(parent).await?, &name, node?, mode).await
+        });
     }
 
     /// Without write-behind, completed writes are durable. The kernel takes `ENOSYS` for success, and never asks again.
@@ -58,11 +62,14 @@ impl Adapter {
 
     /// `unlink` and `rmdir`.
     fn remove(&self, request: &Request, parent: INodeNo, name: &OsStr, removal: Removal, reply: ReplyEmpty) {
-        let (parent, name) = (self.mounted.ino(parent), name.to_owned());
+        let name = name.to_owned();
         if self.is_replay(request) {
+            let parent = self.mounted.ino(parent);
             return self.run_replayed(request, reply, |past| ready(past.change_names(&[(parent, &name)])));
         }
-        self.run_change(request, 0, reply, move |call| async move { call.remove(parent, &name, removal).await });
+        self.run_change(request, 0, reply, move |call| async move {
+            call.remove(call.live(parent).await?, &name, removal).await
+        });
     }
 }
 
@@ -118,12 +125,9 @@ impl Filesystem for Adapter {
 
     fn link(&self, r: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
         let name = name.to_owned();
-        self.run_change(
-            r,
-            0,
-            reply,
-            move |call| async move { call.link(call.ino(inode), call.ino(parent), &name).await },
-        );
+        self.run_change(r, 0, reply, move |call| async move {
+            call.link(call.live(inode).await.or(Err(Errno::EXDEV))?, call.changed(parent).await?, &name).await
+        });
     }
 
     fn unlink(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEmpty) {
@@ -151,8 +155,8 @@ impl Filesystem for Adapter {
         }
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
         self.run_change(request, 0, reply, move |call| async move {
-            let from = translate::location(call.ino(parent), &name)?;
-            let to = translate::location(call.ino(new_parent), &new_name)?;
+            let from = translate::location(call.live(parent).await?, &name)?;
+            let to = translate::location(call.changed(new_parent).await?, &new_name)?;
             call.rename(from, to, translate::rename_options(flags)?).await
         });
     }
@@ -169,8 +173,10 @@ impl Filesystem for Adapter {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let (parent, name, mode) = (self.mounted.ino(parent), name.to_owned(), CreateMode::new(mode, umask));
-        self.run_change(r, 0, reply, move |call| async move { call.create(parent, &name, mode, flags).await });
+        let (name, mode) = (name.to_owned(), CreateMode::new(mode, umask));
+        self.run_change(r, 0, reply, move |call| async move {
+            call.create(call.changed(parent).await?, &name, mode, flags).await
+        });
     }
 
     fn tmpfile(
@@ -184,8 +190,10 @@ impl Filesystem for Adapter {
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let (parent, mode) = (self.mounted.ino(parent), CreateMode::new(mode, umask));
-        self.run_change(request, 0, reply, move |call| async move { call.create_nameless(parent, mode, flags).await });
+        let mode = CreateMode::new(mode, umask);
+        self.run_change(request, 0, reply, move |call| async move {
+            call.create_nameless(call.live(parent).await?, mode, flags).await
+        });
     }
 
     // --- open files and directories
@@ -195,7 +203,7 @@ impl Filesystem for Adapter {
             let flags = FopenFlags::FOPEN_DIRECT_IO | FopenFlags::FOPEN_KEEP_CACHE | FopenFlags::FOPEN_NOFLUSH;
             return reply.opened(FileHandle(answers::HANDLE), flags);
         }
-        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY && self.is_read_only() {
+        if flags.0 & libc::O_ACCMODE != libc::O_RDONLY && (is_alias(self.mounted.ino(inode)) || self.is_read_only()) {
             return reply.error(Errno::EROFS);
         }
         self.run(request, 0, reply, move |call| async move { call.open_checked(call.ino(inode), flags.0).await });
@@ -431,11 +439,11 @@ impl Filesystem for Adapter {
             atime: atime.map(translate::time_change),
             mtime: mtime.map(translate::time_change),
         };
-        let (ino, handle) = (self.mounted.ino(inode), handle.map(|handle| handle.0));
+        let handle = handle.map(|handle| handle.0);
         // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run_change(request, 0, reply, move |call| async move {
-            let call = call.into_writer(keeps_setuid);
+            let (ino, call) = (call.changed(inode).await?, call.into_writer(keeps_setuid));
             Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, asker: call.asker() })
         });
     }
@@ -459,7 +467,7 @@ impl Filesystem for Adapter {
         }
         let (name, value) = (name.to_owned(), Bytes::copy_from_slice(value));
         self.run_change(request, value.len(), reply, move |call| async move {
-            call.set_xattr(call.ino(inode), &name, value, flags).await
+            call.set_xattr(call.changed(inode).await?, &name, value, flags).await
         });
     }
 
@@ -486,7 +494,9 @@ impl Filesystem for Adapter {
             return reply.error(Errno::EOPNOTSUPP);
         }
         let name = name.to_owned();
-        self.run_change(request, 0, reply, move |call| async move { call.remove_xattr(call.ino(inode), &name).await });
+        self.run_change(request, 0, reply, move |call| async move {
+            call.remove_xattr(call.changed(inode).await?, &name).await
+        });
     }
 
     // --- locks
@@ -537,6 +547,10 @@ impl Filesystem for Adapter {
             Err(errno) => return reply.error(errno),
         };
         let (ino, range) = (self.mounted.ino(inode), translate::lock_range(start, end));
+        // Nothing in a snapshot changes, so shared locks need no record.
+        if is_alias(ino) {
+            return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
+        }
         let wait = sleep && mode != LockMode::Unlock;
         let is_claimed = matches!(owner, LockOwner::Posix(_)) && self.mounted.locks.needs_claim(ino);
         self.lock(request, LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed }, reply);

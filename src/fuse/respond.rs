@@ -18,6 +18,8 @@ use std::time::Duration;
 /// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not
 /// atomic. Parallel writes: the cluster orders them, so the kernel need not.
 const FILE_FLAGS: FopenFlags = FopenFlags::FOPEN_DIRECT_IO.union(FopenFlags::FOPEN_PARALLEL_DIRECT_WRITES);
+/// How long the kernel may cache attributes in a snapshot. They never change, but the snapshot may be deleted.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(1);
 /// The unit of `statfs(2)`, in bytes.
 const STATFS_BLOCK_BYTES: u32 = 4096;
 
@@ -39,6 +41,9 @@ impl Mounted {
     fn send_with_time(&self, query: &Query, Reported { attributes, asker }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
         let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *asker)) == Some(true);
+        if let Some(alias) = self.handles.alias(ino) {
+            return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
+        }
         // A handle that has lost its locks must not read cached pages.
         let may_cache = is_settled && !(self.reads_pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
         // Held until the reply is sent, so that no notification comes first.

@@ -21,6 +21,7 @@ pub mod memory;
 mod moved;
 pub mod notify;
 pub mod signals;
+pub mod snapshots;
 mod superseded;
 
 #[doc(hidden)]
@@ -236,6 +237,7 @@ impl Node {
         let identity = members::keep_identity(self.replica.clone(), directory.clone(), fatal, stop.clone());
         self.spawn_essential("the data directory task", stop, identity);
         let (replica, front) = (&self.replica, &self.front);
+        self.spawn_essential("snapshots", front.clone(), snapshots::run(replica.clone(), front.clone()));
         self.spawn_essential("expiry", front.clone(), expiry::run(replica.clone(), front.clone()));
         self.spawn_essential("the memory watch", front.clone(), memory::watch(replica.clone(), front.clone()));
         let registration = members::register_start(self.server.clone(), replica.clone(), front.clone());

@@ -139,6 +139,7 @@ impl Replica {
             installer: Installer::default(),
             lanes: Default::default(),
             exports: Exports::default(),
+            last_judged: Default::default(),
             repairing: Default::default(),
             proposed_bytes: Arc::new(Semaphore::new(PROPOSED_BYTES_MAX)),
             leader,

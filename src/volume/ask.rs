@@ -6,6 +6,7 @@
 use super::results::Failure;
 use bytes::Bytes;
 use keelfs_fs::*;
+use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
 /// A query whose answer is a `T`.
@@ -72,12 +73,17 @@ within! { Answer:
     Answer::Quotas(quotas) => quotas, Vec<QuotaUse>;
     Answer::Details(details) => details, Details;
     Answer::Delegations(all) => all, Vec<DelegationEntry>;
+    Answer::Snapshots(all) => all, Vec<SnapshotEntry>;
+    Answer::SnapshotSizes(sizes) => sizes, BTreeMap<LogIndex, SnapshotSize>;
+    Answer::SnapshotSettings(settings) => settings, SnapshotSettings;
+    Answer::Differences(differences) => differences, Differences;
 }
 
 within! { Reply:
     Reply::Attributes(attributes) => attributes, Attributes;
     Reply::Copied(bytes) => Copied(bytes), Copied;
     Reply::Session(id) => id, SessionId;
+    Reply::Committed { index, .. } => index, LogIndex;
 }
 
 fn of<T>(query: Query) -> Ask<T> {
@@ -164,4 +170,20 @@ pub fn path(ino: Ino) -> Ask<Bytes> {
 
 pub fn details(ino: Ino) -> Ask<Details> {
     of(Query::Details { ino })
+}
+
+pub fn snapshots(ino: Ino, within: Ino) -> Ask<Vec<SnapshotEntry>> {
+    of(Query::Snapshots { ino, within })
+}
+
+pub fn snapshot_sizes() -> Ask<BTreeMap<LogIndex, SnapshotSize>> {
+    of(Query::SnapshotSizes)
+}
+
+pub fn snapshot_settings() -> Ask<SnapshotSettings> {
+    of(Query::SnapshotSettings)
+}
+
+pub fn differences(old: Ino, new: Ino, from: (Ino, u32)) -> Ask<Differences> {
+    of(Query::Differences { old, new, from })
 }

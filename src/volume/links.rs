@@ -48,7 +48,7 @@ pub(super) struct To {
 }
 
 pub(super) struct Links {
-    own: Identity,
+    pub(super) own: Identity,
     open: Mutex<BTreeMap<To, Link>>,
     refusals: Repeated,
     /// The cluster time in the last response that had one.

@@ -65,7 +65,7 @@ impl Worker<'_> {
     pub fn keelfs(&self, subcommand: &str) -> std::process::Command {
         let (program, cluster) = &self.task.keelfs;
         let mut command = std::process::Command::new(&program[0]);
-        command.args(&program[1..]).arg(subcommand).args(cluster);
+        command.args(&program[1..]).args(subcommand.split(' ')).args(cluster);
         command
     }
 

@@ -75,6 +75,9 @@ struct Arguments {
     /// Mount with write-behind, unless the fault is meant to end a session
     #[arg(long)]
     write_behind: bool,
+    /// A workload that each run has, beside random ones
+    #[arg(long)]
+    workload: Option<String>,
     /// Skip nemeses that this machine does not support; otherwise they are an error
     #[arg(long)]
     allow_skips: bool,
@@ -226,6 +229,7 @@ fn run_all(arguments: &Arguments, chosen: &[&'static Nemesis], root: &Path, netw
             ease: arguments.ease,
             stale_reads: arguments.stale_reads,
             write_behind: arguments.write_behind,
+            workload: arguments.workload.clone(),
         };
         let run_begun = Instant::now();
         let report = run::run(&plan, network);

@@ -51,6 +51,7 @@ pub struct Plan {
     pub ease: u64,
     pub stale_reads: bool,
     pub write_behind: bool,
+    pub workload: Option<String>,
 }
 
 /// The result of a run.
@@ -104,7 +105,7 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
         write_behind: plan.write_behind && !plan.nemesis.errors.contains(&"ESTALE"),
         own_clocks: plan.nemesis.needs == Needs::Clocks,
     };
-    let chosen = choose(&mut rng, plan.nemesis.wants)?;
+    let chosen = choose(&mut rng, plan.nemesis.wants.iter().copied().chain(plan.workload.as_deref()))?;
     report.workloads = chosen.iter().map(|workload| workload.name).collect();
     let mut stages = Stages::new();
     let mut cluster = Cluster::start(setup, network.clone())?;
@@ -151,16 +152,17 @@ impl Stages {
     }
 }
 
-/// Registers, warm caches, the workloads that the nemesis needs, and random others.
-fn choose(rng: &mut Rng, wants: &[&str]) -> Result<Vec<&'static Workload>, String> {
+/// Registers, warm caches, the wanted workloads, and random others.
+fn choose<'a>(rng: &mut Rng, wants: impl Iterator<Item = &'a str>) -> Result<Vec<&'static Workload>, String> {
     let mut chosen: Vec<&Workload> = workload::ALL.iter().take(2).collect();
     for name in wants {
-        let wanted = workload::ALL.iter().find(|workload| workload.name == *name);
+        chosen.retain(|workload| workload.name != name);
+        let wanted = workload::ALL.iter().find(|workload| workload.name == name);
         chosen.push(wanted.ok_or_else(|| format!("there is no workload {name}"))?);
     }
     let is_left = |workload: &&Workload| !chosen.iter().any(|other| other.name == workload.name);
     let others: Vec<&Workload> = workload::ALL.iter().filter(is_left).collect();
-    chosen.extend(rng.sample(&others, WORKLOADS - chosen.len()));
+    chosen.extend(rng.sample(&others, WORKLOADS.saturating_sub(chosen.len())));
     Ok(chosen)
 }
 

@@ -17,6 +17,7 @@ mod clients;
 mod coordinators;
 mod history;
 mod invariants;
+mod keepers;
 mod lockers;
 mod nemesis;
 mod network;

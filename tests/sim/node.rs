@@ -11,7 +11,7 @@ use bytes::Bytes;
 use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
 use keelfs::log::{Log, Options, StorageError, Threading};
 use keelfs::net::{self, Identity, NodeId, Rejection, Server};
-use keelfs::node::{Dispatch, expiry, members};
+use keelfs::node::{Dispatch, expiry, members, snapshots};
 use keelfs::raft::{Ending, Replica, Timing, Tuning};
 use keelfs::volume::{self, Client, NodeStatus};
 use parking_lot::Mutex;
@@ -462,6 +462,7 @@ impl Start {
         if self.campaigns {
             tokio::spawn(campaign(replica.clone()));
         }
+        tokio::spawn(snapshots::run(replica.clone(), stop.clone()));
         tokio::spawn(expiry::run(replica.clone(), stop.clone()));
         tokio::spawn(members::register_start(server.clone(), replica.clone(), stop.clone()));
         tokio::spawn(members::maintain_membership(replica.clone(), self.own, stop));

@@ -108,6 +108,7 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::TruncatedDamage => &["durability: "],
         Bug::LockOutlastsSession => &["locks: both were held "],
         Bug::HistoryWithGap => &["events: "],
+        Bug::SnapshotDataFreed => &["snapshots: "],
         Bug::TornTransaction => &["half a transaction "],
         Bug::ReadWithoutRecall | Bug::GrantWithoutMarker | Bug::SyncWithoutWait | Bug::LossIgnored => {
             &["write-behind: "]

@@ -169,6 +169,12 @@ impl World {
             let volume = client.volume(&format!("client machine {host}"));
             volume.enable_cache(node::MEMORY_BYTES, Box::new(|_| ()));
             clients::start(&volume, host * 10, PROGRAMS, &history, &rng);
+            tokio::spawn(crate::keepers::run(
+                volume.clone(),
+                host * 10 + 9,
+                history,
+                Rng::new(self.environment.seed, 6000 + host),
+            ));
             volume
         });
         self.client_machines.push(machine);

@@ -1,4 +1,4 @@
-//! Loads archives into the tree.
+//! Loads archives and snapshots into the tree.
 //!
 //! Everything is first created below a hidden directory. One log entry makes it visible, after the archive has proved
 //! to be complete and intact. Whatever fails before, nothing has changed.
@@ -8,12 +8,14 @@
 //! | `steps` | the commands that create one inode |
 //! | `tasks`, `upload` | many of them at a time, and their order |
 //! | `staging` | the hidden directory, and how it becomes visible |
+//! | `snapshot` | the same from a snapshot, whose data is shared |
 
+mod snapshot;
 mod staging;
 mod steps;
 mod tasks;
 mod upload;
 
-pub use staging::{Plan, Staging};
+pub use staging::{Observer, Plan, Staging};
 pub use tasks::Failed;
 pub use upload::{Top, Upload};

@@ -18,6 +18,14 @@ const HIDDEN_MODE: u32 = 0o700;
 /// If the deletion after a failure takes longer, the user is told.
 const SILENT_TIME: Duration = Duration::from_secs(1);
 
+/// Whoever waits for a restore.
+pub trait Observer: Send {
+    /// Resolves when the user wants to end the present step.
+    fn interrupted(&mut self) -> impl Future<Output = ()> + Send;
+    /// Tell what the user should know, although the restore continues.
+    fn warn(text: &str);
+}
+
 /// The target, before anything is changed.
 pub struct Plan {
     path: TreePath,
@@ -50,26 +58,26 @@ pub struct Staging {
     steps: Steps,
     hidden: DirectoryEntry,
     hidden_path: TreePath,
-    /// Tells the user what he should know, although the restore continues.
+    /// See [`Observer::warn`].
     warn: fn(&str),
 }
 
 /// Why the tree has not become visible.
-pub struct Unpublished {
+struct Unpublished {
     error: Error,
     /// It may have after all.
     is_unknown: bool,
 }
 
 impl Plan {
-    pub async fn new(client: &Client, path: &TreePath, is_backup: bool, is_limited: bool) -> Result<Plan, Error> {
+    pub async fn new(client: &Client, path: &TreePath, is_backup: bool) -> Result<Plan, Error> {
         let failed = |failure: Failure| Error::call("restore", path, &failure);
         let (parent, parent_path, old_names, way) = match client.resolve(path).await {
             Ok(found) if found.kind != FileKind::Directory => {
                 return Err(Error::other(format!("cannot restore {path}: it exists, and is not a directory")));
             }
             Ok(found) => {
-                let keeps_quota = !is_backup || (is_limited && found.ino == Ino::ROOT);
+                let keeps_quota = !is_backup || (client.volume.nodes().is_limited() && found.ino == Ino::ROOT);
                 let way = Way::Exchange { old: metadata(client, &found).await.map_err(failed)?, keeps_quota };
                 let entries = client.entries(found.ino, usize::MAX).await.map_err(failed)?;
                 (found, path.clone(), entries.into_iter().map(|entry| entry.name).collect(), way)
@@ -123,7 +131,7 @@ impl Staging {
             made = make(&steps).await;
         }
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
-        steps.disinherit(hidden.attributes.ino).await.map_err(failed)?;
+        steps.disinherit(&hidden.attributes).await.map_err(failed)?;
         let hidden_path = plan.parent_path.join(hidden.name.as_bytes());
         Ok(Staging { plan, replace, steps, hidden, hidden_path, warn })
     }
@@ -164,8 +172,31 @@ impl Staging {
         }
     }
 
-    /// Make the tree visible.
-    pub async fn publish(&self, top: &Top) -> Result<(), Unpublished> {
+    /// Wait until `load` has filled the hidden directory, and make the tree visible. The first interruption ends the
+    /// upload, and a second one the deletion of what was uploaded. Returns the number of names.
+    pub async fn complete(
+        &self,
+        load: impl Future<Output = Result<(u64, Top), Error>>,
+        observer: &mut impl Observer,
+    ) -> Result<u64, Error> {
+        let loaded = tokio::select! {
+            loaded = load => loaded,
+            () = observer.interrupted() => Err(Error::other(format!("cannot restore {}: interrupted", self.plan.path))),
+        };
+        let published = match loaded {
+            Ok((names, top)) => self.publish(&top).await.map(|()| (names, top)),
+            Err(error) => Err(self.refused(error)),
+        };
+        match published {
+            Ok((names, top)) => {
+                self.finish(&top, observer.interrupted()).await;
+                Ok(names)
+            }
+            Err(unpublished) => Err(self.abandon(unpublished, observer.interrupted()).await),
+        }
+    }
+
+    async fn publish(&self, top: &Top) -> Result<(), Unpublished> {
         let path = &self.plan.path;
         let why = match self.try_publish(top.quota).await {
             Ok(()) => return Ok(()),
@@ -207,7 +238,7 @@ impl Staging {
     }
 
     /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first.
-    pub async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
+    async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
         let Way::Exchange { old, keeps_quota } = &self.plan.way else {
             return self.set_expiry(self.ino(), top.expiry).await;
         };
@@ -220,7 +251,7 @@ impl Staging {
             if !keeps_quota && (self.steps.is_known || self.steps.submit(set).await.is_ok()) {
                 (self.warn)(&format!("the quota of {path} was {old}, and is now that of the backup: {new}"))
             } else {
-                (self.warn)(&format!("the quota of {path} stays {old}; that in the archive is {new}"))
+                (self.warn)(&format!("the quota of {path} stays {old}; the restored directory had {new}"))
             }
         }
         tokio::select! {
@@ -268,12 +299,12 @@ impl Staging {
         let _ = self.steps.set_attributes(self.plan.parent.ino, changes).await;
     }
 
-    pub fn refused(&self, error: Error) -> Unpublished {
+    fn refused(&self, error: Error) -> Unpublished {
         Unpublished { error, is_unknown: false }
     }
 
     /// Remove the hidden directory, unless `interrupted` comes first, and say what became of the path.
-    pub async fn abandon(
+    async fn abandon(
         &self,
         Unpublished { error, is_unknown }: Unpublished,
         interrupted: impl Future<Output = ()>,

@@ -4,6 +4,7 @@ use crate::client::Client;
 use crate::fs::syntax::{self, Virtual};
 use crate::fs::*;
 use crate::volume::Failure;
+use crate::volume::ask::Copied;
 use bytes::Bytes;
 
 #[derive(Clone)]
@@ -40,6 +41,24 @@ impl Steps {
         Ok(made)
     }
 
+    /// The same with a distant deadline before the data, so that no snapshot keeps what is to expire.
+    pub async fn make_expiring(
+        &self,
+        at: Location,
+        node: NewNode,
+        changes: AttributeChanges,
+        data: Bytes,
+    ) -> Result<Ino, Failure> {
+        const YEAR_NS: u64 = 365 * 24 * 3600 * 1_000_000_000;
+        let ino = self.make(at, node, changes, Bytes::new()).await?.ino;
+        self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: YEAR_NS } }).await?;
+        if !data.is_empty() {
+            self.write(ino, 0, data).await?;
+            self.set_attributes(ino, changes).await?;
+        }
+        Ok(ino)
+    }
+
     pub async fn write(&self, ino: Ino, offset: u64, data: Bytes) -> Result<(), Failure> {
         let length = data.len() as u32;
         let command = if self.is_known {
@@ -48,6 +67,17 @@ impl Steps {
             Command::Write { ino, offset, length }
         };
         self.client.submit(command, data).await.map(drop)
+    }
+
+    /// Give a file the data of one in a snapshot.
+    pub async fn share(&self, from: &Attributes, to: Ino) -> Result<(), Failure> {
+        let mut offset = 0;
+        while from.allocated > 0 && offset < from.size {
+            let copy = Command::Restore(RestoreStep::Copy { from: from.ino, to, offset });
+            let Copied(bytes) = self.client.execute(copy, Bytes::new()).await?;
+            offset += bytes;
+        }
+        Ok(())
     }
 
     pub async fn link(&self, ino: Ino, Location { parent, name }: Location) -> Result<(), Failure> {
@@ -79,10 +109,15 @@ impl Steps {
         Ok(())
     }
 
-    /// Remove what a new directory has inherited.
-    pub async fn disinherit(&self, ino: Ino) -> Result<(), Failure> {
+    /// Remove what a new inode has inherited.
+    pub async fn disinherit(&self, &Attributes { ino, kind, .. }: &Attributes) -> Result<(), Failure> {
         self.submit(Command::SetExpiry { ino, expiry: ExpiryChange::Clear }).await?;
-        for kind in [AclKind::Access, AclKind::Default] {
+        let lists: &[AclKind] = match kind {
+            FileKind::Directory => &[AclKind::Access, AclKind::Default],
+            FileKind::Symlink => &[],
+            _ => &[AclKind::Access],
+        };
+        for &kind in lists {
             self.submit(Command::SetAcl { ino, kind, acl: None, keep_setgid: true }).await?;
         }
         Ok(())

@@ -9,7 +9,7 @@
 //!    it.
 //! 4. Directories get their attributes after the last archive. Before that, these would be inherited, and the times
 //!    would change.
-//! 5. Deadlines come last of all, because nothing may expire during the upload.
+//! 5. The real deadlines come last of all, because nothing may expire during the upload.
 
 use super::steps::{self, Steps};
 use super::tasks::{Failed, Tasks, shortened};
@@ -26,9 +26,9 @@ use tokio::sync::SetOnce;
 use tokio_util::task::TaskTracker;
 
 pub const TOO_MANY_NAMES: &str =
-    "too many names are directly in the target and in the archive; restore it into a new directory";
+    "too many names are directly in the target and in what replaces it; restore it into a new directory";
 pub const ABOVE_QUOTA: &str =
-    "the archive holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
+    "it holds more than a quota above it allows; raise that (see `keelfs quota`), or restore elsewhere";
 const TOO_DEEP: &str =
     "the directories that the archive lacks for it have a path of more than 4095 bytes; pack them too";
 /// What a backup notes for an inode that lived only with a session.
@@ -126,7 +126,7 @@ impl Metadata {
         }
     }
 
-    async fn apply(&self, steps: &Steps, ino: Ino) -> Result<(), Failure> {
+    pub async fn apply(&self, steps: &Steps, ino: Ino) -> Result<(), Failure> {
         steps.set_attributes(ino, self.changes).await?;
         steps.set_xattrs(ino, &self.xattrs).await
     }
@@ -170,6 +170,33 @@ impl Upload {
             Kind::BlockDevice { rdev } => NewNode::BlockDevice { rdev: *rdev },
         };
         self.make(member, node, data).await
+    }
+
+    /// Add an inode of a snapshot, which has no deadline unless it is a directory.
+    pub async fn share(
+        &mut self,
+        path: Vec<u8>,
+        source: Attributes,
+        node: NewNode,
+        metadata: Metadata,
+    ) -> Result<(), Failed> {
+        if node == NewNode::Directory {
+            let directory = self.directory(&path, true).await?;
+            self.directories[directory].metadata = metadata;
+            return Ok(());
+        }
+        let (file, ino) = (self.files.len(), Created::default());
+        self.files.push(File { ino: ino.clone(), last_task: 0, bytes: source.allocated, expiry: None });
+        let (vacancy, steps) = (self.name_file(&path, file).await?, self.steps.clone());
+        let length = metadata.xattrs.iter().map(|(_, value)| value.len()).sum();
+        let task = async move {
+            let made = steps.make(vacancy.cleared(&steps).await?, node, metadata.changes, Bytes::new()).await?.ino;
+            let _ = ino.set(made);
+            steps.share(&source, made).await?;
+            steps.set_xattrs(made, &metadata.xattrs).await
+        };
+        self.files[file].last_task = self.tasks.start(path, length, task).await?;
+        Ok(())
     }
 
     /// Wait until everything is created. The next archive then changes the tree.
@@ -237,7 +264,11 @@ impl Upload {
         let (vacancy, steps, data) = (self.name_file(&path, file).await?, self.steps.clone(), data.unwrap_or_default());
         let length = data.len() + metadata.xattrs.iter().map(|(_, value)| value.len()).sum::<usize>();
         let task = async move {
-            let made = steps.make(vacancy.cleared(&steps).await?, node, metadata.changes, data).await?.ino;
+            let at = vacancy.cleared(&steps).await?;
+            let made = match expiry {
+                Some(_) => steps.make_expiring(at, node, metadata.changes, data).await?,
+                None => steps.make(at, node, metadata.changes, data).await?.ino,
+            };
             let _ = ino.set(made);
             steps.set_xattrs(made, &metadata.xattrs).await
         };
@@ -264,7 +295,7 @@ impl Upload {
         Ok(())
     }
 
-    async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
+    pub async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
         let Some(Entry::File(file)) = self.find(to) else {
             return Err(Failed::because(
                 path,

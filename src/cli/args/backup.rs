@@ -20,6 +20,9 @@ pub struct BackupArgs {
     /// Save only what has changed since this earlier backup, or since the log entry that it has printed
     #[arg(long, value_name = "FILE|INDEX")]
     pub since: Option<Since>,
+    /// Save the directory as it is in this snapshot
+    #[arg(long, value_name = "NAME")]
+    pub snapshot: Option<String>,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }

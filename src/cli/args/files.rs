@@ -15,6 +15,15 @@ pub struct PathArgs {
 }
 
 #[derive(Debug, Args)]
+pub struct ReadArgs {
+    #[command(flatten)]
+    pub at: PathArgs,
+    /// Show the path as it is in this snapshot
+    #[arg(long, value_name = "NAME")]
+    pub snapshot: Option<String>,
+}
+
+#[derive(Debug, Args)]
 pub struct RmArgs {
     #[command(flatten)]
     pub at: PathArgs,

@@ -15,6 +15,7 @@ mod mount;
 mod quota;
 mod remote;
 mod serve;
+mod snapshot;
 mod top;
 pub mod values;
 
@@ -30,6 +31,7 @@ pub use mount::*;
 pub use quota::*;
 pub use remote::*;
 pub use serve::*;
+pub use snapshot::*;
 pub use top::*;
 
 use crate::client::TreePath;
@@ -160,7 +162,7 @@ pub enum Subcommand {
     Log(LogArgs),
     /// Print a file
     #[command(after_help = "Example:\n  keelfs read /greeting")]
-    Read(PathArgs),
+    Read(ReadArgs),
     /// Replace or create a whole file; prints its new version
     #[command(
         after_help = "This cancels the file's expiry unless --ttl gives a new one. The content is replaced in one step, \
@@ -181,7 +183,7 @@ pub enum Subcommand {
     Rm(RmArgs),
     /// List the names in a directory
     #[command(after_help = "Example:\n  keelfs ls /projects")]
-    Ls(PathArgs),
+    Ls(ReadArgs),
     /// Create a directory
     #[command(after_help = "Example:\n  keelfs mkdir /projects/web")]
     Mkdir(PathArgs),
@@ -263,6 +265,14 @@ pub enum Subcommand {
         keelfs restore projects.tar.zst /projects --replace\n  git archive main | keelfs restore - /src"
     )]
     Restore(RestoreArgs),
+    /// Keep the tree as it is now, and get old files back: create, schedule, list, diff, restore, delete
+    #[command(subcommand)]
+    Snapshot(SnapshotCommand),
+    /// List the versions that a file has in the snapshots
+    #[command(
+        after_help = "Example:\n  keelfs history /app/config.toml\n  keelfs read /app/config.toml --snapshot before-upgrade"
+    )]
+    History(PathArgs),
     /// Have a node read its keys again, and fail if it cannot use them; for `ExecReload=` of a service
     #[command(hide = true)]
     Reload(ReloadArgs),

@@ -3,7 +3,7 @@
 use super::lock::listen;
 use crate::cli::args::WatchArgs;
 use crate::cli::error::{CliResult, Context};
-use crate::cli::output::{self, Output, hex, warn};
+use crate::cli::output::{self, Output, warn};
 use crate::cli::remote::{Remote, paths};
 use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
 use crate::text::printable;
@@ -164,10 +164,7 @@ fn line(Event { index, kind, path, version }: &Event, output: Output) -> String 
     }
     let mut object = json!({ "index": index, "event": word, "version": version });
     for (field, path) in paths {
-        match path.to_str() {
-            Some(text) => object[field] = text.into(),
-            None => object[format!("{field}_hex")] = hex(path.as_os_str().as_bytes()).into(),
-        }
+        object = output::with_bytes(field, path.as_os_str().as_bytes(), object);
     }
     object.to_string()
 }

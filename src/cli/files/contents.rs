@@ -1,7 +1,7 @@
 //! `keelfs read`, `keelfs write` and `keelfs cas`.
 
 use super::input::Input;
-use crate::cli::args::{CasArgs, ContentArgs, PathArgs, WriteArgs};
+use crate::cli::args::{CasArgs, ContentArgs, ReadArgs, WriteArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::modes;
 use crate::cli::output::{self, Output, with_path};
@@ -14,8 +14,9 @@ use std::time::Duration;
 const JSON_BYTES_MAX: u64 = 64 << 20;
 
 /// `keelfs read`
-pub async fn read(args: PathArgs, output: Output) -> CliResult {
+pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> CliResult {
     let print = async |client: &Client| {
+        let client = &paths::tree(client, snapshot).await?;
         if output.json { print_json(client, &args.path, output).await } else { print(client, &args.path).await }
     };
     Remote::new(&args.remote)?.with_tree(print).await

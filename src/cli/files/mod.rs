@@ -10,4 +10,5 @@ mod input;
 pub mod names;
 pub mod quota;
 pub mod restore;
+pub mod snapshot;
 pub mod stat;

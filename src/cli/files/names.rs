@@ -1,7 +1,7 @@
 //! `keelfs ls`, `keelfs mkdir`, `keelfs mv` and `keelfs rm`.
 
 use super::stat::kind;
-use crate::cli::args::{MvArgs, PathArgs, RmArgs};
+use crate::cli::args::{MvArgs, PathArgs, ReadArgs, RmArgs};
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, for_stdout, with_path};
 use crate::cli::remote::{Remote, paths};
@@ -10,8 +10,8 @@ use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 
 /// `keelfs ls`
-pub async fn ls(args: PathArgs, output: Output) -> CliResult {
-    let client = &Remote::new(&args.remote)?.tree().await?;
+pub async fn ls(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> CliResult {
+    let client = &paths::tree(&Remote::new(&args.remote)?.tree().await?, snapshot).await?;
     let entries = list(client, &paths::followed_above(client, "list", &args.path).await?).await?;
     if output.json {
         let object = |(name, file): &(Vec<u8>, Metadata)| {

@@ -63,7 +63,7 @@ pub fn kind(kind: FileKind) -> &'static str {
     }
 }
 
-fn rfc3339(time: Timestamp) -> String {
+pub fn rfc3339(time: Timestamp) -> String {
     let since = std::time::Duration::new(time.seconds.unsigned_abs(), if time.seconds < 0 { 0 } else { time.nanos });
     let at = match time.seconds {
         0.. => std::time::UNIX_EPOCH.checked_add(since),

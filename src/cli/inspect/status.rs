@@ -4,7 +4,7 @@ use crate::cli::args::RemoteArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, warn};
 use crate::cli::remote::Remote;
-use crate::monitor::health::{NodeReport, damage, gather, leader, setup, summary};
+use crate::monitor::health::{NodeReport, damage, gather, leader, of_snapshots, setup, summary};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -66,7 +66,12 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
         reports = gather(remote.client(), members).await;
     }
     output.show(&reports, || table(&reports))?;
-    reports.iter().flat_map(damage).chain(setup(&reports)).for_each(|problem| warn(&problem.to_string()));
+    reports
+        .iter()
+        .flat_map(damage)
+        .chain(setup(&reports))
+        .chain(of_snapshots(&reports))
+        .for_each(|problem| warn(&problem.to_string()));
     if !majority {
         return Err(no_majority(&reports));
     }

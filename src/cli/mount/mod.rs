@@ -81,8 +81,7 @@ pub fn umount(args: UmountArgs, output: Output) -> CliResult {
     let dir = points::absolute(&args.dir)?;
     let failure = if args.lazy { None } else { points::sync(&dir).err().and_then(|error| error.raw_os_error()) };
     if failure == Some(libc::ETIMEDOUT) {
-        let why =
-            "no majority answers, so its last changes may not be durable; try again later, or risk them with --lazy";
+        let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, or risk them with --lazy";
         return Err(ExitError::new(Exit::NoMajority, format!("cannot unmount {}: {why}", dir.display())));
     }
     points::release(&dir, if args.lazy { Unmount::Lazy } else { Unmount::Clean })?;

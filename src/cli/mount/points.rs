@@ -16,6 +16,8 @@ use std::time::Duration;
 const DEVICE: &str = "/dev/fuse";
 /// How long a mount may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// And to send its queue: longer than it waits for a majority by default.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// What is mounted on exactly this path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,16 +63,18 @@ pub enum Health {
     Failed,
 }
 
-/// Read the root of the mount, in a separate thread because this may block.
-pub fn health(path: &Path) -> Health {
-    let (sender, receiver) = mpsc::channel();
-    let path = path.to_owned();
+/// Use a mount in a separate thread, because its process may never reply.
+fn within<T: Send + 'static>(limit: Duration, path: &Path, call: fn(&Path) -> T) -> Result<T, mpsc::RecvTimeoutError> {
+    let ((sender, receiver), path) = (mpsc::channel(), path.to_owned());
     // After a timeout nobody receives the result.
-    std::thread::spawn(move || {
-        // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
-        let _ = sender.send(statx(CWD, &path, AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS).map(drop));
-    });
-    match receiver.recv_timeout(RESPONSE_TIMEOUT) {
+    std::thread::spawn(move || _ = sender.send(call(&path)));
+    receiver.recv_timeout(limit)
+}
+
+pub fn health(path: &Path) -> Health {
+    // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
+    let stat = |path: &Path| statx(CWD, path, AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS).map(drop);
+    match within(RESPONSE_TIMEOUT, path, stat) {
         Ok(Ok(())) => Health::Responds,
         Ok(Err(rustix::io::Errno::NOTCONN)) => Health::Dead,
         Ok(Err(rustix::io::Errno::IO)) => Health::Failed,
@@ -84,7 +88,8 @@ pub fn sync(path: &Path) -> std::io::Result<()> {
     if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
         return Ok(());
     }
-    let synced = std::fs::File::open(path).and_then(|root| root.sync_all());
+    let synced = within(SYNC_TIMEOUT, path, |path| std::fs::File::open(path)?.sync_all());
+    let synced = synced.unwrap_or_else(|_| Err(rustix::io::Errno::TIMEDOUT.into()));
     synced.or_else(|error| if error.raw_os_error() == Some(libc::ENOTCONN) { Ok(()) } else { Err(error) })
 }
 

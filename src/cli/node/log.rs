@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// How much of the log is read at a time, in bytes.
 const PIECE_BYTES: usize = 8 << 20;
 /// Fields of commands that hold bytes. They are printed as text, and bytes that are not printable as escapes.
-const BYTES_FIELDS: [&str; 4] = ["name", "target", "value", "acl"];
+const BYTES_FIELDS: [&str; 5] = ["name", "schedule", "target", "value", "acl"];
 
 /// `keelfs log`
 pub fn log(args: LogArgs, output: Output) -> CliResult {

@@ -105,11 +105,6 @@ impl Remote {
         self.keys.is_some()
     }
 
-    /// Whether the key of this client is limited to a directory, or to reading.
-    pub fn is_limited(&self) -> bool {
-        self.keys.as_ref().and_then(Keys::limit).is_some()
-    }
-
     /// A path of this client from the root of the whole tree, as a backup records it.
     pub fn whole_path(&self, path: &TreePath) -> String {
         let above =
@@ -139,7 +134,13 @@ impl Remote {
     /// Use the tree, and end the session afterwards.
     pub async fn with_tree<T>(&self, work: impl AsyncFnOnce(&client::Client) -> CliResult<T>) -> CliResult<T> {
         let tree = self.tree().await?;
-        let result = work(&tree).await;
+        let mut result = work(&tree).await;
+        if let Err(ExitError { message, .. }) = &mut result
+            && message.contains(&Refusal::NoSpace.to_string())
+            && let Some(advice) = tree.space_in_snapshots().await
+        {
+            *message += &format!("; {advice}");
+        }
         tree.close().await;
         result
     }

@@ -9,6 +9,14 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
+/// The tree that `--snapshot` chooses, for reading.
+pub async fn tree(live: &Client, snapshot: Option<String>) -> CliResult<Client> {
+    Ok(match snapshot {
+        Some(name) => live.snapshot(&name).await?.client,
+        None => live.clone(),
+    })
+}
+
 /// Check a path at which a file is written, locked or read.
 pub async fn check_file(tree: &Client, path: &TreePath) -> CliResult {
     if path.spelling().is_directory && !tree.metadata(path).await.is_ok_and(|found| found.is_dir()) {

@@ -6,6 +6,7 @@
 //! request beyond the limit of outstanding requests is refused as well, but this refusal is not kept: it may be
 //! executed when it arrives again. The same holds for one that must wait for a delegation.
 
+use super::ranges::Quotas;
 use crate::state::events::Events;
 use crate::state::locks::TOKENS_FORMAT;
 use crate::state::{Entry, State};
@@ -66,6 +67,9 @@ impl State {
             Command::Expire { ino, deadline } => self.expire(entry, *ino, *deadline),
             Command::Tick => Ok(Reply::Done),
             Command::Node(command) => self.apply_node_command(entry, command),
+            Command::Snapshot(inner) if command.is_for_nodes() => {
+                self.check_form(command, 0).and_then(|()| self.apply_snapshot_command(entry, inner))
+            }
             _ => Err(Refusal::SessionEnded),
         }
     }
@@ -144,7 +148,7 @@ impl State {
             }
             Command::Allocate { ino, mode, offset, length } => self.allocate(entry, *ino, *mode, *offset, *length),
             Command::CopyRange { from, from_offset, to, to_offset, length } => {
-                self.copy_range(entry, (*from, *from_offset), (*to, *to_offset), *length)
+                self.copy_range(entry, (*from, *from_offset), (*to, *to_offset), *length, Quotas::Judge)
             }
             Command::SetAttributes { ino, changes } => self.set_attributes(entry, *ino, changes),
             Command::SetXattr { ino, name, value, mode } => self.set_xattr(entry, *ino, name, value, *mode),
@@ -166,6 +170,8 @@ impl State {
                 self.put_file(entry, source, (*parent, name), *expected, *expiry, *mode)
             }
             Command::Barrier => Ok(Reply::Done),
+            Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),
+            Command::Snapshot(command) => self.apply_snapshot_command(entry, command),
             Command::Lock { .. } | Command::CancelLock { .. } | Command::ReleaseOwner { .. } => {
                 self.apply_lock_command(entry, command)
             }

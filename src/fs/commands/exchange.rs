@@ -75,7 +75,7 @@ impl State {
         ])
     }
 
-    pub(super) fn entries_of(&self, directory: Ino) -> impl Iterator<Item = (Name, Dentry)> + '_ {
+    pub(crate) fn entries_of(&self, directory: Ino) -> impl Iterator<Item = (Name, Dentry)> + '_ {
         let names = self.derived.cookies.range((directory, 0)..=(directory, u64::MAX)).map(|(_, name)| name.clone());
         names.filter_map(move |name| Some((name.clone(), self.dentry(directory, &name)?)))
     }

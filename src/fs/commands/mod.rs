@@ -20,5 +20,6 @@ pub mod recalls;
 pub mod rename;
 pub mod restore;
 pub mod sessions;
+pub mod snapshots;
 pub mod transaction;
 pub mod xattrs;

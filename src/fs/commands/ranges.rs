@@ -12,6 +12,13 @@ use crate::state::{Entry, State};
 use crate::{AllocateMode, Ino, Outcome, Refusal, Reply};
 use keelfs_base::limits::COPY_EXTENTS_MAX;
 
+/// Whether quotas may refuse a copy.
+#[derive(PartialEq)]
+pub(super) enum Quotas {
+    Judge,
+    OnlyCount,
+}
+
 impl State {
     pub(crate) fn allocate(
         &mut self,
@@ -80,8 +87,10 @@ impl State {
         (from, from_offset): (Ino, u64),
         (to, to_offset): (Ino, u64),
         length: u64,
+        quotas: Quotas,
     ) -> Outcome {
-        let available = self.file(from)?.size().saturating_sub(from_offset);
+        let source = self.tree_of(from)?;
+        let available = source.file(from.live())?.size().saturating_sub(from_offset);
         self.file(to)?;
         let length = length.min(available);
         if length == 0 {
@@ -91,10 +100,13 @@ impl State {
         if from == to && from_offset.abs_diff(to_offset) < length {
             return Err(Refusal::Invalid);
         }
-        let (shared, length) = self.share(from, from_offset, length);
+        let (shared, length) = source.share(from.live(), from_offset, length);
         let end = to_offset.saturating_add(length);
         let bytes = shared.iter().fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
-        self.check_range(to, (to_offset, end), bytes)?;
+        if quotas == Quotas::Judge {
+            self.check_range(to, (to_offset, end), bytes)?;
+        }
+        self.snapshots.note_shared(shared.len());
         self.update_content(entry, to, |state, size| {
             state.punch_hole(to, to_offset, end);
             for (distance, extent) in shared {

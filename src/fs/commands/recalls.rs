@@ -3,7 +3,7 @@
 use crate::interface::description::Operand;
 use crate::state::State;
 use crate::state::delegations::Delegation;
-use crate::{Blocked, Cause, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply};
+use crate::{Blocked, Cause, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply, SnapshotCommand};
 
 impl State {
     /// `None`: the delegation has ended, or has not begun in this state.
@@ -36,6 +36,7 @@ impl State {
         let mut found = match command {
             _ if !self.has_delegations() => return Vec::new(),
             Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
+            Command::Snapshot(SnapshotCommand::Create { .. }) => self.delegations_below(Ino::ROOT, Cause::View),
             // No quota refuses these steps, so they could use up a reserve.
             Command::Restore(_) => self.reserves_above(command),
             _ => Vec::new(),

@@ -77,7 +77,7 @@ impl State {
     }
 
     /// Whether `ancestor` is this directory or one above it.
-    fn is_ancestor_or_self(&self, ancestor: Ino, directory: Ino) -> bool {
+    pub(crate) fn is_ancestor_or_self(&self, ancestor: Ino, directory: Ino) -> bool {
         self.derived.upwards(directory).any(|at| at == ancestor)
     }
 

@@ -6,6 +6,7 @@
 
 use super::contents::checked_end;
 use super::names::inode_kind;
+use super::ranges::Quotas;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{AttributeChanges, Ino, Location, Name, NewNode, Outcome, Quota, Refusal, RenameMode, Reply, RestoreStep};
@@ -30,11 +31,22 @@ impl State {
                 self.check_link(*ino, (*parent, name), LINKS_MAX)?;
                 self.add_link(entry, *ino, (*parent, name))
             }
-            RestoreStep::Rename { directory, name, inner, to } => {
+            RestoreStep::Copy { from, to, offset } => {
+                let mtime = self.file(*to)?.mtime;
+                let copied = self.copy_range(entry, (*from, *offset), (*to, *offset), u64::MAX, Quotas::OnlyCount)?;
+                self.update_inode(*to, |inode| inode.mtime = mtime);
+                Ok(copied)
+            }
+            RestoreStep::Rename { directory, name, inner, to }
+            | RestoreStep::Replace { directory, name, inner, to } => {
+                let replaces = matches!(step, RestoreStep::Replace { .. });
                 self.lookup_expected(*directory, name, Some(*inner))?;
-                self.check_result(Some(*directory), self.weight(*inner), Total::ZERO, Total::ZERO)?;
+                let old =
+                    self.dentry(*directory, to).filter(|_| replaces).map_or(Total::ZERO, |old| self.weight(old.ino));
+                self.check_result(Some(*directory), self.weight(*inner), old, Total::ZERO)?;
                 let location = |name: &Name| Location { parent: *directory, name: name.clone() };
-                self.rename(entry, &location(name), &location(to), RenameMode::NoReplace, (None, None))
+                let mode = if replaces { RenameMode::Replace } else { RenameMode::NoReplace };
+                self.rename(entry, &location(name), &location(to), mode, (None, None))
             }
             RestoreStep::Exchange { directory, name, inner, quota } => {
                 self.restore_entries(entry, (*directory, name), *inner, *quota)

@@ -124,10 +124,10 @@ impl State {
         ends.chain(expiries.filter(move |expiry| !has_recalled(expiry)))
     }
 
-    /// The earliest deadline of an expiry or a session, if any.
+    /// The earliest deadline of an expiry, a session or a schedule, if any.
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         let session = self.derived.session_deadlines.get_min().map(|(deadline, _)| *deadline);
         let expiry = self.derived.deadlines.get_min().map(|(deadline, _)| *deadline);
-        session.into_iter().chain(expiry).min()
+        session.into_iter().chain(expiry).chain(self.snapshots.schedules.iter().map(|(_, it)| it.next)).min()
     }
 }

@@ -71,9 +71,9 @@ impl State {
     pub(super) fn put_xattr(&mut self, ino: Ino, name: &[u8], value: Option<&[u8]>) {
         let total = self.xattr_bytes_after(ino, name, value);
         let key = (ino, Bytes::copy_from_slice(name));
-        match value {
-            Some(value) => drop(self.xattrs.insert(key, Bytes::copy_from_slice(value))),
-            None => drop(self.xattrs.remove(&key)),
+        // An equal value stays shared with the snapshots.
+        if self.xattrs.get(&key).map(|old| &old[..]) != value {
+            self.xattrs.set(key, value.map(Bytes::copy_from_slice));
         }
         self.update_inode(ino, |inode| inode.xattr_bytes = total);
     }

@@ -6,6 +6,7 @@
 //! command holds only their length.
 
 use super::delegation::{Blocked, Grant};
+use super::snapshot::SnapshotCommand;
 use super::transaction::Transaction;
 use super::types::{ClusterTime, Credentials, Ino, Location, LogIndex, Name, Sequence, SessionId, Timestamp};
 use bytes::Bytes;
@@ -134,7 +135,8 @@ pub enum Command {
         offset: u64,
         length: u64,
     },
-    /// `copy_file_range(2)`: the target shares the extents of the source, no data is copied.
+    /// `copy_file_range(2)`: the target shares the extents of the source, no data is copied. The source may be in a
+    /// snapshot.
     CopyRange {
         from: Ino,
         from_offset: u64,
@@ -290,6 +292,9 @@ pub enum Command {
     Queued(Queued),
     /// Proposed by a node: a query waits for this delegation.
     Recall(Blocked),
+
+    // --- since format 10
+    Snapshot(SnapshotCommand),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -353,7 +358,7 @@ pub enum RestoreStep {
         parent: Ino,
         name: Name,
     },
-    /// Give the subdirectory `inner` the free name `to`.
+    /// Give the entry `inner` the free name `to`.
     Rename {
         directory: Ino,
         name: Name,
@@ -366,6 +371,21 @@ pub enum RestoreStep {
         name: Name,
         inner: Ino,
         quota: Option<Quota>,
+    },
+
+    // --- since format 10
+    /// As [`Command::CopyRange`], from the same offset to the end. The target keeps its modification time.
+    Copy {
+        from: Ino,
+        to: Ino,
+        offset: u64,
+    },
+    /// As `Rename`, but a file may have the name `to`.
+    Replace {
+        directory: Ino,
+        name: Name,
+        inner: Ino,
+        to: Name,
     },
 }
 

@@ -2,6 +2,7 @@
 
 use super::command::{AllocateMode, Command, LockMode, Queued, QueuedStep, RenameMode, RestoreStep};
 use super::delegation::DELEGATIONS_FORMAT;
+use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
 use super::types::{FORMAT_MIN, Ino, Location, Name};
 use Operand::{CheckedName, Granted, Mentioned, Read, Released, Tree, WithDirectories};
@@ -133,7 +134,7 @@ impl Command {
             }
             Command::ExchangeEntries { directory, .. } => on([Tree(*directory)]).since(5).touches_more(),
             Command::Overwrite { ino, offset, length } => data(ino, offset, length).since(6),
-            Command::Restore(step) => step.describe().since(6).effort(Anything),
+            Command::Restore(step) => step.describe().since(step.format()).effort(Anything),
             Command::SetLifetime { .. } => on([]).since(7).by(Readers),
             Command::Closed { inodes } => {
                 on(inodes.iter().copied().map(Mentioned)).since(7).effort(Items(inodes.len())).queued(true)
@@ -146,6 +147,11 @@ impl Command {
             Command::Barrier => on([]).since(8),
             Command::Queued(queued) => queued.describe().since(DELEGATIONS_FORMAT),
             Command::Recall(_) => on([]).since(DELEGATIONS_FORMAT).by(Nodes),
+            Command::Snapshot(command) => {
+                let is_leaders =
+                    matches!(command, SnapshotCommand::RunSchedule { .. } | SnapshotCommand::GiveUp { .. });
+                on([inode(&Ino::SNAPSHOTS)]).since(SNAPSHOTS_FORMAT).by(if is_leaders { Nodes } else { Writers })
+            }
         }
     }
 
@@ -177,13 +183,20 @@ impl Command {
 }
 
 impl RestoreStep {
+    fn format(&self) -> u32 {
+        if matches!(self, RestoreStep::Copy { .. } | RestoreStep::Replace { .. }) { SNAPSHOTS_FORMAT } else { 6 }
+    }
+
     fn describe(&self) -> Description<'_> {
         use Operand::{Inode, Name};
         match self {
             RestoreStep::Make { parent, name, length, .. } => on([Name(*parent, name)]).body(*length).grows(true),
             RestoreStep::Write { ino, length, .. } => on([Inode(*ino)]).body(*length).grows(true),
             RestoreStep::Link { ino, parent, name } => on([Name(*parent, name), Inode(*ino)]).grows(true),
-            RestoreStep::Rename { directory, name, to, .. } => on([Name(*directory, name), Name(*directory, to)]),
+            RestoreStep::Copy { from, to, .. } => on([Read(*from), Inode(*to)]).grows(true),
+            RestoreStep::Rename { directory, name, to, .. } | RestoreStep::Replace { directory, name, to, .. } => {
+                on([Name(*directory, name), Name(*directory, to)])
+            }
             RestoreStep::Exchange { directory, .. } => on([Tree(*directory)]).touches_more(),
         }
     }

@@ -7,6 +7,7 @@ pub mod description;
 pub mod event;
 pub mod query;
 pub mod reply;
+pub mod snapshot;
 pub mod syntax;
 pub mod transaction;
 pub mod types;

@@ -2,10 +2,12 @@
 
 use super::command::{LockMode, LockOwner, LockRange, Quota};
 use super::delegation::DelegationEntry;
+use super::snapshot::{Differences, SnapshotEntry, SnapshotSettings, SnapshotSize};
 use super::types::{Attributes, Ino, LogIndex, Name, SessionId};
 use bytes::Bytes;
 use keelfs_base::limits::PATH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// `State::answer` reads a single state, so every answer is consistent in itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -55,16 +57,70 @@ pub enum Query {
     Path { ino: Ino },
     /// → [`Answer::Delegations`]
     Delegations,
+    /// The snapshots in which this directory is at or below `within`, oldest first. → [`Answer::Snapshots`]
+    Snapshots { ino: Ino, within: Ino },
+    /// → [`Answer::SnapshotSizes`]
+    SnapshotSizes,
+    /// → [`Answer::SnapshotSettings`]
+    SnapshotSettings,
+    /// What differs below two directories, of which at least one is in a snapshot. → [`Answer::Differences`]
+    Differences { old: Ino, new: Ino, from: (Ino, u32) },
 }
 
 impl Query {
+    /// The inode that it is about.
+    pub fn inode_mut(&mut self) -> Option<&mut Ino> {
+        match self {
+            Query::Lookup { parent: ino, .. }
+            | Query::Attributes { ino }
+            | Query::Parent { ino }
+            | Query::ReadLink { ino }
+            | Query::ReadDirectory { ino, .. }
+            | Query::Xattr { ino, .. }
+            | Query::ListXattrs { ino }
+            | Query::Content { ino, .. }
+            | Query::Seek { ino, .. }
+            | Query::TestLock { ino, .. }
+            | Query::LockStanding { ino, .. }
+            | Query::Locks { under: ino, .. }
+            | Query::Space { ino }
+            | Query::Details { ino }
+            | Query::Path { ino }
+            | Query::Snapshots { ino, .. }
+            | Query::Quotas { below: ino, .. } => Some(ino),
+            Query::Resolve { .. }
+            | Query::Usage
+            | Query::Sessions { .. }
+            | Query::Delegations
+            | Query::SnapshotSizes
+            | Query::SnapshotSettings
+            | Query::Differences { .. } => None,
+        }
+    }
+
+    pub fn inode(&self) -> Option<Ino> {
+        self.clone().inode_mut().copied()
+    }
+
+    /// The same query about another inode.
+    pub fn about(&self, ino: Ino) -> Query {
+        let mut query = self.clone();
+        query.inode_mut().into_iter().for_each(|it| *it = ino);
+        query
+    }
+
     /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the
     /// number of extents, sessions, locks or quotas.
     pub fn may_take_long(&self) -> bool {
         match self {
             Query::Resolve { path } => path.len() > PATH_BYTES_MAX,
             Query::Seek { hole, .. } => *hole,
+            // A snapshot may hide any number of entries.
+            Query::ReadDirectory { ino, .. } => ino.snapshot().is_some(),
             Query::Content { .. }
+            | Query::Snapshots { .. }
+            | Query::SnapshotSizes
+            | Query::Differences { .. }
             | Query::Sessions { .. }
             | Query::Locks { .. }
             | Query::Space { .. }
@@ -75,7 +131,7 @@ impl Query {
             | Query::Attributes { .. }
             | Query::Parent { .. }
             | Query::ReadLink { .. }
-            | Query::ReadDirectory { .. }
+            | Query::SnapshotSettings
             | Query::Xattr { .. }
             | Query::ListXattrs { .. }
             | Query::TestLock { .. }
@@ -96,6 +152,10 @@ impl Query {
                 | Query::Details { .. }
                 | Query::Path { .. }
                 | Query::Delegations
+                | Query::Snapshots { .. }
+                | Query::SnapshotSizes
+                | Query::SnapshotSettings
+                | Query::Differences { .. }
         )
     }
 }
@@ -126,6 +186,24 @@ pub enum Answer {
     Quotas(Vec<QuotaUse>),
     Details(Details),
     Delegations(Vec<DelegationEntry>),
+    Snapshots(Vec<SnapshotEntry>),
+    SnapshotSizes(BTreeMap<LogIndex, SnapshotSize>),
+    SnapshotSettings(SnapshotSettings),
+    Differences(Differences),
+}
+
+impl Answer {
+    /// Change the attributes of an inode, or of the entries of a directory.
+    pub fn map_attributes(mut self, change: impl Fn(Attributes) -> Attributes) -> Answer {
+        match &mut self {
+            Answer::Attributes(found) => *found = change(*found),
+            Answer::Directory { entries, .. } => {
+                entries.iter_mut().for_each(|it| it.attributes = change(it.attributes))
+            }
+            _ => {}
+        }
+        self
+    }
 }
 
 /// What a copy of an inode needs, beside its attributes and its content.

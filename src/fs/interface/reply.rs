@@ -2,6 +2,7 @@
 //! retried gets the result of its first execution.
 
 use super::delegation::Blocked;
+use super::snapshot::Shortage;
 use super::types::{Attributes, LogIndex, SessionId};
 use serde::{Deserialize, Serialize};
 
@@ -110,4 +111,7 @@ pub enum Refusal {
     /// The request may be executed when it arrives again. No client gets this: its node waits. Since format 9.
     #[error("a client that writes behind has borrowed the inode")]
     Delegated(Blocked),
+    /// Since format 10.
+    #[error("{0}")]
+    NoSnapshot(Shortage),
 }

@@ -9,7 +9,14 @@ use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 
 impl State {
     pub fn answer(&self, query: &Query) -> Result<Answer, Refusal> {
+        if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
+            return self.answer_in_snapshot(ino, query, State::answer);
+        }
         match query {
+            Query::Snapshots { ino, within } => Ok(Answer::Snapshots(self.snapshots_with(*ino, *within))),
+            Query::SnapshotSizes => Ok(Answer::SnapshotSizes(self.snapshot_sizes())),
+            Query::SnapshotSettings => Ok(Answer::SnapshotSettings(self.snapshot_settings())),
+            Query::Differences { old, new, from } => self.differences(*old, *new, *from).map(Answer::Differences),
             Query::Lookup { parent, name } => self.lookup(*parent, name).map(Answer::Attributes),
             Query::Resolve { path } => self.attributes(self.resolve(path)?).map(Answer::Attributes),
             Query::Attributes { ino } => self.attributes(*ino).map(Answer::Attributes),
@@ -79,11 +86,11 @@ impl State {
         let limit = (limit as usize).min(DIRECTORY_ANSWER_ENTRIES_MAX);
         let Some(first) = after.checked_add(1) else { return Ok(Answer::Directory { entries: Vec::new(), end }) };
         let cookies = self.derived.cookies.range((ino, first)..=(ino, u64::MAX));
-        let entries = cookies.take(limit).map(|((_, cookie), name)| {
-            let attributes = self.lookup(ino, name)?;
-            Ok(DirectoryEntry { name: name.clone(), cookie: *cookie, attributes })
+        let entries = cookies.filter_map(|((_, cookie), name)| {
+            let attributes = self.attributes(self.dentry(ino, name)?.ino).ok()?;
+            Some(DirectoryEntry { name: name.clone(), cookie: *cookie, attributes })
         });
-        let mut entries = entries.collect::<Result<Vec<_>, Refusal>>()?;
+        let mut entries: Vec<_> = entries.take(limit).collect();
         if bugs::is_enabled(Bug::UnorderedReaddir) {
             entries.sort_by_key(|entry| entry.attributes.btime.nanos);
         }

@@ -24,23 +24,9 @@ impl State {
                 let Ok(Answer::Directory { entries, .. }) = self.answer(query) else { return None };
                 entries.iter().find_map(|entry| held(entry.attributes.ino))
             }),
-            Query::Attributes { ino }
-            | Query::ReadLink { ino }
-            | Query::Xattr { ino, .. }
-            | Query::ListXattrs { ino }
-            | Query::Content { ino, .. }
-            | Query::Seek { ino, .. }
-            | Query::TestLock { ino, .. }
-            | Query::LockStanding { ino, .. }
-            | Query::Details { ino }
-            | Query::Path { ino } => held(*ino),
             // An operator needs these most while a holder hangs.
-            Query::Usage
-            | Query::Space { .. }
-            | Query::Sessions { .. }
-            | Query::Locks { .. }
-            | Query::Quotas { .. }
-            | Query::Delegations => None,
+            Query::Space { .. } | Query::Locks { .. } | Query::Quotas { .. } | Query::Snapshots { .. } => None,
+            _ => held(query.inode()?),
         }
     }
 

@@ -10,7 +10,8 @@ const ITEMS_MAX: usize = 64;
 impl State {
     /// Whether visiting the extents of this range of a file may take long.
     pub fn has_many_extents(&self, ino: Ino, from: u64, length: u64) -> bool {
-        self.extents_within(ino, from, from.saturating_add(length)).nth(ITEMS_MAX).is_some()
+        let end = from.saturating_add(length);
+        self.tree_of(ino).is_ok_and(|tree| tree.extents_within(ino.live(), from, end).nth(ITEMS_MAX).is_some())
     }
 
     /// Whether this command may take more than some milliseconds if it is applied next: its work grows with the number

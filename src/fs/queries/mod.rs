@@ -2,9 +2,12 @@
 
 pub mod answers;
 pub mod delegated;
+pub mod differences;
 pub mod effort;
 pub mod listings;
 pub mod paths;
+pub mod snapshot_sizes;
+pub mod snapshots;
 pub mod space;
 pub mod subtree;
 pub mod virtuals;

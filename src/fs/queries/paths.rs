@@ -6,11 +6,17 @@ use std::collections::BTreeSet;
 
 impl State {
     /// Paths of at most `count` files with data in the body of this entry. A file with several names is listed once; a
-    /// file without a name as `<inode N>`. O(n) in extents.
+    /// file without a name as `<inode N>`. A file that only snapshots have is named in the newest one. O(n) in extents.
     pub fn files_of_body(&self, index: LogIndex, count: usize) -> Vec<Vec<u8>> {
-        let inodes = self.extents.iter().filter(|(_, extent)| extent.index == index).map(|((ino, _), _)| *ino);
+        let snapshots =
+            self.snapshots.all().iter().rev().map(|it| (format!("/.snapshots/{}", it.record.name), &*it.tree));
+        let mut trees = [(String::new(), self)].into_iter().chain(snapshots);
+        let Some((top, tree)) = trees.find(|(_, tree)| tree.derived.bodies.contains_key(&index)) else {
+            return Vec::new();
+        };
+        let inodes = tree.extents.iter().filter(|(_, extent)| extent.index == index).map(|((ino, _), _)| *ino);
         let inodes: BTreeSet<Ino> = inodes.collect();
-        inodes.into_iter().take(count).map(|ino| self.path_of(ino)).collect()
+        inodes.into_iter().take(count).map(|ino| [top.as_bytes(), &tree.path_of(ino)].concat()).collect()
     }
 
     /// One path of an inode; `<inode N>` if it has no name, or the path is too long.

@@ -12,6 +12,8 @@
 //! * An inode without a name lies within the directory if the client has used it before ([`Orphans`]), and its last
 //!   name was there. If that is not known, the client must have seen its present content: it may have been moved out,
 //!   and then written to.
+//! * Of a snapshot, the client sees the directory only if its path led to the same inode then. Otherwise a new tenant
+//!   would read the files of a former one.
 //! * Quotas do not judge the steps of a restore. But with such a client, they end at twice the quota.
 //! * Numbers of inodes and versions are those of the whole tree, so they show how much happens elsewhere, and nothing
 //!   else.
@@ -20,11 +22,11 @@
 use crate::interface::description::Senders;
 use crate::state::State;
 use crate::state::derived::Branch;
-use crate::state::touched::{Object, at_most};
+use crate::state::touched::{Object, SNAPSHOTS, at_most};
 use crate::syntax::{self, Virtual};
 use crate::{
     Answer, Attributes, Blocked, Command, Details, FileKind, Ino, LockHolder, LockMode, LogIndex, Name, Query,
-    QuotaUse, Refusal, Request, RestoreStep, SessionId, Space, Usage,
+    QuotaUse, Refusal, Request, RestoreStep, SessionId, SnapshotEntry, Space, Usage,
 };
 use bytes::Bytes;
 use keelfs_base::limits::{OBJECTS_MAX, PATH_BYTES_MAX};
@@ -130,6 +132,13 @@ impl Subtree<'_> {
 
     /// Translate the number of an inode that the client has sent. Adds what its place depends on to `found`.
     fn enter(&self, ino: &mut Ino, found: &mut Vec<Object>) -> Result<(), Refusal> {
+        if let Some(number) = ino.snapshot() {
+            let mut inside = ino.live();
+            self.in_tree(self.state.tree_of(*ino)?)?.enter(&mut inside, &mut Vec::new())?;
+            *ino = inside.in_snapshot(number);
+            found.push(SNAPSHOTS);
+            return Ok(());
+        }
         if *ino == Ino::ROOT {
             *ino = self.root;
         }
@@ -140,6 +149,17 @@ impl Subtree<'_> {
             None => return Err(Refusal::NoSuchInode),
         }
         Ok(())
+    }
+
+    /// The same directory in the tree of a snapshot.
+    fn in_tree<'t>(&self, tree: &'t State) -> Result<Subtree<'t>, Refusal> {
+        let path = self.state.path_to(self.root).ok_or(Refusal::NoSuchInode)?;
+        tree.subtree(&path, &|_, _| false).ok().filter(|then| then.root == self.root).ok_or(Refusal::NoSuchInode)
+    }
+
+    /// The number in the whole tree of an inode that the client has sent.
+    fn entered(&self, mut ino: Ino) -> Result<Ino, Refusal> {
+        self.enter(&mut ino, &mut Vec::new()).map(|()| ino)
     }
 
     fn shows_orphan(&self, ino: Ino, version: LogIndex) -> bool {
@@ -171,16 +191,21 @@ impl Subtree<'_> {
     /// As [`State::blocks`]. The client cannot recall what lies outside.
     pub fn blocks(&self, query: &Query, holder: SessionId) -> Option<Blocked> {
         let mut query = self.state.has_delegations().then(|| query.clone())?;
-        inode_of(&mut query).map(|ino| self.enter(ino, &mut Vec::new())).transpose().ok()?;
+        query.inode_mut().map(|ino| self.enter(ino, &mut Vec::new())).transpose().ok()?;
         self.state.blocks_within(self.root, &query, holder)
     }
 
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
         let (mut query, mut found) = (query.clone(), self.above.clone());
-        if let Some(ino) = inode_of(&mut query)
+        if let Some(ino) = query.inode_mut()
             && let Err(refusal) = self.enter(ino, &mut found)
         {
             return Dependent::refused(refusal);
+        }
+        if let Some(ino) = query.inode().filter(|ino| ino.snapshot().is_some()) {
+            let value =
+                self.state.answer_in_snapshot(ino, &query, |tree, query| self.in_tree(tree)?.answer(query).value);
+            return Dependent { value, dependencies: Some(found) };
         }
         let answer = self.answer_inside(&query);
         let more = self.state.dependencies(&query, &answer);
@@ -204,6 +229,14 @@ impl Subtree<'_> {
             Query::Usage => Ok(Answer::Usage(Usage::default())),
             // They name other clients, and files by their full paths.
             Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations => Err(Refusal::NotPermitted),
+            Query::SnapshotSizes | Query::SnapshotSettings => Err(Refusal::NotPermitted),
+            Query::Snapshots { ino, within } => {
+                let all = self.state.snapshots_with(*ino, self.entered(*within)?).into_iter();
+                Ok(Answer::Snapshots(all.filter_map(|entry| self.shown_snapshot(entry)).collect()))
+            }
+            Query::Differences { old, new, from } => {
+                self.state.differences(self.entered(*old)?, self.entered(*new)?, *from).map(Answer::Differences)
+            }
             Query::Quotas { below, after, limit } => {
                 let quotas = self.state.quotas_below(*below, *after, *limit)?;
                 Ok(Answer::Quotas(quotas.into_iter().map(|quota| self.shown_quota(quota)).collect()))
@@ -225,6 +258,13 @@ impl Subtree<'_> {
             | Query::TestLock { .. }
             | Query::LockStanding { .. }
             | Query::Details { .. } => self.state.answer(query),
+        }
+    }
+
+    fn shown_snapshot(&self, entry: SnapshotEntry) -> Option<SnapshotEntry> {
+        match self.answer(&Query::Attributes { ino: entry.directory.ino }).value {
+            Ok(Answer::Attributes(directory)) => Some(SnapshotEntry { directory, ..entry }),
+            _ => None,
         }
     }
 
@@ -273,11 +313,7 @@ impl Subtree<'_> {
 
     fn shown_answer(&self, query: &Query, answer: Answer) -> Answer {
         match answer {
-            Answer::Attributes(attributes) => Answer::Attributes(self.shown(attributes)),
-            Answer::Directory { mut entries, end } => {
-                entries.iter_mut().for_each(|entry| entry.attributes = self.shown(entry.attributes));
-                Answer::Directory { entries, end }
-            }
+            Answer::Attributes(_) | Answer::Directory { .. } => answer.map_attributes(|found| self.shown(found)),
             Answer::Lock(Some(holder)) if !is_own(query, &holder) => {
                 Answer::Lock(Some(LockHolder { session: SessionId(0), pid: 0, ..holder }))
             }
@@ -292,6 +328,10 @@ impl Subtree<'_> {
             | Answer::Space(_)
             | Answer::Quotas(_)
             | Answer::Delegations(_)
+            | Answer::Snapshots(_)
+            | Answer::SnapshotSizes(_)
+            | Answer::SnapshotSettings(_)
+            | Answer::Differences(_)
             | Answer::Details(_) => answer,
         }
     }
@@ -307,6 +347,7 @@ impl Subtree<'_> {
         if let Command::SetExpiry { ino: Ino::ROOT, .. }
         | Command::SetEphemeral { ino: Ino::ROOT, .. }
         | Command::SetQuota { ino: Ino::ROOT, .. }
+        | Command::Snapshot(_)
         | Command::Restore(RestoreStep::Exchange { directory: Ino::ROOT, quota: Some(_), .. }) = command
         {
             return Dependent::refused(Refusal::NotPermitted);
@@ -349,29 +390,6 @@ fn releases_locks(command: &Command) -> bool {
     }
 }
 
-/// The inode that a query names.
-pub(crate) fn inode_of(query: &mut Query) -> Option<&mut Ino> {
-    match query {
-        Query::Lookup { parent: ino, .. }
-        | Query::Attributes { ino }
-        | Query::Parent { ino }
-        | Query::ReadLink { ino }
-        | Query::ReadDirectory { ino, .. }
-        | Query::Xattr { ino, .. }
-        | Query::ListXattrs { ino }
-        | Query::Content { ino, .. }
-        | Query::Seek { ino, .. }
-        | Query::TestLock { ino, .. }
-        | Query::LockStanding { ino, .. }
-        | Query::Locks { under: ino, .. }
-        | Query::Space { ino }
-        | Query::Details { ino }
-        | Query::Path { ino }
-        | Query::Quotas { below: ino, .. } => Some(ino),
-        Query::Resolve { .. } | Query::Usage | Query::Sessions { .. } | Query::Delegations => None,
-    }
-}
-
 /// The inodes that a command acts on. Those that it only expects at a name are not among them.
 pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
     match command {
@@ -388,7 +406,10 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::Restore(step) => match step {
             RestoreStep::Make { parent: ino, .. } | RestoreStep::Write { ino, .. } => vec![ino],
             RestoreStep::Link { ino, parent, .. } => vec![ino, parent],
-            RestoreStep::Rename { directory, inner, .. } | RestoreStep::Exchange { directory, inner, .. } => {
+            RestoreStep::Copy { from, to, .. } => vec![from, to],
+            RestoreStep::Rename { directory, inner, .. }
+            | RestoreStep::Replace { directory, inner, .. }
+            | RestoreStep::Exchange { directory, inner, .. } => {
                 vec![directory, inner]
             }
         },
@@ -411,7 +432,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::ReleaseOwner { ino, .. } => vec![ino],
         // `KeepAlive` names orphans that this session does not have open. It can release only its own.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
-        Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier => Vec::new(),
+        Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier | Command::Snapshot(_) => Vec::new(),
         Command::Closed { inodes } => inodes.iter_mut().collect(),
         // The state machine accepts only pieces of the same session.
         Command::Transaction(transaction) => transaction.directories_mut(),

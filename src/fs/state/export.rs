@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
-//! Lifetimes*, Queues*, Delegations*, Shares*, End
+//! Lifetimes*, Queues*, Delegations*, Shares*, Schedules?, (Snapshot, Older*)*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -16,9 +16,12 @@ use super::State;
 use super::delegations::{Delegation, Delegations, Queue, Share};
 use super::inode::Inode;
 use super::locks::InodeLocks;
+use super::older::Older;
 use super::records::{Dentry, Extent, NodeRecord, Session};
+use super::snapshots::{Counters, Record, Snapshots};
 use crate::{
-    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Name, Outcome, Quota, Reply, Sequence, SessionId, Timestamp,
+    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Name, Outcome, Quota, Reply, SNAPSHOTS_FORMAT, Schedule,
+    Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -54,6 +57,10 @@ pub enum Item {
     Queues(Vec<(SessionId, Queue)>),
     Delegations(Vec<(SessionId, Delegation)>),
     Shares(Vec<((Ino, SessionId), Share)>),
+    /// These three since format 10. The newest snapshot comes first.
+    Schedules(Counters, Vec<(Name, Schedule)>),
+    Snapshot(Record),
+    Older(Vec<Older>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -83,6 +90,14 @@ impl State {
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
         let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
         let Delegations { active, shares, queues, .. } = &self.delegations;
+        let Snapshots { schedules, counters, .. } = &self.snapshots;
+        let schedules = schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone()));
+        let snapshots = self.with_newer_trees().flat_map(|(snapshot, newer)| {
+            let items = batches(snapshot.tree.older_than(newer), Older::bytes).map(Item::Older);
+            once(Item::Snapshot(snapshot.record.clone())).chain(items)
+        });
+        // Boxed: each link of the chain would otherwise copy this large iterator.
+        let snapshots: Box<dyn Iterator<Item = Item> + Send> = Box::new(snapshots);
         once(Item::Header(self.header()))
             .chain(batches(inodes, |(_, inode)| inode.target_bytes()).map(Item::Inodes))
             .chain(batches(dentries, |(_, name, _)| name.as_bytes().len()).map(Item::Dentries))
@@ -100,6 +115,8 @@ impl State {
             .chain(batches(queues.iter().map(|(id, queue)| (*id, queue.clone())), |_| 0).map(Item::Queues))
             .chain(batches(active.iter().map(|(id, it)| (*id, it.clone())), |_| 0).map(Item::Delegations))
             .chain(batches(shares.iter().map(|(key, share)| (*key, *share)), |_| 0).map(Item::Shares))
+            .chain((self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect())))
+            .chain(snapshots)
             .chain(once(Item::End))
     }
 
@@ -152,6 +169,8 @@ fn next_batch<I: Iterator>(items: &mut Peekable<I>, bytes: impl Fn(&I::Item) -> 
 pub struct Importer {
     state: State,
     header: Option<Header>,
+    /// Newest first. With the first one, `state` is complete and has its derived indexes.
+    snapshots: Vec<(Record, State)>,
     ended: bool,
 }
 
@@ -163,7 +182,7 @@ impl Default for Importer {
 
 impl Importer {
     pub fn new() -> Importer {
-        Importer { state: State::without_root(), header: None, ended: false }
+        Importer { state: State::without_root(), header: None, snapshots: Vec::new(), ended: false }
     }
 
     pub fn add(&mut self, item: Item) -> Result<(), Broken> {
@@ -175,8 +194,26 @@ impl Importer {
             (Item::Header(_), Some(_)) => return Err(broken("a second header")),
             (_, None) => return Err(broken("the header is not the first item")),
             (Item::End, _) => self.ended = true,
-            (item, _) => self.state.import(item)?,
+            (Item::Snapshot(record), _) => self.begin_snapshot(record)?,
+            (item, _) => match (item, self.snapshots.last_mut()) {
+                (Item::Older(items), Some((_, tree))) => items.into_iter().for_each(|item| tree.put_older(item)),
+                (Item::Older(_), None) | (_, Some(_)) => return Err(broken("the items are not in order")),
+                (item, None) => self.state.import(item)?,
+            },
         }
+        Ok(())
+    }
+
+    fn begin_snapshot(&mut self, record: Record) -> Result<(), Broken> {
+        let tree = match self.snapshots.last() {
+            Some((newer, _)) if newer.index <= record.index => return Err(broken("the snapshots are not in order")),
+            Some((_, newer)) => newer.frozen(&record),
+            None => {
+                self.state.derived = self.state.compute_derived();
+                self.state.frozen(&record)
+            }
+        };
+        self.snapshots.push((record, tree));
         Ok(())
     }
 
@@ -199,15 +236,23 @@ impl Importer {
     }
 
     pub fn finish(self) -> Result<State, Broken> {
-        let Importer { mut state, header, ended } = self;
+        let Importer { mut state, header, snapshots, ended } = self;
         let hash = match header {
             Some(header) if ended => header.hash,
             _ => return Err(broken("the export is incomplete")),
         };
+        for (record, tree) in snapshots.into_iter().rev() {
+            if tree.tree_hash() != record.hash {
+                return Err(broken(&format!("the snapshot {} has another hash than when it was taken", record.name)));
+            }
+            state.snapshots.push(record, tree);
+        }
         if state.hash() != hash {
             return Err(broken(&format!("the hash is {:032x}, expected {hash:032x}", state.hash())));
         }
-        state.derived = state.compute_derived();
+        if state.snapshots.all().is_empty() {
+            state.derived = state.compute_derived();
+        }
         Ok(state)
     }
 }
@@ -216,7 +261,11 @@ impl State {
     /// Add the data of an item to its map. The derived indexes are computed at the end.
     fn import(&mut self, item: Item) -> Result<(), Broken> {
         match item {
-            Item::Header(_) | Item::End => {}
+            Item::Header(_) | Item::End | Item::Snapshot(_) | Item::Older(_) => {}
+            Item::Schedules(counters, schedules) => {
+                self.snapshots.counters = counters;
+                self.snapshots.schedules.extend(schedules.into_iter());
+            }
             Item::Inodes(items) => self.inodes.extend(items.into_iter()),
             Item::Dentries(items) => self.dentries.extend(items.into_iter().map(|(ino, name, to)| ((ino, name), to))),
             Item::Extents(items) => self.extents.extend(items.into_iter().map(|(ino, at, extent)| ((ino, at), extent))),

@@ -11,7 +11,7 @@
 use serde::ser::{self, Serialize};
 
 /// XXH3-128 hash of the canonical bytes of a value. Detects accidental divergence, not manipulation.
-pub(super) fn hash_of<T: Serialize + ?Sized>(value: &T) -> u128 {
+pub(crate) fn hash_of<T: Serialize + ?Sized>(value: &T) -> u128 {
     let mut out = Canonical(Vec::with_capacity(256));
     // Neither a derived `Serialize` nor writing to memory can fail.
     let _ = value.serialize(&mut out);

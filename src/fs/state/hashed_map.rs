@@ -7,7 +7,8 @@
 //! A clone shares all data with its original. Changes of one do not affect the other.
 
 use super::hash::hash_of;
-use super::packed_map::PackedMap;
+use super::packed_map::{Difference, PackedMap, differing};
+use itertools::Either;
 use serde::Serialize;
 use std::ops::RangeBounds;
 
@@ -49,6 +50,14 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
         Some(old)
     }
 
+    /// Insert an item, or remove it with `None`.
+    pub(crate) fn set(&mut self, key: K, value: Option<V>) {
+        match value {
+            Some(value) => self.insert(key, value),
+            None => self.remove(&key),
+        };
+    }
+
     pub(crate) fn extend(&mut self, items: impl Iterator<Item = (K, V)>) {
         let items: Vec<_> = items.collect();
         // The items of an export are in order, so they replace nothing that the sum contains.
@@ -81,5 +90,28 @@ impl<K: Ord + Clone + Serialize, V: Clone + Serialize> HashedMap<K, V> {
     /// Whether `sum` is correct. O(n).
     pub(crate) fn sum_is_correct(&self) -> bool {
         self.sum == self.map.iter().fold(0, |sum, item| sum.wrapping_add(hash_of(&item)))
+    }
+}
+
+impl<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize> HashedMap<K, V> {
+    /// See [`PackedMap::diff`].
+    pub(crate) fn diff<'a>(&'a self, other: &'a Self, from: Option<K>) -> impl Iterator<Item = Difference<'a, K, V>> {
+        self.map.diff(&other.map, from)
+    }
+
+    /// Whether the differences account for the sums of both maps.
+    pub(crate) fn diff_is_complete(&self, other: &Self) -> bool {
+        let hash = |key, value: Option<&V>| value.map_or(0, |value| hash_of(&(key, value)));
+        let change = |sum: u128, (key, own, others)| sum.wrapping_sub(hash(key, own)).wrapping_add(hash(key, others));
+        self.diff(other, None).fold(self.sum, change) == other.sum
+    }
+
+    /// The differences, for storing them: a missing one would be noticed only after the log is purged.
+    pub(crate) fn verified_diff<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = Difference<'a, K, V>> {
+        if self.diff_is_complete(other) {
+            Either::Left(self.diff(other, None))
+        } else {
+            Either::Right(differing(self.iter(), other.iter()))
+        }
     }
 }

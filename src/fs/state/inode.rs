@@ -157,6 +157,11 @@ impl Inode {
         self.nlink > 0
     }
 
+    /// Whether it will stay until somebody removes it, or its entries. Snapshots show no other inodes.
+    pub(crate) fn is_lasting(&self) -> bool {
+        self.is_linked() && (self.entries() > 0 || self.deadline().is_none() && self.ephemeral().is_none())
+    }
+
     pub(crate) fn entries(&self) -> u64 {
         match self.kind {
             InodeKind::Directory { entries, .. } => entries,
@@ -185,7 +190,7 @@ impl Inode {
     }
 
     /// Length of a symlink's target, the only part of an inode that has no fixed size.
-    pub(super) fn target_bytes(&self) -> usize {
+    pub(crate) fn target_bytes(&self) -> usize {
         match &self.kind {
             InodeKind::Symlink { target } => target.len(),
             _ => 0,

@@ -1,6 +1,6 @@
 //! The whole file system at one log index: the data, its invariants, and the functions that change a single item.
 //!
-//! All maps are persistent, so a clone of the state is a snapshot: it copies a few references, and later changes do not
+//! All maps are persistent, so a clone of the state is cheap: it copies a few references, and later changes do not
 //! affect it. The other files of this module change inodes, dentries, extents and sessions only through `put_*`,
 //! `remove_*` and `update_*` below, which also update the derived indexes. Each map maintains its own hash.
 //!
@@ -17,10 +17,13 @@ pub mod hashed_map;
 pub mod inode;
 pub mod last_parents;
 pub mod locks;
+pub mod older;
 pub mod packed_map;
 pub mod records;
+pub mod snapshots;
 pub mod totals;
 pub mod touched;
+pub mod trees;
 
 use crate::{
     Attributes, ClusterTime, Credentials, FORMAT_MIN, FileKind, Ino, LogIndex, Name, Outcome, Quota, Refusal, Reply,
@@ -33,10 +36,13 @@ use events::Events;
 use hash::hash_of;
 use hashed_map::HashedMap;
 use inode::{Inode, InodeKind, Rare};
+use itertools::Itertools;
+use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::SESSION_TTL_NS;
 use last_parents::LastParents;
 use locks::Locks;
 use records::{Dentry, Extent, NodeRecord, Session};
+use snapshots::Snapshots;
 use totals::{Counted, Total, Totals};
 
 /// The whole file system at one log index. Cloning copies a few references (persistent maps).
@@ -68,6 +74,8 @@ use totals::{Counted, Total, Totals};
 /// I20 Lifetimes belong to existing sessions.
 /// I21 Queues belong to existing sessions, delegations to queues, and shares to delegations, which count them. At most
 ///     one session holds an inode.
+/// I22 Snapshots have different names and numbers. The tree of each has the hash that it had when it was taken, and
+///     satisfies I1 to I6, I12 and I16.
 #[derive(Clone)]
 pub struct State {
     /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that
@@ -99,6 +107,10 @@ pub struct State {
     pub(super) lifetimes: HashedMap<SessionId, u64>,
     /// Since format 9.
     pub(super) delegations: Delegations,
+    /// Since format 10.
+    pub(super) snapshots: Snapshots<State>,
+    /// This is the tree of a snapshot. Its lookups find only [lasting](Inode::is_lasting) inodes.
+    pub(super) is_snapshot: bool,
     pub(super) derived: Derived,
     pub(super) last_parents: LastParents,
     pub(super) events: Events,
@@ -174,6 +186,8 @@ impl State {
             quotas: HashedMap::default(),
             lifetimes: HashedMap::default(),
             delegations: Delegations::default(),
+            snapshots: Snapshots::default(),
+            is_snapshot: false,
             events: Events::default(),
             derived: Derived::default(),
             last_parents: LastParents::default(),
@@ -216,7 +230,11 @@ impl State {
             format => {
                 let maps = [self.quotas.digest(), self.lifetimes.digest()];
                 let hash = hash_of(&(self.hash_of_items(), format, maps, self.locks.next_token()));
-                if format < crate::DELEGATIONS_FORMAT { hash } else { hash_of(&(hash, self.delegations.digests())) }
+                match format {
+                    ..crate::DELEGATIONS_FORMAT => hash,
+                    crate::DELEGATIONS_FORMAT => hash_of(&(hash, self.delegations.digests())),
+                    _ => hash_of(&(hash, self.delegations.digests(), self.snapshots.digest())),
+                }
             }
         }
     }
@@ -242,7 +260,7 @@ impl State {
     // --- lookups
 
     pub(super) fn inode(&self, ino: Ino) -> Result<&Inode, Refusal> {
-        self.inodes.get(&ino).ok_or(Refusal::NoSuchInode)
+        self.inodes.get(&ino).filter(|inode| !self.is_snapshot || inode.is_lasting()).ok_or(Refusal::NoSuchInode)
     }
 
     pub(super) fn directory(&self, ino: Ino) -> Result<&Inode, Refusal> {
@@ -273,7 +291,7 @@ impl State {
     }
 
     pub(super) fn dentry(&self, parent: Ino, name: &Name) -> Option<Dentry> {
-        self.dentries.get(&(parent, name.clone())).copied()
+        self.dentries.get(&(parent, name.clone())).copied().filter(|it| !self.is_snapshot || self.inode(it.ino).is_ok())
     }
 
     pub(super) fn attributes(&self, ino: Ino) -> Result<Attributes, Refusal> {
@@ -285,14 +303,16 @@ impl State {
         self.attributes(ino).map(Reply::Attributes)
     }
 
-    /// Whether any file, orphans included, has data in the body of this entry.
+    /// Whether any file, orphans and snapshots included, has data in the body of this entry.
     pub fn refers_to(&self, index: LogIndex) -> bool {
-        self.derived.bodies.contains_key(&index)
+        let may_have =
+            |tree: &&State| !tree.is_snapshot || tree.applied > index && !bugs::is_enabled(Bug::SnapshotDataFreed);
+        self.trees().take_while(may_have).any(|tree| tree.derived.bodies.contains_key(&index))
     }
 
     /// Indexes, from `from` on and ascending, of all entries whose bodies hold data of files.
     pub fn live_bodies(&self, from: LogIndex) -> impl Iterator<Item = LogIndex> + '_ {
-        self.derived.bodies.range(from..).map(|(index, _)| *index)
+        self.trees().map(move |tree| tree.derived.bodies.range(from..).map(|(index, _)| *index)).kmerge().dedup()
     }
 
     /// The derived indexes, computed from the replicated maps. O(n).
@@ -390,10 +410,7 @@ impl State {
 
     /// Set the quota of a directory, or remove it with `None`.
     pub(super) fn put_quota(&mut self, ino: Ino, quota: Option<Quota>) {
-        match quota {
-            Some(quota) => drop(self.quotas.insert(ino, quota)),
-            None => drop(self.quotas.remove(&ino)),
-        }
+        self.quotas.set(ino, quota);
         match (self.quotas.len(), self.derived.totals.is_some()) {
             (0, true) => self.derived.totals = None,
             (1.., false) => self.derived.totals = Some(self.count_totals()),

@@ -8,12 +8,14 @@
 //! of an `OrdMap`. Cost: after most items were removed, the remaining ones take more memory until the next start.
 
 use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use itertools::Itertools;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::ops::RangeBounds;
 use std::sync::Arc;
 
 /// The first change after a clone copies a whole run. Longer runs save little memory.
-const RUN_ITEMS_MAX: usize = 32;
+pub(crate) const RUN_ITEMS_MAX: usize = 32;
 
 type Run<K, V> = Arc<Vec<(K, V)>>;
 
@@ -137,6 +139,36 @@ impl<K: Ord + Clone, V: Clone> PackedMap<K, V> {
     }
 }
 
+/// A key, and its values in two maps.
+pub(crate) type Difference<'a, K, V> = (&'a K, Option<&'a V>, Option<&'a V>);
+
+impl<K: Ord + Clone, V: Clone + Eq> PackedMap<K, V> {
+    /// The items that differ, in order, from a key on. The work grows with the runs that the maps do not share.
+    pub(crate) fn diff<'a>(&'a self, other: &'a Self, from: Option<K>) -> impl Iterator<Item = Difference<'a, K, V>> {
+        differing(self.unshared(other, from.clone()), other.unshared(self, from))
+    }
+
+    fn unshared<'a>(&'a self, other: &'a Self, from: Option<K>) -> impl Iterator<Item = (&'a K, &'a V)> {
+        let range = (from.map_or(Unbounded, Included), Unbounded);
+        let items = self.runs.diff(&other.runs).flat_map(move |difference| match difference {
+            DiffItem::Remove(_, run) | DiffItem::Update { old: (_, run), .. } => within(run, &range),
+            DiffItem::Add(..) => &[],
+        });
+        items.map(|(key, value)| (key, value))
+    }
+}
+
+/// The items that differ between two sorted lists.
+pub(crate) fn differing<'a, K: Ord + 'a, V: Eq + 'a>(
+    one: impl Iterator<Item = (&'a K, &'a V)>,
+    other: impl Iterator<Item = (&'a K, &'a V)>,
+) -> impl Iterator<Item = Difference<'a, K, V>> {
+    one.merge_join_by(other, |a, b| a.0.cmp(b.0)).filter_map(|pair| {
+        let (a, b) = pair.left_and_right();
+        (a != b).then_some((a.or(b)?.0, a.map(|item| item.1), b.map(|item| item.1)))
+    })
+}
+
 /// The items may be in any order. Of items with equal keys, any one remains.
 impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for PackedMap<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(items: I) -> Self {
@@ -215,6 +247,11 @@ mod tests {
                 }
                 if value.is_multiple_of(10) {
                     compare_range(&map, &model, &mut random);
+                }
+                if value.is_power_of_two() {
+                    let pairs = (key..KEYS).map(|key| (key, before.1.get(&key), model.get(&key)));
+                    let found = before.0.diff(&map, Some(key)).map(|(key, old, new)| (*key, old, new));
+                    assert!(found.eq(pairs.filter(|(_, old, new)| old != new)), "after {value} changes");
                 }
             }
             compare(&map, &model);

@@ -25,6 +25,8 @@ pub enum Object {
     Name(Ino, Name),
 }
 
+pub(crate) const SNAPSHOTS: Object = Object::Inode(Ino::SNAPSHOTS);
+
 impl Command {
     /// What this command touches. `None`: it depends on the state to which the command is applied ([`State::touched`]).
     pub fn touched(&self) -> Option<Vec<Object>> {
@@ -88,6 +90,10 @@ impl State {
     pub fn dependencies(&self, query: &Query, answer: &Result<Answer, Refusal>) -> Option<Vec<Object>> {
         let mut found = Vec::new();
         match (query, answer) {
+            (_, Err(Refusal::NoSuchInode)) => return None,
+            _ if matches!(query, Query::Snapshots { .. }) || query.inode().and_then(Ino::snapshot).is_some() => {
+                found.push(SNAPSHOTS)
+            }
             (Query::Lookup { parent, name }, Err(Refusal::NoSuchName)) => {
                 found.extend([Object::Name(*parent, name.clone()), marker(*parent)]);
             }
@@ -130,7 +136,7 @@ impl State {
 
     /// Whether this inode has neither extended attributes nor access lists.
     pub fn has_no_xattrs(&self, ino: Ino) -> bool {
-        self.inodes.get(&ino).is_some_and(|inode| inode.xattr_bytes == 0)
+        self.tree_of(ino).and_then(|tree| tree.inode(ino.live())).is_ok_and(|inode| inode.xattr_bytes == 0)
     }
 }
 
@@ -153,6 +159,9 @@ fn is_volatile(name: &[u8], answer: &Result<Answer, Refusal>) -> bool {
 impl Attributes {
     /// What these attributes depend on if they were found at this name. `None`: the inode may have other names.
     pub fn dependencies_at(&self, parent: Ino, name: &Name) -> Option<[Object; 2]> {
+        if self.ino.snapshot().is_some() {
+            return Some([SNAPSHOTS; 2]);
+        }
         let has_one_name = self.kind == FileKind::Directory || self.nlink == 1;
         has_one_name.then(|| [Object::Name(parent, name.clone()), Object::Inode(self.ino)])
     }

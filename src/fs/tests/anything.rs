@@ -14,6 +14,19 @@ fn ino() -> impl Strategy<Value = Ino> {
     prop_oneof![3 => Just(1), 9 => 1..9_u64, 1 => number()].prop_map(Ino)
 }
 
+fn snapshots() -> impl Strategy<Value = Command> {
+    let source = || (2..6_u64, 0..2_u32).prop_map(|(ino, number)| Ino(ino).in_snapshot(number));
+    prop_oneof![
+        4 => at().prop_map(|name| Command::Snapshot(SnapshotCommand::Create { name, verdict: Verdict::Fits })),
+        2 => at().prop_map(|name| Command::Snapshot(SnapshotCommand::Delete { name })),
+        1 => (at(), number(), 0..70_u32).prop_map(|(name, seconds, keep)| {
+            Command::Snapshot(SnapshotCommand::Schedule { name, every_ns: seconds.saturating_mul(SECOND), keep })
+        }),
+        2 => (source(), ino(), number()).prop_map(|(from, to, offset)| Command::Restore(RestoreStep::Copy { from, to, offset })),
+        1 => (at(), ino(), at()).prop_map(|(name, inner, to)| Command::Restore(RestoreStep::Replace { directory: Ino::ROOT, name, inner, to })),
+    ]
+}
+
 fn at() -> impl Strategy<Value = Name> {
     (0..4_u8).prop_map(|n| Name::new(&[b'a' + n]).unwrap())
 }
@@ -283,6 +296,7 @@ pub fn entry() -> impl Strategy<Value = Entry> {
         10 => Union::new(contents()),
         8 => Union::new(attributes_and_locks()),
         3 => Union::new(sessions_and_nodes()),
+        4 => snapshots(),
         4 => restore_step().prop_map(Command::Restore),
         4 => transaction().prop_map(|transaction| Command::Transaction(Box::new(transaction))),
         2 => (ino(), (at(), ino()), at()).prop_map(|(parent, source, name)| {
@@ -310,7 +324,7 @@ pub fn entry() -> impl Strategy<Value = Entry> {
 }
 
 /// Apply an entry, and check that a refusal leaves the tree unchanged.
-fn apply(fs: &mut TestFs, entry: &Entry) -> Outcome {
+pub fn apply(fs: &mut TestFs, entry: &Entry) -> Outcome {
     fs.now = fs.now.saturating_add(entry.advance_ns);
     if entry.apply_due {
         fs.state
@@ -394,7 +408,9 @@ proptest! {
     fn an_answer_changes_only_if_an_entry_touches_what_it_depends_on(
         entries in proptest::collection::vec(entry(), 1..100)
     ) {
-        let (mut fs, queries) = (TestFs::with_newest_format(), queries());
+        let (mut fs, mut queries) = (TestFs::with_newest_format(), queries());
+        queries.extend(self::queries()[..60].iter().map(|query| query.about(query.inode().unwrap().in_snapshot(0))));
+        queries.push(Query::Snapshots { ino: Ino::ROOT, within: Ino::ROOT });
         fs.open_session();
         for entry in entries {
             fs.now = fs.now.saturating_add(entry.advance_ns);
@@ -412,7 +428,9 @@ proptest! {
                     let is_current = old == new || is_gone || is_touched;
                     prop_assert!(is_current, "{request:?} changed {query:?}: {old:?} to {new:?}");
                     // The kernel caches a name apart from its inode.
-                    if let (Query::Lookup { parent, name }, Ok(_), Err(_)) = (query, &old, &new) {
+                    if let (Query::Lookup { parent, name }, Ok(_), Err(_)) = (query, &old, &new)
+                        && parent.snapshot().is_none()
+                    {
                         let objects = [Object::Name(*parent, name.clone()), Object::Inode(*parent)];
                         prop_assert!(objects.iter().all(|object| touched.contains(object)), "{request:?}: {query:?}");
                     }
@@ -424,7 +442,8 @@ proptest! {
 
 #[test]
 fn an_incomplete_export_is_refused() {
-    let mut fs = TestFs::new();
+    let mut fs = TestFs::with_newest_format();
+    fs.snapshot("s").unwrap();
     fs.file("f");
     let items: Vec<_> = fs.state.export().collect();
     let import = |items: &[Item]| -> Result<State, Broken> {

@@ -2,7 +2,7 @@
 
 use super::anything::{entry, queries, reimport};
 use super::*;
-use crate::queries::subtree::{inode_of, inodes_of};
+use crate::queries::subtree::inodes_of;
 use keelfs_base::codec::{decode, encode};
 use proptest::prelude::*;
 
@@ -118,7 +118,7 @@ proptest! {
             future = holder.future(&fs);
             let paths = ["a/a", "a/d", "b/c/a", "a/c/../b"].map(|path| Query::Resolve { path: path.into() });
             for mut query in queries().into_iter().chain(paths) {
-                inode_of(&mut query).map(existing);
+                query.inode_mut().map(existing);
                 let (stored, real) = (fs.state.answer(&query), future.state.answer(&query));
                 let counts_down = matches!(&query, Query::Xattr { name, .. } if name.ends_with(b"ttl"));
                 prop_assert!(stored == real || counts_down || fs.state.blocks(&query, fs.session).is_some(), "{query:?}");

@@ -16,6 +16,8 @@ const ITEMS_6: &str = include_str!("items-6.hex");
 const ITEMS_7: &str = include_str!("items-7.hex");
 const ITEMS_8: &str = include_str!("items-8.hex");
 const ITEMS_9: &str = include_str!("items-9.hex");
+const ITEMS_10: &str = include_str!("items-10.hex");
+const STATE_HASH_10: &str = "5fec21d1d724572e39ddfa0c62d743f1";
 const STATE_HASH_9: &str = "6f4d853d15f4baa884ae7efd32ac4c63";
 const STATE_HASH_8: &str = "5654b686f8483033ba049eef5b04b34f";
 const STATE_HASH_7: &str = "f405f09276a9887eaa8f291323b7ed2c";
@@ -203,6 +205,28 @@ fn since_format_9() -> Vec<Command> {
     steps.map(|step| Command::Queued(Queued { number: 1, step })).into_iter().chain(recalls).collect()
 }
 
+fn since_format_10() -> Vec<Command> {
+    let commands = [
+        SnapshotCommand::Schedule { name: name("a"), every_ns: SECOND, keep: 2 },
+        SnapshotCommand::SetMemoryLimit { bytes: 1 << 33 },
+        SnapshotCommand::Create { name: name("b"), verdict: Verdict::Fits },
+        SnapshotCommand::RunSchedule {
+            schedule: name("a"),
+            name: name("a-1"),
+            verdict: Verdict::FitsWithout(LogIndex(3)),
+        },
+        SnapshotCommand::Create { name: name("b"), verdict: Verdict::Lacks(Shortage::Disks) },
+        SnapshotCommand::Delete { name: name("b") },
+        SnapshotCommand::Unschedule { name: name("a") },
+        SnapshotCommand::GiveUp { through: LogIndex(4) },
+    ];
+    let steps = [
+        RestoreStep::Copy { from: Ino(2).in_snapshot(3), to: Ino(4), offset: 5 },
+        RestoreStep::Replace { directory: Ino::ROOT, name: name("a"), inner: Ino(2), to: name("b") },
+    ];
+    commands.map(Command::Snapshot).into_iter().chain(steps.map(Command::Restore)).collect()
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -218,6 +242,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_7(),
         since_format_8(),
         since_format_9(),
+        since_format_10(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -302,7 +327,16 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     assert!(lent.has_delegations());
     compare_state(&lent, ITEMS_9, STATE_HASH_9);
     apply(request(holder, 2, 2, USER, Command::CloseSession));
-    assert_eq!(apply(raise(2)).format(), 9, "the format never falls");
+    apply(raise(10));
+    let as_root = |sequence, command| request(SessionId(1), sequence, sequence, Credentials::default(), command);
+    (104..).zip(since_format_10()).take(3).for_each(|(sequence, command)| drop(apply(as_root(sequence, command))));
+    // The two snapshots and the live tree differ in each map.
+    apply(as_root(107, Command::KeepAlive { closed: vec![Ino(3)] }));
+    apply(as_root(108, Command::SetQuota { ino: Ino::ROOT, quota: Quota::default() }));
+    apply(Request::sessionless(since_format_10().remove(3)));
+    let unlink = Command::Unlink { parent: Ino::ROOT, name: name("lent"), expected: None };
+    compare_state(&apply(as_root(109, unlink)), ITEMS_10, STATE_HASH_10);
+    assert_eq!(apply(raise(2)).format(), 10, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");
@@ -356,6 +390,7 @@ fn old_replies_can_be_read() {
         Reply::Aborted { position: 2, why: Refusal::NoSuchName },
     ];
     let outcomes = replies.into_iter().map(Ok).chain(refusals.into_iter().map(Err));
-    let outcomes: Vec<Outcome> = outcomes.chain(since_format_7.map(Ok)).collect();
+    let since_format_10 = [Shortage::Count, Shortage::Memory, Shortage::Disks].map(Refusal::NoSnapshot);
+    let outcomes: Vec<Outcome> = outcomes.chain(since_format_7.map(Ok)).chain(since_format_10.map(Err)).collect();
     compare(OUTCOMES, &outcomes);
 }

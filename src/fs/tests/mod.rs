@@ -21,6 +21,7 @@ mod formats;
 mod listings;
 mod nodes;
 mod scale;
+mod snapshots;
 mod subtree;
 mod tokens;
 mod transactions;
@@ -225,5 +226,5 @@ fn tree(state: &State) -> impl PartialEq + std::fmt::Debug + use<> {
         state.holds.digest(),
         state.quotas.digest(),
     ];
-    (digests, state.locks.hash(), state.next_ino)
+    (digests, crate::state::hash::hash_of(&state.snapshots.digest()), state.locks.hash(), state.next_ino)
 }

@@ -23,7 +23,7 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
         Refusal::WrongKind => Errno::EINVAL,
         Refusal::TooManyLinks => Errno::EMLINK,
         Refusal::FileTooLarge => Errno::EFBIG,
-        Refusal::NoSpace => Errno::ENOSPC,
+        Refusal::NoSpace | Refusal::NoSnapshot(_) => Errno::ENOSPC,
         Refusal::Invalid => Errno::EINVAL,
         Refusal::NotPermitted => Errno::EPERM,
         Refusal::NoSuchXattr => Errno::ENODATA,

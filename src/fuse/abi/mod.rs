@@ -2,6 +2,7 @@
 
 pub mod caller;
 pub mod errno;
+pub mod intent;
 pub mod polling;
 pub mod start;
 pub mod translate;

@@ -56,6 +56,8 @@ pub struct MountOptions {
     pub write_behind: Option<Duration>,
     /// The attributes `user.keelfs.*` can only be read.
     pub read_only_attributes: bool,
+    /// Who may enter `.snapshots`.
+    pub snapshots: SnapshotAccess,
     /// The largest write request, in bytes. The kernel splits larger writes.
     pub write_bytes_max: u32,
     /// What to do if no node responds.
@@ -65,6 +67,14 @@ pub struct MountOptions {
     pub metrics_password: Option<PathBuf>,
     /// The options that have no effect, and the reasons.
     pub without_effect: Vec<(String, &'static str)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SnapshotAccess {
+    Off,
+    /// Root, and the owner of the directory.
+    Owner,
+    All,
 }
 
 /// How long a mount is retried, and whether in the background: `retry=`, `bg` and `fg` of nfs(5).
@@ -98,6 +108,7 @@ impl Default for MountOptions {
             notify: false,
             write_behind: None,
             read_only_attributes: false,
+            snapshots: SnapshotAccess::Owner,
             write_bytes_max: BODY_BYTES_MAX as u32,
             retry: Retry::default(),
             metrics: None,
@@ -108,7 +119,7 @@ impl Default for MountOptions {
 }
 
 /// Options that are applied.
-const APPLIED: [&str; 33] = [
+const APPLIED: [&str; 34] = [
     "ro",
     "rw",
     "allow_other",
@@ -134,6 +145,7 @@ const APPLIED: [&str; 33] = [
     "notify",
     "write-behind",
     "ro_attributes",
+    "snapshots",
     "max_write",
     "retry",
     "metrics",
@@ -237,7 +249,7 @@ fn suggestion(option: &str) -> String {
     match near {
         Some((distance, known)) if distance <= 1 + key(option).len() / 5 => format!("; did you mean '{known}'?"),
         _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
-              write-behind, or an option of mount(8)"
+              write-behind, snapshots=, or an option of mount(8)"
             .to_owned(),
     }
 }
@@ -256,7 +268,8 @@ impl MountOptions {
     /// Apply options. `nosuid` and `nodev` override `allow_suid` and `allow_dev` in any order, because mount(8) may
     /// change it.
     pub fn take(&mut self, options: &[impl AsRef<str>]) -> Result<(), BadOption> {
-        let is_synchronous = options.iter().any(|option| matches!(option.as_ref(), "sync" | "dirsync"));
+        let last = |name| options.iter().rposition(|option| option.as_ref() == name);
+        let is_synchronous = last("sync") > last("async") || last("dirsync").is_some();
         let mut options: Vec<&str> = options.iter().map(AsRef::as_ref).filter(|option| !is_ignored(option)).collect();
         options.sort_by_key(|option| !option.starts_with("allow_"));
         options.into_iter().try_for_each(|option| self.set(option))?;
@@ -323,6 +336,10 @@ impl MountOptions {
             ("consistency", "local") => self.freshness = Freshness::Nearest,
             ("consistency", "quorum") => self.freshness = Freshness::Confirmed,
             ("consistency", _) => return Err(Some("consistency=strict, consistency=quorum or consistency=local")),
+            ("snapshots", "owner") => self.snapshots = SnapshotAccess::Owner,
+            ("snapshots", "all") => self.snapshots = SnapshotAccess::All,
+            ("snapshots", "off") => self.snapshots = SnapshotAccess::Off,
+            ("snapshots", _) => return Err(Some("snapshots=owner, snapshots=all or snapshots=off")),
             ("write-behind", _) => {
                 let time = duration(value).filter(|time| DELEGATION_LIFETIMES_NS.contains(&(time.as_nanos() as u64)));
                 self.write_behind = Some(time.ok_or(Some("a time from 10s to 1h, as in write-behind=15s"))?);
@@ -421,6 +438,7 @@ mod tests {
         let expected = MountOptions {
             write_behind: None,
             read_only_attributes: false,
+            snapshots: SnapshotAccess::Owner,
             source: "shared".into(),
             allow_other: true,
             read_only: true,

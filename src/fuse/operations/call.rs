@@ -7,6 +7,7 @@ use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
 use crate::kernel_cache::notifier::Notifier;
 use crate::kernel_cache::refresher::Refresher;
+use crate::mount::options::SnapshotAccess;
 use crate::mount::root::Root;
 use crate::state::activity::Activity;
 use crate::state::handles::Handles;
@@ -52,6 +53,7 @@ pub struct Mounted {
     pub writes_behind: bool,
     /// The mount option `ro_attributes`.
     pub has_read_only_attributes: bool,
+    pub snapshots: SnapshotAccess,
     /// The major and minor number of the mount.
     pub device: Option<(u32, u32)>,
     pub closes: Closes,
@@ -138,7 +140,15 @@ impl Call {
         typed(self.query(ask.query).await?)
     }
 
+    /// The numbers in the query and in the answer are those that the kernel knows.
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
+        match query.inode().and_then(|ino| self.mounted.handles.alias(ino)) {
+            Some(alias) => Box::pin(self.query_alias(alias, query)).await,
+            None => self.query_volume(query).await,
+        }
+    }
+
+    pub(super) async fn query_volume(&self, query: Query) -> Result<Answer, Errno> {
         match self.cached(&query) {
             Some(answer) => answer,
             // Boxed: this future is large, and most requests do not need it.

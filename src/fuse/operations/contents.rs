@@ -99,7 +99,10 @@ impl Call {
         self.lock_session(ino, handle).await?;
         let mut tries = 0;
         loop {
-            let read = self.volume().read_as(ino, offset, length, self.mounted.freshness, self.deadline).await;
+            let read = self
+                .volume()
+                .read_as(self.volume_ino(ino), offset, length, self.mounted.freshness, self.deadline)
+                .await;
             let (head, bytes) = read.map_err(|failure| of_failure(&failure, Kind::Query))?;
             let Some(page_read) = &page_read else { return Ok(bytes) };
             tries += 1;
@@ -297,6 +300,7 @@ impl Call {
 
     /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.
     pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
+        let from = Position { ino: self.volume_ino(from.ino), ..from };
         let command = Command::CopyRange {
             from: from.ino,
             from_offset: from.offset,
@@ -335,6 +339,7 @@ impl Call {
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
     pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
         let query_error = |failure| of_failure(&failure, Kind::Query);
+        let ino = self.mounted.handles.alias(ino).map_or(ino, |alias| alias.entered);
         let space = match self.usage(ask::space(ino)).await {
             // Nodes of earlier releases have no quotas.
             Err(Failure::Refused(Refusal::Unsupported)) => {

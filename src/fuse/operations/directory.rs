@@ -6,6 +6,7 @@
 //! renamed entry moves to the end, so a program that renames each listed entry would otherwise never finish.
 
 use super::call::{Call, typed};
+use super::snapshots::is_hidden;
 use crate::abi::translate::file_type;
 use crate::state::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
@@ -72,7 +73,7 @@ impl Call {
     }
 
     fn cached_page(&self, ino: Ino, after: u64) -> Option<Vec<DirectoryEntry>> {
-        self.cached(&page_query(ino, after).query)?.and_then(typed).ok().map(|Page { entries, .. }| entries)
+        self.cached_for_kernel(&page_query(ino, after).query)?.and_then(typed).ok().map(|Page { entries, .. }| entries)
     }
 
     /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::state::prefetch).
@@ -134,7 +135,7 @@ fn before(page: &[DirectoryEntry], listing_end: u64) -> &[DirectoryEntry] {
 /// Add the entries of a page after the cookie `listed`. Returns the next page, or `None` if the reply is full or the
 /// listing complete.
 fn fill(page: &[DirectoryEntry], listed: u64, listing: &mut impl Listing) -> Option<u64> {
-    let mut entries = page.iter().filter(|entry| entry.cookie > listed);
+    let mut entries = page.iter().filter(|entry| entry.cookie > listed && !is_hidden(&entry.attributes));
     let fits = entries.all(|entry| listing.add(offset(entry.cookie), entry.name.as_bytes(), &entry.attributes));
     next_page(page).filter(|_| fits)
 }

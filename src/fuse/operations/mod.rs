@@ -9,4 +9,5 @@ pub mod forget;
 pub mod locks;
 pub mod names;
 pub mod permissions;
+pub mod snapshots;
 pub mod xattrs;

@@ -12,6 +12,7 @@ use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate::{self, CreateMode, RenameOptions};
 use crate::kernel_cache::inode::{Asker, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
+use crate::state::alias::{SNAPSHOTS, is_alias};
 use crate::state::handles::{LookupGuard, OpenGuard};
 use fuser::Errno;
 use keelfs_fs::{
@@ -55,16 +56,27 @@ pub struct Created {
 impl Call {
     /// Requests for `.` and `..` come only from NFS export and `open_by_handle_at(2)`. In paths the kernel resolves
     /// them.
-    pub async fn lookup(&self, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
+    pub async fn lookup(&self, mut parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
         let (query, found) = match name.as_encoded_bytes() {
+            // A handle does not say by which way its file was reached.
+            b"." | b".." if is_alias(parent) || parent.snapshot().is_some() => return Err(Errno::ESTALE),
             b"." => (None, self.by_number(parent).await?),
             b".." => (None, self.ask(ask::parent(parent)).await?),
             bytes => {
                 let name = translate::name(name)?;
                 self.check_lookup(parent).await?;
+                if let Some(alias) = self.mounted.handles.alias(parent) {
+                    match Box::pin(self.successor(alias)).await? {
+                        Some(real) => parent = real,
+                        None => return Box::pin(self.lookup_in_alias(alias, name)).await,
+                    }
+                }
                 self.mounted.handles.note_name(parent, bytes);
                 let query = Query::Lookup { parent, name };
-                let found: Attributes = typed(self.lookup_and_prefetch(parent, &query).await?)?;
+                let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
+                    Err(Errno::ENOENT) if bytes == SNAPSHOTS => return Box::pin(self.lookup_list(parent)).await,
+                    answer => typed(answer?)?,
+                };
                 (Some(query), found)
             }
         };
@@ -72,7 +84,7 @@ impl Call {
         Ok(Entry { query, ..self.entry(found).await? })
     }
 
-    async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
+    pub(super) async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
         if let Some(answer) = self.cached(query) {
             return answer;
         }

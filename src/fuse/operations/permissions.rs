@@ -96,7 +96,7 @@ impl Call {
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
-    async fn check_access(&self, inode: &Attributes, wanted: u32) -> Result<(), Errno> {
+    pub(super) async fn check_access(&self, inode: &Attributes, wanted: u32) -> Result<(), Errno> {
         let list = match self.xattr(inode.ino, OsStr::new("system.posix_acl_access")).await {
             Err(Errno::NO_XATTR) => None,
             list => Some(list?),

@@ -11,6 +11,7 @@
 //! that, and forget by themselves only inodes whose last name was removed through this mount. There, only such inodes
 //! count as in use without being open.
 
+use super::alias::{Alias, is_alias};
 use super::overlay::Overlay;
 use crate::kernel_cache::inodes::KernelInodes;
 use fuser::FileHandle;
@@ -80,6 +81,7 @@ struct Held {
     is_written: bool,
     /// The volume counts it as in use.
     is_counted: bool,
+    alias: Option<Alias>,
 }
 
 impl Handles {
@@ -157,6 +159,18 @@ impl Handles {
     /// was sent. `None` as in [`Handles::open`].
     pub fn count_lookup(self: &Arc<Self>, ino: Ino) -> Option<LookupGuard> {
         self.change(ino, |held| held.lookups += 1).then(|| LookupGuard { handles: Some(self.clone()), ino })
+    }
+
+    /// The same for an inode of snapshots. `None`: the kernel knows another one by the same number.
+    pub fn count_alias(self: &Arc<Self>, alias: Alias) -> Option<LookupGuard> {
+        let lookup = self.count_lookup(alias.number())?;
+        let known = *self.held.lock().get_mut(&alias.number())?.alias.get_or_insert(alias);
+        (known == alias).then_some(lookup)
+    }
+
+    /// `None`: this is an inode of the live tree.
+    pub fn alias(&self, number: Ino) -> Option<Alias> {
+        is_alias(number).then(|| self.held.lock().get(&number)?.alias)?
     }
 
     /// The kernel has forgotten this many replies.

@@ -1,6 +1,7 @@
 //! What a mount remembers between requests.
 
 pub mod activity;
+pub mod alias;
 pub mod claims;
 pub mod handles;
 pub mod lock_table;

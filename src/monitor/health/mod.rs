@@ -6,6 +6,7 @@
 //! | `report` | what each node says about itself |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `setup` | nodes that accept other keys than the rest, or hold the format back |
+//! | `snapshots` | the snapshots of the tree |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
 //!
@@ -16,14 +17,16 @@ mod problem;
 mod problems;
 mod report;
 mod setup;
+mod snapshots;
 #[cfg(test)]
 pub mod tests;
 mod watch;
 mod work;
 
 pub use problem::{Problem, Severity};
-pub use problems::{damage, problems, summary};
+pub use problems::{damage, of_snapshots, problems, summary};
 pub use report::{KeysReport, NodeReport, gather, leader, with_lags};
 pub use setup::setup;
+pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, State, Storage, Watch};
 pub use work::{Rate, Rates};

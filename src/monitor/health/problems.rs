@@ -4,7 +4,7 @@
 //! healthy.
 
 use super::problem::{Problem, Severity};
-use super::report::{NodeReport, leader};
+use super::report::{NodeReport, leader, tree_snapshots};
 use super::setup::{format, setup};
 use crate::raft::{FailureTolerance, Roster};
 use crate::text::size;
@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 const LAG_ENTRIES: u64 = 5000;
 /// A node with less space than this will soon be full.
 const LOW_BYTES: u64 = 1 << 30;
+/// With less than this, writes may already be refused, because those in flight count too.
+const REFUSING_BYTES: u64 = 64 << 20;
 
 /// All problems, the worst ones first.
 pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
@@ -21,6 +23,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems.extend(reports.iter().flat_map(damage));
     problems.extend(reports.iter().filter_map(of_node));
     problems.extend(full(reports, roster));
+    problems.extend(of_snapshots(reports));
     problems.extend(too_few(roster));
     problems.extend(setup(reports));
     problems.extend(mixed_versions(reports));
@@ -53,6 +56,12 @@ pub fn damage(report: &NodeReport) -> Vec<Problem> {
     differ.chain(damaged).collect()
 }
 
+pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
+    let Some(snapshots) = tree_snapshots(reports) else { return Vec::new() };
+    let is_short = reports.iter().filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
+    snapshots.failure().into_iter().chain(snapshots.kept_space().filter(|_| is_short)).collect()
+}
+
 /// How many more nodes may fail. `None`: no leader responds.
 ///
 /// The leader takes a moment to notice that a node is silent, so the reports count too.
@@ -82,6 +91,7 @@ pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
     }));
     parts.extend(free_bytes(reports, roster).map(|bytes| format!("{} free", size(bytes))));
     parts.extend(format(reports).map(|format| format!("format {format}")));
+    parts.extend(tree_snapshots(reports).and_then(|snapshots| snapshots.summary()));
     parts.join("; ")
 }
 

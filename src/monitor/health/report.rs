@@ -1,5 +1,6 @@
 //! What each node says about itself.
 
+use super::snapshots::SnapshotsReport;
 use super::work::value;
 use crate::net::{NetError, NodeId};
 use crate::raft::{Comparison, ScrubStatus};
@@ -61,6 +62,7 @@ pub struct NodeReport {
     pub format_supported: Option<u32>,
     /// Which keys the node accepts.
     pub keys: Option<KeysReport>,
+    pub tree_snapshots: Option<SnapshotsReport>,
 }
 
 impl NodeReport {
@@ -101,6 +103,7 @@ impl NodeReport {
             format: None,
             format_supported: None,
             keys: None,
+            tree_snapshots: None,
         }
     }
 
@@ -121,6 +124,7 @@ impl NodeReport {
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),
+            tree_snapshots: SnapshotsReport::parse(metrics),
             ..self
         }
     }
@@ -185,4 +189,9 @@ pub fn with_lags(mut reports: Vec<NodeReport>) -> Vec<NodeReport> {
 pub fn leader(reports: &[NodeReport]) -> Option<NodeId> {
     let leaders = reports.iter().filter(|report| report.role == "leader");
     leaders.max_by_key(|report| report.term).map(|report| report.id)
+}
+
+/// The snapshots according to the node with the newest state.
+pub fn tree_snapshots(reports: &[NodeReport]) -> Option<&SnapshotsReport> {
+    reports.iter().filter(|it| it.tree_snapshots.is_some()).max_by_key(|it| it.applied)?.tree_snapshots.as_ref()
 }

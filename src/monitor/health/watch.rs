@@ -2,7 +2,8 @@
 
 use super::problem::{Problem, Severity};
 use super::problems::{free_bytes, problems, summary, tolerance};
-use super::report::{NodeReport, gather_with_metrics, leader};
+use super::report::{NodeReport, gather_with_metrics, leader, tree_snapshots};
+use super::snapshots::SnapshotsReport;
 use super::work::{Rates, Work, value};
 use crate::net::NodeId;
 use crate::raft::Roster;
@@ -32,6 +33,7 @@ pub struct Overview {
     /// The worst ones first.
     pub problems: Vec<Problem>,
     pub storage: Storage,
+    pub tree_snapshots: Option<SnapshotsReport>,
     /// `None`: not known yet, or the nodes run an earlier release.
     pub rates: Option<Rates>,
     pub nodes: Vec<Member>,
@@ -197,6 +199,7 @@ fn overview(
             .filter(|_| state != State::Unavailable),
         problems,
         storage,
+        tree_snapshots: tree_snapshots(&reports).cloned(),
         rates: total,
         nodes: reports.into_iter().map(member).collect(),
         state,

@@ -14,6 +14,7 @@
 mod mount;
 mod node;
 mod process;
+mod snapshots;
 mod text;
 
 pub use mount::mount_metrics;

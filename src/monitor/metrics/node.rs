@@ -1,7 +1,7 @@
 //! The metrics of a node.
 
-use super::process;
 use super::text::{Writer, text};
+use super::{process, snapshots};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
 use crate::net::{Keys, keys::Summary};
 use crate::raft::{Gauges, Replica, ReplicaStatus, Roster};
@@ -25,6 +25,7 @@ pub struct NodeMetrics {
     leader_changes: Arc<AtomicU64>,
     traffic: Arc<Traffic>,
     keys: Option<Keys>,
+    snapshot_sizes: Arc<snapshots::Sizes>,
 }
 
 impl NodeMetrics {
@@ -33,7 +34,8 @@ impl NodeMetrics {
         replica: Replica,
         requests: Arc<Timings>,
     ) -> NodeMetrics {
-        NodeMetrics { status, replica, requests, leader_changes: Arc::default(), traffic: Arc::default(), keys: None }
+        let (leader_changes, traffic, keys, snapshot_sizes) = Default::default();
+        NodeMetrics { status, replica, requests, leader_changes, traffic, keys, snapshot_sizes }
     }
 
     /// Also report the data that the node's server has moved, and its keys.
@@ -74,6 +76,7 @@ impl NodeMetrics {
             )?;
             keys(writer, node.keys.as_ref().map(Keys::summary))?;
             quotas(writer, &state)?;
+            snapshots::write(writer, &state, &node.snapshot_sizes)?;
             let Traffic { written, read } = &*node.traffic;
             writer.counter(
                 "keelfs_written_bytes",
@@ -169,7 +172,7 @@ fn storage(writer: &mut Writer, status: &ReplicaStatus, gauges: &Gauges) -> Resu
     let snapshot = gauges.snapshot_time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
     writer.gauge(
         "keelfs_snapshot_timestamp_seconds",
-        "When the newest snapshot was written, since 1970; 0: there is none yet",
+        "When the newest Raft snapshot was written, since 1970; 0: there is none yet",
         snapshot.unwrap_or_default().as_secs_f64(),
     )?;
     writer.histogram("keelfs_log_sync_duration_seconds", "Time of the disk to make changes durable", &gauges.syncs)?;

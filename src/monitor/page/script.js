@@ -93,6 +93,11 @@ const speed = (title, kind) => {
     curve(kind), el('p', {}, rate ? time : 'Not known yet'));
 };
 
+const snapshots = all => {
+  if (!all?.count) return all ? 'No snapshots' : '';
+  return `${plural(all.count, 'snapshot keeps', 'snapshots keep')} ${bytes(all.disk_bytes)}. Newest: ${all.newest}, ${moment(1000 * all.newest_seconds)}`;
+};
+
 const storage = ({ used_bytes: used, free_bytes: free, files, file_bytes: data }) => {
   if (used == null || free == null) return el('section', {}, el('h3', {}, 'Storage'), el('p', { class: 'figure' }, '–'));
   const share = Math.round(100 * used / Math.max(1, used + free));
@@ -100,7 +105,8 @@ const storage = ({ used_bytes: used, free_bytes: free, files, file_bytes: data }
     el('p', { class: 'figure' }, `${share}%`, el('small', {}, ` full, ${bytes(free)} free`)),
     el('svg', { class: share > 85 ? 'bar full' : 'bar', 'aria-hidden': 'true' },
       el('rect', { width: `${share}%`, height: '100%', rx: '4', fill: 'currentColor' })),
-    el('p', {}, files == null ? '' : `${plural(files, 'file or directory', 'files and directories')}, ${bytes(data)}`));
+    el('p', {}, files == null ? '' : `${plural(files, 'file or directory', 'files and directories')}, ${bytes(data)}`),
+    el('p', {}, snapshots(overview.tree_snapshots)));
 };
 
 const ROLES = { leader: 'Leads', follower: 'Follows', learner: 'Copies, has no vote', candidate: 'Wants to lead', down: 'Does not answer' };

@@ -8,7 +8,7 @@ pub mod succession;
 pub mod term;
 
 use super::base::barrier::Barrier;
-use super::base::blocking::blocking;
+use super::base::blocking::{blocking, compute};
 use super::base::clock::{self, Clock};
 use super::base::errors::{Ending, STOPPING, TryError, unless_stopped};
 use super::base::history::History;
@@ -17,7 +17,7 @@ use super::base::types::*;
 use super::base::views::Views;
 use super::leases::Leases;
 use super::members::admission::{AdmissionControl, noted};
-use super::members::disks::Decision;
+use super::members::disks::{Decision, SILENT_AFTER};
 use super::members::progress;
 use super::parts::Parts;
 use super::repair::bodies::repair_body;
@@ -33,7 +33,10 @@ use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec::CodecError;
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
-use keelfs_fs::{ClusterTime, Command, LogIndex, NodeStart, Outcome, Piece, Refusal, Request, State};
+use keelfs_fs::{
+    ClusterTime, Command, LogIndex, NodeStart, Outcome, Piece, Refusal, Request, Sequence, SessionId, SnapshotCommand,
+    State,
+};
 use keelfs_log::{Body, StorageError};
 use keelfs_net::{AdmissionCheck, NodeId, Start};
 use openraft::errors::{ClientWriteError, Fatal, LinearizableReadError, RaftError};
@@ -109,6 +112,7 @@ pub struct Inner {
     pub(super) exports: Exports,
     /// See [`repair_body`].
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
+    pub(super) last_judged: parking_lot::Mutex<Option<((SessionId, Sequence), SnapshotCommand)>>,
     pub(super) proposed_bytes: Arc<Semaphore>,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
     pub(super) compared: Arc<parking_lot::Mutex<Comparison>>,
@@ -187,6 +191,7 @@ impl Replica {
         }
         #[cfg(feature = "bugs")]
         let request = decide_early(&self.state(), request);
+        let request = self.judged(request);
         let encoded = match payload::encode_request(&request) {
             Ok(encoded) if encoded.len() + STAMP_BYTES_MAX <= COMMAND_BYTES_MAX => encoded,
             _ => return Ok(Err(Refusal::Invalid)),
@@ -239,6 +244,26 @@ impl Replica {
                 Ok(Ok(Applied::Nothing) | Err(_)) | Err(_) => Err(TryError::Unknown),
             }
         })))
+    }
+
+    fn judged(&self, mut request: Request) -> Request {
+        let Command::Snapshot(command) = &mut request.command else { return request };
+        // When it comes again after a recall, the holders pause only for a moment.
+        let known = self.last_judged.lock().clone().filter(|(id, _)| *id == (request.session, request.sequence));
+        match known {
+            Some((_, judged)) => *command = judged,
+            None => compute(|| self.state().judge(command, self.are_disks_full())),
+        }
+        if matches!(command, SnapshotCommand::Create { .. }) {
+            *self.last_judged.lock() = Some(((request.session, request.sequence), command.clone()));
+        }
+        request
+    }
+
+    /// Leader only: whether the largest write would be refused for lack of space.
+    pub fn are_disks_full(&self) -> bool {
+        self.parts.disks.decide(&self.parts.voters(), (BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64) == Decision::Refuse
+            && self.hears_leader(SILENT_AFTER)
     }
 
     /// Leader only: a log index at or above every command that completed before this call. The caller waits until it is

@@ -67,6 +67,9 @@ impl Machine {
             EntryPayload::Normal(proposal) => {
                 let Stamped { cluster, wall, request } = &*proposal.stamped;
                 let stamp = Stamp { index, cluster: *cluster, wall: *wall };
+                if matches!(request.command, Command::Snapshot(_)) {
+                    tokio::spawn(free_later(self.state.clone()));
+                }
                 let outcome = self.state.apply(stamp, request, body_length(&proposal.body).into());
                 let (term, cluster) = (entry.log_id.leader_id.term, self.state.cluster_time());
                 self.parts.published.note_stamp(published::Stamped {
@@ -229,6 +232,17 @@ impl RaftStateMachine<Types> for Machine {
             newest => newest?.map(|meta| on_disk(&self.parts.log, Some(&meta))).transpose(),
         }
     }
+}
+
+/// A deleted snapshot may have millions of items of its own. This reference outlives those of readers, so that they are
+/// not freed on the thread that sends heartbeats.
+async fn free_later(state: State) -> io::Result<()> {
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    blocking(move || {
+        drop(state);
+        Ok(())
+    })
+    .await
 }
 
 /// The session whose kernel raises the events of this entry itself. It knows nothing of what an attribute has done.

@@ -125,6 +125,7 @@ impl Weighter<Key, Arc<Cached>> for Weight {
         let bytes = match &copy.value {
             Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Piece(_, bytes) => bytes.len(),
             Value::Answer(Ok(Answer::Directory { entries, .. })) => entries.len() * ENTRY_BYTES,
+            Value::Answer(Ok(Answer::Snapshots(all))) => all.len() * 2 * ENTRY_BYTES,
             Value::Answer(_) => 0,
         };
         (ANSWER_BYTES + copy.dependencies.len() * OBJECT_BYTES + bytes) as u64

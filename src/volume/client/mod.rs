@@ -172,6 +172,11 @@ impl Client {
         self.ask(|_| GetMetrics {}, deadline).await
     }
 
+    /// Whether the key of this client is limited to a directory, or to reading.
+    pub fn is_limited(&self) -> bool {
+        self.inner.links.own.keys.as_ref().and_then(Keys::limit).is_some()
+    }
+
     /// The node of this process. `None`: this client uses nodes of other processes.
     pub fn node(&self) -> Option<NodeId> {
         self.inner.here.as_ref()?.inner.own.node

@@ -11,9 +11,10 @@ use super::status::NodeStatus;
 use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
 use keelfs_base::limits::{
-    BODY_BYTES_MAX, DIRECTORY_ANSWER_ENTRIES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX,
-    LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX,
-    SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
+    BODY_BYTES_MAX, DIFFERENCES_ANSWER_PATH_BYTES_MAX, DIFFERENCES_ANSWER_STEPS_MAX, DIRECTORY_ANSWER_ENTRIES_MAX,
+    FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX, LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX,
+    LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX, SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX,
+    SNAPSHOTS_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
 };
 use keelfs_fs::{
     self as fs, Answer, ClusterTime, Command, Ino, LogIndex, Object, Outcome, Query, Queued, Receipt, Refusal,
@@ -470,6 +471,10 @@ impl Request {
                     LOCK_ANSWER_PATH_BYTES_MAX + (LOCK_ANSWER_ENTRIES_MAX + LOCKS_PER_INODE_MAX) * LISTED_BYTES
                 }
                 Query::Quotas { limit, .. } => (*limit as usize).min(QUOTAS_ANSWER_MAX) * QUOTA_BYTES,
+                Query::Snapshots { .. } | Query::SnapshotSettings => SNAPSHOTS_MAX * 2 * DIRECTORY_ENTRY_BYTES,
+                Query::Differences { .. } => {
+                    DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES_ANSWER_STEPS_MAX * LISTED_BYTES
+                }
                 _ => return 0,
             },
             _ => return 0,

@@ -199,7 +199,9 @@ impl View<'_> {
             Err(_) => self.blocks_root(state),
         };
         let answer = self.limited.server.look(freshness, until, blocks, answer).await?;
-        if let Ok(Answer::Attributes(attributes)) = &answer {
+        if let Ok(Answer::Attributes(attributes)) = &answer
+            && attributes.ino.snapshot().is_none()
+        {
             self.remember(attributes);
         }
         Ok(answer)
@@ -216,7 +218,7 @@ impl View<'_> {
         let refused = |result| (respond::<ReadFile>(result), Bytes::new());
         let attributes = Query::Attributes { ino: read.range.ino };
         match self.query(&attributes, read.freshness, deadline(read.wait_ms)).await {
-            Ok(Ok(Answer::Attributes(found))) if found.ino == Ino::ROOT => {
+            Ok(Ok(Answer::Attributes(found))) if found.ino.live() == Ino::ROOT => {
                 return refused(Ok(Err(Refusal::IsDirectory)));
             }
             Ok(Ok(_)) => {}

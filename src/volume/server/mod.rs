@@ -397,14 +397,21 @@ impl Server {
         if let Some(refusal) = refused {
             return Ok(Err(refusal));
         }
-        match self.inner.leader.propose(request, body, heard, deadline, self.is_leaderless()).await? {
-            // The client then sends the command again, if its caller still waits.
-            Err(Refusal::Delegated(blocked)) => {
-                let _ = self.inner.reader.delegations.ended(blocked, deadline.min(Instant::now() + BLOCKED_TIME)).await;
-                Err(TryError::NotLeader { leader: None })
+        // A snapshot needs all delegations at once, and their holders would borrow again during the client's pause.
+        let again = matches!(request.command, Command::Snapshot(_)).then(|| request.clone());
+        let mut next = Some(request);
+        while let Some(request) = next {
+            match self.inner.leader.propose(request, body.clone(), heard, deadline, self.is_leaderless()).await? {
+                Err(Refusal::Delegated(blocked)) => {
+                    let ended =
+                        self.inner.reader.delegations.ended(blocked, deadline.min(Instant::now() + BLOCKED_TIME));
+                    next = ended.await.ok().and_then(|()| again.clone());
+                }
+                outcome => return Ok(outcome),
             }
-            outcome => Ok(outcome),
         }
+        // The client sends the command again, if its caller still waits.
+        Err(TryError::NotLeader { leader: None })
     }
 
     /// Propose what no client may, wherever the leader is. `false`: not executed, or unknown.

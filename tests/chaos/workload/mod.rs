@@ -9,6 +9,7 @@ mod lock;
 mod names;
 mod pair;
 mod register;
+mod snapshot;
 mod token;
 mod tree;
 mod warm;
@@ -52,6 +53,7 @@ pub const ALL: &[Workload] = &[
     Workload { name: "large", prepare: only_directory, run: large::run, check: large::check },
     Workload { name: "holder", prepare: only_directory, run: holder::run, check: holder::check },
     Workload { name: "pair", prepare: pair::prepare, run: pair::run, check: pair::check },
+    Workload { name: "snapshot", prepare: only_directory, run: snapshot::run, check: snapshot::check },
 ];
 
 fn only_directory(_: &Path) -> io::Result<()> {
@@ -68,7 +70,7 @@ fn error_of(output: &Output) -> io::Error {
     let message = String::from_utf8_lossy(&output.stderr);
     match output.status.code() {
         Some(5) => Errno::TIMEDOUT.into(),
-        _ if message.contains("no space left") => Errno::NOSPC.into(),
+        _ if message.contains("no space left") || message.contains("the disks are full") => Errno::NOSPC.into(),
         _ => io::Error::other(format!("{}: {message}", output.status)),
     }
 }

@@ -79,6 +79,11 @@ fn the_cs733_protocol_responds_as_its_page_shows() {
     expect_the_shown_output("docs/cs733.md");
 }
 
+#[test]
+fn snapshots_work_as_their_page_shows() {
+    expect_the_shown_output("docs/snapshots.md");
+}
+
 /// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives
 /// the shell.
 fn expect_the_shown_output(name: &str) {

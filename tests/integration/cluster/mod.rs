@@ -43,6 +43,7 @@ mod rights;
 mod rot;
 mod shell;
 mod slips;
+mod snapshots;
 mod stalls;
 mod storage;
 mod strangers;

@@ -15,6 +15,9 @@ pub fn entry(since: &Since, new: &Start) -> CliResult<u64> {
     let entry = match since {
         Since::Entry(entry) => *entry,
         Since::Archive(file) => match start_of(file) {
+            Ok(old) if old.of_snapshot && !new.of_snapshot => {
+                return refused("that is of a snapshot, and lacks the expiring files; use --snapshot here too".into());
+            }
             Ok(old) if (old.cluster, &old.path) == (new.cluster, path) => old.entry,
             Ok(old) => {
                 let of = if old.path == *path { format!("another cluster, {}", old.cluster) } else { old.path };
@@ -24,9 +27,10 @@ pub fn entry(since: &Since, new: &Start) -> CliResult<u64> {
         },
     };
     match lineage::recovered_at(new.cluster) {
-        _ if entry > new.entry => {
-            refused(format!("the last log entry is {}; was that a backup of another cluster?", new.entry))
-        }
+        _ if entry > new.entry => refused(format!(
+            "the last log entry is {}; was that a backup of another cluster, or after this snapshot?",
+            new.entry
+        )),
         Some(recovered) if entry <= recovered => refused(format!(
             "`keelfs recover` made this cluster after entry {recovered}, and backups of the former one cannot be continued; make a \
              complete backup first"

@@ -1,7 +1,7 @@
 //! `keelfs backup`: a tree as of one log entry, as an archive that any tar extracts.
 //!
 //! One node keeps the state of that entry ([`View`]) while clients continue to write. If that node fails, the backup
-//! fails: no other node has the state.
+//! fails: no other node has the state. All nodes have a snapshot.
 //!
 //! An incomplete archive never looks complete. A file appears under its name only at the end, and the archive itself
 //! ends with a checksum, which `keelfs restore` demands.
@@ -47,20 +47,27 @@ pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
     let cluster = remote.cluster().await?;
     let tree = remote.tree().await?;
-    let view = Arc::new(keep_view(&tree, &args).await?);
-    let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
-    let saved = async {
-        let mut start =
-            Start { format: FORMAT, cluster, path: remote.whole_path(&args.path), entry: view.at().0, since: None };
+    let save = async |tree: &Client, entry| {
+        let (path, of_snapshot) = (remote.whole_path(&args.path), args.snapshot.is_some());
+        let mut start = Start { format: FORMAT, cluster, path, entry, since: None, of_snapshot };
         start.since = args.since.as_ref().map(|since| increment::entry(since, &start)).transpose()?;
         if let (Some(file), Some(since)) = (destination.file(), &args.since) {
             increment::check_replaced(file, since, &start)?;
         }
-        write(&args, (&tree, &view), start, (destination.writer(), compression)).await
+        write(&args, tree, start, (destination.writer(), compression)).await
     };
-    let saved = saved.await;
-    renewing.abort();
-    view.end().await;
+    let saved = if let Some(name) = &args.snapshot {
+        let snapshot = tree.snapshot(name).await?;
+        tree.volume.nodes().learn_members(tree.deadline()).await;
+        save(&snapshot.client, snapshot.index()).await
+    } else {
+        let view = Arc::new(keep_view(&tree, &args).await?);
+        let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
+        let saved = save(&tree.as_of(view.clone()), view.at().0).await;
+        renewing.abort();
+        view.end().await;
+        saved
+    };
     let (saved, is_on_stdout) = (saved?, matches!(destination, Destination::StandardOutput));
     destination.keep()?;
     report(&args, &saved, is_on_stdout, output)
@@ -92,7 +99,7 @@ async fn renew(view: Arc<View>, timeout: Duration) {
 
 async fn write(
     args: &BackupArgs,
-    view: (&Client, &Arc<View>),
+    tree: &Client,
     start: Start,
     (out, compression): (Box<dyn Write + Send + '_>, Compression),
 ) -> CliResult<Saved> {
@@ -107,12 +114,16 @@ async fn write(
                 start.entry
             ),
         ),
-        save::Error::Call(path, Failure::NoMajority) => ExitError::new(
+        save::Error::Call(path, Failure::NoMajority) if args.snapshot.is_none() => ExitError::new(
             Exit::NoMajority,
             format!(
                 "cannot read {path}: the node that keeps entry {} does not respond; the archive is incomplete: start again",
                 start.entry
             ),
+        ),
+        save::Error::Call(path, Failure::Refused(Refusal::NoSuchInode)) if args.snapshot.is_some() => ExitError::new(
+            Exit::NotFound,
+            format!("cannot read {path}: the snapshot was deleted; the archive is incomplete"),
         ),
         save::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
         save::Error::NotDirectory => ExitError::failed(format!("cannot back up {}: it is not a directory", args.path)),
@@ -120,7 +131,7 @@ async fn write(
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, compression.encoder(out).map_err(unwritten)?);
     let (mut writer, mut progress) = (Writer::new(&mut out, &start).map_err(unwritten)?, Progress::new());
     let show = &mut |members, bytes| progress.count("saving", members, bytes);
-    let sockets = save::save(view, (&args.path, start.since.map(LogIndex)), &mut writer, show).await.map_err(failed)?;
+    let sockets = save::save(tree, (&args.path, start.since.map(LogIndex)), &mut writer, show).await.map_err(failed)?;
     let (members, bytes) = (writer.members, writer.bytes);
     let finished = writer.finish().and_then(|()| out.into_inner()?.finish()?.flush());
     finished.map_err(unwritten)?;

@@ -7,7 +7,7 @@ mod guard;
 mod sources;
 
 use crate::archive::Item;
-use crate::backup::restore::{Failed, Plan, Staging, Top, Upload};
+use crate::backup::restore::{Failed, Observer, Plan, Staging, Top, Upload};
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::CliResult;
 use crate::cli::output::{self, Output, Progress};
@@ -30,7 +30,7 @@ pub async fn restore(args: RestoreArgs, output: Output) -> CliResult {
     })
 }
 
-/// Returns the number of members. The first signal ends the upload, and a second one the deletion of what was uploaded.
+/// Returns the number of members.
 async fn run(
     remote: &Remote,
     tree: &Client,
@@ -38,25 +38,20 @@ async fn run(
     sources: Vec<Source>,
 ) -> CliResult<u64> {
     let start = sources.first().and_then(|first| first.start.clone());
-    let plan = Plan::new(tree, path, start.is_some(), remote.is_limited()).await?;
+    let plan = Plan::new(tree, path, start.is_some()).await?;
     guard::check(remote, args, (path, &plan.old_names), start.as_ref()).await?;
     let mut signals = Signals::listen()?;
     let staging = Staging::create(tree, plan, args.replace, output::warn).await?;
-    let upload = staging.upload(sources.len() == 1);
-    let loaded = tokio::select! {
-        loaded = load(upload, sources) => loaded,
-        () = signals.next() => Err(Error::other(format!("cannot restore {path}: interrupted"))),
-    };
-    let published = match loaded {
-        Ok((members, top)) => staging.publish(&top).await.map(|()| (members, top)),
-        Err(error) => Err(staging.refused(error)),
-    };
-    match published {
-        Ok((members, top)) => {
-            staging.finish(&top, signals.next()).await;
-            Ok(members)
-        }
-        Err(unpublished) => Err(staging.abandon(unpublished, signals.next()).await.into()),
+    Ok(Box::pin(staging.complete(load(staging.upload(sources.len() == 1), sources), &mut signals)).await?)
+}
+
+impl Observer for Signals {
+    async fn interrupted(&mut self) {
+        self.next().await;
+    }
+
+    fn warn(text: &str) {
+        output::warn(text);
     }
 }
 

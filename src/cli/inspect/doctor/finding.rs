@@ -17,6 +17,7 @@ pub enum Check {
     DiskSync,
     RoundTrips,
     Versions,
+    Snapshots,
 }
 
 /// The result of one check.
@@ -61,6 +62,7 @@ impl Check {
             Check::DiskSync => "disk sync",
             Check::RoundTrips => "round trips",
             Check::Versions => "versions",
+            Check::Snapshots => "snapshots",
         }
     }
 }

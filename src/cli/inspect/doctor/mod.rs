@@ -16,10 +16,11 @@ use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
 use crate::client;
+use crate::monitor::health::SnapshotsReport;
 use finding::{Check, Finding};
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
 /// The time limit of each check. All run at the same time, but those of the connections need the addresses of the nodes
@@ -85,10 +86,22 @@ async fn check_connections(args: RemoteArgs, local: Local) -> Vec<Finding> {
         Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],
         Err(why) => return vec![Check::Nodes.bad(why.message, "solve this first: no connection could be checked")],
     };
-    let probes = nodes::probe_all(&remote, CHECK_TIME).await;
+    let (probes, schedules) = tokio::join!(nodes::probe_all(&remote, CHECK_TIME), check_schedules(&remote));
     let findings =
         [nodes::reached(&probes), nodes::keys(&probes), nodes::space(&probes), nodes::clocks(&probes)].concat();
-    findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).collect()
+    findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).chain(schedules).collect()
+}
+
+/// A cluster may do without snapshots, so that is only mentioned. `None`: no named node tells.
+async fn check_schedules(remote: &Remote) -> Option<Finding> {
+    let deadline = Instant::now() + CHECK_TIME;
+    let asked = remote.nodes().iter().map(|node| remote.client().metrics_of(0, *node, deadline));
+    let report = join_all(asked).await.into_iter().find_map(|metrics| SnapshotsReport::parse(&metrics?))?;
+    Some(match (&report.schedules[..], report.failure()) {
+        (_, Some(problem)) => Check::Snapshots.bad(problem.what, problem.advice),
+        ([], _) => Check::Snapshots.good("no schedule, so no undo; add one with `keelfs snapshot schedule`"),
+        (all, _) => Check::Snapshots.good(format!("scheduled: {}", all.join(", "))),
+    })
 }
 
 fn text(findings: &[Finding]) -> String {

@@ -64,6 +64,7 @@ impl Manifest {
                     );
                     String::new()
                 }
+                libc::S_IFSOCK => continue,
                 _ => at.rdev().to_string(),
             };
             let owners = owners(at.mode(), (at.uid(), at.gid()), (at.mtime(), at.mtime_nsec()));
@@ -82,6 +83,30 @@ impl Manifest {
     pub fn without_ephemeral(&self) -> Manifest {
         let (mut kept, mark) = (self.0.clone(), format!("\"user.keelfs.expires\": {:?}", b"1"));
         kept.retain(|_, (_, texts)| !texts[Detail::All as usize].contains(&mark));
+        Manifest(kept)
+    }
+
+    /// What a snapshot has: nothing that expires, unless it is a directory with entries.
+    pub fn lasting(&self, tree: &Tree) -> Manifest {
+        let has_entries = |ino| {
+            let listing = tree.ask(Query::ReadDirectory { ino: Ino(ino), after: 0, limit: 1 });
+            matches!(listing, Answer::Directory { entries, .. } if !entries.is_empty())
+        };
+        let mut kept = self.0.clone();
+        kept.retain(|_, (ino, texts)| {
+            !texts[3].contains("user.keelfs.expires") || texts[0] == "40000 " && has_entries(*ino)
+        });
+        Manifest(kept)
+    }
+
+    /// What a mount shows of a snapshot: no devices, and no set-ID bits of files.
+    pub fn harmless(&self) -> Manifest {
+        let mut kept = self.0.clone();
+        kept.retain(|_, (_, texts)| !texts[0].starts_with(['2', '6']));
+        for (_, [_, owners, ..]) in kept.values_mut().filter(|(_, texts)| texts[0] != "40000 ") {
+            let (mode, rest) = owners.split_once(' ').expect("a mode");
+            *owners = format!("{:o} {rest}", u32::from_str_radix(mode, 8).expect("a mode") & !0o6000);
+        }
         Manifest(kept)
     }
 

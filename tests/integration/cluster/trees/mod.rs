@@ -1,4 +1,4 @@
-//! Every backup restores exactly, and other programs extract it. Holds [B3].
+//! Every backup restores exactly, and other programs extract it. So does every snapshot. Holds [B3], [S1].
 //!
 //! Each seed makes a random tree from all commands of the state machine, and saves it and two increments. `KEELFS_SEED`
 //! is the first seed, and `KEELFS_TREES` their number.
@@ -75,7 +75,7 @@ fn random_trees_are_restored_and_extracted_exactly() {
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can extract owners and devices");
     }
-    let cluster = Cluster::start(1, []);
+    let cluster = Cluster::start(1, [1]);
     let (tree, first) = (Tree::of(&cluster), rounds("KEELFS_SEED", 1));
     for seed in first..first + rounds("KEELFS_TREES", 20) {
         println!("seed {seed}");
@@ -100,6 +100,8 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
 
     maker.change(60);
     let (full, entry) = (Manifest::of_tree(tree, "/tree"), keelfs("backup /tree --to 0.tar"));
+    let lasting = full.lasting(tree);
+    keelfs("snapshot create full");
     maker.change(25);
     keelfs(&format!("backup /tree --to 1.tar --since {entry}"));
     maker.change(25);
@@ -113,6 +115,15 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
     keelfs("restore 0.tar /tree --replace");
     expect("back in its place", &full, "/tree");
     keelfs("rm --recursive /tree");
+
+    let mounted = Manifest::of_directory(&cluster.at(1).join(".snapshots/full/tree"));
+    lasting.harmless().expect("a snapshot in a mount", &mounted, Detail::Owners);
+    keelfs("snapshot restore full /tree --to /copy --replace");
+    expect("a restored snapshot", &lasting, "/copy");
+    keelfs("backup /tree --snapshot full --to snapshot.tar");
+    keelfs("restore snapshot.tar /copy --replace");
+    expect("the backup of a snapshot", &lasting, "/copy");
+    keelfs("snapshot delete full");
     keelfs("rm --recursive /copy");
 
     let extract = |into: &str, words: &[&str], archive: &str| {

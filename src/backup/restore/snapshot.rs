@@ -1,0 +1,179 @@
+//! Restores a file or a directory from a snapshot. The new inodes share its data.
+//!
+//! Decision: a restore copies, and never rolls back. So versions, inode numbers and fencing tokens keep rising.
+
+use super::staging::{Observer, Plan, Staging};
+use super::steps::Steps;
+use super::tasks::{Failed, shortened};
+use super::upload::{Metadata, Top, Upload};
+use crate::backup::save::{in_task, join};
+use crate::client::{Client, Error, ErrorKind, Pages, RestoreOptions, Result, Snapshot, TreePath};
+use crate::fs::*;
+use crate::text::printable;
+use crate::volume::{Failure, ask};
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use std::collections::HashMap;
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+/// Inodes whose attributes are read ahead.
+const INODES_AHEAD: usize = 64;
+
+/// A program that uses the library.
+struct Unattended;
+
+impl Observer for Unattended {
+    async fn interrupted(&mut self) {
+        std::future::pending().await
+    }
+
+    fn warn(text: &str) {
+        tracing::warn!("{text}");
+    }
+}
+
+impl Snapshot {
+    /// Put a file or a directory of this snapshot into the live tree, and return the number of its names. It appears in
+    /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be left.
+    pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
+        let parsed = |path: &Path| {
+            TreePath::new(path.as_os_str().as_bytes()).map_err(|it| it.during("restore", &path.display()))
+        };
+        let (from, to) = (parsed(path.as_ref())?, parsed(options.to.as_deref().unwrap_or(path.as_ref()))?);
+        self.restore_for(&mut Unattended, (&from, &to), options.replace, |_| ()).await
+    }
+
+    /// `progress` gets the number of names so far.
+    pub(crate) async fn restore_for<O: Observer>(
+        &self,
+        observer: &mut O,
+        (from, to): (&TreePath, &TreePath),
+        replace: bool,
+        progress: impl FnMut(u64),
+    ) -> Result<u64> {
+        let mut live = self.client.as_root();
+        live.root = Ino::ROOT;
+        let origin = format!("{from} of the snapshot '{}'", self.name());
+        let source = self.client.resolve(from).await.map_err(|failure| Error::call("restore", &origin, &failure))?;
+        if let Some((above, _)) = to.split()
+            && live.find(&above).await.is_ok_and(|found| found.is_none())
+        {
+            let why = format!("{above} does not exist; restore or create that directory");
+            return Err(Error::new(ErrorKind::NotFound, why).during("restore", to));
+        }
+        if source.kind != FileKind::Directory {
+            let steps = Steps { client: live, is_known: true };
+            return restore_file(&steps, source, to, replace).await.map(|()| 1).map_err(|it| it.during("restore", to));
+        }
+        let plan = Plan::new(&live, to, true).await?;
+        if from != to && from.as_ref().starts_with(to) && !plan.old_names.is_empty() {
+            let why =
+                format!("everything beside {from} would be deleted; --to names the copy itself, not its directory");
+            return Err(Error::new(ErrorKind::AlreadyExists, why).during("restore", to));
+        }
+        if let Some(first) = plan.old_names.first().filter(|_| !replace) {
+            return Err(
+                taken(&format!("it is not empty, it contains {}", printable(first.as_bytes()))).during("restore", to)
+            );
+        }
+        let staging = Staging::create(&live, plan, replace, O::warn).await?;
+        let load =
+            async { load(&live, source, staging.upload(true), progress).await.map_err(|it| it.in_archive(&origin)) };
+        Box::pin(staging.complete(load, observer)).await
+    }
+}
+
+fn taken(why: &str) -> Error {
+    Error::new(
+        ErrorKind::AlreadyExists,
+        format!("{why}; name a new path with --to, or delete what is there with --replace"),
+    )
+}
+
+async fn load(
+    client: &Client,
+    top: Attributes,
+    mut upload: Upload,
+    mut progress: impl FnMut(u64),
+) -> Result<(u64, Top), Failed> {
+    let failed = |path: &[u8], failure: Failure| Failed { path: shortened(path), why: failure.into() };
+    let (node, metadata) = describe(client.clone(), top).await.map_err(|failure| failed(b"", failure))?;
+    upload.share(Vec::new(), top, node, metadata).await?;
+    let (mut left, mut first_names, mut names) = (vec![(Vec::new(), top.ino)], HashMap::<Ino, Vec<u8>>::new(), 1);
+    while let Some((directory, ino)) = left.pop() {
+        let mut pages = Pages::of(ino);
+        while let Some(page) = client.next_page(&mut pages).await.map_err(|failure| failed(&directory, failure))? {
+            let reads: Vec<_> = page.iter().map(|entry| in_task(describe(client.clone(), entry.attributes))).collect();
+            let mut ahead = stream::iter(reads).buffered(INODES_AHEAD).zip(stream::iter(page));
+            while let Some((described, entry)) = ahead.next().await {
+                let (path, source) = (join(&directory, &entry), entry.attributes);
+                let (node, metadata) = described.map_err(|failure| failed(&path, failure))?;
+                match first_names.get(&source.ino) {
+                    Some(first) => upload.link(&path, first).await?,
+                    None => upload.share(path.clone(), source, node, metadata).await?,
+                }
+                if source.kind == FileKind::Directory {
+                    left.push((path, source.ino));
+                } else if source.nlink > 1 {
+                    first_names.entry(source.ino).or_insert(path);
+                }
+                names += 1;
+                progress(names);
+            }
+        }
+    }
+    upload.end_archive().await?;
+    Ok((names, upload.finish().await?))
+}
+
+/// Anything but a directory is built beside its place and renamed, as an editor does it.
+async fn restore_file(steps: &Steps, source: Attributes, path: &TreePath, replace: bool) -> Result {
+    match steps.client.find(path).await? {
+        Some(old) if old.kind == FileKind::Directory => {
+            let why = "it is a directory, and that of the snapshot is none; give the new path of the file with --to";
+            return Err(Error::new(ErrorKind::IsADirectory, why));
+        }
+        Some(_) if !replace => return Err(taken("it exists")),
+        _ => {}
+    }
+    let Location { parent: directory, name: to } = steps.client.locate(path).await?;
+    let (node, metadata) = describe(steps.client.clone(), source).await?;
+    let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());
+    let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
+    let hidden = Location { parent: directory, name: name.clone() };
+    let made = steps.make(hidden.clone(), node, AttributeChanges::default(), Bytes::new()).await?;
+    let placed = async {
+        let inner = made.ino;
+        steps.disinherit(&made).await?;
+        steps.share(&source, inner).await?;
+        metadata.apply(steps, inner).await?;
+        let step = if replace {
+            RestoreStep::Replace { directory, name, inner, to }
+        } else {
+            RestoreStep::Rename { directory, name, inner, to }
+        };
+        steps.submit(Command::Restore(step)).await
+    };
+    let Err(failure) = placed.await else { return Ok(()) };
+    // The first error matters more.
+    let _ = steps.unlink(hidden).await;
+    Err(failure.into())
+}
+
+/// What a copy of an inode needs, beside its data.
+async fn describe(client: Client, source: Attributes) -> Result<(NewNode, Metadata), Failure> {
+    let Attributes { ino, kind, mode, uid, gid, rdev, size, atime, mtime, .. } = source;
+    let node = match kind {
+        FileKind::File => NewNode::File,
+        FileKind::Directory => NewNode::Directory,
+        FileKind::Symlink => NewNode::Symlink { target: client.ask(ask::read_link(ino)).await? },
+        FileKind::Fifo => NewNode::Fifo,
+        FileKind::Socket => NewNode::Socket,
+        FileKind::CharDevice => NewNode::CharDevice { rdev },
+        FileKind::BlockDevice => NewNode::BlockDevice { rdev },
+    };
+    let ([mode, uid, gid], [atime, mtime]) = ([mode, uid, gid].map(Some), [atime, mtime].map(TimeChange::To).map(Some));
+    let changes = AttributeChanges { mode, uid, gid, size: (kind == FileKind::File).then_some(size), atime, mtime };
+    Ok((node, Metadata { changes, xattrs: client.ask(ask::details(ino)).await?.xattrs }))
+}

@@ -1,0 +1,176 @@
+//! `keelfs snapshot` and `keelfs history`.
+
+use super::stat::{kind, rfc3339};
+use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
+use crate::cli::error::{CliResult, ExitError};
+use crate::cli::output::{self, Output, Progress, columns, for_stdout, with_path};
+use crate::cli::remote::{Remote, paths};
+use crate::client::{Client, Difference, DifferenceKind, Error, ErrorKind, FileVersion, Schedule, Snapshot, TreePath};
+use crate::node::signals::Signals;
+use crate::text::{printable, size};
+use serde_json::{Value, json};
+use std::os::unix::ffi::OsStrExt;
+use std::path::Path;
+
+pub async fn run(subcommand: SnapshotCommand, output: Output) -> CliResult {
+    use SnapshotCommand::*;
+    let remote = match &subcommand {
+        Create(args) | Delete(args) => &args.remote,
+        List(remote) => remote,
+        Diff(args) => &args.snapshot.remote,
+        Restore(args) => &args.snapshot.remote,
+        Schedule(args) => &args.remote,
+        Limit(args) => &args.remote,
+    };
+    let work = async |tree: &Client| match &subcommand {
+        Create(args) => {
+            let index = tree.create_snapshot(&args.name).await?;
+            output.show(&json!({ "name": args.name, "index": index }), || index.to_string())
+        }
+        Delete(args) => {
+            tree.delete_snapshot(&args.name).await?;
+            if output.json { output.show(&json!({ "deleted": args.name }), String::new) } else { Ok(()) }
+        }
+        List(_) => list(tree, output).await,
+        Diff(args) => diff(tree, args, output).await,
+        Restore(args) => Box::pin(restore(tree, args, output)).await,
+        Schedule(args) => schedule(tree, args, output).await,
+        Limit(args) => {
+            if let Some(bytes) = args.size {
+                tree.set_snapshot_memory_limit(bytes).await?;
+            }
+            let bytes = tree.snapshot_memory_limit().await?;
+            output.show(&json!({ "memory_bytes_max": bytes }), || size(bytes))
+        }
+    };
+    Remote::new(remote)?.with_tree(work).await
+}
+
+async fn list(tree: &Client, output: Output) -> CliResult {
+    let all: Vec<(Snapshot, [Option<u64>; 2])> = match tree.snapshot_usage().await {
+        Err(error) if error.kind() == ErrorKind::PermissionDenied => {
+            tree.snapshots().await?.into_iter().map(|snapshot| (snapshot, [None; 2])).collect()
+        }
+        all => all?.into_iter().map(|it| (it.snapshot, [it.disk_bytes, it.memory_bytes].map(Some))).collect(),
+    };
+    let objects = all.iter().map(|(it, [disk, memory])| {
+        json!({
+            "name": it.name(), "index": it.index(), "time": rfc3339(it.entry.time), "schedule": it.schedule(),
+            "disk_bytes": disk, "memory_bytes": memory,
+        })
+    });
+    let rows = all.iter().map(|(it, bytes)| {
+        let [disk, memory] = bytes.map(|bytes| bytes.map_or("-".into(), size));
+        [
+            it.name().into(),
+            rfc3339(it.entry.time),
+            it.index().to_string(),
+            it.schedule().unwrap_or("-").into(),
+            disk,
+            memory,
+        ]
+    });
+    let table = columns(["NAME", "TIME", "INDEX", "SCHEDULE", "DISK", "MEMORY"], rows.collect());
+    output.show(&objects.collect::<Value>(), || if all.is_empty() { "no snapshots".into() } else { table })
+}
+
+async fn diff(tree: &Client, args: &DiffArgs, output: Output) -> CliResult {
+    let other = if let Some(name) = &args.other { Some(tree.snapshot(name).await?) } else { None };
+    let all = tree.snapshot(&args.snapshot.name).await?.diff(other.as_ref()).await?;
+    if output.json {
+        let object = |difference: &Difference| {
+            let (change, paths) = parts(difference);
+            let object = json!({ "change": change, "kind": kind(difference.file) });
+            ["path", "from"]
+                .into_iter()
+                .zip(paths)
+                .fold(object, |object, (key, path)| output::with_bytes(key, path, object))
+        };
+        return output.show(&all.iter().map(object).collect::<Value>(), String::new);
+    }
+    let lines = all
+        .iter()
+        .map(parts)
+        .map(|(change, paths)| format!("{change}\t{}\n", paths.map(printable).collect::<Vec<_>>().join("\t")));
+    output::raw(lines.collect::<String>().as_bytes()).map(drop)
+}
+
+/// The word for a difference, its path, and the former one.
+fn parts(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>) {
+    let (change, from) = match &difference.kind {
+        DifferenceKind::Created => ("created", None),
+        DifferenceKind::Removed => ("removed", None),
+        DifferenceKind::Modified => ("modified", None),
+        DifferenceKind::Renamed { from } => ("renamed", Some(from)),
+    };
+    (change, [&difference.path].into_iter().chain(from).map(|path| Path::as_os_str(path).as_bytes()))
+}
+
+async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> CliResult {
+    let (snapshot, to) = (tree.snapshot(&args.snapshot.name).await?, args.to.as_ref().unwrap_or(&args.path));
+    if snapshot.metadata(&args.path).await.is_ok_and(|found| !found.is_dir()) {
+        paths::check_file(&snapshot.client, &args.path).await?;
+        paths::check_file(tree, to).await?;
+    }
+    let (mut signals, mut progress) = (Signals::listen()?, Progress::new());
+    let show = move |names| progress.count("restoring", names, 0);
+    let names = match snapshot.restore_for(&mut signals, (&args.path, to), args.replace, show).await {
+        Ok(names) => names,
+        Err(error) => return Err(with_hint(&snapshot.client, &args.path, error).await),
+    };
+    let object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
+    output
+        .show(&with_path(to, object), || format!("{} is restored from {}", for_stdout(to.as_bytes()), snapshot.name()))
+}
+
+/// Nobody should think that a file is gone, because its path was given through a mount or a link.
+async fn with_hint(tree: &Client, path: &TreePath, error: Error) -> ExitError {
+    let meant = match error.kind() {
+        ErrorKind::NotFound => paths::in_mount(path.as_ref()),
+        ErrorKind::NotADirectory => paths::followed_above(tree, "find", path).await.ok(),
+        _ => None,
+    };
+    match meant.filter(|meant| meant != path) {
+        Some(meant) => error.and(&format!("did you mean {meant}?")).into(),
+        None => error.into(),
+    }
+}
+
+async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> CliResult {
+    match (&args.name, args.every.zip(args.keep)) {
+        (Some(name), Some((every, keep))) => tree.set_schedule(name, every, keep).await?,
+        (Some(name), None) if args.off => tree.remove_schedule(name).await?,
+        _ => {}
+    }
+    let all = tree.schedules().await?;
+    let objects = all.iter().map(|Schedule { name, every, keep, failure }| {
+        json!({ "name": name, "every_seconds": every.as_secs(), "keep": keep, "failure": failure })
+    });
+    let rows = all.iter().cloned().map(|Schedule { name, every, keep, failure }| {
+        [name, humantime::format_duration(every).to_string(), keep.to_string(), failure.unwrap_or("-".into())]
+    });
+    let table = columns(["SCHEDULE", "EVERY", "KEEP", "FAILURE"], rows.collect());
+    output.show(&objects.collect::<Value>(), || if all.is_empty() { "no schedules".into() } else { table })
+}
+
+/// `keelfs history`
+pub async fn history(args: PathArgs, output: Output) -> CliResult {
+    let tree = Remote::new(&args.remote)?.tree().await?;
+    let all = match tree.versions(args.path.as_ref(), true).await {
+        Ok(all) => all,
+        Err(error) => return Err(with_hint(&tree, &args.path, error).await),
+    };
+    let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
+        json!({
+            "version": file.version(), "size": file.size(), "mtime": rfc3339(file.0.mtime), "kind": kind(file.kind()),
+            "snapshots": snapshots.iter().map(Snapshot::name).collect::<Vec<_>>(), "current": is_current,
+        })
+    });
+    let rows = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
+        let names: Vec<_> = snapshots.iter().map(Snapshot::name).chain(is_current.then_some("(now)")).collect();
+        let places =
+            if let [first, _, .., last] = names[..] { format!("{first} … {last}") } else { names.join(", ") };
+        [file.version().to_string(), file.size().to_string(), rfc3339(file.0.mtime), places]
+    });
+    output.show(&objects.collect::<Value>(), || columns(["VERSION", "SIZE", "MODIFIED", "IN"], rows.collect()))
+}

@@ -1,0 +1,102 @@
+//! What has changed since a snapshot. A node lists the names of all inodes that differ, and this file pairs them.
+
+use super::calls::Client;
+use super::error::Result;
+use super::moment::of_view;
+use super::snapshot::{Snapshot, quoted};
+use crate::fs::{DifferingName, FileKind, Ino};
+use crate::volume::ask;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::PathBuf;
+
+/// One path that differs between two trees.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Difference {
+    /// In the second tree; of what was removed, in the first one.
+    pub path: PathBuf,
+    /// How it differs.
+    pub kind: DifferenceKind,
+    /// What is at the path.
+    pub file: FileKind,
+}
+
+/// How a path differs.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum DifferenceKind {
+    /// Only the first tree has it.
+    Removed,
+    /// Only the second tree has it.
+    Created,
+    /// It has moved, with all that is in it.
+    Renamed {
+        /// Its path in the first tree.
+        from: PathBuf,
+    },
+    /// It was written, or has another time, mode, owner or attribute. The entries and times of a directory do not count.
+    Modified,
+}
+
+impl Snapshot {
+    /// What differs in another snapshot, or with `None` in the live tree as of one moment. Sorted by path. The work
+    /// grows with the changes, and not with the tree.
+    pub async fn diff(&self, other: Option<&Snapshot>) -> Result<Vec<Difference>> {
+        let names = match other {
+            Some(other) => differing(self.client.clone(), other.client.root).await,
+            None => self.client.at_one_moment(|client, _| differing(client, Ino::ROOT)).await,
+        };
+        names.map(paired).map_err(|error| error.during("compare the snapshot", &quoted(self.name())))
+    }
+}
+
+async fn differing(client: Client, new: Ino) -> Result<Vec<DifferingName>> {
+    let (mut names, mut next) = (Vec::new(), Some((Ino(0), 0)));
+    while let Some(from) = next {
+        let page = client.ask(ask::differences(client.root, new, from)).await.map_err(of_view)?;
+        names.extend(page.names);
+        next = page.next;
+    }
+    Ok(names)
+}
+
+fn paired(mut names: Vec<DifferingName>) -> Vec<Difference> {
+    let path = |name: &DifferingName| PathBuf::from(OsStr::from_bytes(&name.path));
+    let difference = |name: &DifferingName, kind| Difference { path: path(name), kind, file: name.kind };
+    let last = |path: &Bytes| path.slice(path.iter().rposition(|byte| *byte == b'/').unwrap_or(0)..);
+    // The path of these may differ, if a directory above them has moved.
+    let stayed = take_pairs(&mut names, |name| (name.ino, name.parent, last(&name.path)));
+    let returned = take_pairs(&mut names, |name| (name.ino, name.path.clone()));
+    let moved = take_pairs(&mut names, |name| name.ino);
+    // Editors and restores put a new inode in place of the old one.
+    let saved = take_pairs(&mut names, |name| (name.parent, last(&name.path), name.kind as u8));
+    let replaced = take_pairs(&mut names, |name| (name.path.clone(), name.kind as u8));
+    let modified = [&stayed, &returned, &moved, &saved, &replaced].into_iter().flatten();
+    let modified = modified.filter(|(old, new)| old.fingerprint != new.fingerprint);
+    let mut all: Vec<_> = modified.map(|(_, new)| difference(new, DifferenceKind::Modified)).collect();
+    all.extend(moved.iter().map(|(old, new)| difference(new, DifferenceKind::Renamed { from: path(old) })));
+    let alone = |name: &DifferingName| if name.is_new { DifferenceKind::Created } else { DifferenceKind::Removed };
+    all.extend(names.iter().map(|name| difference(name, alone(name))));
+    all.sort_by(|a, b| (a.path.as_os_str(), &a.kind).cmp(&(b.path.as_os_str(), &b.kind)));
+    all
+}
+
+/// Remove and return the pairs of an old and a new name with the same key.
+fn take_pairs<K: Ord>(
+    names: &mut Vec<DifferingName>,
+    key: impl Fn(&DifferingName) -> K,
+) -> Vec<(DifferingName, DifferingName)> {
+    let (mut old, mut pairs) = (BTreeMap::<K, Vec<DifferingName>>::new(), Vec::new());
+    names.extract_if(.., |name| !name.is_new).for_each(|name| old.entry(key(&name)).or_default().push(name));
+    for new in std::mem::take(names) {
+        match old.get_mut(&key(&new)).and_then(Vec::pop) {
+            Some(old) => pairs.push((old, new)),
+            None => names.push(new),
+        }
+    }
+    names.extend(old.into_values().flatten());
+    pairs
+}

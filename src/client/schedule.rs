@@ -1,0 +1,59 @@
+//! Schedules, by which the cluster takes and deletes snapshots itself.
+
+use super::calls::Client;
+use super::error::{Error, ErrorKind, Result};
+use super::snapshot::{checked_name, quoted, text};
+use crate::fs::SnapshotCommand;
+use crate::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSHOTS_MAX};
+use crate::volume::ask;
+use std::time::Duration;
+
+/// A schedule of snapshots.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Schedule {
+    /// The names of its snapshots begin with it.
+    pub name: String,
+    /// The time between two of them.
+    pub every: Duration,
+    /// How many of them stay.
+    pub keep: u32,
+    /// Why its last run has failed, or why its snapshots were given up since.
+    pub failure: Option<String>,
+}
+
+impl Client {
+    /// Add a schedule, or change the one with this name. A new one takes its first snapshot at once. Only for root, with
+    /// a key that is not limited.
+    pub async fn set_schedule(&self, name: &str, every: Duration, keep: u32) -> Result {
+        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why));
+        let command = match u64::try_from(every.as_nanos()).ok().filter(|ns| SCHEDULE_INTERVALS_NS.contains(ns)) {
+            None => invalid("choose an interval from a second to ten years".into()),
+            _ if keep == 0 || keep as usize > SNAPSHOTS_MAX => invalid(format!("keep 1 to {SNAPSHOTS_MAX} snapshots")),
+            Some(every_ns) => checked_name(name, SCHEDULE_NAME_BYTES_MAX).map(|name| SnapshotCommand::Schedule {
+                name,
+                every_ns,
+                keep,
+            }),
+        };
+        self.manage(command).await.map(drop).map_err(|error| error.during("set the schedule", &quoted(name)))
+    }
+
+    /// Remove a schedule. Its snapshots stay. Only for root, with a key that is not limited.
+    pub async fn remove_schedule(&self, name: &str) -> Result {
+        let command = checked_name(name, SCHEDULE_NAME_BYTES_MAX).map(|name| SnapshotCommand::Unschedule { name });
+        self.manage(command).await.map(drop).map_err(|error| error.during("remove the schedule", &quoted(name)))
+    }
+
+    /// All schedules, by name. Not for a key that is limited to a directory.
+    pub async fn schedules(&self) -> Result<Vec<Schedule>> {
+        let all = self.about_snapshots(self.ask(ask::snapshot_settings()).await).await?.schedules;
+        let shown = all.into_iter().map(|(name, schedule)| Schedule {
+            name: text(&name).into(),
+            every: Duration::from_nanos(schedule.every_ns),
+            keep: schedule.keep,
+            failure: schedule.failure.map(|shortage| shortage.to_string()),
+        });
+        Ok(shown.collect())
+    }
+}

@@ -1,0 +1,285 @@
+//! Snapshots: taking, reading and deleting them.
+
+use super::calls::Client;
+use super::error::{Error, ErrorKind, Result};
+use super::metadata::{DirEntry, Metadata, system_time};
+use super::path::TreePath;
+use super::read::{Contents, Reader};
+use crate::fs::{
+    Command, Ino, LogIndex, Name, Refusal, Reply, Shortage, SnapshotCommand, SnapshotEntry, SnapshotSize, Verdict,
+    is_snapshot_name,
+};
+use crate::limits::{NAME_BYTES_MAX, SNAPSHOTS_MAX};
+use crate::text::{printable, size};
+use crate::volume::{Failure, ask};
+use bytes::Bytes;
+use futures_util::future::try_join_all;
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+/// The whole tree as it was at one entry of the log, without the files that expire or are ephemeral.
+///
+/// It never changes. Once it is deleted, its methods fail with [`ErrorKind::NotFound`].
+#[derive(Clone, Debug)]
+pub struct Snapshot {
+    pub(crate) entry: SnapshotEntry,
+    /// Its paths begin in the snapshot.
+    pub(crate) client: Client,
+}
+
+/// What a snapshot has, and neither the newer ones nor the live tree. Older snapshots may have it too.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct SnapshotUsage {
+    /// The snapshot.
+    pub snapshot: Snapshot,
+    /// On the disk of each node.
+    pub disk_bytes: u64,
+    /// In the memory of each node. An upper estimate, which counts for [the limit](Client::snapshot_memory_limit).
+    pub memory_bytes: u64,
+}
+
+/// One version of a file.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct FileVersion {
+    /// As in the newest tree that has this version.
+    pub metadata: Metadata,
+    /// The snapshots that have it, oldest first.
+    pub snapshots: Vec<Snapshot>,
+    /// The live tree has it.
+    pub is_current: bool,
+}
+
+/// How [`Snapshot::restore`] works.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct RestoreOptions {
+    pub(crate) to: Option<PathBuf>,
+    pub(crate) replace: bool,
+}
+
+impl RestoreOptions {
+    /// Restore to the same path, which must be free or an empty directory.
+    pub fn new() -> RestoreOptions {
+        RestoreOptions::default()
+    }
+
+    /// Restore to another path.
+    pub fn to(self, path: impl Into<PathBuf>) -> RestoreOptions {
+        RestoreOptions { to: Some(path.into()), ..self }
+    }
+
+    /// Whether to delete what is at the path now.
+    pub fn replace(self, replace: bool) -> RestoreOptions {
+        RestoreOptions { replace, ..self }
+    }
+}
+
+impl Client {
+    /// Take a snapshot of the whole tree, and return its [index](Snapshot::index). It has all changes that have completed
+    /// on any mount. Only for root, with a key that is not limited.
+    pub async fn create_snapshot(&self, name: &str) -> Result<u64> {
+        let create = |name| SnapshotCommand::Create { name, verdict: Verdict::default() };
+        let reply = self.manage(checked_name(name, NAME_BYTES_MAX).map(create)).await;
+        let LogIndex(index) = ask::typed(reply.map_err(|error| error.during("create the snapshot", &quoted(name)))?)?;
+        Ok(index)
+    }
+
+    /// Delete a snapshot. Only for root, with a key that is not limited.
+    pub async fn delete_snapshot(&self, name: &str) -> Result {
+        let deleted =
+            self.manage(checked_name(name, NAME_BYTES_MAX).map(|name| SnapshotCommand::Delete { name })).await;
+        deleted.map(drop).map_err(|error| error.during("delete the snapshot", &quoted(name)))
+    }
+
+    /// All snapshots, oldest first. A key that is limited to a directory gets those which have that directory.
+    pub async fn snapshots(&self) -> Result<Vec<Snapshot>> {
+        let entries = self.about_snapshots(self.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await).await?;
+        let open = |entry: SnapshotEntry| {
+            let mut client = self.clone();
+            client.root = entry.directory.ino;
+            Snapshot { entry, client }
+        };
+        Ok(entries.into_iter().map(open).collect())
+    }
+
+    /// The snapshot with this name.
+    pub async fn snapshot(&self, name: &str) -> Result<Snapshot> {
+        let found = self.snapshots().await?.into_iter().find(|snapshot| snapshot.name() == name);
+        found.ok_or_else(|| missing("list").during("read the snapshot", &quoted(name)))
+    }
+
+    /// All snapshots with what they keep, oldest first. Not for a key that is limited to a directory.
+    pub async fn snapshot_usage(&self) -> Result<Vec<SnapshotUsage>> {
+        let (all, sizes) =
+            (self.snapshots().await?, self.about_snapshots(self.ask(ask::snapshot_sizes()).await).await?);
+        let usage = |snapshot: Snapshot| {
+            let SnapshotSize { disk_bytes, memory_bytes } = *sizes.get(&snapshot.entry.index)?;
+            Some(SnapshotUsage { snapshot, disk_bytes, memory_bytes })
+        };
+        Ok(all.into_iter().filter_map(usage).collect())
+    }
+
+    /// How much memory all snapshots together may take in each node, in bytes.
+    pub async fn snapshot_memory_limit(&self) -> Result<u64> {
+        Ok(self.about_snapshots(self.ask(ask::snapshot_settings()).await).await?.memory_bytes_max)
+    }
+
+    /// Change that limit, from the next snapshot on. Only for root, with a key that is not limited.
+    pub async fn set_snapshot_memory_limit(&self, bytes: u64) -> Result {
+        let set = self.manage(Ok(SnapshotCommand::SetMemoryLimit { bytes })).await;
+        set.map(drop).map_err(|error| error.during("set", &"the limit of snapshots"))
+    }
+
+    /// The versions that a path has in the snapshots and now, oldest first.
+    pub async fn history(&self, path: impl AsRef<Path>) -> Result<Vec<FileVersion>> {
+        self.versions(path.as_ref(), false).await
+    }
+
+    pub(crate) async fn versions(&self, path: &Path, follows_links: bool) -> Result<Vec<FileVersion>> {
+        TreePath::with(path, "list the versions of", |path| async move {
+            let snapshots = self.snapshots().await?;
+            let mut trees: Vec<_> = snapshots.iter().map(|it| it.client.version_at(&path, follows_links)).collect();
+            trees.push(self.version_at(&path, follows_links));
+            let (found, mut versions) = (try_join_all(trees).await?, Vec::<FileVersion>::new());
+            for (at, metadata) in found.iter().cloned().enumerate().filter_map(|(at, found)| Some((at, found?))) {
+                let same =
+                    versions.pop_if(|last| found[at - 1].is_some() && last.metadata.version() == metadata.version());
+                let with_it = same.into_iter().flat_map(|same| same.snapshots).chain(snapshots.get(at).cloned());
+                versions.push(FileVersion {
+                    metadata,
+                    snapshots: with_it.collect(),
+                    is_current: at == snapshots.len(),
+                });
+            }
+            let nowhere = || Error::new(ErrorKind::NotFound, "neither the tree nor a snapshot has this path");
+            if versions.is_empty() { Err(nowhere()) } else { Ok(versions) }
+        })
+        .await
+    }
+
+    async fn version_at(&self, path: &TreePath, follows_links: bool) -> Result<Option<Metadata>> {
+        let real = if follows_links { self.real_path(path).await } else { Ok(path.clone()) };
+        // A link that leads nowhere counts itself.
+        let real =
+            real.or_else(|error| if error.kind() == ErrorKind::Unavailable { Err(error) } else { Ok(path.clone()) });
+        match self.resolve(&real?).await {
+            Err(Failure::Refused(_)) => Ok(None),
+            found => Ok(Some(Metadata(found?))),
+        }
+    }
+
+    /// For the message that the disks are full: the snapshots that keep data, and that the cluster never gives up.
+    pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
+        let all = self.snapshot_usage().await.ok()?;
+        let keeping = &all[..=all.iter().rposition(|usage| usage.disk_bytes > 0)?];
+        let manual = keeping.iter().map(|usage| &usage.snapshot).filter(|it| it.schedule().is_none());
+        let names = Some(manual.map(Snapshot::name).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty())?;
+        let bytes = size(keeping.iter().map(|usage| usage.disk_bytes).sum());
+        Some(format!("snapshots keep {bytes} of deleted data: `keelfs snapshot delete` frees that of {names}"))
+    }
+
+    pub(super) async fn about_snapshots<T>(&self, answer: Result<T, Failure>) -> Result<T> {
+        let error = match answer {
+            Ok(answer) => return Ok(answer),
+            Err(failure @ Failure::Refused(Refusal::NotPermitted)) => {
+                Error::from(failure).and("use a key for the whole tree")
+            }
+            Err(failure) => self.name_old_nodes(failure.into()).await,
+        };
+        Err(error.during("ask about", &"snapshots"))
+    }
+
+    /// Execute a command, and say what to do about a refusal.
+    pub(super) async fn manage(&self, command: Result<SnapshotCommand>) -> Result<Reply> {
+        let command = command?;
+        let is_schedule = matches!(command, SnapshotCommand::Schedule { .. } | SnapshotCommand::Unschedule { .. });
+        let refusal = match self.submit(Command::Snapshot(command), Bytes::new()).await {
+            Err(Failure::Refused(refusal)) => refusal,
+            other => return Ok(other?),
+        };
+        let error = Error::from(Failure::from(refusal.clone()));
+        Err(match refusal {
+            Refusal::NoSuchName => missing(if is_schedule { "schedule" } else { "list" }),
+            Refusal::NameTaken => error.and("choose another one, or delete that snapshot"),
+            Refusal::NotPermitted => error.and("only root may do this, with a key that is not limited"),
+            Refusal::NoSnapshot(Shortage::Count) if is_schedule => {
+                error.and(&format!("all schedules together may keep {SNAPSHOTS_MAX}: see `keelfs snapshot schedule`"))
+            }
+            Refusal::NoSnapshot(Shortage::Count) => error.and(&format!("the limit is {SNAPSHOTS_MAX}: delete one")),
+            Refusal::NoSnapshot(Shortage::Memory) => {
+                error.and("delete some (see `keelfs snapshot list`), or raise it with `keelfs snapshot limit`")
+            }
+            Refusal::NoSnapshot(Shortage::Disks) => {
+                error.and(&self.space_in_snapshots().await.unwrap_or_else(|| "delete files first".into()))
+            }
+            _ => self.name_old_nodes(error).await,
+        })
+    }
+}
+
+impl Snapshot {
+    /// Its name, as in `.snapshots`.
+    pub fn name(&self) -> &str {
+        text(&self.entry.name)
+    }
+
+    /// The entry that has created it. A [watcher](super::WatchOptions::since) can continue from there.
+    pub fn index(&self) -> u64 {
+        self.entry.index.0
+    }
+
+    /// When it was taken, by the clock of the leader.
+    pub fn time(&self) -> SystemTime {
+        system_time(self.entry.time)
+    }
+
+    /// The schedule that has taken it, if any.
+    pub fn schedule(&self) -> Option<&str> {
+        self.entry.schedule.as_ref().map(text)
+    }
+
+    /// As [`Client::read`].
+    pub async fn read(&self, path: impl AsRef<Path>) -> Result<Contents> {
+        self.client.read(path).await
+    }
+
+    /// As [`Client::open`].
+    pub async fn open(&self, path: impl AsRef<Path>) -> Result<Reader> {
+        self.client.open(path).await
+    }
+
+    /// As [`Client::metadata`].
+    pub async fn metadata(&self, path: impl AsRef<Path>) -> Result<Metadata> {
+        self.client.metadata(path).await
+    }
+
+    /// As [`Client::read_dir`].
+    pub async fn read_dir(&self, path: impl AsRef<Path>) -> Result<Vec<DirEntry>> {
+        self.client.read_dir(path).await
+    }
+}
+
+pub(super) fn checked_name(name: &str, bytes_max: usize) -> Result<Name> {
+    Name::new(name.as_bytes()).ok().filter(|valid| name.len() <= bytes_max && is_snapshot_name(valid)).ok_or_else(|| {
+        let why = format!(
+            "choose a file name of 1 to {bytes_max} bytes, without / \\ \" and control characters, without a - at its \
+             start, and without spaces at its ends"
+        );
+        Error::new(ErrorKind::InvalidInput, why)
+    })
+}
+
+/// The cluster accepts only names in UTF-8.
+pub(super) fn text(name: &Name) -> &str {
+    str::from_utf8(name.as_bytes()).unwrap_or_default()
+}
+
+pub(super) fn quoted(name: &str) -> String {
+    format!("'{}'", printable(name.as_bytes()))
+}
+
+fn missing(subcommand: &str) -> Error {
+    Error::new(ErrorKind::NotFound, format!("there is none of this name; see `keelfs snapshot {subcommand}`"))
+}

@@ -1,0 +1,141 @@
+//! What snapshots keep in memory and on disk, and which of them must go when that is too much.
+//!
+//! All nodes would run out of memory together. So the *charge* of a snapshot follows from the items in which it differs
+//! from the next newer tree, and is the same on all nodes. It is an upper estimate of the runs that were copied: a
+//! change counts with the items before it, up to one run.
+
+use crate::state::State;
+use crate::state::hashed_map::HashedMap;
+use crate::state::inode::Inode;
+use crate::state::packed_map::{Difference, RUN_ITEMS_MAX};
+use crate::state::trees::Snapshot;
+use crate::{LogIndex, Shortage, SnapshotCommand, SnapshotSize, Verdict};
+use bytes::Bytes;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
+
+/// The charge for one item, with its share of the indexes and of the nodes above its run.
+const ITEM_BYTES: u64 = 256;
+/// The charge for the count of a body's extents.
+const COUNT_BYTES: u64 = 24;
+/// The log frees smaller bodies only when much of their segment is dead, so many more of them must go.
+const SMALL_BODY_BYTES: u64 = 64 << 10;
+
+impl State {
+    pub fn snapshot_sizes(&self) -> BTreeMap<LogIndex, SnapshotSize> {
+        let size = |memory_bytes| SnapshotSize { memory_bytes, disk_bytes: 0 };
+        let mut sizes: BTreeMap<_, _> = self.charges().map(|(index, charge)| (index, size(charge))).collect();
+        for (snapshot, bytes) in self.kept_bodies().into_values() {
+            sizes.entry(snapshot).and_modify(|size| size.disk_bytes = size.disk_bytes.saturating_add(bytes));
+        }
+        sizes
+    }
+
+    /// Fill in the verdict of a command that takes a snapshot.
+    pub fn judge(&self, command: &mut SnapshotCommand, are_disks_full: bool) {
+        let mut rest = self.clone();
+        let verdict = match command {
+            SnapshotCommand::Create { verdict, .. } => verdict,
+            SnapshotCommand::RunSchedule { schedule, verdict, .. } => {
+                rest.snapshots.rotate(schedule);
+                verdict
+            }
+            _ => return,
+        };
+        *verdict = if are_disks_full { Verdict::Lacks(Shortage::Disks) } else { rest.make_room() };
+    }
+
+    /// The newest snapshot always stays. It is largest when it is needed most: after the whole tree was deleted.
+    fn make_room(mut self) -> Verdict {
+        let (mut verdict, limit) = (Verdict::Fits, self.snapshots.counters.memory_bytes_max);
+        while self.charges().map(|(_, charge)| charge).fold(0, u64::saturating_add) > limit {
+            let scheduled = self.snapshots.records().rev().skip(1).filter(|record| record.schedule.is_some());
+            let Some(oldest) = scheduled.map(|record| record.index).min() else {
+                return Verdict::Lacks(Shortage::Memory);
+            };
+            self.snapshots.give_up(oldest);
+            verdict = Verdict::FitsWithout(oldest);
+        }
+        verdict
+    }
+
+    /// What a leader proposes while the disks are full: the fewest of the oldest scheduled snapshots that make space
+    /// for a write. `None`: their loss would be in vain.
+    pub fn relief_for_disks(&self) -> Option<SnapshotCommand> {
+        let manual: Vec<&Snapshot> = self.snapshots.all().iter().filter(|it| it.record.schedule.is_none()).collect();
+        let stays = |body: &LogIndex| manual.iter().any(|it| it.tree.derived.bodies.contains_key(body));
+        let mut freed: Vec<_> =
+            self.kept_bodies().into_iter().filter(|(body, _)| !stays(body)).map(|it| it.1).collect();
+        freed.sort_unstable();
+        let mut missing = BODY_BYTES_MAX as u64;
+        freed.into_iter().find_map(|(through, bytes)| {
+            missing = missing.saturating_sub(if bytes < SMALL_BODY_BYTES { bytes / 16 } else { bytes });
+            (missing == 0).then_some(SnapshotCommand::GiveUp { through })
+        })
+    }
+
+    /// The bodies that only snapshots have: the newest of these, and the length of the body as far as it is used.
+    fn kept_bodies(&self) -> BTreeMap<LogIndex, (LogIndex, u64)> {
+        let mut kept = BTreeMap::new();
+        for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
+            let extents = tree.extents.diff(&newer.extents, None).filter_map(|(_, old, _)| old);
+            for extent in extents.filter(|extent| !self.derived.bodies.contains_key(&extent.index)) {
+                let (_, bytes) = kept.entry(extent.index).or_insert((record.index, 0));
+                *bytes = extent.end(extent.offset.into()).max(*bytes);
+            }
+        }
+        kept
+    }
+
+    fn charges(&self) -> impl Iterator<Item = (LogIndex, u64)> {
+        self.with_newer_trees().map(|(Snapshot { record, tree, charge }, newer)| {
+            let count = || tree.charge_against(newer);
+            (record.index, if newer.is_snapshot { *charge.get_or_init(count) } else { count() })
+        })
+    }
+
+    fn charge_against(&self, newer: &State) -> u64 {
+        // A copy that has come and gone is no difference, but it has changed the counts of its bodies twice.
+        let shared = newer.snapshots.counters.shared_extents.saturating_sub(self.snapshots.counters.shared_extents);
+        let counts = shared.saturating_mul(RUN_ITEMS_MAX as u64).min(self.derived.bodies.len() as u64);
+        let charges = [
+            counts.saturating_mul(COUNT_BYTES),
+            charge(&self.inodes, &newer.inodes, |(_, old, new)| old.map_or(0, |old| beside_inode(old, new))),
+            charge(&self.dentries, &newer.dentries, |((_, name), old, _)| {
+                old.map_or(0, |_| name.as_bytes().len() as u64)
+            }),
+            // Extents are small.
+            charge(&self.extents, &newer.extents, |_| 0) / 2,
+            charge(&self.xattrs, &newer.xattrs, |((_, name), old, _)| {
+                old.map(Bytes::len).map_or(0, |value| value.saturating_add(name.len()) as u64)
+            }),
+            charge(&self.quotas, &newer.quotas, |_| 0),
+        ];
+        charges.into_iter().fold(0, u64::saturating_add)
+    }
+}
+
+/// `beside`: the bytes that a difference keeps outside its run.
+fn charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
+    old: &HashedMap<K, V>,
+    new: &HashedMap<K, V>,
+    beside: impl Fn(Difference<K, V>) -> u64,
+) -> u64 {
+    let (mut total, mut after) = (0_u64, Unbounded);
+    for difference @ (key, ..) in old.diff(new, None) {
+        let items = old.range((after, Included(key))).take(RUN_ITEMS_MAX).count() as u64;
+        total = total.saturating_add(items.saturating_mul(ITEM_BYTES)).saturating_add(beside(difference));
+        after = Excluded(key);
+    }
+    total
+}
+
+/// Names that have come and gone in a directory are no difference, but each has copied a run of its entries.
+fn beside_inode(old: &Inode, new: Option<&Inode>) -> u64 {
+    let gone = |inode: &Inode| inode.cookie_next().saturating_sub(inode.entries());
+    let passed = new.map_or(0, gone).saturating_sub(gone(old));
+    let copied = passed.saturating_mul(RUN_ITEMS_MAX as u64).min(old.entries());
+    copied.saturating_mul(ITEM_BYTES / 2).saturating_add(old.target_bytes() as u64)
+}

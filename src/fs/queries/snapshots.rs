@@ -1,0 +1,36 @@
+//! Queries about snapshots, and in them.
+
+use crate::state::State;
+use crate::state::snapshots::Record;
+use crate::state::trees::Snapshot;
+use crate::{Answer, Attributes, Ino, Query, Refusal, SnapshotEntry, SnapshotSettings};
+
+impl State {
+    /// The snapshots in which this directory is at or below `within`, oldest first.
+    pub fn snapshots_with(&self, ino: Ino, within: Ino) -> Vec<SnapshotEntry> {
+        let entry = |Snapshot { record, tree, .. }: &Snapshot| {
+            let Record { name, schedule, number, index, clock: time, .. } = record.clone();
+            let directory = tree.directory(ino).ok()?.attributes(ino.in_snapshot(number));
+            tree.is_ancestor_or_self(within, ino).then_some(SnapshotEntry { name, index, time, schedule, directory })
+        };
+        self.snapshots.all().iter().filter_map(entry).collect()
+    }
+
+    pub fn snapshot_settings(&self) -> SnapshotSettings {
+        let schedules = self.snapshots.schedules.iter().map(|(name, it)| (name.clone(), it.clone())).collect();
+        SnapshotSettings { schedules, memory_bytes_max: self.snapshots.counters.memory_bytes_max }
+    }
+
+    /// Let `answer` ask the snapshot that this inode of the query is in, with the numbers of the live tree.
+    pub(super) fn answer_in_snapshot(
+        &self,
+        ino: Ino,
+        query: &Query,
+        answer: impl FnOnce(&State, &Query) -> Result<Answer, Refusal>,
+    ) -> Result<Answer, Refusal> {
+        let (tree, number) = (self.tree_of(ino)?, ino.snapshot().ok_or(Refusal::NoSuchInode)?);
+        tree.inode(ino.live())?;
+        let found = answer(tree, &query.about(ino.live()))?;
+        Ok(found.map_attributes(|found| Attributes { ino: found.ino.in_snapshot(number), ..found }))
+    }
+}

@@ -1,0 +1,109 @@
+//! The snapshots of the tree. Each has a `Tree`: a clone of the state without its sessions, locks and nodes.
+
+use super::hash::hash_of;
+use super::hashed_map::HashedMap;
+use crate::{ClusterTime, LogIndex, Name, Schedule, Timestamp};
+use keelfs_base::limits::SNAPSHOTS_MEMORY_BYTES;
+use serde::{Deserialize, Serialize};
+use std::sync::{Arc, OnceLock};
+
+#[derive(Clone, Default)]
+pub(crate) struct Snapshots<Tree> {
+    /// Oldest first.
+    list: Arc<Vec<Snapshot<Tree>>>,
+    /// Of their records.
+    hash: u128,
+    pub schedules: HashedMap<Name, Schedule>,
+    pub counters: Counters,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Counters {
+    pub(crate) next_number: u32,
+    pub(crate) memory_bytes_max: u64,
+    /// How many extents were copied while there were snapshots.
+    pub(crate) shared_extents: u64,
+}
+
+#[derive(Clone)]
+pub(crate) struct Snapshot<Tree> {
+    pub record: Record,
+    pub tree: Arc<Tree>,
+    /// Remembers its charge against the next newer snapshot.
+    pub charge: Arc<OnceLock<u64>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    pub(crate) name: Name,
+    pub(crate) schedule: Option<Name>,
+    /// A part of the numbers of its inodes.
+    pub(crate) number: u32,
+    pub(crate) index: LogIndex,
+    pub(crate) cluster: ClusterTime,
+    pub(crate) clock: Timestamp,
+    pub(crate) shared_extents: u64,
+    /// See [`super::State::tree_hash`].
+    pub(crate) hash: u128,
+}
+
+impl Default for Counters {
+    fn default() -> Counters {
+        Counters { next_number: 0, memory_bytes_max: SNAPSHOTS_MEMORY_BYTES, shared_extents: 0 }
+    }
+}
+
+impl<Tree: Clone> Snapshots<Tree> {
+    pub fn all(&self) -> &[Snapshot<Tree>] {
+        &self.list
+    }
+
+    pub fn records(&self) -> impl DoubleEndedIterator<Item = &Record> {
+        self.list.iter().map(|snapshot| &snapshot.record)
+    }
+
+    /// It must be the newest one.
+    pub fn push(&mut self, record: Record, tree: Tree) {
+        self.hash = self.hash.wrapping_add(hash_of(&record));
+        let list = Arc::make_mut(&mut self.list);
+        // In a clone of the state, another snapshot may follow it.
+        list.last_mut().into_iter().for_each(|older| older.charge = Arc::default());
+        list.push(Snapshot { record, tree: Arc::new(tree), charge: Arc::default() });
+    }
+
+    pub fn remove(&mut self, is_removed: impl Fn(&Record) -> bool) {
+        let mut kept: Vec<Snapshot<Tree>> = Vec::new();
+        for snapshot in self.list.iter() {
+            if is_removed(&snapshot.record) {
+                self.hash = self.hash.wrapping_sub(hash_of(&snapshot.record));
+                kept.last_mut().into_iter().for_each(|older| older.charge = Arc::default());
+            } else {
+                kept.push(snapshot.clone());
+            }
+        }
+        self.list = Arc::new(kept);
+    }
+
+    /// Remove the scheduled snapshots up to this one.
+    pub fn give_up(&mut self, through: LogIndex) {
+        self.remove(|record| record.schedule.is_some() && record.index <= through);
+    }
+
+    /// Remove as many of the oldest snapshots of a schedule as its next one needs.
+    pub fn rotate(&mut self, schedule: &Name) {
+        let keep = self.schedules.get(schedule).map_or(u32::MAX, |found| found.keep);
+        let is_own = |record: &Record| record.schedule.as_ref() == Some(schedule);
+        let last = self.records().filter(|it| is_own(it)).nth_back(keep.saturating_sub(1) as usize).map(|it| it.index);
+        self.remove(|record| is_own(record) && Some(record.index) <= last);
+    }
+
+    pub fn note_shared(&mut self, extents: usize) {
+        if !self.list.is_empty() {
+            self.counters.shared_extents = self.counters.shared_extents.saturating_add(extents as u64);
+        }
+    }
+
+    pub fn digest(&self) -> impl Serialize {
+        (self.hash, self.schedules.digest(), self.counters)
+    }
+}

@@ -1,0 +1,45 @@
+//! The trees of a state: the live one, and those of its snapshots.
+
+use super::State;
+use super::derived::Derived;
+use super::hash::hash_of;
+use super::snapshots::{self, Record};
+use crate::{Ino, Refusal};
+
+pub(crate) type Snapshot = snapshots::Snapshot<State>;
+
+impl State {
+    /// The hash of all that a snapshot contains.
+    pub(crate) fn tree_hash(&self) -> u128 {
+        let State { inodes, dentries, extents, xattrs, quotas, .. } = self;
+        hash_of(&[inodes.digest(), dentries.digest(), extents.digest(), xattrs.digest(), quotas.digest()])
+    }
+
+    /// This tree as that of a snapshot.
+    pub(crate) fn frozen(&self, record: &Record) -> State {
+        let State { format, next_ino, inodes, dentries, extents, xattrs, quotas, derived, .. } = self.clone();
+        let Derived { cookies, links, bodies, allocated, .. } = derived;
+        let derived = Derived { cookies, links, bodies, allocated, ..Derived::default() };
+        let Record { index: applied, cluster, clock, .. } = *record;
+        let mut empty = State { is_snapshot: true, applied, cluster, clock, ..State::without_root() };
+        empty.snapshots.counters.shared_extents = record.shared_extents;
+        State { format, next_ino, inodes, dentries, extents, xattrs, quotas, derived, ..empty }
+    }
+
+    /// The tree that an inode is in: this one, or that of a snapshot.
+    pub(crate) fn tree_of(&self, ino: Ino) -> Result<&State, Refusal> {
+        let Some(number) = ino.snapshot() else { return Ok(self) };
+        let found = self.snapshots.all().iter().find(|snapshot| snapshot.record.number == number);
+        found.map(|snapshot| &*snapshot.tree).ok_or(Refusal::NoSuchInode)
+    }
+
+    /// The live tree, and then those of the snapshots from the newest to the oldest.
+    pub(crate) fn trees(&self) -> impl Iterator<Item = &State> {
+        [self].into_iter().chain(self.snapshots.all().iter().rev().map(|snapshot| &*snapshot.tree))
+    }
+
+    /// Each snapshot with the next newer tree, from the newest to the oldest.
+    pub(crate) fn with_newer_trees(&self) -> impl Iterator<Item = (&Snapshot, &State)> {
+        self.snapshots.all().iter().rev().zip(self.trees())
+    }
+}

@@ -1,0 +1,250 @@
+//! Snapshots against full copies, and their limits.
+
+use super::anything::{apply, entry, queries, reimport};
+use super::*;
+use keelfs_base::limits::{BODY_BYTES_MAX, SNAPSHOTS_MAX};
+use proptest::prelude::*;
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
+
+impl TestFs {
+    /// As a leader does it.
+    fn manage(&mut self, mut command: SnapshotCommand) -> Outcome {
+        self.state.judge(&mut command, false);
+        let command = Command::Snapshot(command);
+        if command.is_for_nodes() { self.propose(command) } else { self.run_unchecked(command) }
+    }
+
+    /// Returns its number.
+    pub(super) fn snapshot(&mut self, text: &str) -> Result<u32, Refusal> {
+        self.manage(SnapshotCommand::Create { name: name(text), verdict: Verdict::Fits })?;
+        Ok(self.state.snapshots.all().last().unwrap().record.number)
+    }
+
+    fn schedule(&mut self, keep: u32) {
+        self.manage(SnapshotCommand::Schedule { name: name("often"), every_ns: SECOND, keep }).unwrap();
+    }
+
+    /// Run the schedule a second later. Returns its failure.
+    fn scheduled(&mut self, text: &str) -> Option<Shortage> {
+        self.now += SECOND;
+        let schedule = self.state.due_schedules(ClusterTime(self.now)).remove(0);
+        self.manage(SnapshotCommand::RunSchedule { schedule, name: name(text), verdict: Verdict::Fits }).unwrap();
+        self.state.snapshot_settings().schedules[0].1.failure
+    }
+
+    fn snapshots(&self) -> String {
+        self.state.snapshots.records().map(|record| record.name.to_string()).collect::<Vec<_>>().join(" ")
+    }
+
+    fn charge(&self) -> u64 {
+        self.state.snapshot_sizes().values().map(|size| size.memory_bytes).sum()
+    }
+}
+
+/// What a snapshot must answer, from a copy of the state in which it was taken.
+fn expected(copy: &State, query: &Query, number: u32) -> Result<Answer, Refusal> {
+    let is_shown = |ino| {
+        let has = |name: &'static str| copy.answer(&Query::Xattr { ino, name: name.into() }).is_ok();
+        let is_passing = has("user.keelfs.ttl") || has("user.keelfs.ephemeral");
+        copy.path_to(ino).is_some() && (!is_passing || copy.entries_of(ino).next().is_some())
+    };
+    let mut answer = if is_shown(query.inode().unwrap()) { copy.answer(query)? } else { Err(Refusal::NoSuchInode)? };
+    match &mut answer {
+        Answer::Attributes(found) if !is_shown(found.ino) => return Err(Refusal::NoSuchName),
+        Answer::Directory { entries, .. } => entries.retain(|entry| is_shown(entry.attributes.ino)),
+        _ => {}
+    }
+    Ok(answer.map_attributes(|found| Attributes { ino: found.ino.in_snapshot(number), ..found }))
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(96))]
+    /// Holds [S1].
+    #[test]
+    fn a_snapshot_equals_a_full_copy_also_after_restarts(entries in proptest::collection::vec(entry(), 50..200)) {
+        let (mut fs, mut copies) = (TestFs::with_newest_format(), BTreeMap::new());
+        for (at, mut entry) in entries.into_iter().enumerate() {
+            (entry.request.session, entry.advance_ns) = (fs.session, entry.advance_ns % SECOND);
+            drop(apply(&mut fs, &entry));
+            if !fs.state.session_exists(fs.session) {
+                fs.session = fs.open_session();
+            }
+            copies.retain(|number, _| fs.state.snapshots.records().any(|record| record.number == *number));
+            for record in fs.state.snapshots.records() {
+                let alone = State { snapshots: Default::default(), ..fs.state.clone() };
+                copies.entry(record.number).or_insert_with(|| reimport(&alone));
+            }
+            if at % 20 == 0 {
+                let sizes = fs.state.snapshot_sizes();
+                fs.state = reimport(&fs.state);
+                prop_assert_eq!(fs.state.snapshot_sizes(), sizes);
+            }
+            for (number, copy) in copies.iter().filter(|_| at % 10 == 0) {
+                for query in queries() {
+                    let found = fs.state.answer(&query.about(query.inode().unwrap().in_snapshot(*number)));
+                    prop_assert_eq!(found, expected(copy, &query, *number), "{:?}", query);
+                }
+            }
+            let extents = copies.values().chain([&fs.state]).flat_map(|state| state.extents.iter());
+            let bodies: BTreeSet<_> = extents.map(|(_, extent)| extent.index).collect();
+            prop_assert!(fs.state.live_bodies(LogIndex(0)).eq(bodies.clone()));
+            prop_assert!((0..=fs.index).map(LogIndex).filter(|index| fs.state.refers_to(*index)).eq(bodies));
+        }
+    }
+}
+
+#[test]
+fn a_schedule_keeps_its_newest_snapshots_and_skips_an_unchanged_tree() {
+    let mut fs = TestFs::with_newest_format();
+    fs.schedule(2);
+    fs.snapshot("manual").unwrap();
+    for text in ["1", "2", "3"] {
+        fs.file(text);
+        assert_eq!([fs.scheduled(text), fs.scheduled("unchanged")], [None, None]);
+    }
+    fs.file("4");
+    let early = SnapshotCommand::RunSchedule { schedule: name("often"), name: name("early"), verdict: Verdict::Fits };
+    fs.manage(early).unwrap();
+    assert_eq!(fs.snapshots(), "manual 2 3");
+}
+
+/// Holds [S4].
+#[test]
+fn only_scheduled_snapshots_give_way_and_a_refusal_deletes_none() {
+    let mut fs = TestFs::with_newest_format();
+    let file = fs.file("f");
+    fs.schedule(9);
+    fs.snapshot("manual").unwrap();
+    for text in ["1", "2", "3"] {
+        fs.write(file, 0, 1);
+        fs.scheduled(text);
+    }
+    fs.write(file, 0, 1);
+    fs.manage(SnapshotCommand::SetMemoryLimit { bytes: fs.charge() - 1 }).unwrap();
+    assert_eq!((fs.scheduled("4"), fs.snapshots()), (None, "manual 2 3 4".into()));
+    fs.write(file, 0, 1);
+    fs.manage(SnapshotCommand::Delete { name: name("manual") }).unwrap();
+    fs.manage(SnapshotCommand::SetMemoryLimit { bytes: 1 }).unwrap();
+    assert_eq!(fs.snapshot("large"), Err(Refusal::NoSnapshot(Shortage::Memory)));
+    assert_eq!((fs.scheduled("5"), fs.snapshots()), (Some(Shortage::Memory), "2 3 4".into()));
+
+    fs.manage(SnapshotCommand::SetMemoryLimit { bytes: u64::MAX }).unwrap();
+    (0..SNAPSHOTS_MAX).for_each(|number| _ = fs.snapshot(&format!("m{number}")).unwrap());
+    assert_eq!(fs.snapshot("more"), Err(Refusal::NoSnapshot(Shortage::Count)));
+    assert_eq!(fs.scheduled("6"), Some(Shortage::Count));
+    assert!(fs.snapshots().starts_with("m0 "));
+}
+
+#[test]
+fn full_disks_cost_only_the_snapshots_that_free_space() {
+    let mut fs = TestFs::with_newest_format();
+    let (file, length) = (fs.file("f"), BODY_BYTES_MAX as u32);
+    fs.schedule(9);
+    fs.write(file, 0, length);
+    fs.snapshot("manual").unwrap();
+    fs.scheduled("1");
+    fs.write(file, 0, length);
+    fs.scheduled("2");
+    assert_eq!(fs.state.relief_for_disks(), None);
+    fs.write(file, 0, length);
+    fs.scheduled("3");
+    fs.write(file, 0, length);
+    assert!(fs.state.snapshot_sizes().values().map(|size| size.disk_bytes >> 20).eq([0, 1, 1, 1]));
+    fs.manage(fs.state.relief_for_disks().unwrap()).unwrap();
+    assert_eq!(fs.snapshots(), "manual 3");
+}
+
+/// Holds [S3].
+#[test]
+fn a_limited_key_reads_only_what_its_own_directory_had() {
+    let mut fs = TestFs::with_newest_format();
+    let (tenant, outside) = (fs.directory("t"), fs.directory("outside"));
+    let [own, secret] = [tenant, outside].map(|parent| fs.make_in(parent, "f", NewNode::File));
+    let number = fs.snapshot("s").unwrap();
+    fs.rename((Ino::ROOT, "outside"), (tenant, "moved"), RenameMode::Replace).unwrap();
+    let sees = |fs: &TestFs, path: &[u8], ino: Ino| {
+        let (from, to, subtree) = (ino.in_snapshot(number), Ino::ROOT, fs.state.subtree(path, &|_, _| true).unwrap());
+        let queries = [Query::Attributes { ino: from }, Query::Differences { old: from, new: to, from: (Ino(0), 0) }];
+        let range = Command::CopyRange { from, from_offset: 0, to, to_offset: 0, length: 1 };
+        let copies = [range, Command::Restore(RestoreStep::Copy { from, to, offset: 0 })];
+        let admitted = copies.iter().filter(|copy| fs.state.admit(copy, path, &|_, _| true).value.is_ok());
+        admitted.count() + queries.iter().filter(|query| subtree.answer(query).value.is_ok()).count()
+    };
+    assert_eq!([Ino::ROOT, own, outside, secret].map(|ino| sees(&fs, b"/t", ino)), [4, 4, 0, 0]);
+    fs.rename((Ino::ROOT, "t"), (Ino::ROOT, "former"), RenameMode::Replace).unwrap();
+    fs.directory("t");
+    assert_eq!([sees(&fs, b"/t", Ino::ROOT), sees(&fs, b"/t", own), sees(&fs, b"/former", own)], [0; 3]);
+}
+
+#[test]
+fn differences_continue_within_the_names_of_one_file() {
+    let mut fs = TestFs::with_newest_format();
+    let (old, ino) = (Ino::ROOT.in_snapshot(fs.snapshot("s").unwrap()), fs.file("f"));
+    for number in 1..20_000 {
+        fs.run_unchecked(Command::Link { ino, parent: Ino::ROOT, name: name(&number.to_string()) }).unwrap();
+    }
+    let page = |from| match fs.state.answer(&Query::Differences { old, new: Ino::ROOT, from }) {
+        Ok(Answer::Differences(page)) => page,
+        other => panic!("{other:?}"),
+    };
+    let pages: Vec<_> = std::iter::successors(Some(page((Ino(0), 0))), |last| last.next.map(page)).take(9).collect();
+    let paths: Vec<_> =
+        pages.iter().flat_map(|page| &page.names).filter(|it| it.ino == ino).map(|it| &it.path).collect();
+    assert_eq!((pages.len(), paths.len(), BTreeSet::from_iter(&paths).len()), (3, 20_000, 20_000));
+}
+
+thread_local! {
+    static FREED_BYTES: Cell<u64> = const { Cell::new(0) };
+}
+
+struct Counting;
+
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+// SAFETY: the system's allocator gets all calls unchanged.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // With the header that glibc adds.
+        FREED_BYTES.set(FREED_BYTES.get() + layout.size() as u64 + 16);
+        unsafe { System.dealloc(block, layout) }
+    }
+}
+
+#[test]
+fn a_snapshot_takes_less_memory_than_it_is_charged() {
+    const FILES: u32 = 20_000;
+    let (parent, expected, expiry) = (Ino::ROOT, Expected::Anything, ExpiryChange::Keep);
+    let put = |text: String| Command::Put { parent, name: name(&text), expected, expiry, mode: 0, length: 1 };
+    let unlink = |text: String| Command::Unlink { parent, name: name(&text), expected: None };
+    let mut full = TestFs::with_newest_format();
+    (0..FILES).for_each(|number| _ = full.run_unchecked(put(number.to_string())).unwrap());
+    let scattered = |count| (0..count).map(|number| number * 7919 % FILES);
+    let to = Ino(full.state.next_ino);
+    let copy = |n| Command::CopyRange { from: Ino(2 + u64::from(n)), from_offset: 0, to, to_offset: 0, length: 1 };
+    let workloads: [Vec<Command>; 5] = [
+        [put("copy".into())].into_iter().chain(scattered(1000).map(copy)).chain([unlink("copy".into())]).collect(),
+        scattered(100).map(|n| put(n.to_string())).collect(),
+        scattered(100).flat_map(|n| [unlink(n.to_string()), put(n.to_string())]).collect(),
+        scattered(1000).flat_map(|n| [put(format!("{n}.lock")), unlink(format!("{n}.lock"))]).collect(),
+        (0..FILES / 2).map(|n| unlink(n.to_string())).collect(),
+    ];
+    for (number, commands) in workloads.into_iter().enumerate() {
+        let mut fs = TestFs { state: reimport(&full.state), ..full };
+        fs.snapshot("s").unwrap();
+        commands.into_iter().chain([Command::CloseSession]).for_each(|command| _ = fs.run_unchecked(command).unwrap());
+        let charge = fs.charge();
+        let kept = [reimport(&fs.state), fs.state].map(|mut state| {
+            let before = FREED_BYTES.get();
+            state.snapshots.remove(|_| true);
+            FREED_BYTES.get() - before
+        });
+        assert!(kept.iter().all(|bytes| *bytes < charge) && charge < 5 * kept[1], "{number}: {kept:?} for {charge}");
+    }
+}

@@ -1,0 +1,55 @@
+//! Whether a thread looks up a name in order to create it. The kernel does not say that, but `/proc` shows the thread's
+//! system call and its memory to those who may trace it.
+
+use keelfs_base::limits::PATH_BYTES_MAX;
+use std::fs::{File, read_to_string};
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+/// The call of a thread is shown only once it sleeps.
+const TRIES: usize = 200;
+const PAUSE: Duration = Duration::from_micros(250);
+
+/// The last name of the path that this thread is creating. `None`: it does something else, or cannot be seen. Blocks.
+pub fn created_name(tid: u32) -> Option<Vec<u8>> {
+    let read = || read_to_string(format!("/proc/{tid}/syscall")).ok();
+    let is_asleep = |line: &String| {
+        line.trim() != "running" || {
+            std::thread::sleep(PAUSE);
+            false
+        }
+    };
+    let line = std::iter::from_fn(read).take(TRIES).find(is_asleep)?;
+    let mut words = line.split(' ');
+    let call = words.next()?.parse().ok()?;
+    let arguments: Vec<u64> = words.map_while(|word| u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()).collect();
+    let (address, mut path) = (new_path(call, *arguments.first_chunk()?)?, [0; PATH_BYTES_MAX]);
+    let length = File::open(format!("/proc/{tid}/mem")).ok()?.read_at(&mut path, address).ok()?;
+    let path = path[..length].split(|byte| *byte == 0).next()?;
+    path.rsplit(|byte| *byte == b'/').find(|name| !name.is_empty()).map(<[u8]>::to_vec)
+}
+
+/// The argument of a system call that is a path to be created.
+fn new_path(call: libc::c_long, arguments: [u64; 4]) -> Option<u64> {
+    let creates = |flags: u64| flags & libc::O_CREAT as u64 != 0;
+    let position = match call {
+        libc::SYS_mkdirat | libc::SYS_mknodat => 1,
+        libc::SYS_openat if creates(arguments[2]) => 1,
+        libc::SYS_symlinkat => 2,
+        libc::SYS_linkat | libc::SYS_renameat2 => 3,
+        // The crate libc lacks this name of `renameat`.
+        #[cfg(target_arch = "aarch64")]
+        38 => 3,
+        #[cfg(target_arch = "x86_64")]
+        older => match older {
+            libc::SYS_mkdir | libc::SYS_mknod | libc::SYS_creat => 0,
+            libc::SYS_open if creates(arguments[1]) => 0,
+            libc::SYS_symlink | libc::SYS_link | libc::SYS_rename => 1,
+            libc::SYS_renameat => 3,
+            _ => return None,
+        },
+        #[cfg(not(target_arch = "x86_64"))]
+        _ => return None,
+    };
+    Some(arguments[position])
+}

@@ -1,0 +1,177 @@
+//! `.snapshots`: the snapshots of a directory, as a directory in it. Only the mount knows this name.
+//!
+//! It appears when a lookup finds no real entry, and no listing contains it. It gives way to programs that want the name
+//! for themselves: a call that creates the name does not find it, and one that changes it gets a real directory.
+//!
+//! Old programs may have holes that were closed since. So they have no privileges here, and there are no devices.
+
+use super::call::{Call, typed};
+use super::names::Entry;
+use crate::abi::caller::{EXECUTE, WRITE};
+use crate::abi::intent;
+use crate::mount::options::SnapshotAccess;
+use crate::state::alias::{Alias, SNAPSHOTS, is_alias};
+use bytes::Bytes;
+use fuser::{Errno, INodeNo};
+use keelfs_fs::{
+    Answer, Attributes, CAPABILITIES, Command, DirectoryEntry, FileKind, Ino, Name, NewNode, Query, SnapshotEntry,
+};
+use keelfs_volume::ask;
+
+impl Call {
+    /// `.snapshots` in a live directory that has no such entry.
+    pub(super) async fn lookup_list(&self, directory: Ino) -> Result<Entry, Errno> {
+        let (tid, uid, access) = (self.tid, self.credentials.uid, self.mounted.snapshots);
+        if access == SnapshotAccess::Off
+            || self.mounted.stage.is_replay(tid)
+            || self.snapshots(directory).await?.is_empty()
+        {
+            return Err(Errno::ENOENT);
+        }
+        let live = self.volume_attributes(directory).await?;
+        // Such a user may want to create the name, and has no use for the snapshots.
+        let is_in_the_way = access == SnapshotAccess::Owner && ![0, live.uid].contains(&uid) && live.mode & 0o022 != 0;
+        let created = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.ok().flatten();
+        if is_in_the_way || created.is_some_and(|name| name == SNAPSHOTS) {
+            return Err(Errno::ENOENT);
+        }
+        self.alias_entry(Alias::of_list(directory), self.as_list(live)).await
+    }
+
+    pub(super) async fn lookup_in_alias(&self, parent: Alias, name: Name) -> Result<Entry, Errno> {
+        let query = Query::Lookup { parent: parent.ino, name: name.clone() };
+        let found: Attributes = if parent.is_list() {
+            self.snapshots(parent.ino).await?.into_iter().find(|it| it.name == name).ok_or(Errno::ENOENT)?.directory
+        } else {
+            typed(self.lookup_and_prefetch(parent.ino, &query).await?)?
+        };
+        let shown = Some(shown(parent, found)).filter(|shown| !is_hidden(shown)).ok_or(Errno::ENOENT)?;
+        Ok(Entry { query: Some(query), ..self.alias_entry(Alias { ino: found.ino, ..parent }, shown).await? })
+    }
+
+    async fn alias_entry(&self, alias: Alias, shown: Attributes) -> Result<Entry, Errno> {
+        let _recorded = self.mounted.handles.count_alias(alias).ok_or(Errno::EOVERFLOW)?;
+        self.entry(shown).await
+    }
+
+    pub(super) async fn query_alias(&self, alias: Alias, query: Query) -> Result<Answer, Errno> {
+        match query.about(alias.ino) {
+            query if alias.is_list() => self.query_list(alias, query).await,
+            Query::Parent { ino } if ino.live() == alias.entered => {
+                Ok(Answer::Attributes(self.as_list(self.volume_attributes(alias.entered).await?)))
+            }
+            Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
+            query @ Query::ListXattrs { .. } => {
+                let names: Bytes = typed(self.query_volume(query).await?)?;
+                let kept =
+                    names.split_inclusive(|byte| *byte == 0).filter(|it| it.strip_suffix(b"\0") != Some(CAPABILITIES));
+                Ok(Answer::Bytes(kept.flatten().copied().collect()))
+            }
+            query => Ok(self.query_volume(query).await?.map_attributes(|found| shown(alias, found))),
+        }
+    }
+
+    async fn query_list(&self, list: Alias, query: Query) -> Result<Answer, Errno> {
+        Ok(match query {
+            Query::Attributes { ino } => Answer::Attributes(self.as_list(self.volume_attributes(ino).await?)),
+            Query::Parent { ino } => Answer::Attributes(self.volume_attributes(ino).await?),
+            Query::ReadDirectory { ino, after, .. } => {
+                let entry = |it: SnapshotEntry| DirectoryEntry {
+                    name: it.name,
+                    cookie: it.index.0,
+                    attributes: shown(list, it.directory),
+                };
+                let later = self.snapshots(ino).await?.into_iter().filter(|it| it.index.0 > after);
+                Answer::Directory { entries: later.map(entry).collect(), end: u64::MAX }
+            }
+            Query::ListXattrs { .. } => Answer::Bytes(Bytes::new()),
+            Query::Xattr { .. } => return Err(Errno::NO_XATTR),
+            _ => return Err(Errno::EISDIR),
+        })
+    }
+
+    /// As [`Call::cached`], with the numbers that the kernel knows.
+    pub(super) fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
+        let Some(alias) = self.mounted.handles.alias(query.inode()?) else { return self.cached(query) };
+        let answer = self.cached(&query.about(alias.ino)).filter(|_| !alias.is_list())?;
+        Some(answer.map(|answer| answer.map_attributes(|found| shown(alias, found))))
+    }
+
+    /// The number in the cluster of an inode that the kernel knows.
+    pub fn volume_ino(&self, ino: Ino) -> Ino {
+        self.mounted.handles.alias(ino).map_or(ino, |alias| alias.ino)
+    }
+
+    /// An inode that a request changes. In place of `.snapshots` itself, a real directory is created: `rsync` and `git`
+    /// take it for the one that they wanted to create.
+    pub async fn changed(&self, number: INodeNo) -> Result<Ino, Errno> {
+        if let Some(list) = self.mounted.handles.alias(self.ino(number)).filter(|alias| alias.is_list()) {
+            Box::pin(self.make_real(list.ino)).await?;
+        }
+        self.live(number).await
+    }
+
+    /// An inode that must not be one of snapshots.
+    pub async fn live(&self, number: INodeNo) -> Result<Ino, Errno> {
+        match self.mounted.handles.alias(self.ino(number)) {
+            Some(alias) => Box::pin(self.successor(alias)).await?.ok_or(Errno::EROFS),
+            None => Ok(self.ino(number)),
+        }
+    }
+
+    /// The real directory that has taken the place of this `.snapshots`, for programs that still have that open. The
+    /// kernel has not checked its permissions, so others than its owner and root must look it up again.
+    pub(super) async fn successor(&self, alias: Alias) -> Result<Option<Ino>, Errno> {
+        if !alias.is_list() {
+            return Ok(None);
+        }
+        let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
+        let real: Attributes = match self.query_volume(Query::Lookup { parent: alias.ino, name }).await {
+            Err(Errno::ENOENT) => return Ok(None),
+            answer => typed(answer?)?,
+        };
+        let is_own = real.kind == FileKind::Directory && [0, real.uid].contains(&self.credentials.uid);
+        let may_use = is_own && self.check_access(&real, WRITE | EXECUTE).await.is_ok();
+        may_use.then_some(Some(real.ino)).ok_or(Errno::ESTALE)
+    }
+
+    async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
+        let (above, name) = (self.volume_attributes(parent).await?, Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?);
+        self.check_access(&above, WRITE | EXECUTE).await?;
+        match self
+            .submit(Command::Make { parent, name, node: NewNode::Directory, mode: above.mode & 0o777, umask: 0o002 })
+            .await
+        {
+            Ok(_) | Err(Errno::EEXIST) => Ok(()),
+            Err(errno) => Err(errno),
+        }
+    }
+
+    async fn snapshots(&self, directory: Ino) -> Result<Vec<SnapshotEntry>, Errno> {
+        match self.query_volume(ask::snapshots(directory, self.mounted.root.ino()).query).await {
+            // The node runs an earlier release.
+            Err(Errno::EOPNOTSUPP) => Ok(Vec::new()),
+            answer => typed(answer?),
+        }
+    }
+
+    async fn volume_attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
+        typed(self.query_volume(Query::Attributes { ino }).await?)
+    }
+
+    /// The attributes of `.snapshots` in this live directory.
+    fn as_list(&self, live: Attributes) -> Attributes {
+        let users = if self.mounted.snapshots == SnapshotAccess::All { 0o777 } else { 0o700 };
+        Attributes { ino: Alias::of_list(live.ino).number(), mode: (live.mode | 0o555) & users, nlink: 1, ..live }
+    }
+}
+
+/// An inode of a snapshot as the kernel gets it, if it was reached from this alias.
+fn shown(from: Alias, found: Attributes) -> Attributes {
+    let privileges = if found.kind == FileKind::Directory { 0 } else { libc::S_ISUID | libc::S_ISGID };
+    Attributes { ino: Alias { ino: found.ino, ..from }.number(), mode: found.mode & !privileges, ..found }
+}
+
+pub(super) fn is_hidden(shown: &Attributes) -> bool {
+    is_alias(shown.ino) && matches!(shown.kind, FileKind::CharDevice | FileKind::BlockDevice)
+}

@@ -1,0 +1,37 @@
+//! The numbers by which the kernel knows `.snapshots` and all that is in it.
+//!
+//! The kernel allows a directory only one name, but `a/.snapshots/s/b` and `a/b/.snapshots/s` are the same inode of the
+//! cluster. So the number depends on the way there too. It is a hash, so that a listing can show it without a record.
+
+use keelfs_fs::Ino;
+
+pub const SNAPSHOTS: &[u8] = b".snapshots";
+/// The numbers from here to the [stand-ins](super::scene).
+const FIRST: u64 = 1 << 61;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Alias {
+    /// The live directory through whose `.snapshots` it was reached.
+    pub entered: Ino,
+    /// The inode in a snapshot. For `.snapshots` itself, that directory again.
+    pub ino: Ino,
+}
+
+impl Alias {
+    pub fn of_list(directory: Ino) -> Alias {
+        Alias { entered: directory, ino: directory }
+    }
+
+    /// Whether this is `.snapshots` itself.
+    pub fn is_list(self) -> bool {
+        self.entered == self.ino
+    }
+
+    pub fn number(self) -> Ino {
+        Ino(FIRST + xxhash_rust::xxh3::xxh3_64_with_seed(&self.ino.0.to_le_bytes(), self.entered.0) % FIRST)
+    }
+}
+
+pub fn is_alias(number: Ino) -> bool {
+    number.0 / FIRST == 1
+}

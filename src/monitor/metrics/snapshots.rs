@@ -1,0 +1,49 @@
+//! The metrics of the snapshots of the tree.
+
+use super::text::Writer;
+use crate::fs::{Ino, LogIndex, SnapshotEntry, SnapshotSize, State};
+use crate::raft::compute;
+use crate::text::unicode;
+use parking_lot::Mutex;
+use std::collections::BTreeMap;
+use std::fmt::Result;
+use std::time::Instant;
+
+/// Counting the sizes takes at most one part in so many of the time, however often somebody asks.
+const PAUSE_FACTOR: u32 = 100;
+
+/// The sizes that were counted last, and until when they are used.
+#[derive(Default)]
+pub struct Sizes(Mutex<(BTreeMap<LogIndex, SnapshotSize>, Option<Instant>)>);
+
+impl Sizes {
+    fn of(&self, state: &State) -> BTreeMap<LogIndex, SnapshotSize> {
+        compute(|| {
+            let (mut last, began) = (self.0.lock(), Instant::now());
+            if last.1 <= Some(began) {
+                *last = (state.snapshot_sizes(), Some(began + began.elapsed() * PAUSE_FACTOR));
+            }
+            last.0.clone()
+        })
+    }
+}
+
+pub fn write(writer: &mut Writer, state: &State, sizes: &Sizes) -> Result {
+    let (all, settings, sizes) =
+        (state.snapshots_with(Ino::ROOT, Ino::ROOT), state.snapshot_settings(), sizes.of(state));
+    let size = |snapshot: &SnapshotEntry| sizes.get(&snapshot.index).copied().unwrap_or_default();
+    let (disk, memory) = (all.iter().map(|it| size(it).disk_bytes), all.iter().map(|it| size(it).memory_bytes));
+    writer.gauge("keelfs_tree_snapshots", "Snapshots of the tree", all.len() as u64)?;
+    writer.gauge("keelfs_tree_snapshots_disk_bytes", "Data that only they have", disk.sum::<u64>())?;
+    writer.gauge("keelfs_tree_snapshots_memory_bytes", "The memory that they are charged", memory.sum::<u64>())?;
+    writer.gauge("keelfs_tree_snapshots_memory_limit_bytes", "The limit of that", settings.memory_bytes_max as f64)?;
+    let time = |it: &SnapshotEntry| (unicode(it.name.as_bytes()), it.time.seconds.max(0) as u64);
+    let help = "When the newest of them was taken, since 1970";
+    writer.gauges("keelfs_tree_snapshot_newest_timestamp_seconds", help, "name", all.last().map(time))?;
+    let (manual, help) =
+        (all.iter().filter(|it| it.schedule.is_none()), "The same for each that no schedule has taken");
+    writer.gauges("keelfs_tree_snapshot_manual_timestamp_seconds", help, "name", manual.map(time))?;
+    let failing = settings.schedules.iter().map(|(name, it)| (unicode(name.as_bytes()), it.failure.is_some().into()));
+    let help = "1 if the last run of the schedule has failed, or full disks have cost it snapshots since";
+    writer.gauges("keelfs_tree_snapshot_schedule_failing", help, "name", failing)
+}
