@@ -1,4 +1,4 @@
-//! Access control lists as acl(5) prints them, and in the format that Linux stores (`fs/acl.rs`).
+//! Access control lists as acl(5) prints them, and in the format that Linux stores (`fs/commands/acl.rs`).
 
 use super::record::number;
 use super::types::Result;

@@ -35,7 +35,7 @@ use coordinate::{guard, lock, txn, watch};
 use error::{CliResult, Context};
 use files::{backup, contents, cp, names, quota, restore, snapshot, stat};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
-use node::{generate, keys, log, member, recover, serve};
+use node::{generate, join, keys, log, member, recover, serve};
 use output::Output;
 use runtime::block_on;
 use std::process::ExitCode;
@@ -70,7 +70,7 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Cluster(subcommand) => cluster::run(subcommand, output),
         Subcommand::Init(args) => serve::init(args, output),
         Subcommand::Serve(args) => serve::serve(remote::settings::complete(args, std::env::args_os().collect())?),
-        Subcommand::Join(args) => block_on(member::join(args, output)),
+        Subcommand::Join(args) => block_on(join::join(args, output)),
         Subcommand::Recover(args) => block_on(recover::recover(args, output)),
         Subcommand::Leave(args) => block_on(member::leave(args, output)),
         Subcommand::Member(subcommand) => member::run(subcommand, output),

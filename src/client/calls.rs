@@ -2,7 +2,7 @@
 
 use super::error::{Error, Result};
 use super::path::TreePath;
-use super::turns::Turns;
+use super::queues::WriteQueues;
 use crate::fs::{
     AclKind, Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Name, Query, Refusal,
     Reply,
@@ -37,7 +37,7 @@ pub struct Client {
     credentials: Credentials,
     /// For files and directories whose mode the caller does not choose.
     pub(crate) umask: u32,
-    pub(super) turns: Arc<Turns>,
+    pub(super) queues: Arc<WriteQueues>,
     /// Tasks that give back locks and views.
     releases: TaskTracker,
 }
@@ -70,7 +70,7 @@ impl Client {
     /// Public for the simulation, which has connections of its own.
     #[doc(hidden)]
     pub fn new(volume: Volume, timeout: Duration) -> Client {
-        let (turns, releases) = Default::default();
+        let (queues, releases) = Default::default();
         Client {
             volume,
             view: None,
@@ -78,7 +78,7 @@ impl Client {
             timeout,
             credentials: own_credentials(),
             umask: 0o022,
-            turns,
+            queues,
             releases,
         }
     }

@@ -84,7 +84,7 @@ impl LockOptions {
 
 /// A lock that is held. Dropping it releases it in the background.
 pub struct Lock {
-    holder: Arc<Holder>,
+    holder: Arc<LockSession>,
     ino: Ino,
     token: u64,
     _keeper: Keeper,
@@ -94,7 +94,7 @@ pub struct Lock {
 }
 
 /// The session of a lock.
-struct Holder {
+struct LockSession {
     client: Client,
     sender: Sender,
     ttl: Duration,
@@ -164,7 +164,8 @@ impl Client {
     ) -> Result<Option<Lock>> {
         let client = self.sibling();
         let (deadline, displaced, published) = Default::default();
-        let holder = Arc::new(Holder { sender: client.sender().await?, client, ttl, deadline, displaced, published });
+        let holder =
+            Arc::new(LockSession { sender: client.sender().await?, client, ttl, deadline, displaced, published });
         let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
         let _keeper = Keeper { client: holder.client.clone(), _renewing };
         holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
@@ -218,7 +219,7 @@ impl Client {
     }
 }
 
-impl Holder {
+impl LockSession {
     /// Execute a command in the session, which gives it a new lifetime.
     async fn renew(&self, command: Command, until: Instant) -> Result<Reply, Failure> {
         let (Sender { session, credentials, .. }, sent) = (self.sender, since_boot());
@@ -314,7 +315,7 @@ impl Lock {
     /// Create files, all or none, that are removed in the same step in which the lock ends. They replace files at their
     /// paths, and are created again if they are removed earlier.
     pub async fn publish(&self, files: &[(impl AsRef<Path>, impl AsRef<[u8]>)]) -> Result {
-        let (Holder { client, sender, .. }, mut all) = (&*self.holder, Transaction::new());
+        let (LockSession { client, sender, .. }, mut all) = (&*self.holder, Transaction::new());
         let is_other = |path| async move {
             match client.find(&path).await? {
                 Some(file) if file.ino == self.ino => {

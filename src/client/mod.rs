@@ -12,7 +12,7 @@
 // | layer | modules | contents |
 // |---|---|---|
 // | 1 | `error` `path` `metadata` | the types of arguments and results |
-// | 2 | `turns` `calls` | the client, and its calls by inode |
+// | 2 | `queues` `calls` | the client, and its calls by inode |
 // | 3 | `survey` `connect` `upgrade` | which nodes, which keys, which cluster; which nodes lack a feature |
 // | 4 | `expiry` `read` `write` `names` `remove` | the operations by path |
 // | 5 | `moment` `links` `transaction` `watch` `lock` | coordination: several files in one step, events, locks |
@@ -32,13 +32,13 @@ mod metadata;
 mod moment;
 mod names;
 mod path;
+mod queues;
 mod read;
 mod remove;
 mod schedule;
 mod snapshot;
 mod survey;
 mod transaction;
-mod turns;
 mod upgrade;
 mod watch;
 mod write;

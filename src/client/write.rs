@@ -193,9 +193,9 @@ impl Client {
 
     async fn put_at_once(&self, to: Destination, content: Bytes) -> Result<Attributes, Failure> {
         let Destination { location, expected, expiry, mode } = to;
-        let mut _turn = None;
+        let mut _place = None;
         if let Expected::Version(version @ LogIndex(1..)) = expected
-            && _turn.insert(self.turns.take(&location).await).has_followed
+            && _place.insert(self.queues.take(&location).await).has_followed
             && let Ok(file) = self.ask(ask::lookup(location.parent, location.name.clone())).await
             && file.kind == FileKind::File
             && file.version != version

@@ -159,7 +159,7 @@ impl Adapter {
 
     /// Whether the request is one of the [replay process](super::replay).
     pub fn is_replay(&self, request: &Request) -> bool {
-        self.mounted.stage.is_replay(request.pid())
+        self.mounted.replay.is_replay(request.pid())
     }
 
     /// Run `work` in a task, and reply with its result. No request of the replay process gets there.

@@ -293,7 +293,7 @@ impl Filesystem for Adapter {
         self.run(request, size as usize, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
             let page_read = is_page_read.then(|| {
-                call.mounted.inodes.with(from.ino, |inode| inode.note_page_read(call.asker()));
+                call.mounted.inodes.with(from.ino, |inode| inode.note_page_read(call.caller()));
                 call.mounted.overlay.page_read_arrived(from.ino, offset)
             });
             async move { call.read(from, handle.0, size, page_read).await }
@@ -444,7 +444,7 @@ impl Filesystem for Adapter {
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run_change(request, 0, reply, move |call| async move {
             let (ino, call) = (call.changed(inode).await?, call.into_writer(keeps_setuid));
-            Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, asker: call.asker() })
+            Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, caller: call.caller() })
         });
     }
 

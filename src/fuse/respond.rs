@@ -38,9 +38,9 @@ pub trait Respond: Send + 'static {
 
 impl Mounted {
     /// Send a reply with attributes, and with the time for which the kernel may cache them as the answer to this query.
-    fn send_with_time(&self, query: &Query, Reported { attributes, asker }: &Reported, send: impl FnOnce(Duration)) {
+    fn send_with_time(&self, query: &Query, Reported { attributes, caller }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
-        let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *asker)) == Some(true);
+        let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *caller)) == Some(true);
         if let Some(alias) = self.handles.alias(ino) {
             return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
@@ -91,14 +91,14 @@ macro_rules! respond {
 
 respond!(ReplyEmpty, (), |reply, ()| reply.ok());
 respond!(ReplyData, Bytes, |reply, bytes| reply.data(&bytes));
-respond!(ReplyEntry, Entry, |reply, mounted, Entry { attributes, query, lookup, asker }| {
+respond!(ReplyEntry, Entry, |reply, mounted, Entry { attributes, query, lookup, caller }| {
     lookup.sent();
     // A mount of a subdirectory finds its own root as `..`.
     let ino = if attributes.ino == mounted.root.ino() { Ino::ROOT } else { attributes.ino };
     let attr = file_attr(&Attributes { ino, ..attributes });
     let send = |time| reply.entry_with_ttls(&time, &Duration::ZERO, &attr, GENERATION);
     match query {
-        Some(query) => mounted.send_with_time(&query, &Reported { attributes, asker }, send),
+        Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
         None => send(Duration::ZERO),
     }
 });

@@ -148,7 +148,7 @@ fn checked_bytes(message: &Message) -> Result<u32, NetError> {
 }
 
 impl Inner {
-    async fn queue(self: Arc<Self>, message: Message, bytes: u32) -> Result<Call, NetError> {
+    async fn queue(self: Arc<Self>, message: Message, bytes: u32) -> Result<QueuedCall, NetError> {
         let broken = |why: String| NetError::Broken { address: self.address, why };
         let failures_before = self.failures.lock().count;
         let mut connection = self.connection.clone().lock_owned().await;
@@ -165,7 +165,7 @@ impl Inner {
         live.next_call += 1;
         let response = live.pending.add(number).map_err(broken)?;
         let (pending, admission) = (live.pending.clone(), self.admission.clone());
-        let call = Call { number, response, pending, admission, _permit: permit };
+        let call = QueuedCall { number, response, pending, admission, _permit: permit };
         let frame = Frame { direction: Direction::Request, call: number, message };
         // `call` holds the permit, because it must last until the response arrives.
         let outgoing = Outgoing { frame, permits: Vec::new() };
@@ -333,7 +333,7 @@ impl PendingCalls {
 }
 
 /// A call whose request has been queued.
-struct Call {
+struct QueuedCall {
     number: u64,
     response: oneshot::Receiver<Message>,
     pending: Arc<PendingCalls>,
@@ -341,7 +341,7 @@ struct Call {
     _permit: OwnedSemaphorePermit,
 }
 
-impl Call {
+impl QueuedCall {
     async fn response(mut self, address: SocketAddr, deadline: Instant) -> Result<Message, NetError> {
         let message = match timeout_at(deadline.into(), &mut self.response).await {
             Err(_) => return Err(NetError::Timeout { address }),
@@ -360,7 +360,7 @@ impl Call {
     }
 }
 
-impl Drop for Call {
+impl Drop for QueuedCall {
     fn drop(&mut self) {
         self.pending.remove(self.number);
     }

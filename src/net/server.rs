@@ -6,7 +6,7 @@ use super::handshake::{self, Hello};
 use super::identity::{Caller, Identity, NodeId, Rejection, Start};
 use super::keys::Peer;
 use super::message::{KIND_REJECTED, Message};
-use super::responses::{Call, Responses, permits};
+use super::responses::{Admitted, Responses, permits};
 use super::tls;
 use super::wire::{Listener, Wire};
 use futures_util::FutureExt;
@@ -233,7 +233,7 @@ impl<H: Handler> Server<H> {
             if frame.message.kind == KIND_REJECTED && caller.node.is_some() {
                 return Err(handshake::rejected(&frame.message.header, |rejection| self.handler.expelled(rejection)));
             }
-            let call = Call { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
+            let call = Admitted { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
             let expected_bytes = self.handler.answer_bytes(&frame.message);
             // A node may have been rejected since its handshake.
             let response = match caller.node.map_or(Ok(()), |node| self.handler.admit(node, &caller.start)) {

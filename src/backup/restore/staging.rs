@@ -1,7 +1,7 @@
 //! Where a restored tree goes: a hidden directory first, and then its place, in one log entry.
 //!
 //! * A path that does not exist gets the hidden directory by a rename.
-//! * A directory that exists exchanges all its entries with the hidden one, which is one of them (`fs/exchange.rs`). So
+//! * A directory that exists exchanges all its entries with the hidden one, which is one of them. So
 //!   it stays the same directory for mounts and programs that use it, and the root can be restored too.
 
 use super::steps::{self, Steps};

@@ -5,11 +5,11 @@
 use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::mount::guard::{MountPoint, is_closed};
 use crate::cli::output::warn;
+pub use crate::fuse::Unmount;
 use crate::fuse::table::{is_automounted, mounted_at};
+use crate::fuse::try_unmount;
 use rustix::fs::{Access, AtFlags, CWD, StatxFlags, access, statx};
-use rustix::mount::{UnmountFlags, unmount};
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -145,15 +145,6 @@ pub fn check_fuse() -> CliResult {
     }
 }
 
-/// How to unmount.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unmount {
-    /// Fails while a program uses the mount.
-    Clean,
-    /// The mount disappears now, and ends when no program uses it any more.
-    Lazy,
-}
-
 /// Unmount a keelfs mount, and make its directory usable for programs. Fails if nothing or another file system is
 /// mounted there.
 pub fn release(path: &Path, how: Unmount) -> CliResult {
@@ -189,31 +180,8 @@ pub fn reopen(path: &Path) {
 }
 
 fn detach(path: &Path, how: Unmount) -> CliResult {
-    if rustix::process::geteuid().is_root() { detach_as_root(path, how) } else { detach_as_user(path, how) }
-}
-
-fn detach_as_root(path: &Path, how: Unmount) -> CliResult {
-    let flags = match how {
-        Unmount::Clean => UnmountFlags::NOFOLLOW,
-        Unmount::Lazy => UnmountFlags::NOFOLLOW | UnmountFlags::DETACH,
-    };
-    match unmount(path, flags) {
-        Ok(()) => Ok(()),
-        Err(rustix::io::Errno::BUSY) => Err(busy(path)),
-        Err(why) => Err(why).context(|| format!("cannot unmount {}", path.display())),
-    }
-}
-
-fn detach_as_user(path: &Path, how: Unmount) -> CliResult {
-    let what = || format!("cannot unmount {}: cannot run fusermount3 (package fuse3)", path.display());
-    let flag = if how == Unmount::Lazy { "-uz" } else { "-u" };
-    let run = Command::new("fusermount3").arg(flag).arg("--").arg(path).output().context(what)?;
-    let message = String::from_utf8_lossy(&run.stderr);
-    match run.status.success() {
-        true => Ok(()),
-        false if message.contains("busy") => Err(busy(path)),
-        false => Err(ExitError::failed(format!("cannot unmount {}: {}", path.display(), message.trim()))),
-    }
+    let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
+    if is_unmounted { Ok(()) } else { Err(busy(path)) }
 }
 
 fn busy(path: &Path) -> ExitError {

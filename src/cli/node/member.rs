@@ -1,31 +1,26 @@
-//! `keelfs join`, `keelfs leave` and `keelfs member`: the members of the cluster.
+//! `keelfs leave` and `keelfs member`: the members of the cluster.
 //!
 //! The leader makes all changes, and refuses those that would leave the cluster without a majority. The cluster assigns
 //! the id of a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the
 //! new one.
 
-use crate::cli::args::{AddArgs, JoinArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
-use crate::cli::error::{CliResult, Exit, ExitError};
+use super::changes::{change_members, no_member};
+use super::join::{add_member, check_address, check_new_address, new_node, show_new_node};
+use crate::cli::args::{AddArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
+use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
 use crate::cli::runtime::block_on;
 use crate::client;
-use crate::fs::Refusal;
 use crate::net::NodeList;
-use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
-use crate::node::{DataDirectory, InitOptions};
-use crate::raft::{FailureTolerance, MemberChange, MemberChanged, Roster, RosterEntry, TargetRole};
-use crate::text::plain;
-use crate::volume::Failure;
-use futures_util::future::join_all;
+use crate::net::{NodeAddress, NodeId};
+use crate::node::DataDirectory;
+use crate::raft::{FailureTolerance, MemberChange, Roster, RosterEntry, TargetRole};
 use serde::Serialize;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::path::Path;
+use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use uuid::Uuid;
 
 /// How often to check whether a removed node has ended.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -262,192 +257,6 @@ async fn responds_at(remote: &Remote, node: NodeId, node_address: &NodeAddress) 
     (status.node == node).then_some(address)
 }
 
-/// `keelfs join`
-pub async fn join(args: JoinArgs, output: Output) -> CliResult {
-    let local = Local::of(&args.new.local)?;
-    let remote = Remote::with_own_keys(&args.remote, &local)?;
-    let JoinArgs { new, address, as_node, learner, .. } = args;
-    let (becomes, then) = if learner {
-        (TargetRole::Learner, "it stays a learner until `keelfs member promote`")
-    } else {
-        (TargetRole::Voter, "it becomes a voter when it has caught up")
-    };
-    let id = match (as_node, address) {
-        (Some(node), _) => {
-            init_reserved(&remote, &local.data, node).await?;
-            node
-        }
-        (None, address) => {
-            let node_address = address.map_or_else(|| local.address(), Ok)?;
-            check_new_address(&remote, &node_address, None).await?;
-            new_node(&remote, (&local.data, new.name), &node_address, becomes, &format!("join as {node_address}"))
-                .await?
-        }
-    };
-    show_new_node(&remote, &local, id, output, then).await
-}
-
-/// Add a member, and initialise the data directory of its node.
-async fn new_node(
-    remote: &Remote,
-    (data, name): (&Path, Option<String>),
-    node_address: &NodeAddress,
-    becomes: TargetRole,
-    what: &str,
-) -> CliResult<NodeId> {
-    // Check first: otherwise the new member might have to be removed again.
-    DataDirectory::check_unused(data)?;
-    let node = add_member(remote, node_address, name.unwrap_or_default(), becomes, what).await?;
-    init_new(remote, data, node).await.map_err(|error| {
-        let next = format!(
-            "node {node} is a member now: solve this and continue with `keelfs join --as {node}`, or remove the node with \
-             `keelfs member remove {node}`"
-        );
-        ExitError::new(error.exit, format!("{}; {next}", error.message))
-    })?;
-    Ok(node)
-}
-
-/// Add a member with this address, and return its node id.
-async fn add_member(
-    remote: &Remote,
-    node_address: &NodeAddress,
-    name: String,
-    becomes: TargetRole,
-    what: &str,
-) -> CliResult<NodeId> {
-    let add = |address| MemberChange::Add { address, name: name.clone(), becomes };
-    let named = match node_address {
-        NodeAddress::At(address) => return change_members(remote, add(*address), what).await,
-        named => MemberChange::AddNamed { place: named.clone(), name: name.clone(), becomes },
-    };
-    remote.check_access().await?;
-    match remote.change_members(named).await {
-        // Nodes of an earlier release do not accept host names.
-        Err(Failure::Refused(Refusal::Unsupported)) => {
-            let address =
-                node_address.looked_up().await.map_err(|why| ExitError::failed(format!("cannot {what}: {why}")))?;
-            change_members(remote, add(address), what).await
-        }
-        changed => outcome(changed, what),
-    }
-}
-
-/// Check the address of a new node. Its data directory may be prepared here for another machine, where nothing listens
-/// yet.
-async fn check_new_address(remote: &Remote, node_address: &NodeAddress, replaced: Option<NodeId>) -> CliResult {
-    let address = node_address.looked_up().await.ok();
-    if node_address.port() == 0
-        || address.is_some_and(|address| address.ip().is_multicast() || address.ip() == Ipv4Addr::BROADCAST)
-    {
-        return Err(ExitError::usage(format!(
-            "no node can listen at {node_address}: give the address of its machine, and a port"
-        )));
-    }
-    if address.is_some_and(|address| UdpSocket::bind((address.ip(), 0)).is_ok()) {
-        return check_address(
-            remote,
-            node_address,
-            replaced,
-            &format!("`keelfs member add {node_address}`, then `keelfs join --as`"),
-        )
-        .await;
-    }
-    let token = Uuid::new_v4();
-    // With network address translation, the members reach this machine there.
-    let _listening = answer_at(node_address, token).await;
-    let (failed, asked) = unreached(remote, node_address, replaced, token).await?;
-    let why = format!("members cannot reach a new node at {node_address} ({})", failed.join("; "));
-    if !failed.is_empty() && failed.iter().filter(|why| is_hopeless(why)).count() * 2 >= asked {
-        return Err(ExitError::failed(format!("{why}. Give the address that other machines use for the new one")));
-    }
-    if !failed.is_empty() {
-        warn(&format!(
-            "{why}, and this machine does not have that address. Move the data directory to the machine that has, and start the node \
-             there. If the address is wrong, use `keelfs member remove`"
-        ));
-    }
-    Ok(())
-}
-
-/// Have each member connect to this address. Returns why some could not, and how many have tried.
-async fn unreached(
-    remote: &Remote,
-    node_address: &NodeAddress,
-    replaced: Option<NodeId>,
-    token: Uuid,
-) -> CliResult<(Vec<String>, usize)> {
-    let members = remote.members().await?.into_iter().filter(|(node, _)| Some(*node) != replaced);
-    let attempts =
-        members.map(async |(node, address)| Some((node, remote.reaches(address, node_address, token).await?)));
-    let results: Vec<_> = join_all(attempts).await.into_iter().flatten().collect();
-    let failed = results.iter().filter_map(|(node, result)| Some(format!("node {node}: {}", result.as_ref().err()?)));
-    Ok((failed.collect(), results.len()))
-}
-
-/// Check that the members can connect to the new node: this process listens at its address, and each member tries to
-/// connect. `otherwise`: what to do if they can connect only while the node runs.
-async fn check_address(
-    remote: &Remote,
-    node_address: &NodeAddress,
-    replaced: Option<NodeId>,
-    otherwise: &str,
-) -> CliResult {
-    let token = Uuid::new_v4();
-    let _listening = answer_at(node_address, token).await.map_err(|why| {
-        ExitError::failed(format!(
-            "cannot listen at {node_address}: {}; give an address and port that the node can use",
-            plain(&why)
-        ))
-    })?;
-    let (failed, asked) = unreached(remote, node_address, replaced, token).await?;
-    if failed.is_empty() {
-        return Ok(());
-    }
-    let why = format!("members cannot reach this machine at {node_address} ({})", failed.join("; "));
-    if failed.len() * 2 < asked {
-        warn(&why);
-        return Ok(());
-    }
-    Err(ExitError::failed(format!(
-        "{why}. Give the address that other machines use for this one. If they can reach it only once the node runs, use \
-         {otherwise}"
-    )))
-}
-
-/// Initialise the data directory of a node id that `member add` reserved. Fails if that node has started before.
-async fn init_reserved(remote: &Remote, data: &Path, node: NodeId) -> CliResult {
-    let roster = remote.roster().await?;
-    let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
-    if entry.incarnation.is_some() {
-        return Err(ExitError::failed(format!(
-            "cannot join as node {node}: it has started before, so its data is elsewhere or lost; replace it with a new node: \
-             `keelfs member replace {node}`"
-        )));
-    }
-    init_new(remote, data, node).await
-}
-
-async fn init_new(remote: &Remote, data: &Path, node: NodeId) -> CliResult {
-    let (cluster, roster) = (remote.cluster().await?, remote.roster().await?);
-    let at = |(node, entry): (&NodeId, &RosterEntry)| Some((*node, entry.member.address.parse().ok()?));
-    let mut members: BTreeMap<NodeId, NodeAddress> = roster.nodes.iter().filter_map(at).collect();
-    // The replaced node may have the same address.
-    let own = members.get(&node).cloned();
-    members.retain(|member, node_address| *member == node || Some(&*node_address) != own.as_ref());
-    let options = InitOptions { data: data.into(), cluster, node, members, joins: true };
-    DataDirectory::init(options).map(drop)
-}
-
-async fn show_new_node(remote: &Remote, local: &Local, node: NodeId, output: Output, then: &str) -> CliResult {
-    let (cluster, data, start) = (remote.cluster().await?, &local.data, local.start_command());
-    let shown = data.display();
-    let keys = if remote.has_keys() && start.contains("serve --data") { " --tls DIR (of its own keys)" } else { "" };
-    output.show(&json!({ "data": data.to_string_lossy(), "cluster": cluster, "id": node }), || {
-        format!("{shown} is node {node} of cluster {cluster}. Start it with: {start}{keys}; {then}")
-    })
-}
-
 /// `keelfs leave`
 pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
     let local = Local::of(&args.local)?;
@@ -482,39 +291,6 @@ async fn wait_until_ended(remote: &Remote, address: Option<SocketAddr>, node: No
             _ => return,
         }
     }
-}
-
-/// Change the membership, and return the id of the node concerned.
-async fn change_members(remote: &Remote, change: MemberChange, what: &str) -> CliResult<NodeId> {
-    remote.check_access().await?;
-    outcome(remote.change_members(change).await, what)
-}
-
-fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &str) -> CliResult<NodeId> {
-    let unknown = "no response in time: the outcome is unknown. Check with `keelfs member list` before you try again";
-    match changed {
-        Ok(Ok(changed)) => Ok(match changed {
-            MemberChanged::Added(node)
-            | MemberChanged::Promoted(node)
-            | MemberChanged::Removed(node)
-            | MemberChanged::Moved(node)
-            | MemberChanged::Nothing(node) => node,
-        }),
-        Ok(Err(why)) => Err(ExitError::failed(format!("cannot {what}: {why}"))),
-        Err(Failure::Unknown) => Err(ExitError::new(Exit::NoMajority, format!("cannot {what}: {unknown}"))),
-        Err(Failure::Refused(Refusal::Unsupported)) => Err(ExitError::failed(format!(
-            "cannot {what}: the leader runs an earlier release, which does not know this change; upgrade all nodes first"
-        ))),
-        Err(failure) => {
-            let (action, object) = what.rsplit_once(' ').unwrap_or((what, ""));
-            Err(ExitError::call(action, object, &failure))
-        }
-    }
-}
-
-fn no_member(roster: &Roster, node: NodeId) -> ExitError {
-    let known: Vec<_> = roster.nodes.keys().map(u64::to_string).collect();
-    ExitError::usage(format!("node {node} is not a member: the members are {}", known.join(", ")))
 }
 
 /// The addresses of the members, in the form of `--node`.

@@ -1,6 +1,8 @@
 //! The subcommands that create, run and change nodes.
 
+mod changes;
 pub mod generate;
+pub mod join;
 pub mod keys;
 pub mod log;
 pub mod member;

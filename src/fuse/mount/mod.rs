@@ -282,35 +282,39 @@ fn receive_device(socket: &UnixStream) -> rustix::io::Result<Option<OwnedFd>> {
 
 /// Unmount. If processes still use the mount, it is detached now, and ends when the last of them does.
 pub fn unmount(path: &Path) -> Result<(), MountError> {
-    if !rustix::process::geteuid().is_root() {
-        return fusermount_unmount(path, &["-u"]).or_else(|_| detach(path));
+    if try_unmount(path, Unmount::Clean)? {
+        return Ok(());
     }
-    match rustix::mount::unmount(path, UnmountFlags::NOFOLLOW) {
-        Ok(()) => Ok(()),
-        Err(rustix::io::Errno::BUSY) => {
-            tracing::warn!(
-                "{} is in use: the mount is detached, and ends with the last process that uses it",
-                path.display()
-            );
-            detach(path)
-        }
-        Err(errno) => Err(refused(&errno)),
-    }
+    tracing::warn!("{} is in use: the mount is detached, and ends with the last process that uses it", path.display());
+    detach(path)
 }
 
-/// Remove the mount from the directory tree now. It ends with the last process that uses it.
 fn detach(path: &Path) -> Result<(), MountError> {
-    if rustix::process::geteuid().is_root() {
-        rustix::mount::unmount(path, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW).map_err(|errno| refused(&errno))
-    } else {
-        fusermount_unmount(path, &["-u", "-z"])
-    }
+    try_unmount(path, Unmount::Lazy).map(drop)
 }
 
-fn fusermount_unmount(path: &Path, how: &[&str]) -> Result<(), MountError> {
-    let output = Command::new(FUSERMOUNT).args(how).arg("--").arg(path).stdin(Stdio::null()).output();
-    match output {
-        Ok(output) if output.status.success() => Ok(()),
+/// How to unmount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unmount {
+    /// Fails while a program uses the mount.
+    Clean,
+    /// The mount disappears now, and ends when no program uses it any more.
+    Lazy,
+}
+
+/// `false`: a program uses the mount, so it stays.
+pub fn try_unmount(path: &Path, how: Unmount) -> Result<bool, MountError> {
+    let (flags, flag) =
+        if how == Unmount::Lazy { (UnmountFlags::DETACH, "-uz") } else { (UnmountFlags::empty(), "-u") };
+    if rustix::process::geteuid().is_root() {
+        return match rustix::mount::unmount(path, flags | UnmountFlags::NOFOLLOW) {
+            Err(rustix::io::Errno::BUSY) => Ok(false),
+            other => other.map(|()| true).map_err(|errno| refused(&errno)),
+        };
+    }
+    match Command::new(FUSERMOUNT).args([flag, "--"]).arg(path).stdin(Stdio::null()).output() {
+        Ok(output) if output.status.success() => Ok(true),
+        Ok(output) if message(&output.stderr).ends_with("busy") => Ok(false),
         Ok(output) => Err(refused(&message(&output.stderr))),
         Err(error) => Err(no_fusermount(&error)),
     }

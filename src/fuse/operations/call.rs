@@ -14,7 +14,7 @@ use crate::state::handles::Handles;
 use crate::state::lock_table::LockTable;
 use crate::state::overlay::Overlay;
 use crate::state::prefetch::Prefetch;
-use crate::state::scene::Stage;
+use crate::state::replay::ReplayState;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_base::telemetry::repeated::Repeated;
@@ -37,7 +37,7 @@ pub struct Mounted {
     pub cached_attributes: CachedAttributes,
     pub inodes: Arc<KernelInodes>,
     /// Directory, thread and user: the kernel may have checked this search with old permissions.
-    pub doubts: Mutex<Expiring<(Ino, u32, u32), ()>>,
+    pub rechecks: Mutex<Expiring<(Ino, u32, u32), ()>>,
     pub prefetch: Prefetch,
     pub locks: Arc<LockTable>,
     pub overlay: Arc<Overlay>,
@@ -57,7 +57,7 @@ pub struct Mounted {
     /// The major and minor number of the mount.
     pub device: Option<(u32, u32)>,
     pub closes: Closes,
-    pub stage: Stage,
+    pub replay: ReplayState,
 }
 
 impl Mounted {

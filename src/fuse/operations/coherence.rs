@@ -22,7 +22,7 @@
 //! until `umount -f`. So they are sent when no page is being read, if possible.
 
 use super::call::{Call, Mounted};
-use crate::kernel_cache::inode::{Asker, KernelInode, Purpose, Update};
+use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Ino};
@@ -37,47 +37,47 @@ const PAGE_READS_TIME: Duration = Duration::from_millis(100);
 /// for a page.
 const EXTEND_TIME: Duration = Duration::from_millis(200);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
-/// How long a reply or a notification gives way to protected replies.
-const GIVE_WAY_TIME: Duration = PROCESS_TIME.saturating_mul(3);
+/// How long a reply or a notification waits for protected replies.
+const PROTECTED_WAIT_TIME: Duration = PROCESS_TIME.saturating_mul(3);
 
 /// While this exists, no other request updates the kernel's copy of the inode.
-type Turn = OwnedMutexGuard<()>;
+type UpdateGuard = OwnedMutexGuard<()>;
 
 impl Call {
-    pub fn asker(&self) -> Asker {
-        Asker { tid: self.tid, arrived: self.arrived }
+    pub fn caller(&self) -> Caller {
+        Caller { tid: self.tid, arrived: self.arrived }
     }
 
     /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones.
     pub async fn for_kernel(&self, found: Attributes, purpose: Purpose) -> Attributes {
-        let (inodes, asker, is_open) = (&self.mounted.inodes, self.asker(), self.is_open(&found));
-        let (turn, update) = inodes.learn(&found, |it| (it.turn.clone(), it.update(asker, is_open, purpose)));
+        let (inodes, caller, is_open) = (&self.mounted.inodes, self.caller(), self.is_open(&found));
+        let (lock, update) = inodes.learn(&found, |it| (it.lock.clone(), it.update(caller, is_open, purpose)));
         if update.is_some() {
-            self.give_way(found.ino).await;
+            self.wait_for_protected(found.ino).await;
         }
         let prepare = |inode: &mut KernelInode| {
-            if inode.would_lose_growth(asker) {
+            if inode.would_lose_growth(caller) {
                 return None;
             }
             if is_open {
-                inode.pages.readers.note(asker.tid, Instant::now());
+                inode.pages.readers.note(caller.tid, Instant::now());
             }
-            let update = inode.update(asker, is_open, purpose);
-            update.inspect(|update| inode.note_update(*update, asker));
+            let update = inode.update(caller, is_open, purpose);
+            update.inspect(|update| inode.note_update(*update, caller));
             Some((
                 inode.newest,
                 update,
-                inode.note_reply(asker, update.is_some()).max(inode.replies.unlinking.until(asker)),
+                inode.note_reply(caller, update.is_some()).max(inode.replies.unlinking.until(caller)),
             ))
         };
-        let (turn, (newest, update, until)) = loop {
-            match (turn.clone().lock_owned().await, inodes.learn(&found, prepare)) {
-                (turn, Some(prepared)) => break (turn, prepared),
-                (turn, None) => drop(turn),
+        let (lock, (newest, update, until)) = loop {
+            match (lock.clone().lock_owned().await, inodes.learn(&found, prepare)) {
+                (lock, Some(prepared)) => break (lock, prepared),
+                (lock, None) => drop(lock),
             }
             sleep(POLL_PAUSE).await;
         };
-        self.notify(found.ino, update, turn).await;
+        self.notify(found.ino, update, lock).await;
         if let Some(until) = until {
             sleep_until(until.into()).await;
         }
@@ -87,19 +87,19 @@ impl Call {
     /// Bring the kernel the size of a file that has shrunk, and that the caller has open. If that fails, only the reply
     /// to the caller can.
     pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
-        let (inodes, asker, mounted) = (&self.mounted.inodes, self.asker(), self.mounted.clone());
-        let find = move || mounted.refresher.as_ref()?.find(asker.tid, ino);
+        let (inodes, caller, mounted) = (&self.mounted.inodes, self.caller(), self.mounted.clone());
+        let find = move || mounted.refresher.as_ref()?.find(caller.tid, ino);
         let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else {
             let message = "a file that has just shrunk may seem longer, because this mount cannot see the caller's descriptors in \
                            /proc: it needs Linux 5.9, the machine's pid namespace, and the capability SYS_PTRACE";
             self.mounted.warnings.warn("descriptors", message);
             return Ok(());
         };
-        while inodes.with(ino, |inode| inode.would_lose_shrinking(asker)) == Some(true) {
+        while inodes.with(ino, |inode| inode.would_lose_shrinking(caller)) == Some(true) {
             sleep(POLL_PAUSE).await;
         }
-        let Some(turn) = self.turn_after_protected(ino).await else { return Ok(()) };
-        let until = inodes.with(ino, |inode| inode.changes_until(asker).filter(|_| inode.may_seem_longer()));
+        let Some(lock) = self.lock_after_protected(ino).await else { return Ok(()) };
+        let until = inodes.with(ino, |inode| inode.changes_until(caller).filter(|_| inode.may_seem_longer()));
         if let Some(until) = until.flatten() {
             sleep_until(until.into()).await;
         }
@@ -112,42 +112,43 @@ impl Call {
                 mounted.notifier.drop_pages(ino, 0);
             }
             let is_taken = mounted.refresher.as_ref().is_some_and(|refresher| refresher.refresh(file, LATE_TIME));
-            mounted.inodes.with(ino, |inode| inode.end_refresh(is_taken, asker));
+            mounted.inodes.with(ino, |inode| inode.end_refresh(is_taken, caller));
         };
-        self.in_turn(ino, turn, refresh).await;
+        self.with_lock(ino, lock, refresh).await;
         Ok(())
     }
 
     /// Prepare the kernel for the reply to a change of a file, after which it takes the file to have at least this
     /// size.
     pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
-        let Some(turn) = self.turn_after_protected(ino).await else { return };
+        let Some(lock) = self.lock_after_protected(ino).await else { return };
         let update = self.mounted.inodes.with(ino, |inode| {
             changed.inspect(|changed| inode.learn(changed));
             let update = inode.update_before_growth(size);
-            inode.note_change(size, self.asker());
+            inode.note_change(size, self.caller());
             update
         });
-        self.notify(ino, update.flatten(), turn).await;
+        self.notify(ino, update.flatten(), lock).await;
     }
 
     /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns the
     /// attributes to reply with. `time`: how long the thread is given to process the reply.
-    pub async fn before_forced_reply(&self, found: Attributes, time: Duration) -> Attributes {
-        let (inodes, asker, is_open) = (&self.mounted.inodes, self.asker(), self.is_open(&found));
-        let turn = inodes.learn(&found, |inode| inode.turn.clone());
-        self.give_way(found.ino).await;
-        let turn = turn.lock_owned().await;
-        let (newest, update) = inodes.learn(&found, |inode| (inode.newest, inode.force(&found, asker, is_open)));
-        self.notify(found.ino, update, turn).await;
-        inodes.with(found.ino, |inode| inode.note_forced(self.tid, time));
+    pub async fn before_unconditional_reply(&self, found: Attributes, time: Duration) -> Attributes {
+        let (inodes, caller, is_open) = (&self.mounted.inodes, self.caller(), self.is_open(&found));
+        let lock = inodes.learn(&found, |inode| inode.lock.clone());
+        self.wait_for_protected(found.ino).await;
+        let lock = lock.lock_owned().await;
+        let (newest, update) =
+            inodes.learn(&found, |inode| (inode.newest, inode.prepare_unconditional(&found, caller, is_open)));
+        self.notify(found.ino, update, lock).await;
+        inodes.with(found.ino, |inode| inode.note_unconditional(self.tid, time));
         newest
     }
 
     /// The same for a truncation, whose reply must have its own size.
     pub async fn after_truncation(&self, changed: &Attributes) {
         let (inodes, end) = (&self.mounted.inodes, Instant::now() + EXTEND_TIME);
-        // Not the turn: its holder may wait for pages, and the kernel writes none back during a truncation.
+        // Not the lock: its holder may wait for pages, and the kernel writes none back during a truncation.
         while inodes.learn(changed, |inode| inode.size.is_extending) && Instant::now() < end {
             sleep(POLL_PAUSE).await;
         }
@@ -161,25 +162,25 @@ impl Call {
         // one. So these go first: those with attributes, and then the reads of earlier pages.
         if offset > head.size {
             sleep(PROCESS_TIME).await;
-            self.give_way(ino).await;
+            self.wait_for_protected(ino).await;
             let _ = timeout(PAGE_READS_TIME, self.mounted.overlay.page_reads_ended(ino, offset)).await;
         }
         let end = offset.max(head.size);
-        self.mounted.inodes.with(ino, |inode| inode.note_short_read(end, head.version, self.asker())) != Some(false)
+        self.mounted.inodes.with(ino, |inode| inode.note_short_read(end, head.version, self.caller())) != Some(false)
     }
 
     /// Have the kernel write back what programs have stored through mappings of this file.
     pub async fn write_back_pages(&self, ino: Ino) {
-        // First the turn: its holder may be writing them back.
-        let Some(turn) = self.turn(ino).await else { return };
+        // First the lock: its holder may be writing them back.
+        let Some(lock) = self.lock_updates(ino).await else { return };
         let update = self
             .mounted
             .inodes
-            .with(ino, |inode| inode.drop_pages(0).inspect(|update| inode.note_update(*update, self.asker())));
-        self.notify(ino, update.flatten(), turn).await;
+            .with(ino, |inode| inode.drop_pages(0).inspect(|update| inode.note_update(*update, self.caller())));
+        self.notify(ino, update.flatten(), lock).await;
         // Older kernels write copies of pages back, and do not wait for those that were on their way already.
         let ticket = self.mounted.overlay.write_arrived(ino, None);
-        ticket.wait_turn().await;
+        ticket.wait_in_queue().await;
     }
 
     /// Run a change that removes a name of this inode.
@@ -188,7 +189,7 @@ impl Call {
             self.mounted.handles.note_removal(seen.ino);
             return change.await;
         }
-        let _turn = self.turn(seen.ino).await;
+        let _lock = self.lock_updates(seen.ino).await;
         let changed = change.await?;
         self.mounted.inodes.with(seen.ino, |inode| inode.replies.unlinking.add(self.tid, Instant::now(), PROCESS_TIME));
         Ok(changed)
@@ -199,38 +200,38 @@ impl Call {
     }
 
     /// `None`: the kernel does not know the inode.
-    async fn turn(&self, ino: Ino) -> Option<Turn> {
-        Some(self.mounted.inodes.with(ino, |inode| inode.turn.clone())?.lock_owned().await)
+    async fn lock_updates(&self, ino: Ino) -> Option<UpdateGuard> {
+        Some(self.mounted.inodes.with(ino, |inode| inode.lock.clone())?.lock_owned().await)
     }
 
-    /// The same, when no reply is protected: not even that of the request which had the turn before.
-    async fn turn_after_protected(&self, ino: Ino) -> Option<Turn> {
-        self.give_way(ino).await;
-        let turn = self.turn(ino).await?;
+    /// The same, when no reply is protected: not even that of the request which had the lock before.
+    async fn lock_after_protected(&self, ino: Ino) -> Option<UpdateGuard> {
+        self.wait_for_protected(ino).await;
+        let lock = self.lock_updates(ino).await?;
         if self.protected_until(ino).is_none() {
-            return Some(turn);
+            return Some(lock);
         }
-        drop(turn);
-        self.give_way(ino).await;
-        self.turn(ino).await
+        drop(lock);
+        self.wait_for_protected(ino).await;
+        self.lock_updates(ino).await
     }
 
     /// Wait until the kernel has processed the replies that it must not discard.
-    async fn give_way(&self, ino: Ino) {
-        let end = Instant::now() + GIVE_WAY_TIME;
+    async fn wait_for_protected(&self, ino: Ino) {
+        let end = Instant::now() + PROTECTED_WAIT_TIME;
         while let Some(until) = self.protected_until(ino).filter(|_| end > Instant::now()) {
             sleep_until(until.min(end).into()).await;
         }
     }
 
     fn protected_until(&self, ino: Ino) -> Option<Instant> {
-        let until = self.mounted.inodes.with(ino, |inode| inode.replies.protected.until(self.asker())).flatten();
+        let until = self.mounted.inodes.with(ino, |inode| inode.replies.protected.until(self.caller())).flatten();
         until.filter(|until| *until > Instant::now())
     }
 
-    async fn notify(&self, ino: Ino, update: Option<Update>, turn: Turn) {
+    async fn notify(&self, ino: Ino, update: Option<Update>, lock: UpdateGuard) {
         let Some(Update { drop_from, awaits_readers, discards, extend_to }) = update else { return };
-        let asker = self.asker();
+        let caller = self.caller();
         let send = move |mounted: &Mounted| {
             match drop_from {
                 Some(offset) => mounted.notifier.drop_pages(ino, offset),
@@ -238,7 +239,11 @@ impl Call {
                 None => {}
             }
             if awaits_readers {
-                mounted.inodes.with(ino, |inode| inode.pages.readers.take_others(asker.tid)).unwrap_or_default().wait();
+                mounted
+                    .inodes
+                    .with(ino, |inode| inode.pages.readers.take_others(caller.tid))
+                    .unwrap_or_default()
+                    .wait();
             }
             // The file may have been truncated meanwhile.
             let size = mounted.inodes.with(ino, |inode| {
@@ -248,21 +253,21 @@ impl Call {
             size.filter(|size| *size > 0).inspect(|size| mounted.notifier.extend(ino, *size));
             mounted.inodes.with(ino, |inode| {
                 inode.size.is_extending = false;
-                inode.note_change(size.unwrap_or(0), asker);
+                inode.note_change(size.unwrap_or(0), caller);
             });
         };
-        self.in_turn(ino, turn, send).await;
+        self.with_lock(ino, lock, send).await;
     }
 
     /// Run an update of the kernel that may wait for pages. It is already recorded, so it has a task of its own: this
     /// one ends if its caller is killed.
-    async fn in_turn(&self, ino: Ino, turn: Turn, update: impl FnOnce(&Mounted) + Send + 'static) {
+    async fn with_lock(&self, ino: Ino, lock: UpdateGuard, update: impl FnOnce(&Mounted) + Send + 'static) {
         let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
             let _ = timeout(PAGE_READS_TIME, mounted.overlay.page_reads_ended(ino, u64::MAX)).await;
             let run = move || {
                 update(&mounted);
-                drop(turn);
+                drop(lock);
             };
             tokio::task::spawn_blocking(run).await
         });

@@ -7,7 +7,7 @@
 use super::call::{Call, typed};
 use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate;
-use crate::kernel_cache::inode::{Asker, Purpose};
+use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
 use crate::state::overlay::{Overlay, PageRead, Ticket};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ const WRITE_BACK_PAUSE: Duration = Duration::from_secs(1);
 /// The reply to a request for attributes, or to a change of them.
 pub struct Reported {
     pub attributes: Attributes,
-    pub asker: Asker,
+    pub caller: Caller,
 }
 
 /// Where a write goes.
@@ -132,11 +132,11 @@ impl Call {
         }
         // The kernel ends the watches of a directory without links, and they would miss the removal of its entries.
         if found.kind == FileKind::Directory && found.nlink == 0 && !self.mounted.handles.is_removed_here(ino) {
-            Box::pin(self.mounted.stage.replayed(found.change)).await;
+            Box::pin(self.mounted.replay.replayed(found.change)).await;
         }
         let attributes = self.for_kernel(found, purpose).await;
-        self.note_doubt(&attributes);
-        Ok(Reported { attributes, asker: self.asker() })
+        self.note_recheck(&attributes);
+        Ok(Reported { attributes, caller: self.caller() })
     }
 
     /// `at`: where the kernel takes the data to go. `ticket`: the result of [`WriteAt::register`].
@@ -149,7 +149,7 @@ impl Call {
         ticket: Ticket,
     ) -> Result<u32, Errno> {
         let (ino, length) = (at.ino, u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?);
-        let turn = tokio::time::timeout_at(self.deadline.into(), ticket.wait_turn()).await;
+        let turn = tokio::time::timeout_at(self.deadline.into(), ticket.wait_in_queue()).await;
         turn.map_err(|_| of_failure(&Failure::NoMajority, Kind::Change))?;
         let command = match target {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
@@ -236,7 +236,7 @@ impl Call {
         }
         let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
         let attributes: Attributes = typed(changed)?;
-        let Some(size) = size else { return Ok(self.before_forced_reply(attributes, PROCESS_TIME).await) };
+        let Some(size) = size else { return Ok(self.before_unconditional_reply(attributes, PROCESS_TIME).await) };
         self.mounted.overlay.cleared(ino, size..u64::MAX, attributes.version);
         self.after_truncation(&attributes).await;
         Ok(attributes)

@@ -42,7 +42,7 @@ impl Call {
         }
         let (cursor, listed) = (self.mounted.handles.cursor(handle).filter(|_| offset != 0), cookie(offset));
         let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
-        let turn = ahead.clone().lock_owned().await;
+        let lock = ahead.clone().lock_owned().await;
         let first = cursor.as_ref().map_or(listed, |at| resume(at.page, listed, |page| self.cached_page(ino, page)));
         let (mut after, mut listing_end, mut last) = (Some(first), cursor.map(|cursor| cursor.end), first);
         // The kernel asks once more after the last entry, which needs no query.
@@ -53,13 +53,13 @@ impl Call {
             self.mounted.handles.set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
             (after, last) = (fill(before(&page, end), listed, listing), from);
         }
-        self.read_ahead(ino, last, turn);
+        self.read_ahead(ino, last, lock);
         Ok(())
     }
 
     /// Read the page after this one into the cache, while the program works on the reply. Without a lease, nothing is
     /// cached.
-    fn read_ahead(&self, ino: Ino, page: u64, turn: OwnedMutexGuard<()>) {
+    fn read_ahead(&self, ino: Ino, page: u64, lock: OwnedMutexGuard<()>) {
         if let Some(next) = self.cached_page(ino, page).and_then(|entries| next_page(&entries))
             && self.cached_page(ino, next).is_none()
         {
@@ -67,7 +67,7 @@ impl Call {
             self.mounted.runtime.spawn(async move {
                 // The request that needs the page reports a failure.
                 let _ = call.page(ino, next).await;
-                drop(turn);
+                drop(lock);
             });
         }
     }

@@ -10,7 +10,7 @@ use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
 use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate::{self, CreateMode, RenameOptions};
-use crate::kernel_cache::inode::{Asker, Purpose};
+use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
 use crate::state::alias::{SNAPSHOTS, is_alias};
 use crate::state::handles::{LookupGuard, OpenGuard};
@@ -35,7 +35,7 @@ pub struct Entry {
     /// The question that it answers. `None`: it was just changed.
     pub query: Option<Query>,
     pub lookup: LookupGuard,
-    pub asker: Asker,
+    pub caller: Caller,
 }
 
 /// An open file or directory.
@@ -105,7 +105,7 @@ impl Call {
             attributes: self.for_kernel(attributes, Purpose::Unknown).await,
             query: None,
             lookup,
-            asker: self.asker(),
+            caller: self.caller(),
         })
     }
 
@@ -132,7 +132,7 @@ impl Call {
         let linked: Attributes = typed(self.submit(command).await?)?;
         self.mounted.handles.set_named(ino);
         let entry = self.entry(linked).await?;
-        self.mounted.inodes.with(ino, |inode| inode.note_forced(self.tid, PROCESS_TIME));
+        self.mounted.inodes.with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
         Ok(entry)
     }
 

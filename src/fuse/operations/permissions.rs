@@ -22,18 +22,18 @@ const OPENS_TO_EXECUTE: i32 = 0x20;
 impl Call {
     /// The caller gets these attributes. If they are those of a directory with new permissions, its next lookup there
     /// is checked again. Other lookups are not: overlayfs repeats them as a user who may have no access to the layer.
-    pub fn note_doubt(&self, inode: &Attributes) {
+    pub fn note_recheck(&self, inode: &Attributes) {
         if self.credentials.uid != 0
             && inode.kind == FileKind::Directory
-            && self.mounted.inodes.with(inode.ino, |inode| inode.is_in_doubt()) == Some(true)
+            && self.mounted.inodes.with(inode.ino, |inode| inode.needs_recheck()) == Some(true)
         {
-            self.mounted.doubts.lock().insert((inode.ino, self.tid, self.credentials.uid), (), self.deadline);
+            self.mounted.rechecks.lock().insert((inode.ino, self.tid, self.credentials.uid), (), self.deadline);
         }
     }
 
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
-        let doubt = self.mounted.doubts.lock().remove(&(directory, self.tid, self.credentials.uid));
-        if doubt.is_some() { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
+        let recheck = self.mounted.rechecks.lock().remove(&(directory, self.tid, self.credentials.uid));
+        if recheck.is_some() { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
     }
 
     /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply

@@ -23,7 +23,7 @@ impl Call {
     pub(super) async fn lookup_list(&self, directory: Ino) -> Result<Entry, Errno> {
         let (tid, uid, access) = (self.tid, self.credentials.uid, self.mounted.snapshots);
         if access == SnapshotAccess::Off
-            || self.mounted.stage.is_replay(tid)
+            || self.mounted.replay.is_replay(tid)
             || self.snapshots(directory).await?.is_empty()
         {
             return Err(Errno::ENOENT);

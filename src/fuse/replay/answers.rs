@@ -10,7 +10,7 @@ use crate::kernel_cache::times::LATE_TIME;
 use crate::operations::call::Call;
 use crate::operations::contents::Reported;
 use crate::operations::names::Entry;
-use crate::state::scene::stands_for_directory;
+use crate::state::replay::stands_for_directory;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};
@@ -34,7 +34,7 @@ impl Replayed {
         if name == PROBE {
             return Err(Errno::from_i32(PROBE_ERROR));
         }
-        match self.0.mounted.stage.shown(parent, &translate::name(name)?) {
+        match self.0.mounted.replay.shown(parent, &translate::name(name)?) {
             Some(shown) => self.entry(shown.ok_or(Errno::ENOENT)?).await,
             None => self.0.lookup(parent, name).await,
         }
@@ -42,27 +42,27 @@ impl Replayed {
 
     pub async fn make(self, parent: Ino, name: &OsStr, is_directory: bool) -> Result<Entry, Errno> {
         self.change_names(&[(parent, name)])?;
-        self.entry(self.0.mounted.stage.stand_in(is_directory)).await
+        self.entry(self.0.mounted.replay.placeholder(is_directory)).await
     }
 
-    /// The kernel really unlinks or moves the inodes that it has found. They are the planned ones only in the scene.
+    /// The kernel really unlinks or moves the inodes that it has found. They are the planned ones only among the shown names.
     pub fn change_names(&self, names: &[(Ino, &OsStr)]) -> Result<(), Errno> {
         names.iter().try_for_each(|(parent, name)| {
-            self.0.mounted.stage.shown(*parent, &translate::name(name)?).map(drop).ok_or(Errno::ESTALE)
+            self.0.mounted.replay.shown(*parent, &translate::name(name)?).map(drop).ok_or(Errno::ESTALE)
         })
     }
 
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
         let ino = self.0.current_ino(number).await?;
         let found = self.0.for_kernel(self.attributes(ino).await?, Purpose::Unknown).await;
-        Ok(Reported { attributes: with_a_name(found), asker: self.0.asker() })
+        Ok(Reported { attributes: with_a_name(found), caller: self.0.caller() })
     }
 
     pub async fn set_attributes(self, ino: Ino) -> Result<Reported, Errno> {
         let found = self.0.for_kernel(self.attributes(ino).await?, Purpose::Unknown).await;
-        self.0.mounted.stage.note_changed(ino);
-        let attributes = with_a_name(self.0.before_forced_reply(found, LATE_TIME).await);
-        Ok(Reported { attributes, asker: self.0.asker() })
+        self.0.mounted.replay.note_changed(ino);
+        let attributes = with_a_name(self.0.before_unconditional_reply(found, LATE_TIME).await);
+        Ok(Reported { attributes, caller: self.0.caller() })
     }
 
     /// The kernel keeps an access list for all processes, so it must be the real one.
@@ -80,7 +80,7 @@ impl Replayed {
 
     async fn attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
         if let Some(is_directory) = stands_for_directory(ino) {
-            return Ok(self.stand_in(ino, is_directory));
+            return Ok(self.placeholder(ino, is_directory));
         }
         match self.0.attributes(ino).await {
             // The kernel may still watch an inode that the cluster has deleted.
@@ -89,7 +89,7 @@ impl Replayed {
         }
     }
 
-    fn stand_in(&self, ino: Ino, is_directory: bool) -> Attributes {
+    fn placeholder(&self, ino: Ino, is_directory: bool) -> Attributes {
         let (kind, time) = (if is_directory { FileKind::Directory } else { FileKind::File }, Timestamp::default());
         Attributes {
             ino,

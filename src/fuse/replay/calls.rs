@@ -1,8 +1,8 @@
-//! The replay process: it executes orders as system calls on the mount.
+//! The replay process: it executes system calls on the mount.
 //!
 //! It is a process without the FUSE device, because a thread that waits for its own mount could never be killed. On any
-//! other file system its calls would be real. So each order begins with a lookup that only its mount answers in a
-//! certain way, and no path may leave that mount. Nothing stays open between orders, so that the mount can end.
+//! other file system its calls would be real. So each call begins with a lookup that only its mount answers in a
+//! certain way, and no path may leave that mount. Nothing stays open between calls, so that the mount can end.
 
 use rustix::fs::{
     AtFlags, FileType, Mode, OFlags, ResolveFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, mkdirat, mknodat, open,
@@ -18,7 +18,7 @@ use std::path::Path;
 /// The mount answers a lookup of this name by its replay process with this error, which no other lookup has.
 pub const PROBE: &str = ".keelfs-replay";
 pub const PROBE_ERROR: i32 = libc::EDOM;
-/// The result of an order if the directory is not that mount, or the mount cannot see the id of this process.
+/// The result of a call if the directory is not that mount, or the mount cannot see the id of this process.
 pub const NOT_THE_MOUNT: i32 = libc::ENODEV;
 
 const WITHIN_THE_MOUNT: ResolveFlags =
@@ -33,7 +33,7 @@ pub struct At {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub enum Order {
+pub enum Syscall {
     Create {
         at: At,
         is_directory: bool,
@@ -62,7 +62,7 @@ impl At {
     }
 }
 
-/// Execute the orders on standard input, one line of JSON each, and print the error number of each, or 0.
+/// Execute the calls on standard input, one line of JSON each, and print the error number of each, or 0.
 pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
     for line in stdin().lock().lines() {
         let result = execute(mount_point, &serde_json::from_str(&line?)?);
@@ -71,15 +71,15 @@ pub fn replay_orders(mount_point: &Path) -> std::io::Result<()> {
     Ok(())
 }
 
-fn execute(mount_point: &Path, order: &Order) -> Result<()> {
+fn execute(mount_point: &Path, call: &Syscall) -> Result<()> {
     let root = open(mount_point, ONLY_PATH, Mode::empty()).or(Err(Errno::from_raw_os_error(NOT_THE_MOUNT)))?;
-    match execute_in(&root, order) {
-        Err(Errno::ROFS) => execute_in(&writable_copy(&root).or(Err(Errno::ROFS))?, order),
+    match execute_in(&root, call) {
+        Err(Errno::ROFS) => execute_in(&writable_copy(&root).or(Err(Errno::ROFS))?, call),
         result => result,
     }
 }
 
-fn execute_in(root: &OwnedFd, order: &Order) -> Result<()> {
+fn execute_in(root: &OwnedFd, call: &Syscall) -> Result<()> {
     let reach = |path: &[u8], flags| openat2(root, path, flags, Mode::empty(), WITHIN_THE_MOUNT);
     if reach(PROBE.as_bytes(), ONLY_PATH).err().map(Errno::raw_os_error) != Some(PROBE_ERROR) {
         return Err(Errno::from_raw_os_error(NOT_THE_MOUNT));
@@ -89,16 +89,16 @@ fn execute_in(root: &OwnedFd, order: &Order) -> Result<()> {
         let [last_access, last_modification] = [access, UTIME_NOW].map(|tv_nsec| Timespec { tv_sec: 0, tv_nsec });
         utimensat(reach(path, ONLY_PATH)?, "", &Timestamps { last_access, last_modification }, AtFlags::EMPTY_PATH)
     };
-    match order {
-        Order::Create { at, is_directory: true } => mkdirat(directory(at)?, &at.name[..], Mode::empty()),
-        Order::Create { at, .. } => mknodat(directory(at)?, &at.name[..], FileType::RegularFile, Mode::empty(), 0),
-        Order::Remove { at, is_directory: true } => unlinkat(directory(at)?, &at.name[..], AtFlags::REMOVEDIR),
-        Order::Remove { at, .. } => unlinkat(directory(at)?, &at.name[..], AtFlags::empty()),
-        Order::Rename { from, to } => renameat(directory(from)?, &from.name[..], directory(to)?, &to.name[..]),
-        Order::Modify(path) => set_times(path, UTIME_OMIT),
-        Order::Touch(path) => set_times(path, UTIME_NOW),
-        Order::Close(path) => reach(path, OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NONBLOCK).map(drop),
-        Order::Look(path) => reach(path, ONLY_PATH).map(drop),
+    match call {
+        Syscall::Create { at, is_directory: true } => mkdirat(directory(at)?, &at.name[..], Mode::empty()),
+        Syscall::Create { at, .. } => mknodat(directory(at)?, &at.name[..], FileType::RegularFile, Mode::empty(), 0),
+        Syscall::Remove { at, is_directory: true } => unlinkat(directory(at)?, &at.name[..], AtFlags::REMOVEDIR),
+        Syscall::Remove { at, .. } => unlinkat(directory(at)?, &at.name[..], AtFlags::empty()),
+        Syscall::Rename { from, to } => renameat(directory(from)?, &from.name[..], directory(to)?, &to.name[..]),
+        Syscall::Modify(path) => set_times(path, UTIME_OMIT),
+        Syscall::Touch(path) => set_times(path, UTIME_NOW),
+        Syscall::Close(path) => reach(path, OFlags::WRONLY | OFlags::CLOEXEC | OFlags::NONBLOCK).map(drop),
+        Syscall::Look(path) => reach(path, ONLY_PATH).map(drop),
     }
 }
 

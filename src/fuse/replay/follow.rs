@@ -4,7 +4,7 @@
 //! gets one, which tells its watchers to look again.
 
 use super::calls::NOT_THE_MOUNT;
-use super::plan::{Act, Planner};
+use super::plan::{Planner, Step};
 use super::process::Process;
 use super::restores::{Restores, Shown};
 use crate::mount::table;
@@ -82,7 +82,7 @@ impl Follower {
     async fn follow(&mut self) {
         let mut answered = Instant::now();
         loop {
-            self.mounted.stage.note_replayed(self.through);
+            self.mounted.replay.note_replayed(self.through);
             // The next events may have waited at the node for so long.
             let behind = answered.elapsed();
             let Some(events) = self.next(REQUEST_TIME).await else {
@@ -91,7 +91,7 @@ impl Follower {
             };
             answered = Instant::now();
             for event in merged(&events) {
-                self.mounted.stage.note_replayed(Some(LogIndex(event.index.0.saturating_sub(1))));
+                self.mounted.replay.note_replayed(Some(LogIndex(event.index.0.saturating_sub(1))));
                 let is_late = behind + answered.elapsed() > LATE_AFTER;
                 self.has_gap |= !match self.restores.show(event) {
                     Shown::Nothing => true,
@@ -143,10 +143,10 @@ impl Follower {
             self.deferred.insert(event.ino, event.clone());
             return true;
         }
-        // The tree may change between a plan and its acts, as during `rm -r`.
+        // The tree may change between a plan and its steps, as during `rm -r`.
         for is_last_try in [false, false, true] {
-            let Ok(acts) = self.planner().plan(event, is_late, is_last_try).await else { return false };
-            if !matches!(self.execute(acts).await, Err(Missed::ForNow)) {
+            let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
+            if !matches!(self.execute(steps).await, Err(Missed::ForNow)) {
                 // New kernels raise `IN_DELETE_SELF` only when they have dropped all former names of the inode.
                 self.mounted.notifier.prune(event.deleted.filter(|ino| self.mounted.handles.is_known(*ino)).as_slice());
                 return true;
@@ -177,9 +177,9 @@ impl Follower {
     async fn rescan(&mut self, below: &[u8]) -> bool {
         let root = self.mounted.root.ino();
         for ino in [root].into_iter().chain(self.mounted.handles.known().into_iter().filter(|ino| *ino != root)) {
-            let Ok(act) = self.planner().rescan(ino, below).await else { return false };
+            let Ok(step) = self.planner().rescan(ino, below).await else { return false };
             // If the inode has moved meanwhile, that has its own event.
-            if self.execute(Vec::from_iter(act)).await.is_err() && self.process.is_none() {
+            if self.execute(Vec::from_iter(step)).await.is_err() && self.process.is_none() {
                 return false;
             }
         }
@@ -191,11 +191,11 @@ impl Follower {
         Planner { mounted: &self.mounted, mount_points: &self.mount_points.1, top: &self.top, deadline }
     }
 
-    async fn execute(&mut self, acts: Vec<Act>) -> Result<(), Missed> {
-        for Act { order, scene } in acts {
-            self.mounted.stage.set_scene(scene);
+    async fn execute(&mut self, steps: Vec<Step>) -> Result<(), Missed> {
+        for Step { call, names } in steps {
+            self.mounted.replay.show(names);
             let result = match self.process() {
-                Ok(process) => process.execute(&order).await,
+                Ok(process) => process.execute(&call).await,
                 Err(why) => Err(why),
             };
             match result {

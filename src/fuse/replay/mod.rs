@@ -5,9 +5,9 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `calls` | the replay process, and the orders that it executes |
-//! | 2 | `process` `answers` | the mount starts that process and sends it orders; it answers its requests |
-//! | 3 | `plan` `restores` | which order raises an event, and what the process is shown meanwhile; the events of a restore |
+//! | 1 | `calls` | the replay process, and the calls that it executes |
+//! | 2 | `process` `answers` | the mount starts that process and sends it calls; it answers its requests |
+//! | 3 | `plan` `restores` | which call raises an event, and what the process is shown meanwhile; the events of a restore |
 //! | 4 | `follow` | gets the events of the cluster, one after the other |
 
 pub mod answers;

@@ -1,13 +1,13 @@
-//! Which orders raise an event, and what the replay process is shown meanwhile.
+//! Which calls raise an event, and what the replay process is shown meanwhile.
 //!
 //! A watch belongs to an inode, so a directory is reached by its present path. Only the names in it are of the past.
 //! The kernel really unlinks or moves what it is shown. So it gets an inode of the tree only if the result is true now:
-//! the inode has no name left, or it is at the target of the rename. Otherwise it gets a stand-in.
+//! the inode has no name left, or it is at the target of the rename. Otherwise it gets a placeholder.
 //!
 //! A name that is shown as free loses the inode that the kernel has there: what is mounted on it is unmounted, and an
 //! open file appears as deleted in `/proc`. So mount points get `IN_ATTRIB` instead, and open files if it is late.
 
-use super::calls::{At, Order, PROBE};
+use super::calls::{At, PROBE, Syscall};
 use crate::mount::table;
 use crate::operations::call::Mounted;
 use bytes::Bytes;
@@ -20,15 +20,15 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-/// An order, and the names that are not those of the present while it is executed.
-pub struct Act {
-    pub order: Order,
-    pub scene: Vec<(Location, Option<Ino>)>,
+/// A call, and the names that are not those of the present while it is executed.
+pub struct Step {
+    pub call: Syscall,
+    pub names: Vec<(Location, Option<Ino>)>,
 }
 
-impl From<Order> for Act {
-    fn from(order: Order) -> Act {
-        Act { order, scene: Vec::new() }
+impl From<Syscall> for Step {
+    fn from(call: Syscall) -> Step {
+        Step { call, names: Vec::new() }
     }
 }
 
@@ -52,13 +52,13 @@ struct Place {
 
 impl Planner<'_> {
     /// `is_late`: programs have had time to use the new names. `is_last_try`: the kernel could not move the inode.
-    pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<Act>, Failure> {
+    pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<Step>, Failure> {
         let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
         if !inodes.any(|ino| self.is_known(ino)) {
             return Ok(Vec::new());
         }
         if event.site.path.is_empty() {
-            return Ok(vec![Order::Touch(b".".into()).into()]);
+            return Ok(vec![Syscall::Touch(b".".into()).into()]);
         }
         let place = self.place(&event.site).await?;
         let from = match &event.kind {
@@ -72,18 +72,18 @@ impl Planner<'_> {
         let is_harmed = |place: &&Place| is_late && place.present.is_some_and(is_open) || self.is_mounted_on(place);
         if in_use.iter().any(is_harmed) {
             let directories = places.iter().filter(|place| place.detour.is_none());
-            let directories = directories.map(|place| Order::Touch(place.at.directory.clone()));
+            let directories = directories.map(|place| Syscall::Touch(place.at.directory.clone()));
             let files = in_use.iter().filter_map(|place| Some(look_again(place.at.path(), place.present?.kind)));
-            return Ok(directories.chain(files).map(Act::from).collect());
+            return Ok(directories.chain(files).map(Step::from).collect());
         }
-        let mut acts = self.change_names(event, (from.as_ref(), &place), is_last_try);
+        let mut steps = self.change_names(event, (from.as_ref(), &place), is_last_try);
         // So that a working directory gets its path back.
         let directories = in_use.iter().filter(|place| place.present.is_some_and(|it| it.kind == FileKind::Directory));
-        acts.extend(directories.map(|place| Order::Look(place.at.path()).into()));
-        Ok(acts)
+        steps.extend(directories.map(|place| Syscall::Look(place.at.path()).into()));
+        Ok(steps)
     }
 
-    /// Whether this is the close of a program that is open here. Its stand-in would make it appear as deleted.
+    /// Whether this is the close of a program that is open here. Its placeholder would make it appear as deleted.
     pub async fn must_wait(&self, event: &Event) -> bool {
         event.kind == EventKind::Close
             && self.mounted.handles.is_open(event.ino)
@@ -99,8 +99,8 @@ impl Planner<'_> {
         })
     }
 
-    /// The order that tells the watchers of an inode to look again, if it is at or below this path of the mount.
-    pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<Act>, Failure> {
+    /// The call that tells the watchers of an inode to look again, if it is at or below this path of the mount.
+    pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<Step>, Failure> {
         let Some(path) = self.path_of(ino).await?.filter(|path| path_below(&path[1..], below).is_some()) else {
             return Ok(None);
         };
@@ -108,41 +108,41 @@ impl Planner<'_> {
         Ok(found.map(|found| look_again(path, found.kind).into()))
     }
 
-    fn change_names(&self, event: &Event, (from, place): (Option<&Place>, &Place), is_last_try: bool) -> Vec<Act> {
+    fn change_names(&self, event: &Event, (from, place): (Option<&Place>, &Place), is_last_try: bool) -> Vec<Step> {
         let (at, is_directory) = (place.at.clone(), event.file == FileKind::Directory);
-        let real_or_stand_in = |ino: Option<Ino>| {
+        let real_or_placeholder = |ino: Option<Ino>| {
             ino.filter(|ino| !is_last_try && self.is_known(*ino))
-                .unwrap_or_else(|| self.mounted.stage.stand_in(is_directory))
+                .unwrap_or_else(|| self.mounted.replay.placeholder(is_directory))
         };
         let remove =
-            || place.act(Order::Remove { at: at.clone(), is_directory }, Some(real_or_stand_in(event.deleted)));
+            || place.step(Syscall::Remove { at: at.clone(), is_directory }, Some(real_or_placeholder(event.deleted)));
         let replaced = event.deleted.filter(|ino| !is_last_try && self.is_known(*ino));
         match (from, &event.kind) {
             (Some(from), _) => {
-                let moved = real_or_stand_in(place.present.map(|it| it.ino).filter(|ino| *ino == event.ino));
-                let mut act = place.act(Order::Rename { from: from.at.clone(), to: at.clone() }, replaced);
-                act.scene.extend(from.detour.iter().cloned().chain([(from.location.clone(), Some(moved))]));
-                vec![act]
+                let moved = real_or_placeholder(place.present.map(|it| it.ino).filter(|ino| *ino == event.ino));
+                let mut step = place.step(Syscall::Rename { from: from.at.clone(), to: at.clone() }, replaced);
+                step.names.extend(from.detour.iter().cloned().chain([(from.location.clone(), Some(moved))]));
+                vec![step]
             }
             (None, EventKind::Remove) => vec![remove()],
             // A file from outside the mount may have replaced another one.
             (None, _) => replaced
                 .map(|_| remove())
                 .into_iter()
-                .chain([place.act(Order::Create { at: at.clone(), is_directory }, None)])
+                .chain([place.step(Syscall::Create { at: at.clone(), is_directory }, None)])
                 .collect(),
         }
     }
 
     /// The watchers of the directory get the event with the name of that time, those of the inode wherever it is now.
-    async fn change_inode(&self, event: &Event, place: Place) -> Result<Vec<Act>, Failure> {
-        let order = |path, found: Option<Attributes>| match event.kind {
+    async fn change_inode(&self, event: &Event, place: Place) -> Result<Vec<Step>, Failure> {
+        let call = |path, found: Option<Attributes>| match event.kind {
             EventKind::Close if found.is_some_and(|it| it.kind != FileKind::File) => None,
-            EventKind::Close => Some(Order::Close(path)),
-            EventKind::Attributes => Some(Order::Touch(path)),
+            EventKind::Close => Some(Syscall::Close(path)),
+            EventKind::Attributes => Some(Syscall::Touch(path)),
             _ => Some(look_again(path, found.map_or(event.file, |it| it.kind))),
         };
-        // While a program is open for writing, nobody can execute it. So a stand-in is opened.
+        // While a program is open for writing, nobody can execute it. So a placeholder is opened.
         let program = place.present.filter(|it| event.kind == EventKind::Close && is_executable(it));
         if program
             .is_some_and(|it| it.ino != event.ino && self.mounted.handles.is_open(it.ino) || self.is_mounted_on(&place))
@@ -152,12 +152,12 @@ impl Planner<'_> {
         let shown = place
             .present
             .filter(|_| program.is_none())
-            .map_or_else(|| self.mounted.stage.stand_in(event.file == FileKind::Directory), |it| it.ino);
-        let mut acts = Vec::from_iter(order(place.at.path(), place.present).map(|order| place.act(order, Some(shown))));
+            .map_or_else(|| self.mounted.replay.placeholder(event.file == FileKind::Directory), |it| it.ino);
+        let mut steps = Vec::from_iter(call(place.at.path(), place.present).map(|call| place.step(call, Some(shown))));
         if shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino) {
-            acts.extend(self.path_of(event.ino).await?.and_then(|path| order(path, None)).map(Act::from));
+            steps.extend(self.path_of(event.ino).await?.and_then(|path| call(path, None)).map(Step::from));
         }
-        Ok(acts)
+        Ok(steps)
     }
 
     async fn place(&self, site: &Site) -> Result<Place, Failure> {
@@ -170,7 +170,7 @@ impl Planner<'_> {
             return Ok(Place { at: At { directory, name: name.into() }, location, present, detour: None });
         }
         let made_up = format!("{PROBE}-{}", parent.0);
-        let parent = if self.is_known(parent) { parent } else { self.mounted.stage.stand_in(true) };
+        let parent = if self.is_known(parent) { parent } else { self.mounted.replay.placeholder(true) };
         let detour = Some((location(self.mounted.root.ino(), made_up.as_bytes())?, Some(parent)));
         Ok(Place {
             at: At { directory: made_up.into(), name: name.into() },
@@ -217,8 +217,8 @@ impl Planner<'_> {
 }
 
 impl Place {
-    fn act(&self, order: Order, shown: Option<Ino>) -> Act {
-        Act { order, scene: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
+    fn step(&self, call: Syscall, shown: Option<Ino>) -> Step {
+        Step { call, names: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
     }
 }
 
@@ -226,8 +226,8 @@ fn is_executable(file: &Attributes) -> bool {
     file.mode & 0o111 != 0
 }
 
-fn look_again(path: Vec<u8>, kind: FileKind) -> Order {
-    if kind == FileKind::File { Order::Modify(path) } else { Order::Touch(path) }
+fn look_again(path: Vec<u8>, kind: FileKind) -> Syscall {
+    if kind == FileKind::File { Syscall::Modify(path) } else { Syscall::Touch(path) }
 }
 
 fn found<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {

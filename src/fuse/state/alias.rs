@@ -6,7 +6,7 @@
 use keelfs_fs::Ino;
 
 pub const SNAPSHOTS: &[u8] = b".snapshots";
-/// The numbers from here to the [stand-ins](super::scene).
+/// The numbers from here to the [placeholders](super::replay).
 const FIRST: u64 = 1 << 61;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

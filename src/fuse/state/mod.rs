@@ -7,4 +7,4 @@ pub mod handles;
 pub mod lock_table;
 pub mod overlay;
 pub mod prefetch;
-pub mod scene;
+pub mod replay;

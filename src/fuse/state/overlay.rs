@@ -200,7 +200,7 @@ pub struct Ticket {
 impl Ticket {
     /// Wait until it may be sent: until every earlier request that overlaps it and is of the other kind has ended.
     /// Requests wait only for earlier ones, so there is no deadlock.
-    pub async fn wait_turn(&self) {
+    pub async fn wait_in_queue(&self) {
         loop {
             let ended = self.overlay.ended.notified();
             if self.is_first() {
@@ -218,7 +218,7 @@ impl Ticket {
     }
 
     /// Replace the parts of written-back pages that are older than completed writes. Must be called after
-    /// [`Ticket::wait_turn`].
+    /// [`Ticket::wait_in_queue`].
     pub fn with_newer_writes(&self, offset: u64, pages: Bytes) -> Bytes {
         let state = self.overlay.state.lock();
         let Some(inode) = state.inodes.get(&self.ino) else { return pages };
@@ -454,12 +454,12 @@ mod tests {
 
     fn write_back(overlay: &Arc<Overlay>, offset: u64, pages: &[u8]) -> Bytes {
         let ticket = overlay.write_back_arrived(INO, offset..offset + pages.len() as u64);
-        ticket.wait_turn().now_or_never().expect("nothing is in flight");
+        ticket.wait_in_queue().now_or_never().expect("nothing is in flight");
         ticket.with_newer_writes(offset, Bytes::copy_from_slice(pages))
     }
 
-    fn is_turn(ticket: &Ticket) -> bool {
-        ticket.wait_turn().now_or_never().is_some()
+    fn is_first(ticket: &Ticket) -> bool {
+        ticket.wait_in_queue().now_or_never().is_some()
     }
 
     #[tokio::test]
@@ -533,12 +533,12 @@ mod tests {
         let (write_in_page, write_after_page) =
             (overlay.write_arrived(INO, Some(9..10)), overlay.write_arrived(INO, Some(PAGE_BYTES..PAGE_BYTES + 1)));
         let next_page = overlay.write_back_arrived(INO, 0..PAGE_BYTES);
-        assert!(is_turn(&page) && !is_turn(&write_in_page) && is_turn(&write_after_page) && !is_turn(&next_page));
-        let turn = async { write_in_page.wait_turn().await };
+        assert!(is_first(&page) && !is_first(&write_in_page) && is_first(&write_after_page) && !is_first(&next_page));
+        let turn = async { write_in_page.wait_in_queue().await };
         let (_, ()) = tokio::join!(turn, async { drop(page) });
-        assert!(!is_turn(&next_page));
+        assert!(!is_first(&next_page));
         write_in_page.completed(9, LogIndex(20), 10, Bytes::from_static(b"w"));
-        assert!(is_turn(&next_page));
+        assert!(is_first(&next_page));
         assert_eq!(next_page.with_newer_writes(8, Bytes::from_static(b"...")), ".w.");
     }
 
@@ -547,9 +547,9 @@ mod tests {
         let overlay = overlay();
         let append = overlay.write_arrived(INO, None);
         let page = overlay.write_back_arrived(INO, 0..8);
-        assert!(is_turn(&append) && !is_turn(&page));
+        assert!(is_first(&append) && !is_first(&page));
         append.completed(5, LogIndex(20), 8, Bytes::from_static(b"end"));
-        assert!(is_turn(&page));
+        assert!(is_first(&page));
         assert_eq!(page.with_newer_writes(0, Bytes::from_static(b"12345\0\0\0")), "12345end");
     }
 

@@ -1,6 +1,6 @@
 //! The authority of a cluster: it creates the keys of nodes and clients, and revokes them.
 
-use super::certificate::{Holder, LIMITED, Limit, Role};
+use super::certificate::{LIMITED, Limit, Role, Subject};
 use super::files::{
     AUTHORITY, AUTHORITY_KEY, CERTIFICATE, FILE_BYTES_MAX, KEY, KeyTexts, KeysError, NewFile, REVOKED, Result, Secret,
     bad, certificates, check_unencrypted, failed, read, read_revoked, replace, write_new,
@@ -60,11 +60,11 @@ impl Authority {
     }
 
     /// The holder of the certificate in this file. Fails if this authority has not signed it.
-    fn holder(&self, path: &Path) -> Result<Holder> {
+    fn holder(&self, path: &Path) -> Result<Subject> {
         let chain = certificates("the file", &read(path, Secret::No)?)?;
         let verifier = verifier(&roots(&self.certificates)?, &Arc::new(ring::default_provider()))?;
         check_issued(&*verifier, "the certificate", &chain)?;
-        Holder::of(&chain[0]).ok_or_else(|| KeysError("it is neither a node's nor a client's".into()))
+        Subject::of(&chain[0]).ok_or_else(|| KeysError("it is neither a node's nor a client's".into()))
     }
 
     /// A list of revoked keys, in PEM form.

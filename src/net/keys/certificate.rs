@@ -82,25 +82,25 @@ pub(super) type Serial = Vec<u8>;
 
 /// The holder of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Holder {
+pub struct Subject {
     pub role: Role,
     /// Only for clients. `None`: the holder may use everything.
     pub limit: Option<Arc<Limit>>,
     pub(super) serial: Serial,
 }
 
-impl Holder {
+impl Subject {
     /// `None`: the certificate names no role, or a limit that this release does not know.
-    pub(super) fn of(certificate: &CertificateDer) -> Option<Holder> {
+    pub(super) fn of(certificate: &CertificateDer) -> Option<Subject> {
         let certificate = EndEntityCert::try_from(certificate).ok()?;
         let is_named = |name: &ServerName| certificate.verify_is_valid_for_subject_name(name).is_ok();
         let serial = certificate.serial().into();
         if is_named(&ServerName::try_from(LIMITED).ok()?) {
             let limit = Limit::from_uri(certificate.valid_uri_names().next()?)?;
-            return Some(Holder { role: Role::Client, limit: Some(Arc::new(limit)), serial });
+            return Some(Subject { role: Role::Client, limit: Some(Arc::new(limit)), serial });
         }
         let role = [Role::Node, Role::Client].into_iter().find(|role| is_named(&role.server_name()))?;
-        Some(Holder { role, limit: None, serial })
+        Some(Subject { role, limit: None, serial })
     }
 
     /// A number for the holder's key.

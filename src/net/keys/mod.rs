@@ -25,7 +25,7 @@ pub use certificate::{Limit, Role};
 pub use files::KeysError;
 
 use super::tls_error::describe;
-use certificate::Holder;
+use certificate::Subject;
 use files::{AUTHORITY, CERTIFICATE, KEY, KeyTexts, Result, bad, certificates, check_unencrypted, failed};
 use revoked::Revoked;
 use rustls::client::Resumption;
@@ -61,7 +61,7 @@ pub struct Keys {
 
 #[derive(Clone)]
 struct Inner {
-    holder: Holder,
+    holder: Subject,
     revoked: Arc<Revoked>,
     verifier: Arc<dyn ClientCertVerifier>,
     summary: Summary,
@@ -84,7 +84,7 @@ pub struct Summary {
 /// The other end of a connection, as its certificate proves it.
 #[derive(Clone)]
 pub(super) struct Peer {
-    holder: Holder,
+    holder: Subject,
     chain: Arc<[CertificateDer<'static>]>,
     /// Those of this process.
     keys: Keys,
@@ -150,7 +150,7 @@ impl Keys {
         let (roots, provider) = (roots(&authorities)?, Arc::new(ring::default_provider()));
         let verifier = verifier(&roots, &provider)?;
         check_issued(&*verifier, CERTIFICATE, &chain)?;
-        let Some(holder) = Holder::of(&chain[0]) else {
+        let Some(holder) = Subject::of(&chain[0]) else {
             return bad(format!("{CERTIFICATE} is neither a node's nor a client's: make the keys with `keelfs keys`"));
         };
         let revoked = texts.revoked.as_ref().map(|text| Revoked::parse(text, &authorities)).transpose()?;
@@ -201,7 +201,7 @@ impl Keys {
     /// The other end of a connection, from its verified certificate chain. `None`: the certificate names no role.
     pub(super) fn peer(&self, chain: Option<&[CertificateDer]>) -> Option<Peer> {
         let chain: Arc<[_]> = chain?.iter().map(|certificate| certificate.clone().into_owned()).collect();
-        Some(Peer { holder: Holder::of(chain.first()?)?, chain, keys: self.clone() })
+        Some(Peer { holder: Subject::of(chain.first()?)?, chain, keys: self.clone() })
     }
 }
 

@@ -8,7 +8,7 @@
 //!
 //! Lists do not expire. A machine that gets no new list for a long time keeps working with the old one.
 
-use super::certificate::{Holder, Serial};
+use super::certificate::{Serial, Subject};
 use super::files::{REVOKED, Result, bad};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
@@ -46,7 +46,7 @@ impl Revoked {
         Ok(Revoked(revoked))
     }
 
-    pub(super) fn contains(&self, holder: &Holder) -> bool {
+    pub(super) fn contains(&self, holder: &Subject) -> bool {
         self.0.contains_key(&holder.serial)
     }
 }

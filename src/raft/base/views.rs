@@ -19,10 +19,10 @@ const IDLE_TIME: Duration = Duration::from_secs(VIEW_IDLE_SECONDS);
 
 pub struct Views {
     published: Arc<Published>,
-    kept: Mutex<BTreeMap<LogIndex, View>>,
+    kept: Mutex<BTreeMap<LogIndex, KeptState>>,
 }
 
-struct View {
+struct KeptState {
     state: Arc<State>,
     clients: u32,
     used: Instant,
@@ -43,7 +43,7 @@ impl Views {
         if is_full && !kept.contains_key(&at) {
             return None;
         }
-        let view = kept.entry(at).or_insert(View { state, clients: 0, used: Instant::now() });
+        let view = kept.entry(at).or_insert(KeptState { state, clients: 0, used: Instant::now() });
         view.clients += 1;
         view.used = Instant::now();
         Some(at)

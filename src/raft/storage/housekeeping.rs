@@ -2,7 +2,7 @@
 //!
 //! A snapshot is due after a number of bytes or entries, because a restart replays the entries after it. A leader also
 //! writes one if the last one does not name it. If the state is large, the nodes write their snapshots one after the
-//! other ([`super::turns`]). The entries that a snapshot covers are purged from the log, except for the last ones, so
+//! other ([`super::schedule`]). The entries that a snapshot covers are purged from the log, except for the last ones, so
 //! that a follower that was down for a short time can catch up with entries. Purging removes only the headers. Bodies
 //! remain until no file refers to them; then their space is reclaimed. A backup protects the bodies of the state that
 //! it reads ([`crate::base::views`]), unless the disk is full.
@@ -13,8 +13,8 @@
 //! that distance.
 
 use super::machine::Raft;
+use super::schedule::Schedule;
 use super::snapshot::newest;
-use super::turns::Turns;
 use crate::base::blocking::{blocking, compute, io_error};
 use crate::base::pauses::until_next;
 use crate::base::settings::Tuning;
@@ -60,7 +60,7 @@ struct Done {
     purged: u64,
     reclaimed: Reclaimed,
     snapshot_at: Instant,
-    /// Since when a snapshot has waited for this node's turn.
+    /// Since when a snapshot has waited for this node's slot.
     due_since: Option<Instant>,
     /// A snapshot and a later membership that give this node the same address. They need not be compared again.
     agreeing: Option<(u64, u64)>,
@@ -191,14 +191,14 @@ impl Housekeeping {
         let since = self.parts.log.bytes_since(snapshot);
         if !done.short {
             let root = self.parts.published.root();
-            let (turns, entries) = (self.turns(&root), root.applied().0.saturating_sub(snapshot));
-            let are_many = entries >= SNAPSHOT_AFTER_ENTRIES.max(turns.inodes / INODES_PER_ENTRY);
+            let (schedule, entries) = (self.schedule(&root), root.applied().0.saturating_sub(snapshot));
+            let are_many = entries >= SNAPSHOT_AFTER_ENTRIES.max(schedule.inodes / INODES_PER_ENTRY);
             if since < self.tuning.snapshot_after_bytes && !are_many {
                 done.due_since = None;
                 return false;
             }
             let waited = done.due_since.get_or_insert_with(Instant::now).elapsed();
-            return turns.may_begin(root.cluster_time(), waited);
+            return schedule.may_begin(root.cluster_time(), waited);
         }
         let (free, needed) = self.parts.log.space_for_snapshot();
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
@@ -223,14 +223,14 @@ impl Housekeeping {
         then != now && free >= needed
     }
 
-    fn turns(&self, root: &State) -> Turns {
+    fn schedule(&self, root: &State) -> Schedule {
         let inodes = match root.answer(&Query::Usage) {
             Ok(Answer::Usage(usage)) => usage.inodes,
             _ => 0,
         };
         let report = self.parts.reports.now();
         let members = || report.membership_config.nodes().map(|(node, _)| *node);
-        Turns {
+        Schedule {
             rank: members().filter(|node| *node < report.id).count() as u64,
             members: members().count().max(1) as u64,
             leads: report.state.is_leader(),

@@ -3,7 +3,7 @@
 pub mod entries;
 pub mod housekeeping;
 pub mod machine;
+pub mod schedule;
 pub mod snapshot;
 pub mod store;
 pub mod tail;
-pub mod turns;

@@ -62,7 +62,7 @@ impl Limited {
             let answered = match Server::decode(&message) {
                 Ok(request) => {
                     let (request, holder) = request.without_holder();
-                    View { limited: &limited, limit: &limit, key, holder }.answer(request, message.body).await
+                    Scope { limited: &limited, limit: &limit, key, holder }.answer(request, message.body).await
                 }
                 Err(refused) => return refused,
             };
@@ -76,7 +76,7 @@ impl Limited {
 }
 
 /// What one client may see and do.
-struct View<'a> {
+struct Scope<'a> {
     limited: &'a Limited,
     limit: &'a Limit,
     key: u64,
@@ -84,7 +84,7 @@ struct View<'a> {
     holder: SessionId,
 }
 
-impl View<'_> {
+impl Scope<'_> {
     async fn answer(&self, request: Request, body: Bytes) -> Result<(Response, Bytes), &'static str> {
         let server = &self.limited.server;
         let (request, heard) = request.without_time();

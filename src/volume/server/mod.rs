@@ -181,19 +181,7 @@ impl Server {
                 let read = read.map_ok(|read| read.map(|(leased, bytes)| (leased.head, bytes)));
                 return self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await);
             }
-            Request::FetchBody(FetchBody { part }) => {
-                // An entry that is not applied here may not be committed. Its body may then differ from the committed
-                // one.
-                if part.length > BODY_BYTES_MAX as u32 || replica.state().applied() < part.index {
-                    return (respond::<FetchBody>(Err(TryError::NoMajority)), Bytes::new());
-                }
-                return match reader.own_body(part).await {
-                    Ok(bytes) => (respond::<FetchBody>(Ok(())), bytes),
-                    Err(damage) => {
-                        (respond::<FetchBody>(Err(TryError::Unreadable { why: damage.to_string() })), Bytes::new())
-                    }
-                };
-            }
+            Request::FetchBody(fetch) => return self.fetch_body(fetch).await,
             Request::GetCapacity(GetCapacity { wait_ms }) => {
                 respond::<GetCapacity>(Ok(reader.capacity(deadline(wait_ms)).await))
             }
@@ -217,15 +205,7 @@ impl Server {
             }
             Request::GetMembers(_) => respond::<GetMembers>(Ok(replica.members())),
             Request::GetRoster(_) => respond::<GetRoster>(Ok(Box::new(replica.roster()))),
-            Request::ChangeMembers(ChangeMembers { change, wait_ms }) => {
-                let changed = replica.change_members(change).map(|changed| match changed {
-                    Err(MemberError::Refused(why)) => Ok(Err(why)),
-                    Err(MemberError::InProgress) => Ok(Err(keelfs_raft::CHANGE_IN_PROGRESS.into())),
-                    Err(MemberError::Failed(error)) => Err(error),
-                    Ok(changed) => Ok(Ok(changed)),
-                });
-                respond::<ChangeMembers>(within(deadline(wait_ms), changed).await)
-            }
+            Request::ChangeMembers(change) => self.change_members(change).await,
             Request::CheckState(_) => respond::<CheckState>(self.check_state().await),
             Request::StartScrub(StartScrub { repair }) => respond::<StartScrub>(Ok(replica.scrub(repair))),
             Request::TestAddress(TestAddress { node_address, token }) => {
@@ -269,6 +249,27 @@ impl Server {
             }
         };
         (response, Bytes::new())
+    }
+
+    async fn fetch_body(&self, FetchBody { part }: FetchBody) -> (Response, Bytes) {
+        // An entry that is not applied here may not be committed. Its body may then differ from the committed one.
+        if part.length > BODY_BYTES_MAX as u32 || self.inner.replica.state().applied() < part.index {
+            return (respond::<FetchBody>(Err(TryError::NoMajority)), Bytes::new());
+        }
+        match self.inner.reader.own_body(part).await {
+            Ok(bytes) => (respond::<FetchBody>(Ok(())), bytes),
+            Err(damage) => (respond::<FetchBody>(Err(TryError::Unreadable { why: damage.to_string() })), Bytes::new()),
+        }
+    }
+
+    async fn change_members(&self, ChangeMembers { change, wait_ms }: ChangeMembers) -> Response {
+        let changed = self.inner.replica.change_members(change).map(|changed| match changed {
+            Err(MemberError::Refused(why)) => Ok(Err(why)),
+            Err(MemberError::InProgress) => Ok(Err(keelfs_raft::CHANGE_IN_PROGRESS.into())),
+            Err(MemberError::Failed(error)) => Err(error),
+            Ok(changed) => Ok(Ok(changed)),
+        });
+        respond::<ChangeMembers>(within(deadline(wait_ms), changed).await)
     }
 
     /// The body for [`Response::time`].

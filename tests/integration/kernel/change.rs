@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Once;
 use std::time::{Duration, UNIX_EPOCH};
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum Kind {
     // The content.
     Write,
@@ -55,44 +55,7 @@ pub enum Kind {
     StaleCas,
 }
 
-pub const KINDS: [Kind; 33] = {
-    use Kind::*;
-    [
-        Write,
-        Append,
-        WriteWithoutTrace,
-        Truncate,
-        Rewrite,
-        PunchHole,
-        Allocate,
-        CopyRange,
-        StoreAndSetTime,
-        Cas,
-        SetTime,
-        Chmod,
-        ChmodDirectory,
-        Chown,
-        SetAccessList,
-        SetAccessListOfDirectory,
-        SetAttribute,
-        RemoveAttribute,
-        Invisible,
-        Link,
-        UnlinkOther,
-        Unlink,
-        Rename,
-        Replace,
-        ReplaceIf,
-        Exchange,
-        RenameDirectory,
-        MakeOthers,
-        LinkNameless,
-        Expire,
-        RemoveFullDirectory,
-        CreateExisting,
-        StaleCas,
-    ]
-};
+pub const KINDS: &[Kind] = strum::VariantArray::VARIANTS;
 
 /// Those that change who may use the file.
 pub const OF_PERMISSIONS: [Kind; 5] =

@@ -21,7 +21,7 @@ pub const SET_TIMES_END: i64 = 1_500_000_000;
 /// More than any file of the test has.
 const BYTES_MAX: usize = 256 << 10;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray)]
 pub enum Way {
     Stat,
     Statx,
@@ -52,35 +52,7 @@ pub enum Way {
     Reopen,
 }
 
-pub const WAYS: [Way; 24] = {
-    use Way::*;
-    [
-        Stat,
-        Statx,
-        StatOfDirectory,
-        Listing,
-        ReadByPath,
-        Attribute,
-        AccessList,
-        Link,
-        Access,
-        OpenToRead,
-        OpenToWrite,
-        Execute,
-        StatInDirectory,
-        OpenInDirectory,
-        Fstat,
-        SeekEnd,
-        Read,
-        NewMapping,
-        OldMapping,
-        Sendfile,
-        CopyRange,
-        AttributeOfOpen,
-        AccessListOfOpen,
-        Reopen,
-    ]
-};
+pub const WAYS: &[Way] = strum::VariantArray::VARIANTS;
 
 #[derive(Clone, PartialEq, Eq)]
 pub enum Seen {

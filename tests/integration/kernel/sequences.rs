@@ -144,7 +144,7 @@ impl<'a> Scene<'a> {
     }
 
     fn look(&mut self) {
-        let ways = self.rng.sample(&WAYS, WAYS.len()).into_iter().filter(|way| way.is_passive());
+        let ways = self.rng.sample(WAYS, WAYS.len()).into_iter().filter(|way| way.is_passive());
         // Last, because each open drops the pages.
         ways.chain([Way::Sendfile]).for_each(|way| drop(self.view.observe(way)));
     }
@@ -172,9 +172,9 @@ impl<'a> Scene<'a> {
         let actors = [Actor::CommandLine, Actor::OtherMount, Actor::OtherMount, Actor::OtherMount, Actor::SameMount];
         // A change through the same mount would end its pause.
         let actor = *self.rng.pick(&actors[..actors.len() - usize::from(state == State::Idle)]);
-        let change = Change::random(if actor == Actor::CommandLine { &OF_COMMANDS } else { &KINDS }, &mut self.rng);
+        let change = Change::random(if actor == Actor::CommandLine { &OF_COMMANDS } else { KINDS }, &mut self.rng);
         self.story += &format!(", {:?} by {actor:?}", change.kind);
-        let before = WAYS.map(|way| self.oracle.observe(way));
+        let before: Vec<_> = WAYS.iter().map(|way| self.oracle.observe(*way)).collect();
         let expected = change.apply(&self.oracle.scene, true).map_err(|error| error.raw_os_error());
         let apply = |scene: &Path| change.apply(scene, false).map_err(|error| error.raw_os_error());
         let outcome = match actor {
@@ -185,13 +185,13 @@ impl<'a> Scene<'a> {
         };
         let difference = (outcome != expected).then(|| format!("{}: {outcome:?}, not {expected:?}", self.story));
         self.findings.check(format_args!("the outcome of {:?}", change.kind), None, difference);
-        let affected = WAYS.into_iter().zip(before).filter(|(way, before)| self.oracle.observe(*way) != *before);
+        let affected = WAYS.iter().copied().zip(before).filter(|(way, before)| self.oracle.observe(*way) != *before);
         let affected: Vec<_> = affected.map(|(way, _)| way).collect();
-        *self.rng.pick(if affected.is_empty() { &WAYS[..] } else { &affected })
+        *self.rng.pick(if affected.is_empty() { WAYS } else { &affected })
     }
 
     fn compare(&mut self, state: State, first: Way) {
-        let others = self.rng.sample(&WAYS, WAYS.len()).into_iter().filter(|way| way.is_passive());
+        let others = self.rng.sample(WAYS, WAYS.len()).into_iter().filter(|way| way.is_passive());
         for way in [first].into_iter().chain(others) {
             let (Some(seen), Some(expected)) = (self.view.observe(way), self.oracle.observe(way)) else { continue };
             let row = exception(way, &seen).filter(|_| state == State::Busy);

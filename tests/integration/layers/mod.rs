@@ -26,23 +26,25 @@ const LAYERED: [&str; 7] = ["cli", "client", "fs", "fuse", "log", "raft", "volum
 /// Circles that are allowed, each with its reason.
 const ALLOWED_CIRCLES: &[(&str, &str)] = &[];
 
+static MODULES: std::sync::LazyLock<Modules> = std::sync::LazyLock::new(|| Modules::read(&source()));
+
 type Table = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
 fn every_module_imports_only_what_the_table_allows() {
-    let broken = forbidden_imports(&Modules::read(&source()), &table(&read("../docs/architecture.md")));
+    let broken = forbidden_imports(&MODULES, &table(&read("../docs/architecture.md")));
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
 #[test]
 fn foreign_crates_stay_in_their_module() {
-    let broken = misplaced_crates(&Modules::read(&source()));
+    let broken = misplaced_crates(&MODULES);
     assert!(broken.is_empty(), "{}", broken.join("\n"));
 }
 
 #[test]
 fn the_table_names_the_modules_that_exist() {
-    let modules = Modules::read(&source());
+    let modules = &MODULES;
     let declared: BTreeSet<&str> = modules.iter().map(|(path, _)| top(path)).filter(|name| is_in_table(name)).collect();
     let table = table(&read("../docs/architecture.md"));
     assert_eq!(declared, table.keys().map(String::as_str).collect());
@@ -50,7 +52,7 @@ fn the_table_names_the_modules_that_exist() {
 
 #[test]
 fn modules_do_not_import_each_other_in_circles() {
-    let imports = Modules::read(&source()).imports();
+    let imports = MODULES.imports();
     let found: BTreeMap<String, Vec<String>> =
         circles(&imports).into_iter().map(|circle| (circle.join(" -> "), places(&circle, &imports))).collect();
     let is_allowed = |circle: &&String| ALLOWED_CIRCLES.iter().any(|(allowed, _)| allowed == *circle);
@@ -64,7 +66,7 @@ fn modules_do_not_import_each_other_in_circles() {
 
 #[test]
 fn layers_import_only_themselves_and_earlier_ones() {
-    let modules = Modules::read(&source());
+    let (modules, imports) = (&MODULES, MODULES.imports());
     for name in LAYERED {
         let layers = layers(&read(&format!("{name}/mod.rs")));
         let declared = modules.iter().filter(|(_, module)| !module.is_test).filter_map(|(path, _)| part_of(name, path));
@@ -73,14 +75,14 @@ fn layers_import_only_themselves_and_earlier_ones() {
             layers.keys().map(String::as_str).collect(),
             "{name}: modules, rows"
         );
-        let broken = upward_imports(name, &modules.imports(), &layers);
+        let broken = upward_imports(name, &imports, &layers);
         assert!(broken.is_empty(), "{}", broken.join("\n"));
     }
 }
 
 #[test]
 fn every_folder_has_its_module_in_mod_rs() {
-    let modules = Modules::read(&source());
+    let modules = &MODULES;
     let files = modules.iter().map(|(_, module)| &module.file);
     let beside: Vec<_> = files.filter(|file| file.with_extension("").is_dir()).collect();
     assert!(beside.is_empty(), "{beside:?}");

@@ -1,8 +1,8 @@
 //! What the checks read from the text of a source file: its child modules, items, `use` declarations and paths.
 //!
-//! This is no parser of Rust. It knows comments, strings, braces and `#[cfg(test)]`, and leaves the rest to the
-//! compiler.
+//! It reads tokens, because a syntax tree lacks the paths within macros such as `select!`.
 
+use proc_macro2::{Delimiter, Spacing, TokenStream, TokenTree};
 use std::collections::BTreeSet;
 
 #[derive(Default)]
@@ -36,7 +36,9 @@ pub struct NamePath {
 }
 
 pub fn parse(text: &str) -> Source {
-    let mut parser = Parser { tokens: tokens(text), at: 0, depth: 0, test_end: 0, source: Source::default() };
+    let mut tokens = Vec::new();
+    flatten(text.parse().expect("Rust"), &mut tokens);
+    let mut parser = Parser { tokens: &tokens, at: 0, depth: 0, test_end: 0, source: Source::default() };
     while parser.at < parser.tokens.len() {
         parser.step();
     }
@@ -44,7 +46,7 @@ pub fn parse(text: &str) -> Source {
 }
 
 struct Parser<'a> {
-    tokens: Vec<Token<'a>>,
+    tokens: &'a [Token],
     at: usize,
     /// Of brackets.
     depth: usize,
@@ -77,11 +79,11 @@ impl<'a> Parser<'a> {
 
     /// The token that is so many places ahead; empty after the last one.
     fn text(&self, ahead: usize) -> &'a str {
-        self.tokens.get(self.at + ahead).map_or("", |token| token.text)
+        self.tokens.get(self.at + ahead).map_or("", |token| &token.text)
     }
 
     fn before(&self, back: usize) -> &'a str {
-        self.at.checked_sub(back).map_or("", |at| self.tokens[at].text)
+        self.at.checked_sub(back).map_or("", |at| &self.tokens[at].text)
     }
 
     fn is_test(&self) -> bool {
@@ -96,7 +98,7 @@ impl<'a> Parser<'a> {
     fn end_of_item(&self) -> usize {
         let mut depth = 0;
         for (at, token) in self.tokens.iter().enumerate().skip(self.at) {
-            match token.text {
+            match token.text.as_str() {
                 "{" | "(" | "[" => depth += 1,
                 "}" if depth == 1 => return at + 1,
                 "}" | ")" | "]" => depth -= 1,
@@ -185,73 +187,37 @@ fn is_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_alphabetic() || c == '_')
 }
 
-struct Token<'a> {
-    text: &'a str,
+struct Token {
+    text: String,
     line: usize,
 }
 
-fn tokens(text: &str) -> Vec<Token<'_>> {
-    let (mut tokens, mut rest, mut line) = (Vec::new(), text, 1);
-    while !rest.is_empty() {
-        let (length, is_code) = first_token(rest);
-        let (text, after) = rest.split_at(length);
-        if is_code {
-            tokens.push(Token { text, line });
-        }
-        line += text.matches('\n').count();
-        rest = after;
-    }
-    tokens
-}
-
-/// Its length in bytes, and whether it is code: blanks, comments, strings, characters and lifetimes are not.
-fn first_token(text: &str) -> (usize, bool) {
-    let until = |end: &str| text.find(end).map_or(text.len(), |at| at + end.len());
-    let first = text.chars().next().map_or(0, char::len_utf8);
-    match &text[..first] {
-        _ if text.starts_with("//") => (until("\n"), false),
-        _ if text.starts_with("/*") => (until("*/"), false),
-        _ if raw_string(text).is_some() => (raw_string(text).unwrap_or_default(), false),
-        "\"" => (1 + quoted(&text[1..], '"'), false),
-        "'" if is_character(text) => (1 + quoted(&text[1..], '\''), false),
-        "'" => (1 + name_length(&text[1..]), false),
-        blank if blank.trim().is_empty() => (first, false),
-        _ if text.starts_with("::") || text.starts_with("..") => (2, true),
-        _ => (first.max(name_length(text)), true),
-    }
-}
-
-fn name_length(text: &str) -> usize {
-    text.find(|c: char| !c.is_alphanumeric() && c != '_').unwrap_or(text.len())
-}
-
-/// `'x'` and `'\n'`, but not `'static`.
-fn is_character(text: &str) -> bool {
-    let mut after = text.chars().skip(1);
-    after.next() == Some('\\') || after.next() == Some('\'')
-}
-
-/// The length up to the closing quote, with it.
-fn quoted(text: &str, quote: char) -> usize {
-    let mut is_escaped = false;
-    for (at, c) in text.char_indices() {
-        match c {
-            _ if is_escaped => is_escaped = false,
-            '\\' => is_escaped = true,
-            c if c == quote => return at + 1,
-            _ => {}
+/// Append the names, signs and brackets. Literals and lifetimes are left out.
+fn flatten(stream: TokenStream, tokens: &mut Vec<Token>) {
+    let mut trees = stream.into_iter().peekable();
+    while let Some(tree) = trees.next() {
+        let line = tree.span().start().line;
+        let token = |text: &str| Token { text: text.into(), line };
+        match tree {
+            TokenTree::Group(group) => {
+                let (open, close) = match group.delimiter() {
+                    Delimiter::Brace => ("{", "}"),
+                    Delimiter::Bracket => ("[", "]"),
+                    _ => ("(", ")"),
+                };
+                tokens.push(token(open));
+                flatten(group.stream(), tokens);
+                tokens.push(token(close));
+            }
+            TokenTree::Punct(sign) if sign.as_char() == '\'' => drop(trees.next()),
+            TokenTree::Punct(sign) if sign.spacing() == Spacing::Joint && ":.".contains(sign.as_char()) => {
+                let is_doubled = trees.next_if(|next| next.to_string() == sign.to_string()).is_some();
+                tokens.push(token(&sign.to_string().repeat(1 + usize::from(is_doubled))));
+            }
+            TokenTree::Literal(_) => {}
+            other => tokens.push(token(&other.to_string())),
         }
     }
-    text.len()
-}
-
-/// The length of a string such as `r#"…"#`.
-fn raw_string(text: &str) -> Option<usize> {
-    let opening = text.strip_prefix("br").or_else(|| text.strip_prefix('r'))?;
-    let content = opening.trim_start_matches('#');
-    let closing = format!("\"{}", "#".repeat(opening.len() - content.len()));
-    let end = content.strip_prefix('"')?.find(&closing)?;
-    Some(text.len() - content.len() + 1 + end + closing.len())
 }
 
 #[test]

@@ -1,24 +1,24 @@
 //! Whether the kernel has taken the attributes and permissions in a reply, and may cache them.
 
 use super::known::{Accepted, KernelInode};
-use super::replies::Asker;
+use super::replies::Caller;
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME, SETTLE_TIME};
 use keelfs_fs::Attributes;
 use std::time::{Duration, Instant};
 
 impl KernelInode {
     /// A reply with the newest attributes is about to be sent. If the kernel needs it but may discard it, returns the
-    /// time after which it will accept the reply to the asker's next request.
-    pub fn note_reply(&mut self, asker: Asker, is_discarded: bool) -> Option<Instant> {
-        self.replies.all.add(asker.tid, self.now, LATE_TIME);
+    /// time after which it will accept the reply to the caller's next request.
+    pub fn note_reply(&mut self, caller: Caller, is_discarded: bool) -> Option<Instant> {
+        self.replies.all.add(caller.tid, self.now, LATE_TIME);
         let (newest, new) = (self.newest, Accepted::of(&self.newest));
         self.size.most = self.size.most.max(new.size);
         let needs_reply = self.needs_reply();
-        let quiet = self.replies.overtaking.until(asker).filter(|_| needs_reply);
+        let quiet = self.replies.invalidating.until(caller).filter(|_| needs_reply);
         if needs_reply {
             self.has_new_permissions |= self.accepted.permissions != new.permissions;
             self.replies.protected.add(
-                asker.tid,
+                caller.tid,
                 self.now,
                 quiet.map_or(Duration::ZERO, |quiet| quiet - self.now) + PROCESS_TIME,
             );
@@ -29,7 +29,7 @@ impl KernelInode {
             self.accept(&newest);
         }
         // An older reply that is still unprocessed may make the kernel discard this one.
-        if !is_accepted || self.replies.outdated.until(asker).is_some() {
+        if !is_accepted || self.replies.outdated.until(caller).is_some() {
             self.size.least = least_size;
         }
         quiet
@@ -37,14 +37,15 @@ impl KernelInode {
 
     /// A reply contains these attributes. Returns whether the kernel has settled on them. `drops_acls`: the kernel
     /// dropped its access lists before the request, which it does not always do for a lookup.
-    pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, asker: Asker) -> bool {
+    pub fn settle(&mut self, replied: &Attributes, drops_acls: bool, caller: Caller) -> bool {
         if *replied != self.newest {
             return false;
         }
-        if self.replies.outdated.until(asker).or(self.replies.overtaking.until(asker)).is_none() && !self.needs_reply()
+        if self.replies.outdated.until(caller).or(self.replies.invalidating.until(caller)).is_none()
+            && !self.needs_reply()
         {
             let sent = *self.caching.sent.get_or_insert(self.now);
-            self.caching.is_settled |= drops_acls && asker.arrived >= sent + SETTLE_TIME;
+            self.caching.is_settled |= drops_acls && caller.arrived >= sent + SETTLE_TIME;
         }
         if self.caching.is_settled {
             self.size.most = self.accepted.size;
@@ -59,7 +60,7 @@ impl KernelInode {
     }
 
     /// Whether the kernel may still have older permissions than the newest ones.
-    pub fn is_in_doubt(&self) -> bool {
+    pub fn needs_recheck(&self) -> bool {
         self.has_new_permissions && !self.caching.is_settled
     }
 }

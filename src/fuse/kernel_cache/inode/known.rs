@@ -17,7 +17,7 @@ pub struct KernelInode {
     pub caching: Caching,
     pub replies: Replies,
     /// Held while the kernel is being updated, and while a link is being removed.
-    pub turn: Arc<tokio::sync::Mutex<()>>,
+    pub lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) now: Instant,
 }
 
@@ -28,7 +28,7 @@ pub struct Size {
     /// And at most this, also after the replies in flight.
     pub(super) most: u64,
     /// The size in the last reply that the kernel never discards.
-    pub(super) forced: u64,
+    pub(super) unconditional: u64,
     /// The reply to the [refresher](crate::kernel_cache::refresher), while it is at work.
     pub refreshing: Option<Attributes>,
     /// A notification that raises the size is being sent.
@@ -47,7 +47,7 @@ pub struct Pages {
 /// Whether the kernel may cache the newest attributes.
 #[derive(Default)]
 pub struct Caching {
-    /// When a reply with them was first sent that nothing can have overtaken.
+    /// When a reply with them was first sent that nothing can have invalidated.
     pub(super) sent: Option<Instant>,
     /// The kernel has them, and no older access list.
     pub(super) is_settled: bool,
@@ -88,9 +88,9 @@ pub struct Update {
 
 impl KernelInode {
     pub fn new(found: &Attributes, now: Instant) -> KernelInode {
-        let (accepted, (pages, caching, replies, turn)) = (Accepted::of(found), Default::default());
+        let (accepted, (pages, caching, replies, lock)) = (Accepted::of(found), Default::default());
         let size = Size { least: accepted.size, most: accepted.size, ..Size::default() };
-        KernelInode { newest: *found, accepted, has_new_permissions: false, size, pages, caching, replies, turn, now }
+        KernelInode { newest: *found, accepted, has_new_permissions: false, size, pages, caching, replies, lock, now }
     }
 
     /// The following calls happen at this time.

@@ -10,4 +10,4 @@ mod size;
 mod tests;
 
 pub use known::{KernelInode, Purpose, Update};
-pub use replies::Asker;
+pub use replies::Caller;

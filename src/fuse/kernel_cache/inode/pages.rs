@@ -1,15 +1,15 @@
 //! Whether the kernel's pages are current.
 
 use super::known::{KernelInode, Update};
-use super::replies::Asker;
+use super::replies::Caller;
 use crate::kernel_cache::times::CLEAR_TIME;
 use keelfs_fs::LogIndex;
 
 impl KernelInode {
-    pub fn note_page_read(&mut self, asker: Asker) {
+    pub fn note_page_read(&mut self, caller: Caller) {
         self.pages.version.get_or_insert(self.newest.version);
-        self.pages.readers.note(asker.tid, self.now);
-        if self.pages.clearing.until(asker).is_some() {
+        self.pages.readers.note(caller.tid, self.now);
+        if self.pages.clearing.until(caller).is_some() {
             self.note_lost_pages();
         }
     }

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 /// The thread that waits for a reply.
 #[derive(Clone, Copy)]
-pub struct Asker {
+pub struct Caller {
     /// 0: unknown.
     pub tid: u32,
     pub arrived: Instant,
@@ -16,11 +16,11 @@ pub struct Replies {
     pub(super) all: Unprocessed,
     pub(super) outdated: Unprocessed,
     /// Replies and notifications that make the kernel discard the replies in flight.
-    pub(super) overtaking: Unprocessed,
+    pub(super) invalidating: Unprocessed,
     /// Those that the kernel must not discard.
     pub protected: Unprocessed,
     /// The last one that the kernel takes even after newer ones. The kernel locks the inode for such a request.
-    pub(super) forced: Unprocessed,
+    pub(super) unconditional: Unprocessed,
     /// Those after which the kernel lowers the number of links.
     pub unlinking: Unprocessed,
 }
@@ -40,9 +40,9 @@ impl Unprocessed {
         self.until = self.until.max(Some(now + time));
     }
 
-    /// `None`: all replies were processed when the asker's request arrived. A thread that asks has processed its own
+    /// `None`: all replies were processed when the caller's request arrived. A thread that asks has processed its own
     /// ones.
-    pub fn until(&self, asker: Asker) -> Option<Instant> {
-        self.until.filter(|until| *until > asker.arrived && (asker.tid == 0 || asker.tid != self.tid))
+    pub fn until(&self, caller: Caller) -> Option<Instant> {
+        self.until.filter(|until| *until > caller.arrived && (caller.tid == 0 || caller.tid != self.tid))
     }
 }

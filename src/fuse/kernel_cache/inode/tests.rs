@@ -12,7 +12,7 @@ enum Rule {
     Notify,
     Extend,
     DropPagesFirst,
-    AwaitForced,
+    AwaitUnconditional,
     Refresh,
     CheckAgain,
 }
@@ -27,11 +27,11 @@ enum Change {
 
 #[derive(Clone, Copy)]
 struct Request {
-    asker: Asker,
+    caller: Caller,
     least: u64,
     /// And whether the kernel may cache it.
     reply: Option<(u64, bool)>,
-    is_overtaken: bool,
+    is_invalidated: bool,
 }
 
 struct World {
@@ -42,7 +42,7 @@ struct World {
     copy: u64,
     is_cached: bool,
     page: Option<u64>,
-    forced: Option<u64>,
+    unconditional: Option<u64>,
     threads: [Option<Request>; 2],
 }
 
@@ -69,7 +69,7 @@ impl World {
 
     fn set_copy(&mut self, copy: u64, is_cached: bool) {
         (self.copy, self.is_cached) = (copy, is_cached);
-        self.threads.iter_mut().flatten().for_each(|request| request.is_overtaken = true);
+        self.threads.iter_mut().flatten().for_each(|request| request.is_invalidated = true);
     }
 
     fn notify(&mut self, update: Option<Update>) {
@@ -81,32 +81,33 @@ impl World {
         }
     }
 
-    fn reply(&mut self, asker: Asker) -> Option<(u64, bool)> {
+    fn reply(&mut self, caller: Caller) -> Option<(u64, bool)> {
         let found = attributes(self.change, self.file);
         self.inode.learn(&found);
         if self.has(Rule::Refresh) && self.inode.may_seem_longer() {
             self.inode.begin_refresh();
             self.set_copy(self.file, false);
-            self.inode.end_refresh(true, asker);
+            self.inode.end_refresh(true, caller);
         }
-        (!self.has(Rule::AwaitForced) || !self.inode.would_lose_growth(asker)).then_some(())?;
-        let update = self.inode.update(asker, true, Purpose::SeekEnd).inspect(|it| self.inode.note_update(*it, asker));
-        self.inode.note_reply(asker, update.is_some());
+        (!self.has(Rule::AwaitUnconditional) || !self.inode.would_lose_growth(caller)).then_some(())?;
+        let update =
+            self.inode.update(caller, true, Purpose::SeekEnd).inspect(|it| self.inode.note_update(*it, caller));
+        self.inode.note_reply(caller, update.is_some());
         self.notify(update);
-        let grants = self.inode.settle(&found, true, asker);
-        grants.then(|| self.inode.note_grant(asker.arrived));
+        let grants = self.inode.settle(&found, true, caller);
+        grants.then(|| self.inode.note_grant(caller.arrived));
         Some((self.file, grants))
     }
 
     /// Whether a call that has begun after so many changes ends with a right result.
     fn is_right(&mut self, least: u64) -> bool {
-        self.copy >= least || self.change == Change::Chown && self.has(Rule::CheckAgain) && self.inode.is_in_doubt()
+        self.copy >= least || self.change == Change::Chown && self.has(Rule::CheckAgain) && self.inode.needs_recheck()
     }
 
     /// `false`: a wrong result.
     fn step(&mut self, choice: usize) -> bool {
         let (at, now, grows) = (choice % 2, self.inode.now, self.change == Change::Grow);
-        let asker = |tid| Asker { tid, arrived: now };
+        let caller = |tid| Caller { tid, arrived: now };
         match (choice % 13, self.threads[at]) {
             (0, _) => {
                 self.file += 1;
@@ -114,38 +115,42 @@ impl World {
                     self.set_copy(self.copy, false);
                 }
             }
-            (1..=2, _) if self.forced.is_none() && self.threads.iter().all(Option::is_none) => {
+            (1..=2, _) if self.unconditional.is_none() && self.threads.iter().all(Option::is_none) => {
                 self.inode.at(now + Duration::from_secs(2));
             }
             (3, _) if grows && self.page.is_none() => {
-                self.inode.note_page_read(asker(3));
+                self.inode.note_page_read(caller(3));
                 self.page = Some(self.file);
             }
-            (4, _) if grows => match self.forced.take() {
+            (4, _) if grows => match self.unconditional.take() {
                 Some(size) => {
                     self.set_copy(size, false);
-                    self.inode.end_forced(4);
+                    self.inode.end_unconditional(4);
                 }
                 None => {
                     let found = attributes(self.change, self.file);
                     self.inode.learn(&found);
-                    let update = self.inode.force(&found, asker(4), true);
+                    let update = self.inode.prepare_unconditional(&found, caller(4), true);
                     self.notify(update);
-                    self.forced = Some(self.file);
+                    self.unconditional = Some(self.file);
                 }
             },
             (_, None) if self.is_cached => return self.is_right(self.file),
             (_, None) => {
-                self.threads[at] =
-                    Some(Request { asker: asker(at as u32 + 1), least: self.file, reply: None, is_overtaken: false })
+                self.threads[at] = Some(Request {
+                    caller: caller(at as u32 + 1),
+                    least: self.file,
+                    reply: None,
+                    is_invalidated: false,
+                })
             }
-            (_, Some(Request { asker, reply: None, .. })) => {
-                let reply = self.reply(asker);
+            (_, Some(Request { caller, reply: None, .. })) => {
+                let reply = self.reply(caller);
                 self.threads[at] = self.threads[at].map(|request| Request { reply, ..request });
             }
-            (_, Some(Request { reply: Some((value, grants)), is_overtaken, least, .. })) => {
+            (_, Some(Request { reply: Some((value, grants)), is_invalidated, least, .. })) => {
                 self.threads[at] = None;
-                if !is_overtaken {
+                if !is_invalidated {
                     self.set_copy(value, grants);
                 }
                 return self.is_right(least);
@@ -159,9 +164,9 @@ impl World {
 fn search(without: Option<Rule>) -> Option<usize> {
     (0..30_000).find(|seed| {
         let change = [Change::Grow, Change::Shrink, Change::Chown][seed % 3];
-        let (file, copy, is_cached, page, forced, threads) = Default::default();
+        let (file, copy, is_cached, page, unconditional, threads) = Default::default();
         let inode = KernelInode::new(&attributes(change, 0), Instant::now());
-        let mut world = World { change, without, inode, file, copy, is_cached, page, forced, threads };
+        let mut world = World { change, without, inode, file, copy, is_cached, page, unconditional, threads };
         !(0..80).all(|step| world.step(BuildHasherDefault::<DefaultHasher>::new().hash_one((seed, step)) as usize))
     })
 }
@@ -170,7 +175,7 @@ fn search(without: Option<Rule>) -> Option<usize> {
 fn no_call_uses_an_old_value_unless_the_mount_ignores_a_result() {
     use Rule::*;
     assert_eq!(search(None), None);
-    for rule in [Notify, Extend, DropPagesFirst, AwaitForced, Refresh, CheckAgain] {
+    for rule in [Notify, Extend, DropPagesFirst, AwaitUnconditional, Refresh, CheckAgain] {
         assert!(search(Some(rule)).is_some(), "without {rule:?}");
     }
 }

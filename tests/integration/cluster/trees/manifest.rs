@@ -1,7 +1,7 @@
 //! All that a backup must keep of a tree, read from a cluster or from a local directory.
 
 use super::Tree;
-use crate::cluster::backup::attributes;
+use crate::cluster::commands::backup::attributes;
 use keelfs::fs::{Answer, Attributes, FileKind, Ino, Query};
 use rustix::fs::{SeekFrom, seek};
 use std::collections::BTreeMap;

@@ -105,7 +105,7 @@ fn a_revoked_key_loses_its_connections_and_all_others_keep_theirs() {
 }
 
 /// One of each request, in hexadecimal; responses follow.
-const REQUESTS: &str = include_str!("../../fixtures/client-messages.txt");
+const REQUESTS: &str = include_str!("../../../fixtures/client-messages.txt");
 /// The response `not permitted`.
 const DENIED: &str = "12000c";
 /// What a client with a limited key gets for each of [`REQUESTS`]: how the response begins, or an empty text if the

@@ -1,18 +1,18 @@
 //! Staggered snapshots: all nodes have the same log, so a snapshot is due on all of them at the same entry.
 //!
-//! To write a large one, each node waits for its turn. Turns follow from cluster time, which is the same on all nodes,
-//! so they need no messages. The leader goes last. A turn is as long as a snapshot takes on a busy machine. Cost: a
-//! restart may have to replay the entries of one round of turns more.
+//! To write a large one, each node waits for its slot. Slots follow from cluster time, which is the same on all nodes,
+//! so they need no messages. The leader goes last. A slot is as long as a snapshot takes on a busy machine. Cost: a
+//! restart may have to replay the entries of one round of slots more.
 
 use keelfs_fs::ClusterTime;
 use std::time::Duration;
 
-/// A turn lasts one second for each so many inodes. A smaller state is written at once.
+/// A slot lasts one second for each so many inodes. A smaller state is written at once.
 const INODES_PER_SECOND: u64 = 50_000;
 
-/// What decides when it is this node's turn.
+/// What decides when it is this node's slot.
 #[derive(Clone, Copy, Debug)]
-pub struct Turns {
+pub struct Schedule {
     /// The position of this node among the members, from 0.
     pub rank: u64,
     pub members: u64,
@@ -21,19 +21,19 @@ pub struct Turns {
     pub inodes: u64,
 }
 
-impl Turns {
+impl Schedule {
     /// Whether to begin at this cluster time, after a wait that is measured by this node's steady clock.
     pub fn may_begin(self, now: ClusterTime, waited: Duration) -> bool {
-        let turn = Duration::from_secs(self.inodes / INODES_PER_SECOND);
-        // By then all others have had their turn. Cluster time alone would not do: it may stand still.
-        let all_turns = turn * (self.members + 1) as u32;
-        waited >= all_turns || (!self.leads && self.is_ours(now, turn))
+        let slot = Duration::from_secs(self.inodes / INODES_PER_SECOND);
+        // By then all others have had their slot. Cluster time alone would not do: it may stand still.
+        let round = slot * (self.members + 1) as u32;
+        waited >= round || (!self.leads && self.is_ours(now, slot))
     }
 
-    /// Only the first half of a turn: a snapshot that begins later ends in the next one.
-    fn is_ours(self, ClusterTime(now): ClusterTime, turn: Duration) -> bool {
-        let turn = turn.as_nanos() as u64;
-        now / turn % self.members == self.rank && now % turn < turn / 2
+    /// Only the first half of a slot: a snapshot that begins later ends in the next one.
+    fn is_ours(self, ClusterTime(now): ClusterTime, slot: Duration) -> bool {
+        let slot = slot.as_nanos() as u64;
+        now / slot % self.members == self.rank && now % slot < slot / 2
     }
 }
 
@@ -48,9 +48,9 @@ mod tests {
     fn begin(due: u64, inodes: u64) -> Vec<u64> {
         let seconds = Duration::from_secs;
         let begins = |rank| {
-            let turns = Turns { rank, members: MEMBERS, leads: rank == LEADER, inodes };
+            let schedule = Schedule { rank, members: MEMBERS, leads: rank == LEADER, inodes };
             let now = |waited| ClusterTime(seconds(due + waited).as_nanos() as u64);
-            (0..).find(|waited| turns.may_begin(now(*waited), seconds(*waited))).unwrap()
+            (0..).find(|waited| schedule.may_begin(now(*waited), seconds(*waited))).unwrap()
         };
         (0..MEMBERS).map(begins).collect()
     }

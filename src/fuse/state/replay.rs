@@ -7,24 +7,24 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// Inodes of the tree never get numbers from this one on.
-const STAND_INS: u64 = 1 << 62;
+const PLACEHOLDERS: u64 = 1 << 62;
 /// How long a reply waits for the replay, which may itself wait for a lock that the caller holds.
 const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 #[derive(Default)]
-pub struct Stage {
+pub struct ReplayState {
     /// The replay process; 0: there is none.
     pid: AtomicU32,
     /// Some names, each with the inode that is shown there, if any.
-    scene: Mutex<Vec<(Location, Option<Ino>)>>,
-    stand_ins: AtomicU64,
+    names: Mutex<Vec<(Location, Option<Ino>)>>,
+    placeholders: AtomicU64,
     /// The inode whose attributes the process is setting.
     changed: Mutex<Option<Ino>>,
     /// The last entry whose events were raised. `None`: the mount raises none.
     replayed: watch::Sender<Option<LogIndex>>,
 }
 
-impl Stage {
+impl ReplayState {
     /// Take the id back before the process is reaped: then another one may get it.
     pub fn set_process(&self, pid: Option<u32>) {
         self.pid.store(pid.unwrap_or(0), SeqCst);
@@ -35,13 +35,13 @@ impl Stage {
         tid != 0 && tid == self.pid.load(SeqCst)
     }
 
-    pub fn set_scene(&self, names: Vec<(Location, Option<Ino>)>) {
-        *self.scene.lock() = names;
+    pub fn show(&self, names: Vec<(Location, Option<Ino>)>) {
+        *self.names.lock() = names;
     }
 
-    /// `None`: the name is not part of the scene.
+    /// `None`: the name is shown as it is.
     pub fn shown(&self, parent: Ino, name: &Name) -> Option<Option<Ino>> {
-        self.scene.lock().iter().find(|(at, _)| at.parent == parent && at.name == *name).map(|(_, shown)| *shown)
+        self.names.lock().iter().find(|(at, _)| at.parent == parent && at.name == *name).map(|(_, shown)| *shown)
     }
 
     pub fn note_changed(&self, ino: Ino) {
@@ -64,12 +64,12 @@ impl Stage {
     }
 
     /// A new inode that exists only in the kernel.
-    pub fn stand_in(&self, is_directory: bool) -> Ino {
-        Ino(STAND_INS + self.stand_ins.fetch_add(2, SeqCst) + u64::from(is_directory))
+    pub fn placeholder(&self, is_directory: bool) -> Ino {
+        Ino(PLACEHOLDERS + self.placeholders.fetch_add(2, SeqCst) + u64::from(is_directory))
     }
 }
 
-/// Whether a stand-in is a directory. `None`: it is an inode of the tree.
+/// Whether a placeholder is a directory. `None`: it is an inode of the tree.
 pub fn stands_for_directory(ino: Ino) -> Option<bool> {
-    (ino.0 >= STAND_INS).then_some(ino.0 % 2 == 1)
+    (ino.0 >= PLACEHOLDERS).then_some(ino.0 % 2 == 1)
 }

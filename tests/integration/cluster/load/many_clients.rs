@@ -1,6 +1,6 @@
 //! Thousands of clients of one node at the same time, most of them idle.
 
-use crate::cluster::strangers::{open_many_files, resident_kib};
+use crate::cluster::security::foreign_connections::{open_many_files, resident_kib};
 use crate::common::Cluster;
 use crate::common::cs733::Client;
 use std::collections::BTreeMap;

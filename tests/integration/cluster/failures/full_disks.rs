@@ -291,7 +291,7 @@ fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
 #[test]
 fn a_disk_that_fills_up_below_write_behind_loses_nothing() {
     let Some(setup) = SmallDisks::begin(1, [1], 2000) else { return };
-    super::behind::run(
+    crate::cluster::behind::run(
         &setup.cluster,
         r#"
         mounted behind $at1 -o write-behind; holding behind/d
@@ -308,7 +308,7 @@ fn a_disk_that_fills_up_below_write_behind_loses_nothing() {
 #[test]
 fn full_disks_give_up_scheduled_snapshots_and_name_the_others() {
     let Some(setup) = SmallDisks::begin(1, [1], DISK_MIB) else { return };
-    super::shell::script(
+    crate::cluster::shell::script(
         &setup.cluster,
         r#"
         fill() { head -c $2 /dev/zero >mnt1/$1; }

@@ -94,7 +94,7 @@ fn writes_through_a_mapping_wait_for_a_majority() {
     let (mapped, other) = (point.join("mapped"), File::create(point.join("other")).expect("a new file"));
     fs::write(&mapped, [0; 4096]).expect("a write");
     let mut storing = Command::new(std::env::current_exe().expect("this program"))
-        .args(["--exact", "cluster::inodes::write_mapping_on_input", "--ignored"])
+        .args(["--exact", "cluster::files::inodes::write_mapping_on_input", "--ignored"])
         .env(STORES_IN, &mapped)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())

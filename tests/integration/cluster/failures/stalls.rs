@@ -152,7 +152,7 @@ fn a_peer_that_vanishes_is_noticed_by_who_sends_and_by_who_only_waits() {
 
 #[test]
 fn a_log_that_nobody_reads_stops_no_node() {
-    super::shell::script(
+    crate::cluster::shell::script(
         &crate::common::Cluster::start(1, []),
         r#"
         keelfs cluster stop; mkfifo log; exec 3<>log; dd if=/dev/zero of=log bs=1 oflag=nonblock || true
@@ -165,7 +165,7 @@ fn a_log_that_nobody_reads_stops_no_node() {
 /// The cluster searches its logs for stalls when it ends.
 #[test]
 fn a_read_of_many_extents_does_not_hold_the_thread() {
-    super::shell::script(
+    crate::cluster::shell::script(
         &crate::common::Cluster::start(1, [1]),
         r#"
         python3 -c 'import os; f = os.open("mnt1/f", os.O_RDWR | os.O_CREAT); os.write(f, b"x"); os.write(f, b"y"); end = lambda: os.fstat(f).st_size

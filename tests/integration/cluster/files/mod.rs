@@ -1,0 +1,9 @@
+//! Files and directories, as programs use them on several mounts.
+
+pub mod attributes;
+pub mod coherence;
+pub mod contention;
+pub mod inodes;
+pub mod programs;
+pub mod quotas;
+pub mod two_clusters;

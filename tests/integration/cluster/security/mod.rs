@@ -1,0 +1,8 @@
+//! Keys and permissions.
+
+pub mod confinement;
+pub mod foreign_connections;
+pub mod keys;
+pub mod permissions;
+pub mod reload;
+pub mod tls;
