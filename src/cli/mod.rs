@@ -12,6 +12,7 @@
 //! | 5 | `mount` | `mount`, `umount`, and mount points |
 //! | 6 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
 //! | 7 | `node` `cluster` | subcommands that create, run and change nodes; a whole cluster on this machine |
+//! | 8 | `setup` | `setup` and `invite`, which compose the others |
 
 mod args;
 mod cluster;
@@ -26,11 +27,12 @@ mod output;
 mod process;
 mod remote;
 mod runtime;
+mod setup;
 
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;
 use args::{CommandLine, Subcommand};
-use clap::Parser;
+use clap::{CommandFactory, FromArgMatches};
 use coordinate::{guard, lock, txn, watch};
 use error::{CliResult, Context};
 use files::{backup, contents, cp, names, quota, restore, snapshot, stat};
@@ -47,7 +49,8 @@ pub fn main() -> ExitCode {
         process::trace::start("warn", None, false);
         return mount::helper::run(args);
     }
-    let line = CommandLine::parse_from(argv);
+    let matches = args::groups::with_groups(CommandLine::command()).get_matches_from(argv);
+    let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let output = Output { json: line.json };
     let must_not_wait = matches!(line.subcommand, Subcommand::Serve(_) | Subcommand::Mount(_));
     process::trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand), must_not_wait);
@@ -68,6 +71,8 @@ pub fn main() -> ExitCode {
 fn run(subcommand: Subcommand, output: Output) -> CliResult {
     match subcommand {
         Subcommand::Cluster(subcommand) => cluster::run(subcommand, output),
+        Subcommand::Setup(args) => block_on(setup::setup(args, output)),
+        Subcommand::Invite(args) => block_on(setup::invite(args, output)),
         Subcommand::Init(args) => serve::init(args, output),
         Subcommand::Serve(args) => serve::serve(remote::settings::complete(args, std::env::args_os().collect())?),
         Subcommand::Join(args) => block_on(join::join(args, output)),

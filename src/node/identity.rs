@@ -125,7 +125,7 @@ impl DataDirectory {
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
             Err(e) => Err(failed("read", path, &e)),
             Ok(false) => Ok(()),
-            Ok(true) if path.join(IDENTITY).exists() => {
+            Ok(true) if DataDirectory::exists(path) => {
                 let DataDirectory { cluster, node, .. } = DataDirectory::open(path)?;
                 Err(ExitError::failed(format!(
                     "cannot initialise {path_shown}: it holds node {node} of cluster {cluster}; start that node, or name \
@@ -136,6 +136,22 @@ impl DataDirectory {
                 "cannot initialise {path_shown}: it is not empty; name an empty or a new directory"
             ))),
         }
+    }
+
+    /// Remove what an `init` without an end has left. Fails if the directory contains anything else.
+    pub(crate) fn undo_interrupted_init(path: &Path) -> Result<(), ExitError> {
+        let [identity, incarnation] = [IDENTITY, INCARNATION].map(|name| path.join(name));
+        let has_started = std::fs::read(&incarnation).is_ok_and(|number| number != b"0\n");
+        if !has_started && !identity.exists() && std::fs::remove_dir(path.join("log")).is_ok() {
+            for file in [identity.with_extension("new"), incarnation.with_extension("new"), incarnation] {
+                let _ = std::fs::remove_file(file);
+            }
+        }
+        DataDirectory::check_unused(path)
+    }
+
+    pub(crate) fn exists(path: &Path) -> bool {
+        path.join(IDENTITY).exists()
     }
 
     /// Read the identity of an initialised directory.

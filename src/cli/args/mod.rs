@@ -9,12 +9,14 @@ mod coordinate;
 pub mod copy_path;
 mod cp;
 mod files;
+pub mod groups;
 mod keys;
 mod member;
 mod mount;
 mod quota;
 mod remote;
 mod serve;
+mod setup;
 mod snapshot;
 mod top;
 pub mod values;
@@ -31,6 +33,7 @@ pub use mount::*;
 pub use quota::*;
 pub use remote::*;
 pub use serve::*;
+pub use setup::*;
 pub use snapshot::*;
 pub use top::*;
 
@@ -60,6 +63,19 @@ pub struct CommandLine {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum Subcommand {
+    /// Make this machine the first node of a cluster, or let it join one: keys, data, service and mount
+    #[command(
+        after_help = "Run it as root. Repeating it is harmless: it never replaces data, keys or changed settings.\n\n\
+        Example:\n  ssh keel1 keelfs setup\n  ssh keel1 keelfs invite | ssh keel2 keelfs setup --invitation -"
+    )]
+    Setup(SetupArgs),
+    /// Print an invitation for one more machine; list and revoke invited keys
+    #[command(
+        after_help = "An invitation contains the addresses of the nodes and the keys of one machine. Keep it secret.\n\n\
+        Examples:\n  keelfs invite keel2 | ssh keel2 keelfs setup --invitation -\n  \
+        keelfs invite web --client --path /www --read-only | ssh web keelfs setup --invitation -\n  keelfs invite --revoke web"
+    )]
+    Invite(InviteArgs),
     /// Run a whole cluster on this machine: start, watch, break, repair, stop
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -127,7 +143,7 @@ pub enum Subcommand {
     Locks(LocksArgs),
     /// Check this machine and its connections, and say what to change
     #[command(
-        after_help = "Changes nothing, connects only to the nodes that are named, and takes at most ten seconds. The most important \
+        after_help = "Changes nothing, connects only to the nodes that are named or in the settings, and takes at most ten seconds. The most important \
         change comes first. The exit code is 0 if nothing needs a change, and 1 otherwise.\n\n\
         Examples:\n  keelfs doctor --node keel1,keel2,keel3 --tls /etc/keelfs/keys\n  \
         keelfs doctor --data /srv/keelfs --json"

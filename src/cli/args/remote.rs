@@ -8,7 +8,7 @@ use std::time::Duration;
 /// Which cluster a subcommand uses, and the time limit.
 #[derive(Clone, Debug, Args)]
 pub struct RemoteArgs {
-    /// Addresses of nodes, comma-separated [env: KEELFS_NODES]
+    /// Addresses of nodes, comma-separated [env: KEELFS_NODES] [default: ./cluster, or the cluster of this machine]
     #[arg(long, value_name = "HOST[:PORT][,…]")]
     pub node: Option<NodeList>,
     /// Instead of --node: the directory of a cluster on this machine [default: ./cluster]

@@ -40,7 +40,7 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 13] {
     let hash = report.state_hash.as_ref().map(|hash| hash.chars().take(12).collect::<String>());
     [
         report.id.to_string(),
-        report.address.to_string(),
+        report.host.clone(),
         or_dash(report.pid),
         report.role.clone(),
         or_dash(report.term),
@@ -58,12 +58,15 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 13] {
 /// `keelfs status`, the health probe. It prints the reports, and fails if there is no majority.
 pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args)?;
-    let members = remote.members().await?;
+    let (members, roster) = (remote.members().await?, remote.client().roster(remote.deadline()).await);
     // A leader that has lost its majority may not have noticed, so the roles alone are not enough.
     let (mut reports, majority) =
         tokio::join!(gather(remote.client(), members.clone()), remote.has_majority(ELECTION_TIMEOUT));
     if majority && leader(&reports).is_none() {
         reports = gather(remote.client(), members).await;
+    }
+    if let Ok(roster) = &roster {
+        reports.iter_mut().for_each(|report| report.take_host(roster));
     }
     output.show(&reports, || table(&reports))?;
     reports

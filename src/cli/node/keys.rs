@@ -3,7 +3,7 @@
 //! Arguments name only directories, never a secret, because other users of the machine can read the arguments of a
 //! process.
 
-use crate::cli::args::{ClientArgs, IssueArgs, KeysCommand};
+use crate::cli::args::{IssueArgs, KeysCommand};
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::Output;
 use crate::client::TreePath;
@@ -17,7 +17,9 @@ pub fn run(subcommand: KeysCommand, output: Output) -> CliResult {
     match subcommand {
         KeysCommand::Create { dir } => create(&dir, output),
         KeysCommand::Node(args) => issue_keys(&args, Role::Node, None, output),
-        KeysCommand::Client(args) => issue_keys(&args.issue, Role::Client, limit(&args)?, output),
+        KeysCommand::Client(args) => {
+            issue_keys(&args.issue, Role::Client, limit(args.path.as_ref(), args.read_only)?, output)
+        }
         KeysCommand::Revoke { authority, keys } => revoke_keys(&authority, &keys, output),
     }
 }
@@ -53,18 +55,18 @@ fn issue_keys(IssueArgs { authority, dir }: &IssueArgs, role: Role, limit: Optio
 }
 
 /// `None`: the client may use everything.
-fn limit(ClientArgs { path, read_only, .. }: &ClientArgs) -> CliResult<Option<Limit>> {
-    let path = path.as_ref().map_or(&b"/"[..], TreePath::as_bytes).to_vec();
+pub fn limit(path: Option<&TreePath>, read_only: bool) -> CliResult<Option<Limit>> {
+    let path = path.map_or(&b"/"[..], TreePath::as_bytes).to_vec();
     if path.len() > KEY_PATH_BYTES_MAX {
         return Err(ExitError::usage(format!(
             "--path is longer than {KEY_PATH_BYTES_MAX} bytes: use a directory nearer to /"
         )));
     }
-    Ok((*read_only || path != b"/").then_some(Limit { path, read_only: *read_only }))
+    Ok((read_only || path != b"/").then_some(Limit { path, read_only }))
 }
 
 /// `keelfs keys revoke`
-fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> CliResult {
+pub fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> CliResult {
     let (list, count) = revoke(authority, keys)?;
     output.show(&json!({ "list": list.to_string_lossy(), "revoked": count }), || {
         let keys = if count == 1 { "1 revoked key".into() } else { format!("{count} revoked keys") };

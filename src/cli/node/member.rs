@@ -10,10 +10,9 @@ use crate::cli::args::{AddArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArg
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
 use crate::cli::remote::Remote;
-use crate::cli::remote::local::Local;
+use crate::cli::remote::local::{Local, members};
 use crate::cli::runtime::block_on;
 use crate::client;
-use crate::net::NodeList;
 use crate::net::{NodeAddress, NodeId};
 use crate::node::DataDirectory;
 use crate::raft::{FailureTolerance, MemberChange, Roster, RosterEntry, TargetRole};
@@ -267,10 +266,8 @@ pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
     if directory.removed {
         return show_removal(output, json, &text, None);
     }
-    let others = directory.members.iter().filter(|(member, _)| **member != node).map(|(_, node_address)| node_address);
-    let nodes = NodeList(directory.address().into_iter().chain(others).cloned().collect());
     let remote = Remote::to(
-        client::look_up(&nodes)?,
+        client::look_up(&members(&directory))?,
         directory.cluster,
         client::load_keys(local.keys(args.tls.as_deref()).as_deref())?,
         args.timeout,

@@ -10,7 +10,7 @@ use crate::cli::mount::mount_options;
 use crate::cli::mount::points::{self, Found, Health};
 use crate::cli::output::{Output, is_journal};
 use crate::cli::process::children::leave_session;
-use crate::cli::remote::local::Local;
+use crate::cli::remote::local::{Local, members};
 use crate::cli::runtime::block_on_one_thread;
 use crate::fs::Query;
 use crate::monitor;
@@ -157,7 +157,7 @@ async fn announce(volume: Volume, mount: Option<PathBuf>, is_ready: Arc<AtomicBo
     notify::ready();
 }
 
-fn is_usable(mount: &Path) -> bool {
+pub fn is_usable(mount: &Path) -> bool {
     let path = points::absolute(mount);
     path.is_ok_and(|path| points::found(&path) == Found::Ours && points::health(&path) == Health::Responds)
 }
@@ -165,13 +165,11 @@ fn is_usable(mount: &Path) -> bool {
 /// The mount for `--mount`. It uses this node first, and has the node's keys.
 fn node_mount(args: &ServeArgs, path: &Path) -> CliResult<NodeMount> {
     let directory = DataDirectory::open(&args.data)?;
-    let others =
-        directory.members.iter().filter(|(node, _)| **node != directory.node).map(|(_, node_address)| node_address);
     let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));
     Ok(NodeMount {
         path: absolute(path)?,
         cluster: directory.cluster,
-        nodes: directory.address().into_iter().chain(others).map(|node_address| node_address.to_string()).collect(),
+        nodes: members(&directory).0.iter().map(ToString::to_string).collect(),
         keys: args.tls.as_deref().map(absolute).transpose()?,
         options: args.options.clone(),
         log: if is_journal() { None } else { Some(absolute(&args.data)?.join(MOUNT_LOG)) },

@@ -5,15 +5,19 @@ use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::output::Output;
 use crate::cli::remote::settings;
 use crate::client::KEYS_VARIABLE;
-use crate::net::{Keys, NodeAddress};
+use crate::net::{Keys, NodeAddress, NodeList};
+use crate::node::DataDirectory;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use std::fs::File;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use uuid::Uuid;
 
 /// The service of the package.
-const SERVICE: &str = "/usr/lib/systemd/system/keelfs.service";
+pub const SERVICE: &str = "/usr/lib/systemd/system/keelfs.service";
+/// The nodes of a machine that `keelfs setup` has made a client, as for `--node`.
+pub const NODES: &str = "/etc/keelfs/nodes";
 
 pub struct Local {
     pub data: PathBuf,
@@ -36,6 +40,22 @@ impl Local {
         };
         let data = args.data.clone().or_else(|| Some(settings.as_ref()?.1.data.clone()));
         Ok(Local { data: data.unwrap_or_else(|| DATA_DIRECTORY.into()), settings })
+    }
+
+    pub fn of_package() -> CliResult<Local> {
+        Local::of(&LocalArgs { data: None, config: None })
+    }
+
+    /// The cluster of the settings, with this machine's node first. `None`: there is none that this user can see.
+    pub fn cluster(&self) -> CliResult<Option<(Uuid, NodeList)>> {
+        if self.settings.is_none() {
+            return Ok(None);
+        }
+        if DataDirectory::exists(&self.data) {
+            return DataDirectory::open(&self.data).map(|own| Some((own.cluster, members(&own))));
+        }
+        let Ok(nodes) = std::fs::read_to_string(NODES) else { return Ok(None) };
+        Ok(Some((Uuid::nil(), nodes.trim().parse::<NodeList>().context(|| format!("cannot use {NODES}"))?)))
     }
 
     /// The directory of the keys: that of a flag, or else the node's own. `None`: KEELFS_TLS decides.
@@ -68,6 +88,12 @@ impl Local {
             None => format!("keelfs serve --data {data}"),
         }
     }
+}
+
+/// The node itself comes first.
+pub fn members(own: &DataDirectory) -> NodeList {
+    let others = own.members.iter().filter(|(member, _)| **member != own.node).map(|(_, address)| address);
+    NodeList(own.address().into_iter().chain(others).cloned().collect())
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {

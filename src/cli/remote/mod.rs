@@ -49,8 +49,12 @@ pub struct Remote {
 }
 
 impl Remote {
-    /// From `--node` or `--dir`, else from KEELFS_NODES, else from `./cluster` if it exists.
+    /// From `--node` or `--dir`, else from KEELFS_NODES, else from `./cluster`, else from the settings of this machine.
     pub fn new(args: &RemoteArgs) -> CliResult<Remote> {
+        Remote::find(args, None)
+    }
+
+    fn find(args: &RemoteArgs, local: Option<&Local>) -> CliResult<Remote> {
         let here = Path::new(DEFAULT_DIR);
         // Nil: any cluster that responds at the addresses.
         let at = |nodes: NodeList| {
@@ -70,11 +74,22 @@ impl Remote {
                  has its own keys, or none"
             ))),
             None if ClusterDir::exists(here) => Remote::of_cluster(&ClusterDir::load(here)?, args.timeout),
-            None => Err(ExitError::usage(format!(
-                "which cluster? There is none in {DEFAULT_DIR}: name nodes with --node HOST:PORT (or {NODES_VARIABLE}), or a \
-                 cluster's directory with --dir"
-            ))),
+            None => match local {
+                Some(local) => Remote::of_machine(local, args.tls.as_deref(), args.timeout),
+                None => Remote::of_machine(&Local::of_package()?, args.tls.as_deref(), args.timeout),
+            },
         }
+    }
+
+    /// The cluster of this machine's settings, with its keys unless there are others.
+    pub fn of_machine(local: &Local, keys: Option<&Path>, timeout: Duration) -> CliResult<Remote> {
+        let (cluster, nodes) = local.cluster()?.ok_or_else(|| {
+            ExitError::usage(format!(
+                "which cluster? There is none in {DEFAULT_DIR}: name nodes with --node HOST:PORT (or {NODES_VARIABLE}), or a \
+                 cluster's directory with --dir. On a node, root needs neither"
+            ))
+        })?;
+        Remote::to(look_up(&nodes)?, cluster, client::load_keys(local.keys(keys).as_deref())?, timeout)
     }
 
     /// The same for a subcommand of this machine's node. Named nodes are reached with its keys, unless there are
@@ -82,7 +97,7 @@ impl Remote {
     pub fn with_own_keys(args: &RemoteArgs, local: &Local) -> CliResult<Remote> {
         let are_named = args.node.is_some() || (args.dir.is_none() && nodes_of_environment()?.is_some());
         let tls = if are_named { local.keys(args.tls.as_deref()) } else { args.tls.clone() };
-        Remote::new(&RemoteArgs { tls, ..args.clone() })
+        Remote::find(&RemoteArgs { tls, ..args.clone() }, Some(local))
     }
 
     pub fn of_cluster(cluster: &ClusterDir, timeout: Duration) -> CliResult<Remote> {
@@ -126,7 +141,7 @@ impl Remote {
     /// The tree, for a subcommand that only reads metadata.
     pub async fn tree(&self) -> CliResult<client::Client> {
         self.check_access().await?;
-        let mut tree = client::Client::with_session(self.client(), "command", self.timeout);
+        let mut tree = client::Client::with_session(self.client(), &purpose(), self.timeout);
         tree.umask = crate::cli::modes::umask();
         Ok(tree)
     }
@@ -302,5 +317,15 @@ impl Remote {
     /// A client that contacts only this node.
     fn only(&self, address: SocketAddr) -> Result<Client, String> {
         Client::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
+    }
+}
+
+/// For `keelfs sessions`: the subcommand, and the program that `lock` runs. Other arguments may be secret.
+fn purpose() -> String {
+    let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let subcommand = words.find(|word| !word.starts_with('-')).unwrap_or_default();
+    match words.skip_while(|word| word != "--").nth(1) {
+        Some(program) if subcommand == "lock" => format!("keelfs lock -- {program}"),
+        _ => format!("keelfs {subcommand}"),
     }
 }

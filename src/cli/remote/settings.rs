@@ -31,7 +31,8 @@ const COMMENT_WIDTH: usize = 100;
 /// At most this much of the file is read, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The settings of the package that differ from the defaults of `serve`.
-const OF_PACKAGE: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", "/srv/shared")];
+const OF_PACKAGE: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", MOUNT_POINT)];
+pub const MOUNT_POINT: &str = "/srv/shared";
 
 /// A key of the file with its value, as flags of `serve`.
 struct Setting {

@@ -22,6 +22,8 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct NodeReport {
     pub id: NodeId,
     pub address: SocketAddr,
+    /// The same as the members know it: with the name of the machine, if it has joined with one.
+    pub host: String,
     /// On the node's machine.
     pub pid: Option<u32>,
     /// `leader`, `follower`, `candidate`, `learner`, …; `down`: no response.
@@ -66,6 +68,12 @@ pub struct NodeReport {
 }
 
 impl NodeReport {
+    pub(crate) fn take_host(&mut self, roster: &crate::raft::Roster) {
+        if let Some(entry) = roster.nodes.get(&self.id) {
+            self.host.clone_from(&entry.member.address);
+        }
+    }
+
     pub fn of(id: NodeId, address: SocketAddr, response: Result<NodeStatus, String>) -> NodeReport {
         let (status, error) = match response {
             // Another node uses this address now.
@@ -80,6 +88,7 @@ impl NodeReport {
         NodeReport {
             id,
             address,
+            host: address.to_string(),
             pid: whole.map(|status| status.pid),
             role: replica.map_or("down", |r| &r.role).to_lowercase(),
             term: replica.map(|r| r.term),

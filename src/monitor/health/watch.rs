@@ -183,7 +183,8 @@ fn overview(
         total += rates;
         total
     });
-    let member = |report: NodeReport| {
+    let member = |mut report: NodeReport| {
+        report.take_host(roster);
         let entry = roster.nodes.get(&report.id);
         let name = entry.map(|entry| entry.member.name.clone()).unwrap_or_default();
         let (voter, rates) = (entry.is_some_and(|entry| entry.voter), rates.get(&report.id).copied());

@@ -157,6 +157,20 @@ pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, 
     Ok((list, revoked.0.len()))
 }
 
+/// What a certificate allows.
+pub struct Issued {
+    pub role: Role,
+    pub limit: Option<Arc<Limit>>,
+    pub is_revoked: bool,
+}
+
+/// Read a certificate that the authority in this directory has signed.
+pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> {
+    let authority = Authority::open(authority_directory)?;
+    let subject = authority.holder(certificate).map_err(|why| failed("use", certificate, &why))?;
+    Ok(Issued { is_revoked: authority.revoked()?.contains(&subject), role: subject.role, limit: subject.limit })
+}
+
 fn generate() -> Result<KeyPair> {
     KeyPair::generate().map_err(|why| KeysError(format!("cannot generate a key: {why}")))
 }

@@ -20,7 +20,7 @@ mod certificate;
 mod files;
 mod revoked;
 
-pub use authority::{CERTIFICATE_TIME, create_authority, issue, issue_limited, revoke};
+pub use authority::{CERTIFICATE_TIME, Issued, create_authority, issue, issue_limited, issued, revoke};
 pub use certificate::{Limit, Role};
 pub use files::KeysError;
 

@@ -33,6 +33,8 @@ const PAGES: &[&str] = &[
 ];
 /// Its examples run in a test of their own.
 pub const RECIPES: &str = "docs/recipes.md";
+/// Those of these run in [`super::guides`].
+pub const GUIDES: [&str; 4] = ["docs/setup.md", "docs/containers.md", "docs/exports.md", "docs/migration.md"];
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 /// The machine on which the administrator enters the commands. The others are `keel1`, `keel2`, …
 pub const ADMIN: u8 = 0;
@@ -40,7 +42,7 @@ const PROGRAMS: &str = "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 const SSH: &str = r#"#!/bin/sh
 host=${1#root@}; shift
-exec nsenter --target $(cat "$MACHINES/$host/pid") --mount --net --uts env -i PATH="$PATH" sh -c "cd /srv/home; $*" </dev/null
+exec nsenter --target $(cat "$MACHINES/$host/pid") --mount --net --uts env -i PATH="$PATH" sh -c "cd /srv/home; $*"
 "#;
 const SCP: &str = r#"#!/bin/sh
 while [ "${1#-}" != "$1" ]; do shift; done
@@ -72,6 +74,7 @@ case $1 in
     reload) MAINPID=$pid; eval "$(value ExecReload)" ;;
     try-restart) [ -z "$pid" ] || { stop; start; } ;;
     enable|restart) stop; start ;;
+    start) mount "$2" ;;
     disable|stop) stop ;;
     *) exit 1 ;;
 esac
@@ -270,7 +273,7 @@ impl Drop for Machines {
     fn drop(&mut self) {
         for machine in ADMIN..self.holders.len() as u8 {
             // A mount point stays locked until `keelfs umount`, and could not be deleted.
-            self.run(machine, "keelfs umount --lazy /srv/shared");
+            self.run(machine, "for mount in /srv/shared /srv/www; do keelfs umount --lazy $mount || :; done");
         }
         for machine in 0..self.holders.len() as u8 {
             if std::thread::panicking() {
@@ -337,7 +340,7 @@ fn refused(finished: &Finished, says: &[&str]) {
 fn machines_are_set_up_upgraded_and_replaced_as_the_manual_says() {
     let Some(mut machines) = Machines::start(7) else { return };
     let mut is_lost = false;
-    let is_run = |name: &str| PAGES.contains(&name) || name == RECIPES;
+    let is_run = |name: &str| PAGES.contains(&name) || name == RECIPES || GUIDES.contains(&name);
     let missing = pages().find(|name| !is_run(name) && !examples(&page(name), "sh").is_empty());
     assert_eq!(missing, None, "no test runs the examples of this page");
     for Example { heading, text: script } in PAGES.iter().flat_map(|name| examples(&page(name), "sh")) {

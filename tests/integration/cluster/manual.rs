@@ -75,6 +75,11 @@ fn the_first_five_minutes_print_what_the_readme_shows() {
 }
 
 #[test]
+fn the_tour_prints_what_its_page_shows() {
+    expect_the_shown_output("docs/tour.md");
+}
+
+#[test]
 fn the_cs733_protocol_responds_as_its_page_shows() {
     expect_the_shown_output("docs/cs733.md");
 }

@@ -13,6 +13,7 @@ mod coordinate;
 mod cs733;
 mod failures;
 mod files;
+mod guides;
 mod load;
 mod locks;
 mod machines;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(600);
 
-const FUNCTIONS: &str = r#"
+pub const FUNCTIONS: &str = r#"
 # says TEXT COMMAND…: it succeeds, and prints the text.
 says() { local text=$1; shift; "$@" >said 2>&1 || { cat said; return 1; }; grep -F -- "$text" said || { cat said; return 1; }; }
 # refused TEXT COMMAND…: it fails, and prints the text.

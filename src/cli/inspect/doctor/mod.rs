@@ -2,7 +2,7 @@
 //!
 //! Each check is a function that compares what it finds with a threshold. The thresholds and their reasons are
 //! constants beside the checks. The subcommand changes nothing, connects to no other nodes than those that the user
-//! names, and ends within ten seconds.
+//! or the settings name, and ends within ten seconds.
 //!
 //! Deliberately absent: the state of the cluster as a whole, which `keelfs status` and `keelfs check` show.
 

@@ -131,7 +131,7 @@ fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
     };
     [
         report.id.to_string(),
-        report.address.to_string(),
+        report.host.clone(),
         or_dash(Some(for_stdout(name.as_bytes()))),
         match report.down_seconds {
             Some(seconds) => format!("down for {}", humantime::format_duration(Duration::from_secs(seconds))),

@@ -1,0 +1,43 @@
+//! `keelfs --help` lists the subcommands by their job. clap knows only one list.
+
+use clap::Command;
+use std::fmt::Write;
+
+const GROUPS: [(&str, &str); 7] = [
+    ("Get started", "setup invite mount umount cluster"),
+    ("Use files without a mount", "ls read write cas cp mv rm mkdir stat ttl quota"),
+    ("Coordinate machines", "lock watch txn"),
+    ("Undo and back up", "snapshot history backup restore"),
+    ("Inspect", "status top doctor check sessions locks metrics bench log"),
+    ("Change the cluster", "member leave recover"),
+    ("Set up step by step", "keys init join serve"),
+];
+
+pub fn with_groups(command: Command) -> Command {
+    let (heading, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
+    let mut text = "{about}\n\n{usage-heading} {usage}\n".to_owned();
+    for (job, names) in GROUPS {
+        let _ = writeln!(text, "\n{heading}{job}:{heading:#}");
+        for name in names.split(' ') {
+            let about = command.find_subcommand(name).and_then(Command::get_about).cloned().unwrap_or_default();
+            let _ = writeln!(text, "  {literal}{name:<10}{literal:#}{about}");
+        }
+    }
+    command.help_template(format!("{text}\n{heading}Options:{heading:#}\n{{options}}{{after-help}}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_subcommand_is_in_one_group() {
+        let command = <crate::cli::args::CommandLine as clap::CommandFactory>::command();
+        let mut shown: Vec<_> =
+            command.get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name).collect();
+        let mut grouped: Vec<_> = GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        shown.sort();
+        grouped.sort();
+        assert_eq!(shown, grouped);
+    }
+}

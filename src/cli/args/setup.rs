@@ -1,0 +1,66 @@
+//! The arguments of `setup` and `invite`.
+
+use super::remote::RemoteArgs;
+use crate::client::TreePath;
+use crate::net::NodeAddress;
+use clap::Args;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Where the first machine keeps the authority.
+pub const AUTHORITY: &str = "/etc/keelfs/authority";
+const NAME_BYTES_MAX: usize = 63;
+
+#[derive(Debug, Args)]
+pub struct SetupArgs {
+    /// Join a cluster with the output of `keelfs invite`; - is standard input
+    #[arg(long, value_name = "FILE")]
+    pub invitation: Option<PathBuf>,
+    /// Mount the tree here [default: /srv/shared]
+    #[arg(long, value_name = "DIR")]
+    pub mount: Option<String>,
+    /// Mount options, comma-separated, as for `keelfs mount`
+    #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
+    pub options: Vec<String>,
+    /// Where the others reach this node: an address, or a name that they look up [default: the name of this machine]
+    #[arg(long, value_name = "HOST[:PORT]")]
+    pub address: Option<NodeAddress>,
+    /// How long to wait until the node has copied the data, and the directory can be used
+    #[arg(long, default_value = "10m", value_parser = crate::cli::args::values::duration)]
+    pub timeout: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct InviteArgs {
+    /// The name under which the keys are listed and revoked, such as that of the machine [default: key-2, key-3, …]
+    #[arg(value_parser = name)]
+    pub name: Option<String>,
+    /// The machine gets only the mount, and stores no data
+    #[arg(long)]
+    pub client: bool,
+    /// The client can use only this directory, and sees it as the whole tree
+    #[arg(long, requires = "client")]
+    pub path: Option<TreePath>,
+    /// The client cannot change anything
+    #[arg(long, requires = "client")]
+    pub read_only: bool,
+    /// List the invited keys instead
+    #[arg(long, conflicts_with_all = ["name", "client", "revoke"])]
+    pub list: bool,
+    /// Revoke all keys that were invited under this name instead
+    #[arg(long, value_name = "NAME", value_parser = name, conflicts_with_all = ["name", "client"])]
+    pub revoke: Option<String>,
+    /// The authority's directory
+    #[arg(long, value_name = "DIR", default_value = AUTHORITY)]
+    pub authority: PathBuf,
+    #[command(flatten)]
+    pub remote: RemoteArgs,
+}
+
+fn name(text: &str) -> Result<String, String> {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
+    let is_valid = is_plain && text.len() <= NAME_BYTES_MAX && text.starts_with(char::is_alphanumeric);
+    let rule =
+        || format!("use up to {NAME_BYTES_MAX} letters, digits, dots, dashes and underscores, as in a host name");
+    is_valid.then(|| text.into()).ok_or_else(rule)
+}

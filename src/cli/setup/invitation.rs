@@ -1,0 +1,75 @@
+//! An invitation: one line with a mark, JSON in base64, and a checksum. It is a secret, so no message quotes it.
+
+use crate::cli::error::{CliResult, Context, ExitError};
+use crate::durable;
+use crate::net::NodeAddress;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
+
+const MARK: &str = "keelfs-invitation-1:";
+/// With the longest list of revoked keys, it has 1.4 MiB.
+const BYTES_MAX: u64 = 8 << 20;
+/// The file beside the keys that has their name.
+pub const NAME: &str = "name";
+const FILES: [&str; 5] = ["key.pem", "cert.pem", "ca.pem", "revoked.pem", NAME];
+
+#[derive(Serialize, Deserialize)]
+pub struct Invitation {
+    pub cluster: Uuid,
+    pub nodes: Vec<NodeAddress>,
+    files: BTreeMap<String, String>,
+}
+
+impl Invitation {
+    pub fn new(cluster: Uuid, nodes: Vec<NodeAddress>, keys: &Path) -> CliResult<Invitation> {
+        let names = FILES.into_iter().filter(|name| keys.join(name).exists());
+        let files = names.map(|name| fs::read_to_string(keys.join(name)).map(|text| (name.into(), text)));
+        let files = files.collect::<Result<_, _>>().context(|| "cannot read the new keys".into())?;
+        Ok(Invitation { cluster, nodes, files })
+    }
+
+    pub fn encode(&self) -> String {
+        let text = URL_SAFE_NO_PAD.encode(serde_json::json!(self).to_string());
+        format!("{MARK}{text}:{}", checksum(&text))
+    }
+
+    pub fn read(from: &Path) -> CliResult<Invitation> {
+        if from.to_string_lossy().contains(MARK) {
+            return Err(ExitError::usage(
+                "--invitation takes a file, or - for standard input. Other users can read arguments: revoke this invitation \
+                 with `keelfs invite --revoke`, and create a new one",
+            ));
+        }
+        let (what, mut bytes) = (|| format!("cannot read the invitation in {}", from.display()), Vec::new());
+        let input: Box<dyn Read> =
+            if from == "-" { Box::new(std::io::stdin()) } else { Box::new(File::open(from).context(what)?) };
+        input.take(BYTES_MAX).read_to_end(&mut bytes).context(what)?;
+        Invitation::decode(&bytes).context(|| "cannot use the invitation".into())
+    }
+
+    /// Terminals and editors break the line, add text around it, and save it as UTF-16.
+    fn decode(bytes: &[u8]) -> Result<Invitation, &'static str> {
+        let all: String = bytes.iter().copied().filter(u8::is_ascii_graphic).map(char::from).collect();
+        let (_, rest) = all.split_once(MARK).ok_or("the input contains none; pass on the output of `keelfs invite`")?;
+        let text = rest.split_once(':').filter(|(text, end)| end.starts_with(&checksum(text)));
+        let invitation = text.and_then(|(text, _)| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok());
+        invitation.ok_or("it is truncated or changed; copy all of it, or create a new one with `keelfs invite`")
+    }
+
+    pub fn write_keys(&self, directory: &Path) -> CliResult {
+        let mut files = FILES.into_iter().filter_map(|name| Some((directory.join(name), self.files.get(name)?)));
+        let written = files.try_for_each(|(file, text)| durable::replace(&file, text.as_bytes(), 0o600));
+        written.context(|| format!("cannot write keys to {}", directory.display()))
+    }
+}
+
+fn checksum(text: &str) -> String {
+    format!("{:016x}", xxh3_64(text.as_bytes()))
+}

@@ -1,0 +1,114 @@
+//! `keelfs setup` and `keelfs invite`: from the package to a mounted directory, with one command on each machine.
+//!
+//! They only compose keys, `init` or `join`, the service and the mount. Each step is skipped if its result exists, so a
+//! second run completes an interrupted one.
+//!
+//! Decision: an invitation carries the keys themselves. So no node needs a port that answers without keys.
+
+mod authority;
+mod enroll;
+mod invitation;
+mod invite;
+mod machine;
+mod start;
+
+pub use invite::invite;
+
+use crate::cli::args::{AUTHORITY, SETTINGS, SetupArgs};
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::node::serve::is_usable;
+use crate::cli::output::{Output, Progress};
+use crate::cli::remote::Remote;
+use crate::cli::remote::local::Local;
+use crate::net::NodeId;
+use crate::raft::{FailureTolerance, TargetRole};
+use invitation::Invitation;
+use machine::Machine;
+use serde_json::json;
+use std::path::Path;
+use std::time::Instant;
+
+pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
+    if !rustix::process::geteuid().is_root() {
+        return Err(ExitError::failed("only root can set up a machine: use sudo, or try `keelfs cluster start`"));
+    }
+    let invitation = args.invitation.as_deref().map(Invitation::read).transpose()?;
+    let machine = Machine::open(&args)?;
+    if let Some(own) = machine.node()? {
+        own.check_member()?;
+        if args.address.is_some() && args.address.as_ref() != own.address() {
+            return Err(ExitError::failed("this node has another address: change it with `keelfs member move`"));
+        }
+    }
+    match &invitation {
+        Some(invitation) => Box::pin(enroll::accept(&machine, invitation, args.address)).await?,
+        None => enroll::found(&machine, args.address).await?,
+    }
+    let (node, deadline) = (machine.node()?.map(|own| own.node), Instant::now() + args.timeout);
+    let runs = match node {
+        Some(_) => start::service(&machine, deadline).await? || machine.mount.as_deref().is_some_and(is_usable),
+        None => start::client(&machine, deadline).await.map(|()| true)?,
+    };
+    let tolerance = if runs { Some(await_usable(&machine, node, deadline).await?) } else { None };
+    report(&machine, node, tolerance, output)
+}
+
+/// A new node counts only when it votes.
+async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> CliResult<FailureTolerance> {
+    let remote = Remote::of_machine(&Local::of_package()?, Some(&machine.keys), deadline - Instant::now())?;
+    let mut progress = Progress::new();
+    let tolerance = loop {
+        let roster = remote.roster().await?;
+        let own = node.and_then(|node| roster.nodes.get(&node));
+        let is_ready = own
+            .is_none_or(|own| own.answers != Some(false) && (own.voter || own.member.becomes == TargetRole::Learner));
+        if let Some(tolerance) = roster.failure_tolerance().filter(|_| is_ready && !roster.changing) {
+            break tolerance;
+        }
+        if Instant::now() + start::POLL_INTERVAL >= deadline {
+            let why = "the node still copies the data, or waits for a majority: see `keelfs status`, and repeat `keelfs setup`";
+            return Err(ExitError::new(Exit::NoMajority, why));
+        }
+        progress.show("waiting until the node has all data …");
+        tokio::time::sleep(start::POLL_INTERVAL).await;
+    };
+    match machine.mount.as_deref().filter(|mount| !is_usable(mount)).map(Path::display) {
+        Some(mount) => {
+            let next = if node.is_some() { "restart the node" } else { "repeat `keelfs setup`" };
+            Err(ExitError::failed(format!("no mount responds at {mount}: run `keelfs umount {mount}`, and {next}")))
+        }
+        None => Ok(tolerance),
+    }
+}
+
+fn report(machine: &Machine, node: Option<NodeId>, tolerance: Option<FailureTolerance>, output: Output) -> CliResult {
+    let (name, authority) = (machine.name_of_keys(), Path::new(AUTHORITY).exists().then_some(AUTHORITY));
+    let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
+    let role = node.map_or("a client".into(), |node| format!("node {node}"));
+    let keys = name.as_ref().map(|name| format!(", with the keys named {name}")).unwrap_or_default();
+    let mut lines = vec![format!("This machine is {role}{keys}.")];
+    lines.extend(
+        start.as_ref().map(|start| format!("No service of systemd starts it. Run, now and at each boot: {start}")),
+    );
+    if let Some(FailureTolerance { voters, may_fail, .. }) = &tolerance {
+        lines.extend(machine.mount.as_ref().map(|mount| format!("{} is ready.", mount.display())));
+        lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
+        let next = match voters {
+            1 | 2 | 4 | 6 => "add a machine. On the first one: keelfs invite | ssh HOST keelfs setup --invitation -",
+            _ => "turn on undo: keelfs snapshot schedule hourly --every 1h --keep 24",
+        };
+        lines.extend(node.map(|_| format!("Next, {next}")));
+    }
+    lines.extend(authority.map(|authority| {
+        format!(
+            "The authority is in {authority}, for root alone. Whoever has it can create keys. Copy it to a safe place \
+             (scp -rp). If you move it there, name it with `keelfs invite --authority`."
+        )
+    }));
+    let (voters, may_fail) = tolerance.map(|it| (it.voters, it.may_fail)).unzip();
+    let object = json!({
+        "node": node, "name": name, "mount": machine.mount.as_deref().map(Path::to_string_lossy), "voters": voters,
+        "may_fail": may_fail, "authority": authority, "start": start,
+    });
+    output.show(&object, || lines.join("\n"))
+}

@@ -1,0 +1,41 @@
+ln -s keel4 web
+for n in 1 2; do eval "$(example $n)" >>printed; done
+grep 'survives: 1' printed; grep 'authority is in' printed; is 700 stat -c %a keel1/etc/keelfs/authority
+for n in 3 4; do eval "$(example $n)"; done
+ssh keel3 'echo hello >/srv/shared/www/page'; is hello ssh web cat /srv/www/page; is page ssh web keelfs ls /
+refused Read-only ssh web touch /srv/www/new
+
+# Commands know where they are.
+for command in status top; do says keel2:7700 ssh keel2 keelfs $command; is 0 grep -c 127.0 said; done
+says 'keelfs lock -- keelfs' ssh keel3 keelfs lock /lock -- keelfs sessions
+ssh keel2 keelfs doctor >said || true; grep -E '^nodes +good' said
+
+# Nothing is replaced.
+kept() { cat keel?/etc/keelfs/{keelfs.toml,keys/*} web/etc/fstab; grep instance keel?/lib/keelfs/identity.toml; }; kept >before
+ssh keel1 keelfs invite >invitation; join='keelfs setup --invitation -'
+says 'node 1' ssh keel1 keelfs setup; says 'node 2, with the keys named key-2' ssh keel2 $join <invitation; says client ssh web keelfs setup
+refused 'edit that file' ssh keel2 keelfs setup --mount /srv/other; refused 'another role' ssh web $join <invitation
+kept | cmp - before
+
+ssh keel5 dpkg -i $PWD/keelfs.deb
+head -c 900 invitation | refused truncated ssh keel5 $join; refused 'contains none' ssh keel5 $join </dev/null
+refused 'takes a file' ssh keel5 keelfs setup --invitation "$(<invitation)"; is 0 grep -c invitation-1 said
+refused 'cannot look up' ssh keel5 keelfs setup --address typo
+ssh keel1 keelfs invite --client --path /typo | refused 'must exist' ssh keel5 $join
+refused 'hide its files' ssh keel5 $join --mount /usr/bin <invitation
+echo 10.78.0.5 unknown >>keel5/etc/hosts; refused '/etc/hosts of each node' ssh keel5 $join --address unknown <invitation
+ssh keel5 ip route add prohibit 10.78.0.0/30; refused 'ports must be open' ssh keel5 $join <invitation; ssh keel5 ip route delete 10.78.0.0/30
+
+ssh keel5 rmdir /run/systemd/system; says 'keelfs serve --config' ssh keel5 keelfs setup; refused 'another cluster' ssh keel5 $join <invitation
+for lost in /var/lib/keelfs /etc/keelfs/authority; do ssh keel5 rm -r $lost; refused 'but no node' ssh keel5 keelfs setup; done
+refused 'another cluster' ssh keel5 $join <invitation; ssh keel5 'rm -r /etc/keelfs/keys; mkdir /run/systemd/system'
+
+# As if a setup was interrupted after the cluster had added its node.
+ssh keel1 keelfs member add keel5; ssh keel5 mkdir -p /var/lib/keelfs/log
+fold invitation | iconv -t UTF-16 | says 'node 4' ssh keel5 $join -o notify
+is hello ssh keel5 cat /srv/shared/www/page; grep '^options = \["notify"\]' keel5/etc/keelfs/keelfs.toml
+
+for n in 5 6; do eval "$(example $n)"; done
+refused revoked ssh web keelfs ls /; ssh keel1 keelfs invite --list | grep -E '^web +client +/www +revoked'
+ssh keel1 keelfs invite web --client --path /www --read-only | refused 'are revoked' ssh web $join
+tar -xf authority.tar; says invitation-1 ssh keel2 keelfs invite --authority $PWD/authority; is authority/ca-key.pem grep -rl PRIVATE authority
