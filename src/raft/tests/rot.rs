@@ -326,7 +326,8 @@ async fn a_node_without_its_snapshot_gets_the_state_from_the_others() {
         let names = std::fs::read_dir(cluster.log_of(2)).unwrap().map(|entry| entry.unwrap().path());
         names
             .filter(|path| path.to_string_lossy().contains("snapshot-"))
-            .for_each(|path| std::fs::remove_file(path).unwrap());
+            // A running node renames and deletes them too.
+            .for_each(|path| assert!(std::fs::remove_file(&path).is_ok() || !path.exists()));
     };
     cluster.stop(2).await;
     remove(&cluster);

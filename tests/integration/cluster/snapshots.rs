@@ -134,10 +134,10 @@ fn a_snapshot_has_queued_changes_and_outlives_all_nodes() {
         # Enough entries and bytes for a purge of the log.
         mkdir many; (cd many; seq 6000 | xargs touch); tar -c many | keelfs restore - /many; head -c 140M /dev/zero | keelfs write /filler
         keelfs rm /filler; is_purged() { keelfs status --json | grep '"purged": [1-9]...'; }; soon is_purged
-        keelfs cluster restart 1; intact
+        keelfs cluster restart 1; intact; first=$(keelfs status --json | grep -oP '"pid": \K\d+')
 
         keelfs member replace 1 --data second --address $at2; served second --data second; export KEELFS_NODES=$at2
-        soon refused '' keelfs status --node $at1 --timeout 1; intact
+        soon test ! -e /proc/$first/exe; intact
         kill ${pids[-1]}; wait ${pids[-1]}; keelfs recover --data second --yes; served recovered --data second; intact
         keelfs join --data third --address $at3; served third --data third; soon says 'all 2 replicas' keelfs check
         IFS=: read -r file at _ < <(grep -Habo 'kept 5000' second/log/*.seg); printf X | dd of=$file bs=1 seek=$at conv=notrunc,fsync

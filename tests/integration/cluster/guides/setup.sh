@@ -24,7 +24,7 @@ refused 'cannot look up' ssh keel5 keelfs setup --address typo
 ssh keel1 keelfs invite --client --path /typo | refused 'must exist' ssh keel5 $join
 refused 'hide its files' ssh keel5 $join --mount /usr/bin <invitation
 echo 10.78.0.5 unknown >>keel5/etc/hosts; refused '/etc/hosts of each node' ssh keel5 $join --address unknown <invitation
-ssh keel5 ip route add prohibit 10.78.0.0/30; refused 'ports must be open' ssh keel5 $join <invitation; ssh keel5 ip route delete 10.78.0.0/30
+ssh keel5 ip route add unreachable 10.78.0.0/30; refused 'ports must be open' ssh keel5 $join <invitation; ssh keel5 ip route delete 10.78.0.0/30
 
 ssh keel5 rmdir /run/systemd/system; says 'keelfs serve --config' ssh keel5 keelfs setup; refused 'another cluster' ssh keel5 $join <invitation
 for lost in /var/lib/keelfs /etc/keelfs/authority; do ssh keel5 rm -r $lost; refused 'but no node' ssh keel5 keelfs setup; done
