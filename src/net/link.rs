@@ -248,8 +248,10 @@ impl Inner {
 
 fn connect_error(address: SocketAddr, error: &std::io::Error) -> NetError {
     match error.kind() {
-        // A process responded, but refused the handshake or speaks another protocol.
-        ErrorKind::PermissionDenied | ErrorKind::InvalidData | ErrorKind::Unsupported => {
+        // A process responded, but refused the handshake or speaks another protocol. The kernel denies for a firewall.
+        ErrorKind::PermissionDenied | ErrorKind::InvalidData | ErrorKind::Unsupported
+            if error.raw_os_error().is_none() =>
+        {
             NetError::Handshake { address, why: error.to_string() }
         }
         ErrorKind::ConnectionRefused => NetError::Connect { address, why: NOTHING_LISTENS.into() },

@@ -25,10 +25,8 @@ impl Authority<'_> {
     }
 
     fn record(&self, name: Option<&str>, keys: &Path) -> io::Result<String> {
-        let (all, lock) = (self.0.join(INVITED), fs::File::open(self.0)?);
-        lock.lock()?;
-        let free = || (1..u32::MAX).map(|number| format!("key-{number}")).find(|name| !all.join(name).exists());
-        let name = name.map(String::from).or_else(free).unwrap_or_default();
+        let all = self.0.join(INVITED);
+        let name = name.map_or_else(|| claim_number(&all), |name| Ok(name.into()))?;
         let directory = all.join(&name);
         fs::create_dir_all(&directory)?;
         let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
@@ -50,6 +48,18 @@ impl Authority<'_> {
         all.sort();
         Ok(all)
     }
+}
+
+/// Of several invitations at once, only one can create each directory.
+fn claim_number(all: &Path) -> io::Result<String> {
+    fs::create_dir_all(all)?;
+    for name in (1..u32::MAX).map(|number| format!("key-{number}")) {
+        match fs::create_dir(all.join(&name)) {
+            Err(why) if why.kind() == io::ErrorKind::AlreadyExists => {}
+            created => return created.map(|()| name),
+        }
+    }
+    Err(io::ErrorKind::AlreadyExists.into())
 }
 
 /// A missing directory has none.

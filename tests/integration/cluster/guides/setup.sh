@@ -24,7 +24,9 @@ refused 'cannot look up' ssh keel5 keelfs setup --address typo
 ssh keel1 keelfs invite --client --path /typo | refused 'must exist' ssh keel5 $join
 refused 'hide its files' ssh keel5 $join --mount /usr/bin <invitation
 echo 10.78.0.5 unknown >>keel5/etc/hosts; refused '/etc/hosts of each node' ssh keel5 $join --address unknown <invitation
-ssh keel5 ip route add unreachable 10.78.0.0/30; refused 'ports must be open' ssh keel5 $join <invitation; ssh keel5 ip route delete 10.78.0.0/30
+for closed in unreachable prohibit; do
+    ssh keel5 ip route add $closed 10.78.0.0/30; refused 'ports must be open' ssh keel5 $join <invitation; ssh keel5 ip route delete 10.78.0.0/30
+done
 
 ssh keel5 rmdir /run/systemd/system; says 'keelfs serve --config' ssh keel5 keelfs setup; refused 'another cluster' ssh keel5 $join <invitation
 for lost in /var/lib/keelfs /etc/keelfs/authority; do ssh keel5 rm -r $lost; refused 'but no node' ssh keel5 keelfs setup; done
@@ -39,3 +41,4 @@ for n in 5 6; do eval "$(example $n)"; done
 refused revoked ssh web keelfs ls /; ssh keel1 keelfs invite --list | grep -E '^web +client +/www +revoked'
 ssh keel1 keelfs invite web --client --path /www --read-only | refused 'are revoked' ssh web $join
 tar -xf authority.tar; says invitation-1 ssh keel2 keelfs invite --authority $PWD/authority; is authority/ca-key.pem grep -rl PRIVATE authority
+ssh keel1 'for n in 1 2 3 4 5 6; do keelfs invite --client --json & done; wait' | grep -oP '"key-\d+"' | sort -u | is 6 wc -l
