@@ -9,6 +9,7 @@ smb() { stdbuf -oL smbclient -s /dev/null -U root%secret //keel$1/office -c "$2"
 soon smb 1 ls; soon smb 2 ls
 for n in 1 2 3; do seq ${n}0000 >sent; smb 1 'put sent file'; smb 2 'get file got'; cmp sent got; done
 smb 2 'mkdir d; rename file d/file'; refused NO_SUCH_FILE smb 1 'ls file'; smb 1 'rename d/file file'
+ssh keel1 'cd /srv/shared/office; setpriv --reuid 1 --regid users --clear-groups touch file d/colleague'
 
 smb 2 'notify d' >events &
 is_told() { smb 1 "put sent d/new-$RANDOM"; grep new- events; }; soon is_told
