@@ -1,5 +1,6 @@
 //! Writes of all kinds: appended, direct, synchronous; and reads through the kernel's page cache.
 
+use crate::common::PATIENCE;
 use crate::fixture::{Fixture, assert_same, content, open, pattern};
 use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
@@ -8,6 +9,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
 
 const APPENDERS: usize = 4;
 const RECORDS: usize = 40;
@@ -85,15 +87,19 @@ pub fn a_write_is_visible_as_a_whole_or_not_at_all(fixture: &Fixture) {
                 one.write_all_at(&vec![letter; atomic_bytes()], 0).expect("a write");
             }
         });
-        let seen: Vec<_> = (0..40).map(|_| content(&other)).collect();
+        // Reads from the cache are so fast that a fixed number of them may end before the second write.
+        let (mut seen, mut reads, begun) = (BTreeSet::new(), 0, Instant::now());
+        while reads < 40 || (seen.len() <= 3 && begun.elapsed() < PATIENCE) {
+            seen.insert(content(&other));
+            reads += 1;
+        }
         over.store(true, Ordering::Relaxed);
         seen
     });
     for bytes in &seen {
         assert_same(bytes, &vec![bytes[0]; atomic_bytes()], "a write that is visible as a whole");
     }
-    let versions: BTreeSet<u8> = seen.iter().map(|bytes| bytes[0]).collect();
-    assert!(versions.len() > 3, "the reader has seen only {} writes, so nothing was tested", versions.len());
+    assert!(seen.len() > 3, "the reader has seen only {} writes, so nothing was tested", seen.len());
 }
 
 /// Memory with the alignment that direct I/O needs.
