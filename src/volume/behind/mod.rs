@@ -1,5 +1,5 @@
-//! Write-behind: a busy client borrows the inodes that it changes, changes them in a [`Shadow`], and sends the commands
-//! later, in order. Whoever else needs one of them waits until the client has returned them all.
+//! Write-behind: a busy client borrows the inodes that it changes, changes them in a [`keelfs_fs::Shadow`], and sends the
+//! commands later, in order. Whoever else needs one of them waits until the client has returned them all.
 //!
 //! | a call | waits for |
 //! |---|---|
