@@ -568,12 +568,15 @@ impl Nemesis {
     }
 
     /// A former leader that is cut off does not learn that its term is over. A restart forgets all leases.
+    ///
+    /// The node campaigns at once: left alone, it usually does so only after the leases have ended.
     fn disturb_sole_voter(&mut self, on: &mut Targets, node: NodeId) {
         let (now, sole) = (os::now_ms(), node::of_mut(on.nodes, node));
         match self.rng.below(4) {
             0 => return,
             1 => sole.crash(on.network, None, now + TICK_MS),
             _ => {
+                sole.campaign(on.network);
                 let host = sole.host;
                 self.isolate(on, &[host], (true, true), now + HASTY_MS);
             }

@@ -366,6 +366,12 @@ impl Node {
         process.machine.within(network, self.wall_offset_ms, || drop(tokio::spawn(transfer)));
     }
 
+    /// Campaign now, without waiting for a timer.
+    pub fn campaign(&self, network: &Network) {
+        let (Some(process), Some(replica)) = (self.process(), self.replica()) else { return };
+        process.machine.within(network, self.wall_offset_ms, || drop(tokio::spawn(campaign(replica))));
+    }
+
     fn process_start(&self, log: &Log) -> net::Start {
         let (instance, run) = (uuid::Uuid::from_u128(self.host.into()), self.incarnation);
         net::Start { instance, incarnation: self.incarnation, run, log_end: log.reach() }
