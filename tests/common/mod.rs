@@ -358,7 +358,13 @@ pub fn mount_options() -> Option<String> {
 fn stalls_in(directory: &Path) -> Vec<String> {
     let paths = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let logs = paths.filter(|path| path.extension().is_some_and(|e| e == "log")).flat_map(std::fs::read_to_string);
-    let first = |log: String| log.find(keelfs::telemetry::stalls::REPORT).map(|at| format!("{:.1500}", &log[at..]));
+    // An emulated processor is many times slower, so there a computation counts from a second on.
+    let is_emulated = std::env::var_os("KEELFS_EMULATED").is_some();
+    let is_brief = |report: &str| report.lines().next().is_some_and(|line| line.ends_with("ms without a break"));
+    let first = |log: String| {
+        let mut reports = log.match_indices(keelfs::telemetry::stalls::REPORT).map(|(at, _)| &log[at..]);
+        reports.find(|report| !(is_emulated && is_brief(report))).map(|report| format!("{report:.1500}"))
+    };
     logs.filter_map(first).collect()
 }
 
