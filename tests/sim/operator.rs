@@ -54,6 +54,8 @@ struct OrdersState {
     newcomers: VecDeque<Newcomer>,
     /// Nodes whose removal has been requested.
     leaving: BTreeSet<NodeId>,
+    /// Those of them whose order is done.
+    left: BTreeSet<NodeId>,
     /// New nodes that never became members. Their machines are switched off.
     given_up: BTreeSet<NodeId>,
     /// Nodes that refuse to start. A new one of these never becomes a voter.
@@ -82,6 +84,10 @@ impl Orders {
 
     pub fn is_leaving(&self, node: NodeId) -> bool {
         self.inner.lock().leaving.contains(&node)
+    }
+
+    pub fn has_left(&self, node: NodeId) -> bool {
+        self.inner.lock().left.contains(&node)
     }
 
     pub fn next_newcomer(&self) -> Option<Newcomer> {
@@ -117,6 +123,7 @@ pub async fn run(client: Client, orders: Orders) {
             operator.carry_out(order).await;
             let mut state = operator.orders.inner.lock();
             state.order = None;
+            state.left = state.leaving.clone();
             state.done += 1;
         }
         sleep(LOOK_EVERY).await;

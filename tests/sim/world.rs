@@ -281,7 +281,7 @@ impl World {
         let is_gone =
             |id: NodeId| self.nodes.iter().any(|node| node.id == id && matches!(node.state, NodeState::Removed));
         let is_stranded = |node: &Node| {
-            let is_removed = self.orders.is_leaving(node.id) && !self.orders.is_busy();
+            let is_removed = self.orders.has_left(node.id);
             is_removed && node.process().is_some() && node.members.keys().all(|id| *id == node.id || is_gone(*id))
         };
         match self.nodes.iter().position(is_stranded) {
