@@ -21,3 +21,11 @@ pub fn sync_name(path: &Path) -> Result<()> {
     let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
+
+/// Wait for other processes that change files in this directory, and keep them out until the result is dropped.
+pub fn lock(directory: &Path) -> Result<File> {
+    // With the dot, anything but a directory is an error. Opening a FIFO would block.
+    let directory = File::open(directory.join("."))?;
+    directory.lock()?;
+    Ok(directory)
+}

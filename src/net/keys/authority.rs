@@ -7,6 +7,7 @@ use super::files::{
 };
 use super::revoked::Revoked;
 use super::{Keys, check_issued, roots, verifier};
+use keelfs_base::durable;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
@@ -139,6 +140,8 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
 /// Add keys to the list of revoked ones in an authority's directory. Each is named by its directory or its certificate.
 /// Returns the path of the list and how many keys it contains. On an error, the list is not changed.
 pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, usize)> {
+    // Of two revocations that read the same list, the later one would undo the other.
+    let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;
     let authority = Authority::open(authority_directory)?;
     let mut revoked = authority.revoked()?;
     for path in keys {
