@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 const INVITED: &str = "invited";
+const DRAFT: &str = ".keelfs-draft";
 
 pub struct Authority<'a>(pub &'a Path);
 
@@ -50,7 +51,6 @@ impl Authority<'_> {
     }
 }
 
-/// Of several invitations at once, only one can create each directory.
 fn claim_number(all: &Path) -> io::Result<String> {
     fs::create_dir_all(all)?;
     for name in (1..u32::MAX).map(|number| format!("key-{number}")) {
@@ -77,10 +77,14 @@ pub struct Draft {
 }
 
 impl Draft {
+    /// Deletes the draft of a process that was killed, which may contain a key. So the caller must keep others out.
     pub fn of(target: &Path) -> CliResult<Draft> {
         let parent = target.parent().unwrap_or(target);
-        let create = |()| tempfile::Builder::new().permissions(Permissions::from_mode(0o700)).tempdir_in(parent);
-        let directory = fs::create_dir_all(parent).and_then(create);
+        // If it stays, the creation fails.
+        let _ = fs::remove_dir_all(parent.join(DRAFT));
+        let mut builder = tempfile::Builder::new();
+        builder.prefix(DRAFT).rand_bytes(0).permissions(Permissions::from_mode(0o700));
+        let directory = fs::create_dir_all(parent).and_then(|()| builder.tempdir_in(parent));
         Ok(Draft {
             directory: directory.context(|| format!("cannot write to {}", parent.display()))?,
             target: target.into(),

@@ -69,8 +69,8 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, address: Option<
             machine.data.display()
         )));
     }
-    let (keys, draft) = choose_keys(machine, invitation)?;
-    let install = || draft.map_or(Ok(()), Draft::install).and_then(|()| machine.save());
+    let keys = choose_keys(machine, invitation)?;
+    let install = || install_keys(machine, invitation).and_then(|()| machine.save());
     if node.is_some() {
         return crate::node::check_keys(Some(&keys)).and_then(|()| install());
     }
@@ -101,13 +101,14 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, address: Option<
     }
 }
 
-/// The keys that this machine has, or else those of the invitation, which are yet to be installed.
-fn choose_keys(machine: &Machine, invitation: &Invitation) -> CliResult<(Keys, Option<Draft>)> {
+/// The keys that this machine has, or else those of the invitation, which stay in memory for now: the user may
+/// interrupt the wait for the cluster.
+fn choose_keys(machine: &Machine, invitation: &Invitation) -> CliResult<Keys> {
     let draft = Draft::of(&machine.keys)?;
     invitation.write_keys(draft.path())?;
     let invited = Keys::load(draft.path())?;
     if entries(&machine.keys)?.is_empty() {
-        return Ok((invited, Some(draft)));
+        return Ok(invited);
     }
     let own = Keys::load(&machine.keys)?;
     let other = if own.summary().authorities_hash != invited.summary().authorities_hash {
@@ -121,12 +122,21 @@ fn choose_keys(machine: &Machine, invitation: &Invitation) -> CliResult<(Keys, O
         )));
     } else {
         warn("this machine keeps its keys: those of the invitation are not used");
-        return Ok((own, None));
+        return Ok(own);
     };
     Err(ExitError::failed(format!(
         "the invitation is for {other} than the keys in {}. To use it, unmount the directory, and move those keys away",
         machine.keys.display()
     )))
+}
+
+fn install_keys(machine: &Machine, invitation: &Invitation) -> CliResult {
+    if !entries(&machine.keys)?.is_empty() {
+        return Ok(());
+    }
+    let draft = Draft::of(&machine.keys)?;
+    invitation.write_keys(draft.path())?;
+    draft.install()
 }
 
 /// The invitation has the newest list.

@@ -3,10 +3,11 @@
 use super::authority::{Authority, Draft};
 use super::invitation::Invitation;
 use crate::cli::args::InviteArgs;
-use crate::cli::error::{CliResult, ExitError};
+use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::node::keys::{limit, revoke_keys};
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
+use crate::durable;
 use crate::net::Role;
 use crate::net::keys::{Issued, issued};
 use serde_json::json;
@@ -28,9 +29,14 @@ pub async fn invite(args: InviteArgs, output: Output) -> CliResult {
     let (limit, remote) = (limit(args.path.as_ref(), args.read_only)?, Remote::new(&args.remote)?);
     let (cluster, roster) = (remote.cluster().await?, remote.roster().await?);
     let nodes = roster.nodes.values().filter_map(|entry| entry.member.address.parse().ok()).collect();
-    let (role, keys) = (if args.client { Role::Client } else { Role::Node }, Draft::of(&args.authority.join("keys"))?);
-    let name = authority.issue(args.name.as_deref(), (role, limit.as_ref()), keys.path())?;
-    let invitation = Invitation::new(cluster, nodes, keys.path())?.encode();
+    let role = if args.client { Role::Client } else { Role::Node };
+    // Neither the lock nor the key stays while the output waits for its reader.
+    let (name, invitation) = {
+        let _lock = durable::lock(authority.0).context(|| format!("cannot use {}", authority.0.display()))?;
+        let keys = Draft::of(&args.authority.join("keys"))?;
+        let name = authority.issue(args.name.as_deref(), (role, limit.as_ref()), keys.path())?;
+        (name, Invitation::new(cluster, nodes, keys.path())?.encode())
+    };
     output.show(&json!({ "name": name, "invitation": invitation }), || invitation.clone())
 }
 

@@ -28,6 +28,12 @@ for closed in unreachable prohibit; do
     ssh keel5 ip route add $closed 10.78.0.0/30; refused 'ports must be open' ssh keel5 $join <invitation; ssh keel5 ip route delete 10.78.0.0/30
 done
 
+# A setup that is killed while it waits for the cluster leaves no key. Its warning shows that it has read the keys.
+cp keel5/etc/hosts hosts-5; grep -v keel3 hosts-5 >keel5/etc/hosts; ssh keel5 ip route add unreachable 10.78.0.0/30
+ssh keel5 "exec 2>$PWD/warned; $join <$PWD/invitation & until grep keel3 $PWD/warned; do kill -0 \$! || exit; sleep 0.1; done; kill -9 \$!; wait"
+is '' grep -rl PRIVATE keel5/etc/keelfs
+cp hosts-5 keel5/etc/hosts; ssh keel5 ip route delete 10.78.0.0/30
+
 ssh keel5 rmdir /run/systemd/system; says 'keelfs serve --config' ssh keel5 keelfs setup; refused 'another cluster' ssh keel5 $join <invitation
 for lost in /var/lib/keelfs /etc/keelfs/authority; do ssh keel5 rm -r $lost; refused 'but no node' ssh keel5 keelfs setup; done
 refused 'another cluster' ssh keel5 $join <invitation; ssh keel5 'rm -r /etc/keelfs/keys; mkdir /run/systemd/system'
@@ -42,3 +48,12 @@ refused revoked ssh web keelfs ls /; ssh keel1 keelfs invite --list | grep -E '^
 ssh keel1 keelfs invite web --client --path /www --read-only | refused 'are revoked' ssh web $join
 tar -xf authority.tar; says invitation-1 ssh keel2 keelfs invite --authority $PWD/authority; is authority/ca-key.pem grep -rl PRIVATE authority
 ssh keel1 'for n in 1 2 3 4 5 6; do keelfs invite --client --json & done; wait' | grep -oP '"key-\d+"' | sort -u | is 6 wc -l
+
+# No revocation is lost among others.
+ssh keel1 'for n in $(seq 12); do keelfs invite many-$n --client; done >/dev/null; for n in $(seq 12); do keelfs invite --revoke many-$n & done; wait'
+ssh keel1 keelfs invite --list | is 12 grep -cE '^many-.* revoked'
+
+# The limit kills `invite` between the key and its certificate. The next one deletes that key.
+secrets() { grep -rl PRIVATE keel1/etc/keelfs/authority | wc -l; }
+ssh keel1 prlimit --core=0 --fsize=400 keelfs invite >said 2>&1 || true; is 2 secrets
+ssh keel1 keelfs invite >invitation; is 1 secrets
