@@ -60,12 +60,16 @@ impl Authority {
         Ok(revoked.map_err(|why| failed("use the authority in", &self.directory, &why))?.unwrap_or_default())
     }
 
-    /// The holder of the certificate in this file. Fails if this authority has not signed it.
-    fn holder(&self, path: &Path) -> Result<Subject> {
-        let chain = certificates("the file", &read(path, Secret::No)?)?;
+    /// The holders of the certificates in this file: at least one. Fails if this authority has not signed them all.
+    fn holders(&self, path: &Path) -> Result<Vec<Subject>> {
+        let all = certificates("the file", &read(path, Secret::No)?)?;
         let verifier = verifier(&roots(&self.certificates)?, &Arc::new(ring::default_provider()))?;
-        check_issued(&*verifier, "the certificate", &chain)?;
-        Subject::of(&chain[0]).ok_or_else(|| KeysError("it is neither a node's nor a client's".into()))
+        let holder = |chain: &[CertificateDer]| {
+            check_issued(&*verifier, "the certificate", chain)?;
+            Subject::of(&chain[0]).ok_or_else(|| KeysError("it is neither a node's nor a client's".into()))
+        };
+        // A holder's certificate may be followed by those of its issuers.
+        all.chunk_by(|_, next| Subject::of(next).is_none()).map(holder).collect()
     }
 
     /// A list of revoked keys, in PEM form.
@@ -146,8 +150,9 @@ pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, 
     let mut revoked = authority.revoked()?;
     for path in keys {
         let path = if path.is_dir() { &path.join(CERTIFICATE) } else { path };
-        let holder = authority.holder(path).map_err(|why| failed("revoke", path, &why))?;
-        revoked.0.entry(holder.serial).or_insert_with(UnixTime::now);
+        for holder in authority.holders(path).map_err(|why| failed("revoke", path, &why))? {
+            revoked.0.entry(holder.serial).or_insert_with(UnixTime::now);
+        }
     }
     let (text, list) = (authority.sign(&revoked)?, authority_directory.join(REVOKED));
     if text.len() as u64 > FILE_BYTES_MAX {
@@ -170,7 +175,7 @@ pub struct Issued {
 /// Read a certificate that the authority in this directory has signed.
 pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> {
     let authority = Authority::open(authority_directory)?;
-    let subject = authority.holder(certificate).map_err(|why| failed("use", certificate, &why))?;
+    let subject = authority.holders(certificate).map_err(|why| failed("use", certificate, &why))?.remove(0);
     Ok(Issued { is_revoked: authority.revoked()?.contains(&subject), role: subject.role, limit: subject.limit })
 }
 

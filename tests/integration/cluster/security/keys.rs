@@ -329,3 +329,17 @@ fn nodes_that_accept_different_keys_are_reported() {
     "#,
     );
 }
+
+#[test]
+fn all_keys_of_a_file_are_revoked_or_none() {
+    script(
+        &Cluster::start(1, []),
+        r#"
+        keelfs keys create ours; keelfs keys client ours a; keelfs keys client ours b --read-only; keelfs keys node ours c
+        cat a/cert.pem ours/ca.pem b/cert.pem >both.pem; keelfs keys revoke ours both.pem
+        serials() { openssl crl -in ours/revoked.pem -text | grep -c 'Serial Number'; }; is 2 serials
+        keelfs keys create theirs; keelfs keys client theirs d
+        cat c/cert.pem d/cert.pem >mixed.pem; refused 'not valid' keelfs keys revoke ours mixed.pem; is 2 serials
+    "#,
+    );
+}
