@@ -343,3 +343,12 @@ fn all_keys_of_a_file_are_revoked_or_none() {
     "#,
     );
 }
+
+#[test]
+fn a_revocation_does_not_wait_for_ever_for_the_authority() {
+    script(
+        &Cluster::start(1, []),
+        "keelfs keys create ours; keelfs keys client ours a
+        refused 'another process has locked it' flock ours timeout 120 keelfs keys revoke ours a; [ ! -e ours/revoked.pem ]",
+    );
+}
