@@ -1,4 +1,4 @@
-//! Small files that survive a power failure.
+//! Small files that survive a power failure, and the lock that keeps their writers apart.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{Error, ErrorKind, Result, Write};
@@ -27,17 +27,25 @@ pub fn sync_name(path: &Path) -> Result<()> {
     File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
 }
 
-/// Wait for other processes that change files in this directory, and keep them out until the result is dropped.
-pub fn lock(directory: &Path) -> Result<File> {
+/// Lock a directory until the result is dropped. `None`: another process has locked it.
+pub fn try_lock(directory: &Path) -> Result<Option<File>> {
     // With the dot, anything but a directory is an error. Opening a FIFO would block.
     let directory = File::open(directory.join("."))?;
+    match directory.try_lock() {
+        Ok(()) => Ok(Some(directory)),
+        Err(TryLockError::WouldBlock) => Ok(None),
+        Err(TryLockError::Error(why)) => Err(why),
+    }
+}
+
+/// The same, but waits some time for the other process.
+pub fn lock(directory: &Path) -> Result<File> {
     let deadline = Instant::now() + LOCK_TIMEOUT;
     while Instant::now() < deadline {
-        match directory.try_lock() {
-            Ok(()) => return Ok(directory),
-            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_INTERVAL),
-            Err(TryLockError::Error(why)) => return Err(why),
+        if let Some(lock) = try_lock(directory)? {
+            return Ok(lock);
         }
+        std::thread::sleep(LOCK_INTERVAL);
     }
     Err(Error::new(ErrorKind::TimedOut, "another process has locked it (see `lslocks`); try again after its end"))
 }

@@ -116,16 +116,12 @@ impl ClusterDir {
 
     /// Lock this directory against other `keelfs cluster` processes until the returned value is dropped.
     pub fn lock(dir: &Path) -> CliResult<File> {
-        let what = || format!("cannot lock {}", dir.display());
-        let handle = File::open(dir).context(what)?;
-        match handle.try_lock() {
-            Ok(()) => Ok(handle),
-            Err(fs::TryLockError::WouldBlock) => Err(ExitError::failed(format!(
+        crate::durable::try_lock(dir).context(|| format!("cannot lock {}", dir.display()))?.ok_or_else(|| {
+            ExitError::failed(format!(
                 "{} is in use by another `keelfs cluster` command: wait until it has ended",
                 dir.display()
-            ))),
-            Err(fs::TryLockError::Error(why)) => Err(why).context(what),
-        }
+            ))
+        })
     }
 
     /// The nodes that can run: all except those that were removed from the membership.

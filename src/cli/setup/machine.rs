@@ -29,10 +29,9 @@ impl Machine {
     pub fn open(args: &SetupArgs) -> CliResult<Machine> {
         let (file, what) = (Path::new(SETTINGS), || format!("cannot use {SETTINGS}"));
         let lock = fs::create_dir_all(file.with_file_name(""))
-            .and_then(|()| File::open(file.with_file_name("")))
-            .context(what)?;
-        lock.try_lock()
-            .map_err(|_| ExitError::failed("another `keelfs setup` runs on this machine: wait for its end"))?;
+            .and_then(|()| durable::try_lock(&file.with_file_name("")))
+            .context(what)?
+            .ok_or_else(|| ExitError::failed("another `keelfs setup` runs on this machine: wait for its end"))?;
         if !file.exists() {
             durable::replace(file, settings::template().as_bytes(), 0o644).context(what)?;
         }

@@ -141,7 +141,7 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
     write_new(directory, &files)
 }
 
-/// Add keys to the list of revoked ones in an authority's directory. Each is named by its directory or its certificate.
+/// Add keys to the list of revoked ones in an authority's directory. Name their directories, or files of certificates.
 /// Returns the path of the list and how many keys it contains. On an error, the list is not changed.
 pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, usize)> {
     // Of two revocations that read the same list, the later one would undo the other.
