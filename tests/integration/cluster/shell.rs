@@ -14,8 +14,10 @@ says() { local text=$1; shift; "$@" >said 2>&1 || { cat said; return 1; }; grep 
 refused() { local text=$1; shift; if "$@" >said 2>&1; then cat said; return 1; fi; grep -F -- "$text" said || { cat said; return 1; }; }
 # soon COMMAND…: it succeeds within two minutes.
 soon() { local end=$((SECONDS + 120)); until "$@"; do [ $SECONDS -lt $end ] || return 1; sleep 0.2; done; }
-# is TEXT COMMAND…: it prints exactly the text.
-is() { local text=$1; shift; [ "$("$@")" = "$text" ]; }
+# is TEXT COMMAND…: it succeeds, and prints exactly the text.
+is() { local text=$1 printed; shift; printed=$("$@") && [ "$printed" = "$text" ]; }
+# no_match ARGUMENT…: grep reads all its input, and finds nothing.
+no_match() { local code=0; grep "$@" || code=$?; [ $code = 1 ]; }
 attribute() { getfattr --absolute-names --only-values -n "user.keelfs.$1" "$2"; }
 set_attribute() { setfattr -n "user.keelfs.$1" -v "$2" "$3"; }
 # mounted NAME SOURCE OPTION…: a further mount, with the log NAME.log.

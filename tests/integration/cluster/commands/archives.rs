@@ -145,7 +145,7 @@ fn a_limited_key_restores_beside_a_busy_program_while_a_node_is_killed() {
         leader=$(keelfs status --tls cluster/keys/client | awk '$4 == "leader" { print $1 }')
         { head -c 10M team.tar; keelfs cluster kill "$leader" >&2; tail -c +$((10 * 1024 * 1024 + 1)) team.tar; } >pipe
         wait $restorer; is old cat busy/d/note; touch stop; wait $reader
-        is '' sh -c 'grep -vx -e changed -e old seen; sed -n "/^old$/,\$p" seen | grep -x changed'
+        no_match -vx -e changed -e old seen; sed -n '/^old$/,$p' seen | no_match -x changed
 
         is old cat idle/note; is 2 stat -c %h idle/link; cmp data idle/link; is d ls -A mnt1/teams/a
         is $((41 * 1024 * 1024)) attribute quota mnt1/teams/a; refused 'quota exceeded' cp data idle/more

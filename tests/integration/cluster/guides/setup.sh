@@ -6,7 +6,7 @@ ssh keel3 'echo hello >/srv/shared/www/page'; is hello ssh web cat /srv/www/page
 refused Read-only ssh web touch /srv/www/new
 
 # Commands know where they are.
-for command in status top; do says keel2:7700 ssh keel2 keelfs $command; is 0 grep -c 127.0 said; done
+for command in status top; do says keel2:7700 ssh keel2 keelfs $command; no_match 127.0 said; done
 says 'keelfs lock -- keelfs' ssh keel3 keelfs lock /lock -- keelfs sessions
 ssh keel2 keelfs doctor >said || true; grep -E '^nodes +good' said
 
@@ -19,7 +19,7 @@ kept | cmp - before
 
 ssh keel5 dpkg -i $PWD/keelfs.deb
 head -c 900 invitation | refused truncated ssh keel5 $join; refused 'contains none' ssh keel5 $join </dev/null
-refused 'takes a file' ssh keel5 keelfs setup --invitation "$(<invitation)"; is 0 grep -c invitation-1 said
+refused 'takes a file' ssh keel5 keelfs setup --invitation "$(<invitation)"; no_match invitation-1 said
 refused 'cannot look up' ssh keel5 keelfs setup --address typo
 ssh keel1 keelfs invite --client --path /typo | refused 'must exist' ssh keel5 $join
 refused 'hide its files' ssh keel5 $join --mount /usr/bin <invitation
@@ -31,7 +31,7 @@ done
 # A setup that is killed while it waits for the cluster leaves no key. Its warning shows that it has read the keys.
 cp keel5/etc/hosts hosts-5; grep -v keel3 hosts-5 >keel5/etc/hosts; ssh keel5 ip route add unreachable 10.78.0.0/30
 ssh keel5 "exec 2>$PWD/warned; $join <$PWD/invitation & until grep keel3 $PWD/warned; do kill -0 \$! || exit; sleep 0.1; done; kill -9 \$!; wait"
-is '' grep -rl PRIVATE keel5/etc/keelfs
+no_match -rl PRIVATE keel5/etc/keelfs
 cp hosts-5 keel5/etc/hosts; ssh keel5 ip route delete 10.78.0.0/30
 
 ssh keel5 rmdir /run/systemd/system; says 'keelfs serve --config' ssh keel5 keelfs setup; refused 'another cluster' ssh keel5 $join <invitation
