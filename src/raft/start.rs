@@ -136,6 +136,7 @@ impl Replica {
             start,
             clock: Clock::default(),
             barrier: Default::default(),
+            late_bodies: Default::default(),
             beginning: Mutex::default(),
             installer: Installer::default(),
             lanes: Default::default(),

@@ -5,6 +5,7 @@ pub mod blocking;
 pub mod clock;
 pub mod errors;
 pub mod history;
+pub mod late_bodies;
 pub mod pauses;
 pub mod payload;
 pub mod published;

@@ -13,6 +13,7 @@ use super::base::blocking::blocking;
 use super::base::clock::{self, Clock};
 use super::base::errors::{Ending, STOPPING, TryError, unless_stopped};
 use super::base::history::History;
+use super::base::late_bodies::LateBodies;
 use super::base::types::*;
 use super::base::views::Views;
 use super::leases::Leases;
@@ -87,6 +88,7 @@ pub struct Inner {
     pub(super) parts: Arc<Parts>,
     pub(super) clock: Clock,
     pub(super) barrier: Barrier,
+    pub(super) late_bodies: LateBodies,
     /// Locked while the cluster time at the start of a term is determined.
     pub(super) beginning: tokio::sync::Mutex<()>,
     pub(super) installer: Installer,

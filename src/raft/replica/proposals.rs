@@ -40,7 +40,8 @@ impl Replica {
         self.propose_unless_late(request, body, None)
     }
 
-    /// The same for a request whose client had `heard` of this time ([`crate::base::barrier`]).
+    /// The same for a request whose client had `heard` of this time ([`crate::base::barrier`]). After a late try, it
+    /// may come without its body. If that is [not kept](crate::base::late_bodies), it is refused as `Invalid`.
     #[inline(never)]
     pub fn propose_unless_late(
         &self,
@@ -72,10 +73,14 @@ impl Replica {
     async fn begin_proposal(
         &self,
         request: Request,
-        body: Bytes,
+        mut body: Bytes,
         heard: Option<ClusterTime>,
     ) -> Result<Proposed, TryError> {
         self.leading()?;
+        if heard.is_some() && body.is_empty() && request.command.body_length() > 0 {
+            let Some(kept) = self.late_bodies.take(&request) else { return Ok(Err(Refusal::Invalid)) };
+            body = kept;
+        }
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {
             // After a failure, the proposal below fails as well, or the membership task tries again.
             let _ = self.raise_format_boxed().await;
@@ -116,6 +121,7 @@ impl Replica {
         }
         self.begin_time(leader).await?;
         if heard.is_some_and(|heard| !self.barrier.admits(leader.term, self.state().cluster_time(), heard)) {
+            self.late_bodies.keep(&request, body);
             return Err(TryError::NotLeader { leader: None });
         }
         let proposal = self.stamp(leader, request, &encoded, body);

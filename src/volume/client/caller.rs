@@ -8,6 +8,7 @@ const ALIVE_FOR: Duration = Duration::from_millis(100);
 
 tokio::task_local! {
     static CALLER: Caller;
+    static IS_GONE: Box<dyn Fn() -> bool + Send>;
 }
 
 #[derive(Clone, Copy)]
@@ -22,8 +23,16 @@ impl Caller {
     pub fn waits_for<F: Future>(self, work: F) -> impl Future<Output = F::Output> {
         CALLER.scope(self, work)
     }
+
+    /// For commands for which no thread waits: `is_gone` is asked before each try.
+    pub fn until<F: Future>(is_gone: impl Fn() -> bool + Send + 'static, work: F) -> impl Future<Output = F::Output> {
+        IS_GONE.scope(Box::new(is_gone), work)
+    }
 }
 
 pub fn is_gone() -> bool {
+    if let Ok(is_gone) = IS_GONE.try_with(|is_gone| is_gone()) {
+        return is_gone;
+    }
     CALLER.try_with(|caller| caller.arrived.elapsed() > ALIVE_FOR && (caller.is_killed)(caller.thread)) == Ok(true)
 }

@@ -36,6 +36,8 @@ use tokio::time::{sleep, sleep_until, timeout_at};
 
 /// How long one node may work on a request before the client tries the next one. It is longer than an election.
 const TRY_TIME: Duration = Duration::from_secs(8);
+/// How often a late command is repeated before its body is sent again.
+const TRIES_WITHOUT_BODY: u32 = 16;
 /// A node that fails a request for so long is left.
 const STAY_TIME: Duration = Duration::from_millis(500);
 /// The response may come so much later than the deadline that the node was given.
@@ -400,12 +402,16 @@ impl Client {
                 (Route::At(_), Repeat::Yes) => deadline.min(Instant::now() + TRY_TIME),
                 _ => deadline,
             };
-            let request = request(wait_ms(until));
+            let heard = *self.inner.links.heard.lock();
+            let whole = request(wait_ms(until));
             // In this order: the caller has lived after the time that the request names.
             if C::IS_COMMAND && caller::is_gone() {
                 break;
             }
-            let tried = self.try_at(&target, request, body, deadline.min(until + GRACE)).await;
+            let mut tried = self.try_at(&target, whole, body, deadline.min(until + GRACE)).await;
+            if C::IS_COMMAND && Lane::of(body) == Lane::Bulk && self.may_be_late(&tried, heard) {
+                tried = Box::pin(self.try_without_body(&target, &request, deadline)).await;
+            }
             match tried {
                 Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
                 Err(TryError::Unreadable { why }) => return Err(Failure::Damaged(why)),
@@ -431,6 +437,35 @@ impl Client {
             sleep_until(deadline.min(Instant::now() + pause(tries)).into()).await;
         }
         Err(if uncertain { Failure::Unknown } else { Failure::NoMajority })
+    }
+
+    /// Whether the leader's barrier may have refused a try that began when this client had `heard` of this time.
+    fn may_be_late<T>(&self, tried: &Result<T, TryError>, heard: Option<fs::ClusterTime>) -> bool {
+        matches!(tried, Err(TryError::NotLeader { leader: None })) && *self.inner.links.heard.lock() > heard
+    }
+
+    /// Repeat a late command without its body, which the leader has kept. On a slow link, a try with the body could be
+    /// late every time.
+    async fn try_without_body<C: Call>(
+        &self,
+        target: &Route,
+        request: impl Fn(u32) -> C,
+        deadline: Instant,
+    ) -> Result<(C::Response, Bytes), TryError> {
+        let until = deadline.min(Instant::now() + TRY_TIME);
+        for _ in 0..TRIES_WITHOUT_BODY {
+            let heard = *self.inner.links.heard.lock();
+            let request = request(wait_ms(until));
+            if caller::is_gone() || Instant::now() >= until {
+                break;
+            }
+            match self.try_at(target, request, &Bytes::new(), deadline.min(until + GRACE)).await {
+                Ok((response, _)) if C::may_lack_body(&response) => break,
+                tried if self.may_be_late(&tried, heard) => {}
+                tried => return tried,
+            }
+        }
+        Err(TryError::NotLeader { leader: None })
     }
 
     /// Send a request to one node, once.

@@ -99,6 +99,11 @@ pub(super) trait Call: Into<Request> + Send {
     /// It is a client's command.
     const IS_COMMAND: bool = false;
 
+    /// Whether this is what nodes of all releases answer to a command whose body they do not have.
+    fn may_lack_body(_: &Self::Response) -> bool {
+        false
+    }
+
     fn from_response(response: Response) -> Result<Self::Response, TryError>;
     fn to_response(result: Result<Self::Response, TryError>) -> Response;
 }
@@ -360,6 +365,10 @@ impl From<(Submit, Option<ClusterTime>)> for Request {
 impl Call for (Submit, Option<ClusterTime>) {
     type Response = Executed;
     const IS_COMMAND: bool = true;
+
+    fn may_lack_body(executed: &Executed) -> bool {
+        executed.outcome == Err(Refusal::Invalid)
+    }
 
     fn from_response(response: Response) -> Result<Executed, TryError> {
         Submit::from_response(response)

@@ -370,7 +370,7 @@ impl Server {
         deadline: Instant,
     ) -> Result<Outcome, TryError> {
         let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
-        match may_be_proposed(&request, &body) {
+        match may_be_proposed(&request, &body, heard) {
             Err(refusal) if !is_recall && !is_own_start(from, &request) => Ok(Err(refusal)),
             _ => within(deadline, self.inner.replica.propose_unless_late(request, body, heard)).await,
         }
@@ -390,7 +390,7 @@ impl Server {
             return Err(TryError::NoMajority);
         }
         self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
-        let refused = match may_be_proposed(&request, &body) {
+        let refused = match may_be_proposed(&request, &body, heard) {
             // The leader may run an earlier release, which could not read the command.
             Ok(()) if is_too_new() => Some(Refusal::Unsupported),
             checked => checked.err(),
@@ -447,13 +447,17 @@ fn is_own_start(from: Option<NodeId>, request: &fs::Request) -> bool {
 }
 
 /// Whether a client may send this request.
-fn may_be_proposed(request: &fs::Request, body: &Bytes) -> Result<(), Refusal> {
+fn may_be_proposed(request: &fs::Request, body: &Bytes, heard: Option<ClusterTime>) -> Result<(), Refusal> {
     let opens = matches!(request.command, Command::OpenSession { .. });
     if request.command.is_for_nodes()
         || matches!(request.command, Command::Queued(_))
         || opens != (request.session == SessionId(0))
     {
         return Err(Refusal::Invalid);
+    }
+    // The leader may have the body from a late try. Otherwise the leader refuses the request.
+    if heard.is_some() && body.is_empty() {
+        return Ok(());
     }
     check_body(&request.command, body)
 }
@@ -480,14 +484,14 @@ mod tests {
             (in_session(Command::CloseSession), &body),
         ];
         for (request, body) in refused {
-            assert_eq!(may_be_proposed(&request, body), Err(Refusal::Invalid), "{request:?}");
+            assert_eq!(may_be_proposed(&request, body, None), Err(Refusal::Invalid), "{request:?}");
         }
         let start = NodeStart { instance: 1, incarnation: 1, run: 1, log_end: LogIndex(0) };
         let started = Request::sessionless(Command::Node(NodeCommand::Start { node: 3, start }));
-        assert_eq!(may_be_proposed(&started, &none), Err(Refusal::Invalid));
+        assert_eq!(may_be_proposed(&started, &none, None), Err(Refusal::Invalid));
         assert_eq!([None, Some(2), Some(3)].map(|from| is_own_start(from, &started)), [false, false, true]);
-        assert_eq!(may_be_proposed(&in_session(write(4)), &body), Ok(()));
+        assert_eq!(may_be_proposed(&in_session(write(4)), &body, None), Ok(()));
         let open = Request::sessionless(Command::OpenSession { label: "n".into() });
-        assert_eq!(may_be_proposed(&open, &none), Ok(()));
+        assert_eq!(may_be_proposed(&open, &none, None), Ok(()));
     }
 }

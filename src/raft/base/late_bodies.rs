@@ -1,0 +1,43 @@
+//! The bodies of the tries that the [barrier](super::barrier) has refused.
+//!
+//! On a slow link, a body may travel for longer than the time between two barriers, so every try would be late. The
+//! leader therefore keeps the body, and the client repeats only the command.
+
+use bytes::Bytes;
+use keelfs_fs::{Request, Sequence, SessionId};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+
+/// Beyond these limits, the oldest bodies are dropped. A body is needed for only one round trip.
+const BODIES_MAX: usize = 256;
+const BYTES_MAX: usize = 16 << 20;
+
+#[derive(Default)]
+pub struct LateBodies(Mutex<VecDeque<Kept>>);
+
+struct Kept {
+    session: SessionId,
+    sequence: Sequence,
+    body: Bytes,
+}
+
+impl LateBodies {
+    pub fn keep(&self, request: &Request, body: Bytes) {
+        if body.is_empty() {
+            return;
+        }
+        let mut all = self.0.lock();
+        all.push_back(Kept { session: request.session, sequence: request.sequence, body });
+        while all.len() > BODIES_MAX || all.iter().map(|kept| kept.body.len()).sum::<usize>() > BYTES_MAX {
+            all.pop_front();
+        }
+    }
+
+    pub fn take(&self, request: &Request) -> Option<Bytes> {
+        let mut all = self.0.lock();
+        let is_of_request = |kept: &Kept| kept.session == request.session && kept.sequence == request.sequence;
+        let position = all.iter().position(is_of_request)?;
+        let body = all.remove(position)?.body;
+        (body.len() as u64 == request.command.body_length()).then_some(body)
+    }
+}
