@@ -44,6 +44,8 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+#[doc(hidden)]
+pub use abi::lineage::{GUARD_NAME, LOST_GUARD_NAME};
 pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};

@@ -253,6 +253,8 @@ impl Filesystem for Adapter {
         if !owners.is_empty() {
             self.mounted.release(self.mounted.ino(inode), owners);
         }
+        self.mounted.remove_former_holders(self.mounted.ino(inode));
+        self.mounted.open_files.released(self.mounted.ino(inode), handle.0);
         self.mounted.handles.close(self.mounted.ino(inode));
         reply.ok();
         self.polling.after_request(0, true);
@@ -552,8 +554,11 @@ impl Filesystem for Adapter {
             return if mode == LockMode::Exclusive { reply.error(Errno::EROFS) } else { reply.ok() };
         }
         let wait = sleep && mode != LockMode::Unlock;
-        let is_claimed = matches!(owner, LockOwner::Posix(_)) && self.mounted.locks.needs_claim(ino);
-        self.lock(request, LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed }, reply);
+        self.lock(
+            request,
+            LockRequest { ino, handle: handle.0, owner, range, mode, pid, wait, is_claimed: false },
+            reply,
+        );
     }
 
     // --- not supported, or done by the kernel

@@ -110,14 +110,17 @@ respond!(ReplyStatx, Reported, |reply, mounted, reported| {
     let query = Query::Attributes { ino: reported.attributes.ino };
     mounted.send_with_time(&query, &reported, |time| reply.statx(&time, &statx_attr(&reported.attributes)))
 });
-respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open }| {
-    let (handle, flags) = mounted.opened(attributes.ino, flags, open);
-    reply.opened(handle, flags)
+respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, tid }| {
+    let (handle, reply_flags) = mounted.opened(attributes.ino, flags, open);
+    mounted.open_files.opened(attributes.ino, handle.0, tid, flags, mounted.volume.live_session());
+    reply.opened(handle, reply_flags)
 });
 respond!(ReplyCreate, Created, |reply, mounted, created| {
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
     let (handle, flags) = mounted.opened(attributes.ino, libc::O_RDWR | created.flags & libc::O_DSYNC, created.open);
+    let session = mounted.volume.live_session();
+    mounted.open_files.opened(attributes.ino, handle.0, created.entry.caller.tid, created.flags, session);
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });
 respond!(ReplyWrite, u32, |reply, length| reply.written(length));

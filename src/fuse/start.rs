@@ -114,6 +114,8 @@ impl Unserved {
             notifier,
             refresher: self.device_numbers.and_then(|device| Refresher::start(device).ok()),
             locks: Arc::new(LockTable::default()),
+            holders: Default::default(),
+            open_files: Default::default(),
             overlay,
             freshness: self.options.freshness,
             closes: operations::closes::Closes::start(volume.clone(), &runtime),

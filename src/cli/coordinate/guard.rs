@@ -1,20 +1,23 @@
 //! The process between `keelfs lock` and its command. It ends when all processes of the command have ended, and kills
-//! them if `keelfs lock` dies. Orphans become its children, so it finds them in any group or session.
+//! them if `keelfs lock` dies or misses its deadline. Orphans become its children, so it finds them in any group or
+//! session.
 //!
 //! A *daemon* does not belong to the command: an orphan in another session, unless a signal has made it one.
 //!
 //! On a terminal, the command stays in the process group of `keelfs lock`, as with flock(1). Elsewhere it gets its own,
 //! which the kernel kills even if both processes of keelfs die together.
 
+use super::deadline::{self, Deadline};
 use super::processes::{Process, descendants, own_pid, send, session_of};
 use crate::cli::error::{CliResult, Context};
 use crate::cli::output::warn;
+use crate::fuse::{GUARD_NAME, LOST_GUARD_NAME};
 use crate::text::plain;
 use rustix::process::{
     Pid, Signal, WaitOptions, getpid, set_child_subreaper, set_parent_process_death_signal, setpgid,
 };
 use std::collections::BTreeSet;
-use std::ffi::{CStr, OsString};
+use std::ffi::OsString;
 use std::fs::File;
 use std::io::{Error, ErrorKind, PipeReader, PipeWriter, Result};
 use std::os::fd::AsRawFd;
@@ -22,8 +25,6 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Not `keelfs`, so that `pkill keelfs` leaves it.
-pub const NAME: &CStr = c"lock-guard";
 /// The signals that the command gets too. They come with a value that is set if the terminal has sent them.
 pub const PASSED: [Signal; 6] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
 /// The signals with which a terminal stops a process group.
@@ -62,7 +63,8 @@ struct Guard {
 
 /// `keelfs guard`. It starts with all signals blocked.
 pub fn guard(words: &[OsString]) -> CliResult {
-    let _ = rustix::thread::set_name(NAME);
+    let _ = rustix::thread::set_name(GUARD_NAME);
+    let deadline = Deadline::inherit().context(|| "cannot get the timer of `keelfs lock`".into())?;
     set_child_subreaper(Some(getpid())).context(|| "cannot adopt orphans".into())?;
     let (terminal, pipe) = (File::open("/dev/tty").ok(), std::io::pipe().context(|| "cannot make a pipe".into())?);
     let command = start(words, terminal.is_none().then_some(&pipe)).unwrap_or_else(|why| {
@@ -74,7 +76,7 @@ pub fn guard(words: &[OsString]) -> CliResult {
     let (holder, holders_group) = unsafe { (libc::getppid(), libc::getpgrp()) };
     // So that it outlives a `SIGKILL` to that group.
     let _ = setpgid(None, None);
-    std::process::exit(Guard { holder, holders_group, command, terminal, ..Guard::default() }.run())
+    std::process::exit(Guard { holder, holders_group, command, terminal, ..Guard::default() }.run(&deadline))
 }
 
 /// With a pipe, each end sends `SIGKILL` to the command's own group when the other one is closed.
@@ -95,6 +97,7 @@ fn start(words: &[OsString], pipe: Option<&(PipeReader, PipeWriter)>) -> Result<
         mask_signals(libc::SIG_UNBLOCK)
     };
     let mut command = Command::new(&words[0]);
+    command.env_remove(deadline::VARIABLE);
     // SAFETY: the closure only makes system calls.
     Ok(unsafe { command.args(&words[1..]).pre_exec(prepare) }.spawn()?.id() as i32)
 }
@@ -113,12 +116,15 @@ fn new_group() -> Result<i32> {
 }
 
 impl Guard {
-    fn run(mut self) -> i32 {
+    fn run(mut self, deadline: &Deadline) -> i32 {
         let mut sorted = Instant::now();
         loop {
-            let mut pause = PAUSE;
+            let mut pause = if self.is_killing { PAUSE } else { PAUSE.min(deadline.time_left()) };
             while let Some(signal) = next_signal(std::mem::take(&mut pause)) {
                 self.obey(&signal);
+            }
+            if deadline.time_left().is_zero() {
+                self.begin_killing();
             }
             let has_children = self.reap();
             if self.is_killing {
@@ -139,11 +145,18 @@ impl Guard {
         }
     }
 
+    fn begin_killing(&mut self) {
+        // From now on, mounts drop the dirty pages of the command.
+        let _ = rustix::thread::set_name(LOST_GUARD_NAME);
+        self.is_lost = true;
+        self.is_killing = true;
+    }
+
     fn obey(&mut self, info: &libc::siginfo_t) {
         // SAFETY: the fields are numbers, and all zeros if the sender has not set them.
         let (sender, is_of_terminal) = unsafe { (info.si_pid(), !info.si_value().sival_ptr.is_null()) };
         match Signal::from_named_raw(info.si_signo) {
-            Some(KILL_ALL) => (self.is_lost, self.is_killing) = (true, true),
+            Some(KILL_ALL) => self.begin_killing(),
             Some(TERMINATE_ALL) => {
                 self.is_lost = true;
                 self.signal_all(Signal::TERM);

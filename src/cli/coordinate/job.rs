@@ -1,13 +1,15 @@
-//! A command that must not outlive its lock, as the holder sees it: through its [`guard`].
+//! A command that must not outlive its lock, as the holder sees it: through its [guard](super::guard).
 //!
 //! | if | then |
 //! |---|---|
 //! | this process dies | the kernel tells the guard, which kills the command |
-//! | this process is stopped, or the machine has slept | a timer of the kernel kills it at the deadline |
+//! | this process is stopped, or the machine has slept | a timer of the kernel kills it at the [`Deadline`], and the guard kills the command |
 //! | the guard dies | its orphans become children of this process, which kills them |
 
-use super::guard::{self, KILL_ALL, PASSED, STOPS, checked, mask_signals};
+use super::deadline::Deadline;
+use super::guard::{KILL_ALL, PASSED, STOPS, checked, mask_signals};
 use super::processes::{descendants, send};
+use crate::fuse::GUARD_NAME;
 use rustix::process::{Signal, WaitOptions, WaitStatus, getpid, getppid, set_parent_process_death_signal};
 use std::ffi::{OsStr, OsString};
 use std::io::{ErrorKind, Result};
@@ -31,6 +33,7 @@ pub struct Job {
     /// Children that this process had before, for example from `>(…)` of the shell that became it.
     inherited: Vec<i32>,
     timer: libc::timer_t,
+    deadline: Deadline,
 }
 
 impl Job {
@@ -39,7 +42,7 @@ impl Job {
         let holder = getpid();
         rustix::process::set_child_subreaper(Some(holder))?;
         let inherited = descendants(|_| true).iter().map(|process| process.pid).collect();
-        let job = Job { status: None, inherited, timer: deadly_timer()? };
+        let job = Job { status: None, inherited, timer: deadly_timer()?, deadline: Deadline::new()? };
         job.die_at(deadline)?;
         let prepare = move || {
             mask_signals(libc::SIG_BLOCK)?;
@@ -49,7 +52,8 @@ impl Job {
         // This path stays valid when an upgrade replaces the file.
         let own = Some(OsString::from("/proc/self/exe")).filter(|own| std::fs::exists(own).unwrap_or(false));
         let mut command = Command::new(own.or(std::env::args_os().next()).unwrap_or_default());
-        command.arg0(OsStr::from_bytes(guard::NAME.to_bytes())).args(["guard", "--"]).args(words);
+        command.arg0(OsStr::from_bytes(GUARD_NAME.to_bytes())).args(["guard", "--"]).args(words);
+        job.deadline.share_with(&mut command);
         // Before the command can use the terminal.
         STOPS.into_iter().try_for_each(pass_from_now_on)?;
         // SAFETY: the closure only makes system calls.
@@ -59,8 +63,10 @@ impl Job {
         Ok(job)
     }
 
-    /// Have the kernel kill this process, and so the job, at this time since the boot. Zero: never.
+    /// Have the kernel kill this process, and the guard the command, at this time since the boot. Zero: only the
+    /// command, and now.
     pub fn die_at(&self, deadline: Duration) -> Result<()> {
+        self.deadline.set(deadline)?;
         set_timer(self.timer, deadline)
     }
 

@@ -50,6 +50,8 @@ async fn run(tree: &Client, args: &LockArgs) -> CliResult<i32> {
     let mut is_stopping = false;
     loop {
         if let Some(code) = job.ended() {
+            // The guard has not waited for this process, which was stopped.
+            is_stopping |= since_boot() >= deadline;
             let may_have_given_up = code != 0 || job.was_signalled();
             drop(job);
             if may_have_given_up {

@@ -1,6 +1,7 @@
 //! `keelfs lock`, `keelfs watch` and `keelfs txn`. They translate between the command line and
 //! [`Client`](crate::client::Client).
 
+mod deadline;
 pub mod guard;
 mod job;
 pub mod lock;

@@ -3,6 +3,7 @@
 pub mod caller;
 pub mod errno;
 pub mod intent;
+pub mod lineage;
 pub mod polling;
 pub mod start;
 pub mod translate;

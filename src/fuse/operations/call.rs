@@ -11,7 +11,9 @@ use crate::mount::options::SnapshotAccess;
 use crate::mount::root::Root;
 use crate::state::activity::Activity;
 use crate::state::handles::Handles;
+use crate::state::holders::Holders;
 use crate::state::lock_table::LockTable;
+use crate::state::open_files::OpenFiles;
 use crate::state::overlay::Overlay;
 use crate::state::prefetch::Prefetch;
 use crate::state::replay::ReplayState;
@@ -40,6 +42,8 @@ pub struct Mounted {
     pub rechecks: Mutex<Expiring<(Ino, u32, u32), ()>>,
     pub prefetch: Prefetch,
     pub locks: Arc<LockTable>,
+    pub holders: Holders,
+    pub open_files: OpenFiles,
     pub overlay: Arc<Overlay>,
     pub runtime: tokio::runtime::Handle,
     /// Limits the bytes of mapped pages that are being written back.
@@ -116,7 +120,7 @@ impl Call {
 
     /// Submit a command without a body. For callers that handle some refusals themselves.
     pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
-        self.volume().submit(self.credentials, command, Bytes::new(), self.deadline).await
+        self.submit_unless_fenced(None, command, Bytes::new()).await
     }
 
     pub async fn submit(&self, command: Command) -> Result<Reply, Errno> {
@@ -124,7 +128,7 @@ impl Call {
     }
 
     pub async fn submit_with(&self, command: Command, body: Bytes) -> Result<Reply, Errno> {
-        let reply = self.volume().submit(self.credentials, command, body, self.deadline).await;
+        let reply = self.submit_unless_fenced(None, command, body).await;
         reply.map_err(|failure| of_failure(&failure, Kind::Change))
     }
 

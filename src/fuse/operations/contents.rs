@@ -9,6 +9,7 @@ use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate;
 use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
+use crate::state::open_files::Mapper;
 use crate::state::overlay::{Overlay, PageRead, Ticket};
 use bytes::Bytes;
 use fuser::Errno;
@@ -97,6 +98,9 @@ impl Call {
     ) -> Result<Bytes, Errno> {
         let Position { ino, offset } = from;
         self.lock_session(ino, handle).await?;
+        if page_read.is_some() {
+            self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
+        }
         let mut tries = 0;
         loop {
             let read = self
@@ -168,9 +172,10 @@ impl Call {
         Ok(length)
     }
 
-    /// Write back pages of a mapping, with retries until it succeeds. The kernel sends them with any handle of the
-    /// file, so the handle does not matter.
+    /// Write back pages of a mapping, with retries until it succeeds or they are [fenced](super::fencing). The kernel
+    /// sends them with any handle of the file, so the handle does not matter.
     async fn write_back(&self, at: Position, pages: Bytes) -> Result<(), Errno> {
+        self.identify_mappers(at.ino, None).await;
         // Acquired only after the turn has come. Otherwise pages that wait for their turn could block those that they
         // wait for.
         let permit = self.mounted.write_back.acquire_many(pages.len() as u32).await;
@@ -191,7 +196,7 @@ impl Call {
     /// truncated the file since.
     async fn overwrite(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), Failure> {
         let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
-        let submit = |command, body| self.volume().submit(self.credentials, command, body, deadline);
+        let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
         match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
             Err(Failure::Refused(Refusal::Unsupported)) => {}
             written => return written.map(drop),
@@ -252,8 +257,14 @@ impl Call {
             self.mounted.handles.note_written(ino);
         }
         match lock_session {
-            Some(session) => self.submit_within(session, command, body).await,
-            None => self.submit_with(command, body).await,
+            Some(session) => {
+                self.check_caller(session, Some(ino)).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
+                self.submit_within(session, command, body).await
+            }
+            None => {
+                let reply = self.submit_unless_fenced(handle.map(|handle| (ino, handle)), command, body).await;
+                reply.map_err(|failure| of_failure(&failure, Kind::Change))
+            }
         }
     }
 

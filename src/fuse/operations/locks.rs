@@ -16,7 +16,7 @@
 //! On some files, the locks of one mount exclude all other mounts ([`claims`](crate::state::claims)).
 //!
 //! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
-//! so that a program cannot continue as if it still held the lock.
+//! so that a program cannot continue as if it still held the lock. Its other changes are [fenced](super::fencing) too.
 
 use super::call::{Call, Mounted};
 use crate::abi::errno::{Kind, of_failure, of_refusal};
@@ -54,7 +54,7 @@ pub struct LockRequest {
     pub mode: LockMode,
     pub pid: u32,
     pub wait: bool,
-    /// The mount keeps the lock, under its claim.
+    /// The mount keeps the lock, under its claim. This is decided when the request is counted.
     pub is_claimed: bool,
 }
 
@@ -86,7 +86,7 @@ impl Call {
         let session = self.volume().session(self.deadline).await;
         let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
-        let holder = if self.mounted.locks.needs_claim(ino) {
+        let holder = if self.mounted.locks.needs_claim(ino, owner) {
             let own = self
                 .mounted
                 .locks
@@ -108,17 +108,20 @@ impl Call {
 
     async fn unlock(&self, request: LockRequest) -> Result<(), Errno> {
         let grants = self.mounted.locks.grants();
-        if request.is_claimed {
+        if self.mounted.locks.needs_claim(request.ino, request.owner) {
             // Without a session, no lock is left.
             match self.mounted.under_claim(self.volume().live_session(), &request.command()) {
                 Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
             }
         } else {
-            self.submit(request.command()).await?;
+            // Not fenced: an unlock is how a program gives up a lost lock.
+            let unlocked = self.volume().submit(self.credentials, request.command(), Bytes::new(), self.deadline).await;
+            unlocked.map_err(|failure| of_failure(&failure, Kind::Change))?;
         }
         self.mounted.locks.unlocked(request.ino, request.owner, request.range, grants);
         self.mounted.release_unused_claim(request.ino);
+        self.mounted.remove_former_holders(request.ino);
         Ok(())
     }
 
@@ -162,6 +165,8 @@ impl Call {
     async fn try_acquire(&self, request: LockRequest) -> Result<Outcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
         let session = self.volume().session(deadline).await?;
+        // The new holder would share pages with the former one, and its stores would be dropped with them.
+        self.check_pages(request.ino, session).await?;
         let requester = Requester { owner: request.owner, handle: request.handle, session };
         let cancels = self.mounted.locks.cancels();
         match self.mounted.locks.begin(request.ino, requester) {
@@ -173,6 +178,7 @@ impl Call {
             }
             Begin::Lapsed => return Err(Failure::Refused(Refusal::SessionEnded)),
         }
+        let request = LockRequest { is_claimed: self.mounted.locks.needs_claim(request.ino, request.owner), ..request };
         let mut attempt = Attempt::start(self, request, requester, deadline);
         let outcome = match attempt.reply().await {
             Ok(Reply::Waiting) => self.await_grant(request, session, cancels).await,
@@ -328,6 +334,9 @@ impl Attempt {
         };
         self.ended = true;
         self.mounted.locks.end(self.request.ino, self.requester, holds.then_some(self.request.range));
+        if holds {
+            self.mounted.add_holder(self.request.ino, self.requester, self.request.pid);
+        }
         self.mounted.release_unused_claim(self.request.ino);
     }
 
@@ -357,6 +366,7 @@ impl Drop for Attempt {
             mounted.undo(request, requester).await;
             mounted.release_unused_claim(request.ino);
             mounted.locks.release_ended(request.ino);
+            mounted.remove_former_holders(request.ino);
         });
     }
 }
@@ -371,6 +381,7 @@ impl Mounted {
                 mounted.submit_until_done(Command::ReleaseOwner { ino, owner }).await;
                 mounted.locks.release_ended(ino);
             }
+            mounted.remove_former_holders(ino);
         })
     }
 

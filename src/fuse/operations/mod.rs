@@ -5,6 +5,7 @@ pub mod closes;
 pub mod coherence;
 pub mod contents;
 pub mod directory;
+pub mod fencing;
 pub mod forget;
 pub mod locks;
 pub mod names;

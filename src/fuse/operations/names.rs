@@ -44,6 +44,8 @@ pub struct Opened {
     /// The flags of `open(2)`.
     pub flags: i32,
     pub open: OpenGuard,
+    /// The thread that has opened it.
+    pub tid: u32,
 }
 
 /// An open file that a reply returns to the kernel together with its inode.
@@ -252,7 +254,7 @@ impl Call {
                 self.set_attributes(ino, None, changes).await?
             }
         };
-        Ok(Opened { attributes, flags, open })
+        Ok(Opened { attributes, flags, open, tid: self.tid })
     }
 
     async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {

@@ -62,6 +62,7 @@ impl Call {
         self.check_entries_change(directory, &transaction.steps).await?;
         let failed = |failure| of_failure(&failure, Kind::Change);
         let session = self.volume().session(self.deadline).await.map_err(failed)?;
+        self.check_caller(session, None).await.map_err(failed)?;
         let timeout = self.deadline.saturating_duration_since(Instant::now());
         let (sender, checks) = (Sender { session, credentials: self.credentials, timeout }, transaction.checks.len());
         match self.volume().transact(sender, transaction, Vec::new()).await.map_err(failed)? {

@@ -52,6 +52,8 @@ struct Entry {
     /// The number of pending requests whose caller was killed. What they get must be released.
     abandoned: usize,
     granted: Granted,
+    /// The mount keeps these locks, under its claim.
+    is_claimed: bool,
 }
 
 /// The ranges that were granted and not unlocked since. They include everything that is held, and may include more.
@@ -96,10 +98,13 @@ impl LockTable {
             state.release_started(ino, 1);
             return Begin::Reused;
         }
+        let is_claimed = state.needs_claim(ino, requester.owner, &self.indexes);
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
             Some(entry) => entry.pending += 1,
-            None => entries.push(Entry { requester, pending: 1, abandoned: 0, granted: Granted::default() }),
+            None => {
+                entries.push(Entry { requester, pending: 1, abandoned: 0, granted: Granted::default(), is_claimed })
+            }
         }
         Begin::Counted
     }
@@ -141,6 +146,11 @@ impl LockTable {
         let state = self.state.lock();
         let holds = |entry: &&Entry| entry.requester.handle == handle && entry.granted.is_any();
         state.entries.get(&ino)?.iter().find(holds).map(|entry| entry.requester.session)
+    }
+
+    /// Whether this requester has locks that it has not given up. They may be lost.
+    pub fn holds(&self, ino: Ino, requester: Requester) -> bool {
+        self.state.lock().entry(ino, requester).is_some_and(|entry| entry.granted.is_any())
     }
 
     /// Whether a program on this mount holds a lock on the inode.
@@ -207,9 +217,10 @@ impl LockTable {
         owners
     }
 
-    /// Whether this mount must claim the inode before its programs may lock it.
-    pub fn needs_claim(&self, ino: Ino) -> bool {
-        self.state.lock().claims.contains_key(&ino) || self.indexes.contains(ino)
+    /// Whether this mount must claim the inode before this owner may lock it. The answer stays the same while a
+    /// request is counted or a lock is held, whatever names the file gets: a lock must end where it was taken.
+    pub fn needs_claim(&self, ino: Ino, owner: LockOwner) -> bool {
+        self.state.lock().needs_claim(ino, owner, &self.indexes)
     }
 
     /// The session in which this mount is known to have claimed the inode.
@@ -276,6 +287,20 @@ impl LockTable {
 }
 
 impl State {
+    fn needs_claim(&self, ino: Ino, owner: LockOwner, indexes: &Indexes) -> bool {
+        if matches!(owner, LockOwner::Flock(_)) {
+            return false;
+        }
+        if self.claims.contains_key(&ino) {
+            return true;
+        }
+        let mut entries = self.entries.get(&ino).into_iter().flatten();
+        match entries.find(|entry| matches!(entry.requester.owner, LockOwner::Posix(_))) {
+            Some(earlier) => earlier.is_claimed,
+            None => indexes.contains(ino),
+        }
+    }
+
     fn end(&mut self, ino: Ino, requester: Requester, granted: Option<LockRange>) {
         self.grants += u64::from(granted.is_some());
         let number = self.grants;
@@ -573,9 +598,9 @@ mod tests {
         table.release_ended(INO);
         lock(&table, other);
         table.set_claimed(INO, None);
-        assert!(table.needs_claim(INO) && table.claim_session(INO).is_none());
+        assert!(table.needs_claim(INO, other.owner) && table.claim_session(INO).is_none());
         assert_eq!(table.released(INO, 4), [other.owner, CLAIMANT]);
-        assert!(!table.needs_claim(INO));
+        assert!(!table.needs_claim(INO, other.owner));
     }
 
     #[tokio::test]

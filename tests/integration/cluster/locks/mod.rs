@@ -4,6 +4,7 @@ pub mod agent;
 mod agent_process;
 mod counter;
 mod ends;
+mod fencing;
 mod ranges;
 mod waits;
 

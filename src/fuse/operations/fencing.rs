@@ -1,0 +1,180 @@
+//! Whoever has lost a lock changes nothing.
+//!
+//! Programs lock one file and change others. So while any program of this mount holds a lock, each change is sent for
+//! one session only. If that session has ended, the change gets the next one, unless it comes from a
+//! [holder](crate::state::holders) of a lost lock. Only while such a lock exists does a change read `/proc`.
+//!
+//! | fenced | until |
+//! |---|---|
+//! | the changes of a holder | it has unlocked or closed the locked file |
+//! | the handles that a holder had open, unless they get a new lock | they are closed |
+//! | the pages of a file that a holder [has mapped](crate::state::open_files), and new locks on that file | it has unmapped and closed that file |
+//! | the pages of a command that `keelfs lock` kills | the command has ended |
+//!
+//! The lock of `keelfs lock` has a session of its own, which may end while that of the mount lives on. The other changes
+//! of its command need nothing here: a mount sends no command for a caller that was killed.
+
+use super::call::{Call, Mounted};
+use crate::abi::lineage::{Lineage, Ticks};
+use crate::state::holders::Holder;
+use crate::state::lock_table::Requester;
+use crate::state::open_files::Mapper;
+use bytes::Bytes;
+use keelfs_fs::{Command, Ino, LockOwner, Refusal, Reply, SessionId};
+use keelfs_volume::{Caller, Failure};
+use std::time::{Duration, Instant};
+
+/// How long `/proc` may take. A process in `execve` blocks it, and may itself wait for the request that asks.
+const INSPECTION_TIME: Duration = Duration::from_secs(2);
+const FENCED: Failure = Failure::Refused(Refusal::SessionEnded);
+
+impl Call {
+    /// Submit a change, unless the caller has lost a lock. `through`: the file and the handle that it uses.
+    pub(super) async fn submit_unless_fenced(
+        &self,
+        through: Option<(Ino, u64)>,
+        command: Command,
+        body: Bytes,
+    ) -> Result<Reply, Failure> {
+        let check_handle = |lost: &[Holder]| match through {
+            Some((ino, handle)) if self.mounted.open_files.is_fenced(ino, handle, lost) => Err(FENCED),
+            _ => Ok(()),
+        };
+        if self.mounted.holders.is_empty() {
+            check_handle(&[])?;
+            return self.volume().submit(self.credentials, command, body, self.deadline).await;
+        }
+        loop {
+            let session = self.volume().session(self.deadline).await?;
+            self.check_caller(session, None).await?;
+            check_handle(&self.mounted.holders.lost(session))?;
+            let submitted =
+                self.volume().submit_within(session, self.credentials, command.clone(), body.clone(), self.deadline);
+            match submitted.await {
+                Err(Failure::Refused(Refusal::SessionEnded)) if self.volume().live_session() != session => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Fails if the caller relies on a lock of an earlier session. `relocked`: it changes this file under a new lock.
+    pub(super) async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
+        let mut lost = self.mounted.holders.lost(session);
+        lost.retain(|holder| Some(holder.ino) != relocked && self.mounted.locks.holds(holder.ino, holder.requester));
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let tid = self.tid;
+        let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::read(tid), &lost, session);
+        let Some(Ino(number)) = self.inspect(self.deadline, find).await? else { return Ok(()) };
+        let message = format!(
+            "process {tid} has lost its lock on inode {number}, so its changes fail until it closes that file; \
+             restart the program"
+        );
+        self.mounted.warnings.warn("fenced", message);
+        Err(FENCED)
+    }
+
+    /// Record who may store in the pages of this file. `reader`: who reads pages now.
+    pub(super) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
+        for mapper in self.mounted.open_files.unknown_mappers(ino, reader) {
+            let add = move |mounted: &Mounted| mounted.open_files.add_mapper(ino, mapper, Lineage::read(mapper.tid));
+            // After a timeout, the mapper is added later.
+            let _ = self.inspect(Instant::now() + INSPECTION_TIME, add).await;
+        }
+    }
+
+    /// Submit pages of a file, unless they may contain stores of a process that has lost a lock.
+    pub(super) async fn submit_pages(
+        &self,
+        ino: Ino,
+        command: Command,
+        pages: Bytes,
+        deadline: Instant,
+    ) -> Result<Reply, Failure> {
+        let session = self.volume().session(deadline).await?;
+        self.check_pages(ino, session).await?;
+        // No other mount uses a claimed file, and the other programs of this mount need its pages.
+        let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
+        let mappers = self.mounted.open_files.mappers(ino);
+        let is_lost = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
+        let submitted = self.volume().submit_within(session, self.credentials, command, pages, deadline);
+        match Caller::until(is_lost.clone(), submitted).await {
+            Err(_) if is_lost() => Err(FENCED),
+            // The next try judges the pages for the next session.
+            Err(Failure::Refused(Refusal::SessionEnded)) => Err(Failure::NoMajority),
+            outcome => outcome,
+        }
+    }
+
+    /// Fails if a process that has mapped this file has lost a lock of an earlier session.
+    pub(super) async fn check_pages(&self, ino: Ino, session: SessionId) -> Result<(), Failure> {
+        let open_files = &self.mounted.open_files;
+        let lost = self.mounted.holders.lost(session);
+        lost.iter().for_each(|holder| open_files.fence_pages(holder));
+        if open_files.has_fenced_pages(ino) {
+            return Err(FENCED);
+        }
+        if lost.is_empty() {
+            return Ok(());
+        }
+        let mappers = open_files.mappers(ino);
+        let find =
+            move |mounted: &Mounted| mappers.iter().find_map(|mapper| mounted.lost_lock_of(mapper, &lost, session));
+        match self.inspect(Instant::now() + INSPECTION_TIME, find).await {
+            Ok(None) => Ok(()),
+            Ok(Some(_)) | Err(_) => Err(FENCED),
+        }
+    }
+
+    /// Run something that reads `/proc` on a thread that may block.
+    async fn inspect<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        look: impl FnOnce(&Mounted) -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let mounted = self.mounted.clone();
+        let looking = self.mounted.runtime.spawn_blocking(move || look(&mounted));
+        match tokio::time::timeout_at(deadline.into(), looking).await {
+            Ok(Ok(found)) => Ok(found),
+            _ => Err(Failure::NoMajority),
+        }
+    }
+}
+
+impl Mounted {
+    /// The file of a lost lock on which this process relies. Blocks.
+    fn lost_lock_of(&self, process: &Lineage, lost: &[Holder], live: SessionId) -> Option<Ino> {
+        let found = lost.iter().find(|holder| holder.includes(process) || self.is_heir(process, holder, live));
+        found.map(|holder| holder.ino)
+    }
+
+    /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
+    fn is_heir(&self, process: &Lineage, holder: &Holder, live: SessionId) -> bool {
+        let (Some(refresher), Some(pid)) = (&self.refresher, process.pid()) else { return false };
+        self.locks.holds(holder.ino, holder.requester)
+            && holder.has_exited()
+            && !self.holders.includes(live, holder.ino, process)
+            && refresher.find(pid, holder.ino).is_some()
+    }
+
+    /// The process `locker` has got a lock, which the lock table already has.
+    pub(super) fn add_holder(&self, ino: Ino, requester: Requester, locker: u32) {
+        let opener = match requester.owner {
+            LockOwner::Flock(_) => self.open_files.opener(ino, requester.handle),
+            LockOwner::Posix(_) => None,
+        };
+        self.holders.add(Holder { ino, requester, locker, opener, since: Ticks::now() });
+    }
+
+    /// Remove the holders whose locks on this file are released. If a lock was lost, their files stay fenced.
+    pub fn remove_former_holders(&self, ino: Ino) {
+        let is_done = |holder: &Holder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
+        self.holders.remove(ino, is_done, |holder| {
+            if holder.requester.session != self.volume.live_session() {
+                self.open_files.fence_pages(&holder);
+                self.open_files.fence_handles(&holder);
+            }
+        });
+    }
+}

@@ -1,0 +1,83 @@
+//! The processes that rely on the locks of this mount.
+//!
+//! A holder is recorded from the grant until the cluster has confirmed the release. Only then is it known whether the
+//! lock was released or lost.
+
+use super::lock_table::Requester;
+use crate::abi::lineage::{Lineage, Process, Ticks, is_thread_of};
+use keelfs_fs::{Ino, SessionId};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, HashMap};
+
+#[derive(Clone, Copy, Debug)]
+pub struct Holder {
+    pub ino: Ino,
+    pub requester: Requester,
+    /// The process that has asked for the lock.
+    pub locker: u32,
+    /// For `flock`, the thread that has opened the file: a shell opens it, and leaves the locking to flock(1).
+    pub opener: Option<u32>,
+    pub since: Ticks,
+}
+
+impl Holder {
+    fn pids(&self) -> impl Iterator<Item = u32> {
+        self.opener.into_iter().chain([self.locker])
+    }
+
+    pub fn includes(&self, process: &Lineage) -> bool {
+        self.pids().any(|pid| process.stems_from(pid, self.since))
+    }
+
+    pub fn has_thread(&self, tid: u32) -> bool {
+        self.pids().any(|pid| is_thread_of(tid, pid))
+    }
+
+    /// Whether only heirs of the descriptor are left, as after a daemon has forked. Blocks as [`Process::read`] does.
+    pub fn has_exited(&self) -> bool {
+        self.pids().filter_map(Process::read).all(|process| process.started > self.since)
+    }
+}
+
+#[derive(Default)]
+pub struct Holders(Mutex<BTreeMap<SessionId, HashMap<Ino, Vec<Holder>>>>);
+
+impl Holders {
+    pub fn is_empty(&self) -> bool {
+        self.0.lock().is_empty()
+    }
+
+    /// Of several locks of one requester, the first counts.
+    pub fn add(&self, holder: Holder) {
+        let mut sessions = self.0.lock();
+        let of_file = sessions.entry(holder.requester.session).or_default().entry(holder.ino).or_default();
+        if of_file.iter().all(|known| known.requester != holder.requester) {
+            of_file.push(holder);
+        }
+    }
+
+    /// The holders in all sessions before this one.
+    pub fn lost(&self, live: SessionId) -> Vec<Holder> {
+        self.0.lock().range(..live).flat_map(|(_, files)| files.values().flatten().copied()).collect()
+    }
+
+    /// Whether the process holds a lock on this file in this session.
+    pub fn includes(&self, session: SessionId, ino: Ino, process: &Lineage) -> bool {
+        let sessions = self.0.lock();
+        let of_file = sessions.get(&session).and_then(|files| files.get(&ino));
+        of_file.into_iter().flatten().any(|holder| holder.includes(process))
+    }
+
+    /// Remove holders of this file. `before_removal` runs while no other thread can find the holder missing.
+    pub fn remove(&self, ino: Ino, is_done: impl Fn(&Holder) -> bool, before_removal: impl Fn(Holder)) {
+        let mut sessions = self.0.lock();
+        for files in sessions.values_mut() {
+            let Some(of_file) = files.get_mut(&ino) else { continue };
+            of_file.extract_if(.., |holder| is_done(holder)).for_each(&before_removal);
+            if of_file.is_empty() {
+                files.remove(&ino);
+            }
+        }
+        sessions.retain(|_, files| !files.is_empty());
+    }
+}

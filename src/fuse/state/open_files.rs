@@ -1,0 +1,123 @@
+//! Who has opened each open file, and who may have stored in its pages.
+//!
+//! The kernel reports no `mmap`, and a page that it writes back names no process. But a store needs a handle for reading
+//! and writing, and a page that was read. So the *mappers* of such a handle are its opener and the threads that read
+//! pages through it. They are identified at the first page, because they may have ended before the write-back.
+
+use super::holders::Holder;
+use crate::abi::lineage::Lineage;
+use keelfs_fs::{Ino, SessionId};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, HashMap};
+use std::ops::RangeInclusive;
+
+/// Further threads that use one handle are not recorded.
+const MAPPERS_MAX: usize = 64;
+
+/// By inode and handle.
+#[derive(Default)]
+pub struct OpenFiles(Mutex<BTreeMap<(Ino, u64), OpenFile>>);
+
+struct OpenFile {
+    opener: u32,
+    /// The session of the mount at the time of the open.
+    session: SessionId,
+    allows_stores: bool,
+    /// By thread.
+    mappers: HashMap<u32, Lineage>,
+    /// A mapper has lost a lock. This outlasts the unlock, as the dirty pages do.
+    has_fenced_pages: bool,
+    /// The opener has lost a lock. This outlasts the unlock too: a library flushes its buffer when it closes the file.
+    is_fenced: bool,
+}
+
+impl OpenFile {
+    fn belongs_to(&self, holder: &Holder) -> bool {
+        self.session <= holder.requester.session && holder.has_thread(self.opener)
+    }
+}
+
+/// A thread, and the handle that it uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Mapper {
+    pub handle: u64,
+    pub tid: u32,
+}
+
+impl OpenFiles {
+    pub fn opened(&self, ino: Ino, handle: u64, opener: u32, flags: i32, session: SessionId) {
+        let allows_stores = flags & libc::O_ACCMODE == libc::O_RDWR;
+        let file = OpenFile {
+            opener,
+            session,
+            allows_stores,
+            mappers: HashMap::new(),
+            has_fenced_pages: false,
+            is_fenced: false,
+        };
+        self.0.lock().insert((ino, handle), file);
+    }
+
+    pub fn released(&self, ino: Ino, handle: u64) {
+        self.0.lock().remove(&(ino, handle));
+    }
+
+    pub fn opener(&self, ino: Ino, handle: u64) -> Option<u32> {
+        self.0.lock().get(&(ino, handle)).map(|file| file.opener)
+    }
+
+    /// The mappers of a file that are not recorded yet. `reader`: who reads pages now.
+    pub fn unknown_mappers(&self, ino: Ino, reader: Option<Mapper>) -> Vec<Mapper> {
+        let mut unknown = Vec::new();
+        for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {
+            if file.allows_stores && file.mappers.len() < MAPPERS_MAX {
+                let opener = Mapper { handle, tid: file.opener };
+                let reader = reader.filter(|reader| reader.handle == handle && *reader != opener);
+                let both = reader.into_iter().chain([opener]);
+                unknown.extend(both.filter(|mapper| !file.mappers.contains_key(&mapper.tid)));
+            }
+        }
+        unknown
+    }
+
+    pub fn add_mapper(&self, ino: Ino, mapper: Mapper, process: Lineage) {
+        if let Some(file) = self.0.lock().get_mut(&(ino, mapper.handle)) {
+            file.mappers.insert(mapper.tid, process);
+        }
+    }
+
+    pub fn mappers(&self, ino: Ino) -> Vec<Lineage> {
+        self.0.lock().range(handles_of(ino)).flat_map(|(_, file)| file.mappers.values().cloned()).collect()
+    }
+
+    /// Fence the handles that this holder had open when it lost its lock.
+    pub fn fence_handles(&self, holder: &Holder) {
+        for file in self.0.lock().values_mut() {
+            file.is_fenced |= file.belongs_to(holder);
+        }
+    }
+
+    /// `lost`: the holders whose handles are not marked yet.
+    pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[Holder]) -> bool {
+        let files = self.0.lock();
+        let Some(file) = files.get(&(ino, handle)) else { return false };
+        file.is_fenced || lost.iter().any(|holder| file.belongs_to(holder))
+    }
+
+    /// Fence all that this holder of a lost lock has mapped.
+    pub fn fence_pages(&self, holder: &Holder) {
+        for ((_, handle), file) in self.0.lock().iter_mut() {
+            let has_the_lock = *handle == holder.requester.handle;
+            file.has_fenced_pages |= file.mappers.values().any(|mapper| has_the_lock || holder.includes(mapper));
+        }
+    }
+
+    /// All handles of a file share its pages, so one fenced handle is enough.
+    pub fn has_fenced_pages(&self, ino: Ino) -> bool {
+        self.0.lock().range(handles_of(ino)).any(|(_, file)| file.has_fenced_pages)
+    }
+}
+
+fn handles_of(ino: Ino) -> RangeInclusive<(Ino, u64)> {
+    (ino, 0)..=(ino, u64::MAX)
+}
