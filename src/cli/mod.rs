@@ -12,7 +12,7 @@
 //! | 5 | `mount` | `mount`, `umount`, and mount points |
 //! | 6 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
 //! | 7 | `node` `cluster` | subcommands that create, run and change nodes; a whole cluster on this machine |
-//! | 8 | `setup` | `setup` and `invite`, which compose the others |
+//! | 8 | `setup` `systemd` | `setup` and `invite`, which compose the others; what the units of the package run |
 
 mod args;
 mod cluster;
@@ -28,6 +28,7 @@ mod process;
 mod remote;
 mod runtime;
 mod setup;
+mod systemd;
 
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;
@@ -112,6 +113,7 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Txn(args) => block_on(txn::txn(args, output)),
         Subcommand::Replay { dir } => crate::fuse::replay_orders(&dir).context(|| "cannot replay changes".into()),
         Subcommand::Reload(args) => remote::local::reload(args, output),
+        Subcommand::Systemd(subcommand) => systemd::run(subcommand),
         Subcommand::Generate { dir } => generate::generate(&dir),
     }
 }

@@ -18,6 +18,7 @@ mod remote;
 mod serve;
 mod setup;
 mod snapshot;
+mod systemd;
 mod top;
 pub mod values;
 
@@ -35,6 +36,7 @@ pub use remote::*;
 pub use serve::*;
 pub use setup::*;
 pub use snapshot::*;
+pub use systemd::*;
 pub use top::*;
 
 use crate::client::TreePath;
@@ -292,6 +294,9 @@ pub enum Subcommand {
     /// Have a node read its keys again, and fail if it cannot use them; for `ExecReload=` of a service
     #[command(hide = true)]
     Reload(ReloadArgs),
+    /// Boot, mount again and shut down; only the units of the package run this
+    #[command(hide = true, subcommand)]
+    Systemd(SystemdCommand),
     /// Write the man pages, the shell completions and the default settings, for packages
     #[command(hide = true)]
     Generate {

@@ -13,7 +13,7 @@ use std::process::ExitCode;
 /// The names of this program in /sbin.
 const NAMES: [&str; 2] = ["mount.keelfs", "mount.fuse.keelfs"];
 /// `mount -t fuse` puts this before the source.
-const TYPE_PREFIX: &str = "keelfs#";
+pub const TYPE_PREFIX: &str = "keelfs#";
 const USAGE: &str = "usage: mount.keelfs HOST[:PORT][,…]:/[DIR] DIRECTORY [-sfnv] [-N NAMESPACE] [-o OPTIONS]";
 
 /// Exit codes of mount(8).

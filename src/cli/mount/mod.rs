@@ -5,7 +5,8 @@ pub mod beside_node;
 pub mod guard;
 pub mod helper;
 mod metrics;
-mod overlap;
+mod oom;
+pub mod overlap;
 pub mod points;
 mod serving;
 
@@ -54,6 +55,14 @@ fn try_mount(args: &MountArgs, output: Output) -> CliResult {
         && let Some(hidden) = hidden_by_mount(&dir)
     {
         warn(&hidden);
+    }
+    // Services may start before the cluster does. Users other than root cannot mount on a closed directory.
+    if let Some(point) = &point
+        && options.retry.at_boot
+        && !args.fake
+        && rustix::process::geteuid().is_root()
+    {
+        point.close();
     }
     drop(namespace);
     match args.background {

@@ -60,6 +60,12 @@ impl Shown<'_> {
     }
 }
 
+/// Whether the process of this mount holds its socket. Sockets in other network namespaces cannot be seen.
+pub fn is_announced(mount: &table::MountEntry) -> bool {
+    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
+    String::from_utf8_lossy(&sockets).contains(&format!(" @keelfs/{}/", mount.device))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

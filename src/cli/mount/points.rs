@@ -179,7 +179,8 @@ pub fn reopen(path: &Path) {
     }
 }
 
-fn detach(path: &Path, how: Unmount) -> CliResult {
+/// Unmount, and leave the directory as it is.
+pub fn detach(path: &Path, how: Unmount) -> CliResult {
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }
 }

@@ -1,8 +1,8 @@
 //! The process that serves a mount: it waits for the cluster, mounts, and serves until it is unmounted.
 
 use super::background::Parent;
-use super::metrics;
 use super::overlap::Shown;
+use super::{metrics, oom};
 use crate::cli::args::{Export, MountArgs};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::mount::guard::MountPoint;
@@ -31,6 +31,7 @@ const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Mount, and serve until a signal arrives or a user unmounts.
 pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: Option<MountPoint>) -> CliResult {
+    oom::protect();
     let (mut signals, mut parent) = (Signals::listen()?, Parent::of(args));
     let namespace =
         Namespace::named(args.namespace.as_deref()).context(|| "cannot mount in another namespace".into())?;
@@ -166,6 +167,11 @@ impl Cluster<'_> {
                 tracing::warn!("{} waits for its cluster: {reported}", self.dir.display());
                 parent.waiting(&reported)?;
             }
+            if started.elapsed() >= ATTEMPT_TIMEOUT
+                && let Some(tree) = self.without_majority().await
+            {
+                return Ok(tree);
+            }
             if started.elapsed() >= limits.foreground {
                 parent.stop_waiting(&reported)?;
             }
@@ -174,16 +180,33 @@ impl Cluster<'_> {
         }
     }
 
+    /// The tree for the mount of a node, which needs no response to know its cluster and its root. Until a mount is
+    /// served, programs wait in the kernel, where `timeout=` does not apply.
+    async fn without_majority(&self) -> Option<Tree> {
+        if !self.args.at_once || self.args.export.path != "/" {
+            return None;
+        }
+        let remote = self.look_up().await.ok()?;
+        Some(Tree { volume: self.volume(&remote), cluster: self.args.cluster?, root: Ino::ROOT })
+    }
+
+    async fn look_up(&self) -> CliResult<Remote> {
+        let names = self.args.export.nodes.clone();
+        let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
+        let found = found.context(|| format!("cannot look up {}", self.args.export.nodes))??;
+        // Nil: any cluster that responds.
+        Remote::to(found, self.args.cluster.unwrap_or_default(), self.keys.clone(), ATTEMPT_TIMEOUT)
+    }
+
+    fn volume(&self, remote: &Remote) -> Volume {
+        remote.volume(&format!("mount {}", self.dir.display()))
+    }
+
     /// One attempt. If another process waits for the mount, a majority must respond too, so that the mount is usable.
     async fn connect(&self) -> CliResult<Tree> {
         let Export { nodes, path } = &self.args.export;
-        let names = nodes.clone();
-        let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
-        let found = found.context(|| format!("cannot look up {nodes}"))??;
-        // Nil: any cluster that responds now, and from then on only that one.
-        let cluster = self.args.cluster.unwrap_or_default();
-        let remote = Remote::to(found, cluster, self.keys.clone(), ATTEMPT_TIMEOUT)?.pinned().await?;
-        let (volume, cluster) = (remote.volume(&format!("mount {}", self.dir.display())), remote.cluster().await?);
+        let remote = self.look_up().await?.pinned().await?;
+        let (volume, cluster) = (self.volume(&remote), remote.cluster().await?);
         if path == "/" && !self.args.tell && !self.args.at_once {
             return Ok(Tree { volume, cluster, root: Ino::ROOT });
         }

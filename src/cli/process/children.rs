@@ -35,6 +35,10 @@ pub enum Service {
     Node(PathBuf),
     /// The mount of this cluster at this path.
     Mount { path: PathBuf, cluster: Uuid },
+    /// Any node, also one whose settings name its data directory.
+    AnyNode,
+    /// Any mount in our mount namespace, whoever has started it.
+    AnyMount,
 }
 
 /// A running `keelfs` process, identified by a pidfd.
@@ -48,12 +52,15 @@ pub struct Daemon {
 impl Daemon {
     /// The process that provides this service, if there is one.
     pub fn find(service: &Service) -> Option<Daemon> {
-        let pids =
-            fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-        pids.into_iter().find_map(|pid| Daemon::open(pid, service))
+        pids().find_map(|pid| Daemon::open(pid, service))
     }
 
-    fn open(pid: u32, service: &Service) -> Option<Daemon> {
+    pub fn all(service: &Service) -> Vec<Daemon> {
+        pids().filter_map(|pid| Daemon::open(pid, service)).collect()
+    }
+
+    /// `None`: this process does not provide the service.
+    pub fn open(pid: u32, service: &Service) -> Option<Daemon> {
         if !serves(pid, service) {
             return None;
         }
@@ -102,6 +109,11 @@ impl Daemon {
     }
 }
 
+fn pids() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
 /// Whether process `pid` provides this service.
 fn serves(pid: u32, service: &Service) -> bool {
     // Check the program before the arguments. Reading the arguments waits while the process maps or unmaps memory, and
@@ -117,6 +129,8 @@ fn serves(pid: u32, service: &Service) -> bool {
         (Some(named @ Service::Mount { .. }), wanted @ Service::Mount { .. }) => {
             named == *wanted && sees_our_mounts(pid)
         }
+        (_, Service::AnyNode) => matches!(argv[..], [_, b"serve", ..]),
+        (_, Service::AnyMount) => matches!(argv[..], [_, b"mount", ..]) && sees_our_mounts(pid),
         _ => false,
     }
 }

@@ -87,7 +87,7 @@ pub fn all_mount_points_in(device: Option<(u32, u32)>) -> Vec<PathBuf> {
 }
 
 /// Spaces, tabs, newlines and backslashes are escaped in octal: `\040`.
-fn unescape(field: &[u8]) -> PathBuf {
+pub fn unescape(field: &[u8]) -> PathBuf {
     let mut bytes = Vec::with_capacity(field.len());
     let mut rest = field;
     while let Some((&first, tail)) = rest.split_first() {

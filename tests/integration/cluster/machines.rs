@@ -69,6 +69,8 @@ start() {
 pid=$(cat /var/lib/keelfs.pid 2>/dev/null)
 [ -e "/proc/$pid/exe" ] || pid=
 while [ "${1#-}" != "$1" ]; do shift; done
+# scripts/machines tests the other units.
+case $2 in keelfs-*) exit ;; esac
 case $1 in
     daemon-reload) ;;
     reload) MAINPID=$pid; eval "$(value ExecReload)" ;;

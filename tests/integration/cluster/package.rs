@@ -17,7 +17,7 @@ fn the_package_is_installed_upgraded_and_purged() {
     let Some(machines) = Machines::start(1) else { return };
     let run = |script: &str| machines.run(1, script).expect_success().stdout;
     run("dpkg -i keelfs.deb && dpkg --verify keelfs && bash -n /usr/share/bash-completion/completions/keelfs");
-    run("systemd-analyze verify --man=no /usr/lib/systemd/system/keelfs.service");
+    run("systemd-analyze verify --man=no /usr/lib/systemd/system/keelfs*.service");
     let unstarted = machines.run(1, "[ ! -e /var/lib/keelfs.pid ] && keelfs serve --config /etc/keelfs/keelfs.toml");
     assert_eq!(unstarted.status.and_then(|status| status.code()), Some(78), "{}", unstarted.stderr);
     assert!(unstarted.stderr.contains("keelfs init"), "{}", unstarted.stderr);

@@ -122,12 +122,12 @@ fn programs_wait_in_a_mount_until_the_cluster_responds() {
     let mut cluster = Cluster::new();
     let (point, id) = (cluster.point("m"), cluster.id.to_string());
     let nodes = format!("{UNKNOWN},{}", cluster.address);
-    let arguments = ["mount", "--own-session", &nodes, text(&point), "--cluster", &id, "--at-once", "-o", "timeout=1s"];
+    let arguments = ["mount", "--own-session", &nodes, text(&point), "--cluster", &id, "--at-once"];
     cluster.spawn(&mut keelfs(&arguments));
     wait_for("the mount", || mounted_at(&point));
     let file = point.join("file");
     let writer = cluster.spawn(Command::new("sh").args(["-c", "echo first > \"$0\""]).arg(&file)).id();
-    // Programs wait longer than `timeout=`, and can be killed.
+    // Programs that wait can be killed.
     let waited = Command::new("timeout").args(["3", "stat"]).arg(&point).output().expect("timeout");
     assert_eq!(waited.status.code(), Some(124), "{}", String::from_utf8_lossy(&waited.stderr));
     cluster.start();
@@ -136,6 +136,53 @@ fn programs_wait_in_a_mount_until_the_cluster_responds() {
     assert!(written.success(), "{written}");
     assert_eq!(fs::read_to_string(&file).expect("the file"), "first\n");
     succeeds(&mut keelfs(&["umount", text(&point)]));
+}
+
+#[test]
+fn df_ends_on_a_node_that_boots_alone() {
+    let mut cluster = Cluster::new();
+    let (point, id, node) = (cluster.point("m"), cluster.id.to_string(), cluster.address.to_string());
+    cluster.spawn(&mut keelfs(&["mount", &node, text(&point), "--cluster", &id, "--at-once", "-o", "timeout=1s"]));
+    wait_for("the mount", || mounted_at(&point));
+    let df = cluster.spawn(Command::new("df").arg(&point).stderr(Stdio::null()));
+    assert!(!wait_for("df", || df.try_wait().expect("its status")).success());
+    cluster.start();
+    wait_for("a write", || fs::write(point.join("file"), "").ok());
+    succeeds(&mut keelfs(&["umount", text(&point)]));
+}
+
+#[test]
+fn a_client_that_waits_for_its_cluster_takes_no_local_files() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can mount on a locked directory");
+    }
+    let mut cluster = Cluster::new();
+    let (point, source) = (cluster.point("m"), format!("{}:/", cluster.address));
+    assert_eq!(helper(&cluster, &[&source, text(&point), "-o", "_netdev,bg,retry=2"]).0, Some(0));
+    fs::write(point.join("upload"), "").expect_err("a write to the local disk");
+    cluster.start();
+    wait_for("the mount", || mounted_at(&point));
+    fs::write(point.join("upload"), "").expect("a file in the tree");
+    succeeds(&mut keelfs(&["umount", text(&point)]));
+    fs::write(point.join("local"), "").expect("an unlocked directory");
+}
+
+#[test]
+fn a_mount_lowers_its_oom_score_as_far_as_it_may() {
+    let adjusted = |adjustment: &str, program: &str| {
+        let mut choom = Command::new("choom");
+        choom.args(["-n", adjustment, "--", program]);
+        choom
+    };
+    let is_allowed = |adjustment: &&str| adjusted(adjustment, "true").output().expect("choom").status.success();
+    let lowest = ["-900", "0"].into_iter().find(is_allowed).unwrap_or("1000");
+    let mut cluster = Cluster::new();
+    cluster.start();
+    let (point, node) = (cluster.point("m"), cluster.address.to_string());
+    let pid = cluster.spawn(adjusted("1000", env!("CARGO_BIN_EXE_keelfs")).args(["mount", &node, text(&point)])).id();
+    wait_for("the mount", || mounted_at(&point));
+    assert_eq!(fs::read_to_string(format!("/proc/{pid}/oom_score_adj")).expect("its score").trim(), lowest);
+    succeeds(&mut keelfs(&["umount", "--lazy", text(&point)]));
 }
 
 #[test]

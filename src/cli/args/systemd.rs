@@ -1,0 +1,16 @@
+//! The arguments of `systemd`.
+
+use std::path::PathBuf;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum SystemdCommand {
+    /// Write drop-ins for the mounts of /etc/fstab; for a generator
+    Generate {
+        /// The directory of the generated units
+        dir: PathBuf,
+    },
+    /// Mount the lines of /etc/fstab again whenever the process of their mount is killed
+    Remount,
+    /// If the machine shuts down: wait for its services, end its mounts, and wait until others do not need its node
+    Shutdown,
+}

@@ -1,0 +1,21 @@
+//! Protects the process of a mount from the OOM killer. Its end fails all programs that use the mount, and `memory=`
+//! bounds its size.
+
+use std::fs;
+
+const ADJUSTMENT: &str = "/proc/self/oom_score_adj";
+/// As for the system's D-Bus. At -1000, a control group that contains only the mount would hang at its limit.
+const PROTECTED: i32 = -900;
+/// Without CAP_SYS_RESOURCE, a process can at most undo a raise that it has inherited.
+const NEUTRAL: i32 = 0;
+
+/// Lower the score as far as this process may.
+pub fn protect() {
+    let inherited = fs::read_to_string(ADJUSTMENT).ok().and_then(|text| text.trim().parse().ok()).unwrap_or(NEUTRAL);
+    for adjustment in [NEUTRAL, PROTECTED] {
+        if adjustment < inherited {
+            // Ordinary users and most containers get a refusal, and can do nothing about it.
+            let _ = fs::write(ADJUSTMENT, adjustment.to_string());
+        }
+    }
+}

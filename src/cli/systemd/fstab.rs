@@ -1,0 +1,77 @@
+//! The lines of `/etc/fstab` that show the tree: mounts of keelfs, and bind mounts of their directories.
+
+use crate::cli::args::SETTINGS;
+use crate::cli::mount::helper::TYPE_PREFIX;
+use crate::cli::remote::settings;
+use crate::fuse::table::unescape;
+use std::path::{Path, PathBuf};
+
+#[derive(Clone, Debug)]
+pub struct Line {
+    pub source: PathBuf,
+    pub target: PathBuf,
+    fs_type: String,
+    /// Separated by commas.
+    pub options: String,
+}
+
+impl Line {
+    fn parse(text: &str) -> Option<Line> {
+        if text.trim_start().starts_with('#') {
+            return None;
+        }
+        let mut fields = text.split_whitespace().map(|field| unescape(field.as_bytes()));
+        Some(Line {
+            source: fields.next()?,
+            target: fields.next()?,
+            fs_type: fields.next()?.to_str()?.into(),
+            options: fields.next().unwrap_or_default().to_str()?.into(),
+        })
+    }
+
+    /// Whether the line has this option, with or without a value.
+    pub fn has(&self, name: &str) -> bool {
+        self.options.split(',').any(|option| option.split('=').next() == Some(name))
+    }
+
+    pub fn is_bind(&self) -> bool {
+        self.has("bind") || self.has("rbind")
+    }
+
+    fn is_keelfs(&self) -> bool {
+        matches!(&*self.fs_type, "keelfs" | "fuse.keelfs") || self.source.to_string_lossy().starts_with(TYPE_PREFIX)
+    }
+}
+
+/// The mounts come before the bind mounts. No path is accessed, because a mount may be dead or wait for its cluster.
+pub fn lines() -> Vec<Line> {
+    let text = std::fs::read("/etc/fstab").unwrap_or_default();
+    let mount_of_node = settings::load(Path::new(SETTINGS)).ok().and_then(|settings| settings.mount);
+    select(&String::from_utf8_lossy(&text), mount_of_node)
+}
+
+fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<Line> {
+    let (mut binds, mut mounts): (Vec<_>, Vec<_>) = text.lines().filter_map(Line::parse).partition(Line::is_bind);
+    mounts.retain(Line::is_keelfs);
+    let points: Vec<_> = mounts.iter().map(|mount| &mount.target).chain(&mount_of_node).collect();
+    binds.retain(|bind| points.iter().any(|point| bind.source.starts_with(point)));
+    [mounts, binds].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lines_that_show_the_tree_are_selected() {
+        let text = r"
+            /dev/sda1 / ext4 defaults 0 1
+            /srv/my\040www/logs /logs none bind,_netdev 0 0
+            keel1:/ /srv/my\040www fuse.keelfs _netdev 0 0
+            #keel1:/ /old fuse.keelfs _netdev 0 0
+            /srv/shared/app /app none rbind
+            /srv/shared2 /other none bind";
+        let targets: Vec<_> = select(text, Some("/srv/shared".into())).into_iter().map(|line| line.target).collect();
+        assert_eq!(targets, ["/srv/my www", "/logs", "/app"].map(PathBuf::from));
+    }
+}
