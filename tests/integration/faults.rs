@@ -8,9 +8,10 @@ use std::fs;
 use std::path::Path;
 
 const PAGE: &str = "tests/FAULTS.md";
-const ROWS: usize = 66;
+const ROWS: usize = 70;
 /// The first words of a cell that names no test.
 const NO_TEST: &str = "not shown:";
+const MACHINES: &str = "tests/machines";
 const CHAOS: &str = "tests/chaos";
 
 #[test]
@@ -57,8 +58,8 @@ fn errors_in(root: &Path, number: usize, cell: &str) -> Vec<String> {
     missing.map(|name| format!("row {number}: there is no test {name}")).collect()
 }
 
-/// Whether this names a test that runs: `file::function`, a nemesis as `tests/chaos::name`, or a golden script. A
-/// function that a test calls is named like a test.
+/// Whether this names a test that runs: `file::function`, a nemesis as `tests/chaos::name`, an event of the story as
+/// `tests/machines::name`, or a golden script. A function that a test calls is named like a test.
 fn runs(root: &Path, name: &str) -> bool {
     if name.ends_with(".script") {
         return root.join(name).is_file();
@@ -66,6 +67,8 @@ fn runs(root: &Path, name: &str) -> bool {
     let Some((file, function)) = name.split_once("::") else { return false };
     if file == CHAOS {
         nemeses(root).contains_key(function)
+    } else if file == MACHINES {
+        read(&root.join(MACHINES).join("story")).lines().any(|event| event.split(' ').next() == Some(function))
     } else {
         tests_of(&read(&root.join(file))).contains(function) || is_called(root, file, function)
     }

@@ -1,0 +1,124 @@
+# What happens to the machines. An event ends when all services work again; `power_off_all` ends with `boot_all`.
+# shellcheck shell=bash disable=SC2034,SC2154 # run.bash sources the files that share the variables
+
+declare -A mount_options=([keel1]=rw [keel2]=rw [keel3]=rw [web]=rw)
+
+# set_up MACHINE…: these machines write behind, and the others have default mounts.
+set_up() {
+    local machine
+    for machine; do
+        mount_options[$machine]=write-behind
+    done
+    build_machines
+    power_on "${machines[@]}"
+    {
+        install_package "${EARLIER_PACKAGE:-$PACKAGE}"
+        create_cluster
+        create_volumes
+    } >installation
+    for machine in "${machines[@]}"; do
+        install_services "$machine"
+    done
+    if [ -n "$EARLIER_PACKAGE" ]; then
+        install_package "$PACKAGE" >>installation
+    fi
+    await_services
+}
+
+# cut_off MACHINE SECONDS: packets vanish, and the machine still sees its link.
+cut_off() {
+    allow_loss "$1"
+    ip link set dev "$1" nomaster
+    sleep "$2"
+    ip link set dev "$1" master switch
+    await_services
+}
+
+# pause MACHINE SECONDS
+pause() {
+    allow_loss "$1"
+    echo 1 >"/sys/fs/cgroup/$1/cgroup.freeze"
+    sleep "$2"
+    echo 0 >"/sys/fs/cgroup/$1/cgroup.freeze"
+    await_services
+}
+
+# slow_link MACHINE SECONDS RATE: an upload fills the link meanwhile.
+slow_link() {
+    local upload=/srv/shared/$1/saver/upload uploader
+    set_rate "$1" "$3"
+    on "$1" dd if=/state of="$upload" bs=100k conv=fsync status=none &
+    uploader=$!
+    sleep "$2"
+    set_rate "$1" "$link_rate"
+    wait $uploader || violation "an upload over the slow link of $1 has failed"
+    on "$1" cmp /state "$upload" || violation "the upload of $1 is incomplete"
+    await_services
+}
+
+# kill_mounts MACHINE…
+kill_mounts() {
+    local machine
+    for machine; do
+        allow_loss "$machine"
+        on "$machine" kill -KILL "$(mount_process "$machine")"
+    done
+    await_services
+}
+
+# power_off_one MACHINE: and boot it again.
+power_off_one() {
+    local observer=keel1 nodes=2
+    case $1 in
+        keel1) observer=keel2 ;;
+        web) nodes=3 ;;
+    esac
+    note_sessions "$1"
+    power_off "$1"
+    check_sessions_closed $observer
+    await "status shows $nodes nodes" status_shows $observer $nodes
+    power_on "$1"
+    await_services
+    check_saved "$1"
+}
+
+# power_off_all MACHINE: this machine saves last, when the others have nothing left to do.
+power_off_all() {
+    note_sessions "${machines[@]}"
+    touch "$1/saves-late"
+    power_off "${machines[@]}"
+    rm "$1/saves-late"
+}
+
+# boot_all SECONDS MACHINE…: in this order. The second node, which completes the majority, comes so much later.
+boot_all() {
+    local seconds=$1 machine nodes=0 early=()
+    for machine in "${@:2}"; do
+        if [ "$machine" != web ]; then
+            nodes=$((nodes + 1))
+            if [ $nodes = 2 ]; then
+                wait_without_majority "$seconds" "${early[@]}"
+            fi
+        fi
+        power_on "$machine"
+        early+=("$machine")
+    done
+    check_sessions_closed keel1
+    await_services
+    check_saved "${machines[@]}"
+}
+
+# wait_without_majority SECONDS MACHINE…
+wait_without_majority() {
+    local machine waits=()
+    sleep "$1" &
+    waits+=($!)
+    # The checks take as long as the timeout of a mount.
+    if [ "$1" -ge 30 ]; then
+        for machine in "${@:2}"; do
+            check_without_majority "$machine" &
+            waits+=($!)
+        done
+    fi
+    wait "${waits[@]}"
+}

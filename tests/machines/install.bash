@@ -1,0 +1,45 @@
+# What an administrator does once: the cluster as in docs/setup.md, and the services as in docs/containers.md.
+# shellcheck shell=bash disable=SC2154 # run.bash sources the files that set the variables
+
+install_package() {
+    local machine
+    for machine in "${machines[@]}"; do
+        cp "$1" "/run/$machine/disk/keelfs.deb"
+        on "$machine" dpkg --force-confold --install /keelfs.deb
+        rm "/run/$machine/disk/keelfs.deb"
+    done
+}
+
+create_cluster() {
+    on keel1 keelfs setup -o "${mount_options[keel1]}"
+    on keel1 keelfs invite | on keel2 keelfs setup --invitation - -o "${mount_options[keel2]}"
+    on keel1 keelfs invite | on keel3 keelfs setup --invitation - -o "${mount_options[keel3]}"
+    on keel1 keelfs invite --client | on web keelfs setup --invitation - -o "${mount_options[web]}"
+}
+
+create_volumes() {
+    local machine
+    for machine in "${machines[@]}"; do
+        on keel1 mkdir -p "/srv/shared/$machine"/{logger,saver}
+    done
+    on keel1 mkdir /srv/shared/{www,database}
+    on keel1 cp /usr/share/common-licenses/Apache-2.0 /srv/shared/www/page
+    on keel1 sqlite3 /srv/shared/database/db 'pragma journal_mode = wal' 'create table commits(id)'
+    on keel1 sync /srv/shared
+}
+
+install_services() {
+    local disk=/run/$1/disk role=node
+    if [ "$1" = web ]; then
+        role=client
+    fi
+    head -c 12M /dev/urandom >"$disk/state"
+    touch "$RECORDS/$1"/{logger,reader,database,saver,written}
+    cp "$here"/services/* "$disk/usr/local/bin"
+    cp "$here"/units/*.service "$disk/etc/systemd/system"
+    install -D -m 644 "$here/units/$role.conf" "$disk/etc/systemd/system/app-.service.d/$role.conf"
+    cp "$here/units/restart.conf" "$disk/etc/systemd/system/app-.service.d"
+    # The line that the manual gives.
+    grep '^/srv/shared/www ' "$here/../../docs/mounting.md" >>"$disk/etc/fstab"
+    on "$1" systemctl --quiet enable --now app-{logger,reader,database,saver}
+}

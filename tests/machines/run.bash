@@ -1,0 +1,26 @@
+#!/usr/bin/env bash
+# Plays the events of a run, as process 1 of the namespaces of isolate.bash. After the setup, no command repairs anything.
+set -eEuo pipefail
+here=$(dirname "$(readlink -f "$0")")
+export LC_ALL=C
+[ $$ = 1 ] || exit 2
+trap 'echo "${BASH_SOURCE[0]##*/}:$LINENO: failed: $BASH_COMMAND" >&2' ERR
+
+# shellcheck source=tests/machines/hardware.bash
+source "$here/hardware.bash"
+# shellcheck source=tests/machines/checks.bash
+source "$here/checks.bash"
+# shellcheck source=tests/machines/install.bash
+source "$here/install.bash"
+# shellcheck source=tests/machines/events.bash
+source "$here/events.bash"
+
+cd "$RECORDS"
+mapfile -t events <events
+for event in "${events[@]}"; do
+    echo "$(date +%T) $event"
+    $event
+done
+echo "$(date +%T) the last checks"
+check_end
+[ ! -e violations ]
