@@ -253,8 +253,7 @@ impl Filesystem for Adapter {
         if !owners.is_empty() {
             self.mounted.release(self.mounted.ino(inode), owners);
         }
-        self.mounted.remove_former_holders(self.mounted.ino(inode));
-        self.mounted.open_files.released(self.mounted.ino(inode), handle.0);
+        self.mounted.remove_open_file(self.mounted.ino(inode), handle.0);
         self.mounted.handles.close(self.mounted.ino(inode));
         reply.ok();
         self.polling.after_request(0, true);

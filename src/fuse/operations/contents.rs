@@ -210,6 +210,7 @@ impl Call {
     /// The program that stored in these pages may have closed the file, and then never learns of the error.
     fn note_lost_pages(&self, ino: Ino, errno: Errno) {
         self.mounted.inodes.with(ino, |inode| inode.note_lost_pages());
+        self.mounted.open_files.note_failed_write_back(ino);
         let (why, number) = (std::io::Error::from_raw_os_error(errno.code()).to_string(), ino.0);
         let message = format!(
             "stores through a mapping of inode {number} are lost: {why}; `find -inum {number}` finds the file, and msync reports \

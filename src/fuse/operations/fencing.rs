@@ -26,6 +26,8 @@ use std::time::{Duration, Instant};
 
 /// How long `/proc` may take. A process in `execve` blocks it, and may itself wait for the request that asks.
 const INSPECTION_TIME: Duration = Duration::from_secs(2);
+/// The kernel still uses a file for a moment after it has sent the release.
+const RELEASE_TIME: Duration = Duration::from_millis(50);
 const FENCED: Failure = Failure::Refused(Refusal::SessionEnded);
 
 impl Call {
@@ -167,8 +169,22 @@ impl Mounted {
         self.holders.add(Holder { ino, requester, locker, opener, since: Ticks::now() });
     }
 
+    /// The kernel has released a handle.
+    pub fn remove_open_file(&self, ino: Ino, handle: u64) {
+        self.remove_former_holders(ino);
+        let has_failed_write_back = self.open_files.released(ino, handle);
+        if has_failed_write_back {
+            // The kernel keeps the error with the inode, and would report it to the next program.
+            let notifier = self.notifier.clone();
+            self.runtime.spawn_blocking(move || {
+                std::thread::sleep(RELEASE_TIME);
+                notifier.prune(&[ino]);
+            });
+        }
+    }
+
     /// Remove the holders whose locks on this file are released. If a lock was lost, their files stay fenced.
-    pub fn remove_former_holders(&self, ino: Ino) {
+    pub(super) fn remove_former_holders(&self, ino: Ino) {
         let is_done = |holder: &Holder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
         self.holders.remove(ino, is_done, |holder| {
             if holder.requester.session != self.volume.live_session() {

@@ -29,6 +29,7 @@ struct OpenFile {
     has_fenced_pages: bool,
     /// The opener has lost a lock. This outlasts the unlock too: a library flushes its buffer when it closes the file.
     is_fenced: bool,
+    has_failed_write_back: bool,
 }
 
 impl OpenFile {
@@ -54,12 +55,18 @@ impl OpenFiles {
             mappers: HashMap::new(),
             has_fenced_pages: false,
             is_fenced: false,
+            has_failed_write_back: false,
         };
         self.0.lock().insert((ino, handle), file);
     }
 
-    pub fn released(&self, ino: Ino, handle: u64) {
-        self.0.lock().remove(&(ino, handle));
+    pub fn note_failed_write_back(&self, ino: Ino) {
+        self.0.lock().range_mut(handles_of(ino)).for_each(|(_, file)| file.has_failed_write_back = true);
+    }
+
+    /// Returns whether a write-back of the file has failed while this handle was open.
+    pub fn released(&self, ino: Ino, handle: u64) -> bool {
+        self.0.lock().remove(&(ino, handle)).is_some_and(|file| file.has_failed_write_back)
     }
 
     pub fn opener(&self, ino: Ino, handle: u64) -> Option<u32> {

@@ -19,6 +19,7 @@ printf new | keelfs lock /l --wait 100 -- keelfs write /killed.mapped || true
 kill -CONT $mount
 soon test ! -e "/proc/$command"
 is new keelfs read /killed.mapped
+is new cat away/killed.mapped
 
 # A command that keeps its lock keeps its stores.
 touch go
