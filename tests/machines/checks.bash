@@ -73,6 +73,7 @@ check_saved() {
     local machine state
     for machine; do
         state=/srv/shared/$machine/saver/state
+        await "$machine has its mount" on "$machine" test -d "${state%/*}"
         on "$machine" cmp /state "$state" || violation "the state that $machine has saved at shutdown is lost"
         on "$machine" rm -f "$state"
         on "$machine" sync /srv/shared

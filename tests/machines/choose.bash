@@ -33,7 +33,7 @@ while [ $planned_seconds -lt 150 ]; do
     shuffle_machines
     draw 5 10 20 35 50 90
     seconds=$drawn
-    draw cut_off cut_off pause slow_link kill_mounts power_off_one power_off_all
+    draw cut_off cut_off pause slow_link kill_mounts power_off_one power_off_all power_off_all
     case $drawn in
         cut_off | pause)
             echo "$drawn ${machines[0]} $seconds"

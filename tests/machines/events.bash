@@ -78,8 +78,8 @@ power_off_one() {
     check_sessions_closed $observer
     await "status shows $nodes nodes" status_shows $observer $nodes
     power_on "$1"
-    await_services
     check_saved "$1"
+    await_services
 }
 
 # power_off_all MACHINE: this machine saves last, when the others have nothing left to do.
@@ -104,8 +104,8 @@ boot_all() {
         early+=("$machine")
     done
     check_sessions_closed keel1
-    await_services
     check_saved "${machines[@]}"
+    await_services
 }
 
 # wait_without_majority SECONDS MACHINE…

@@ -41,5 +41,9 @@ install_services() {
     cp "$here/units/restart.conf" "$disk/etc/systemd/system/app-.service.d"
     # The line that the manual gives.
     grep '^/srv/shared/www ' "$here/../../docs/mounting.md" >>"$disk/etc/fstab"
+    # With nofail, a line also works if its author has forgotten _netdev.
+    if [ "$1" = keel2 ]; then
+        sed -i s/_netdev,// "$disk/etc/fstab"
+    fi
     on "$1" systemctl --quiet enable --now app-{logger,reader,database,saver}
 }

@@ -2,9 +2,8 @@
 
 use crate::cli::args::SETTINGS;
 use crate::cli::mount::helper::TYPE_PREFIX;
-use crate::cli::remote::settings;
 use crate::fuse::table::unescape;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 #[derive(Clone, Debug)]
 pub struct Line {
@@ -46,8 +45,13 @@ impl Line {
 /// The mounts come before the bind mounts. No path is accessed, because a mount may be dead or wait for its cluster.
 pub fn lines() -> Vec<Line> {
     let text = std::fs::read("/etc/fstab").unwrap_or_default();
-    let mount_of_node = settings::load(Path::new(SETTINGS)).ok().and_then(|settings| settings.mount);
-    select(&String::from_utf8_lossy(&text), mount_of_node)
+    select(&String::from_utf8_lossy(&text), mount_of_node())
+}
+
+/// Loading all settings would look up their host names, and a generator runs before the network is up.
+fn mount_of_node() -> Option<PathBuf> {
+    let settings: toml::Table = std::fs::read_to_string(SETTINGS).ok()?.parse().ok()?;
+    settings.get("mount")?.as_str().map(PathBuf::from)
 }
 
 fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<Line> {

@@ -36,6 +36,21 @@ fn the_package_is_installed_upgraded_and_purged() {
     run("[ ! -e /etc/keelfs/keelfs.toml ] && [ -e /etc/keelfs/keys/key.pem ] && [ -e /var/lib/keelfs/identity.toml ]");
 }
 
+#[test]
+fn the_generator_needs_no_names_and_keeps_a_wait_that_was_chosen() {
+    let Some(machines) = Machines::start(1) else { return };
+    let script = r#"dpkg -i keelfs.deb
+        echo 'listen = "unknown-at-boot:7700"' >>/etc/keelfs/keelfs.toml
+        echo '/srv/shared/www /www none bind,_netdev' >>/etc/fstab
+        echo 'keel1:/ /patient fuse.keelfs _netdev,nofail' >>/etc/fstab
+        echo 'keel1:/ /chosen fuse.keelfs _netdev,nofail,retry=1' >>/etc/fstab
+        echo 'keel1:/ /required fuse.keelfs _netdev' >>/etc/fstab
+        /usr/lib/systemd/system-generators/keelfs-generator units
+        grep -x After=keelfs.service units/www.mount.d/keelfs.conf
+        [ "$(grep -rl TimeoutSec units)" = units/patient.mount.d/keelfs.conf ]"#;
+    machines.run(1, script).expect_success();
+}
+
 /// The program of `scripts/package --static`, or `None` if something is missing that the script would have to install.
 fn static_program() -> Option<String> {
     let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/package"));
