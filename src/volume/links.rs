@@ -22,7 +22,7 @@ const LINKS_MAX: usize = 96;
 pub(super) enum Lane {
     /// Read indexes.
     Confirm,
-    /// What a client that keeps answers has to drop.
+    /// What a client that keeps answers has to drop, and probes.
     Renewal,
     /// Watchers, whose requests wait.
     Events,

@@ -12,6 +12,7 @@ pub mod cache;
 pub mod caller;
 pub mod events;
 pub mod lease;
+mod liveness;
 pub mod nodes;
 pub mod view;
 
@@ -29,25 +30,23 @@ use nodes::Nodes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
-use tokio::time::{sleep, sleep_until, timeout_at};
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep_until, timeout_at};
 
 /// How long one node may work on a request before the client tries the next one. It is longer than an election.
 const TRY_TIME: Duration = Duration::from_secs(8);
 /// How often a late command is repeated before its body is sent again.
 const TRIES_WITHOUT_BODY: u32 = 16;
-/// A node that fails a request for so long is left.
+/// A node that keeps failing a request for so long is left.
 const STAY_TIME: Duration = Duration::from_millis(500);
 /// The response may come so much later than the deadline that the node was given.
 const GRACE: Duration = Duration::from_millis(500);
 /// The pause before the second retry. It doubles up to the longest. The first retry comes at once.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// How often a client asks for the members, and how long that may take.
-const MEMBERS_EVERY: Duration = Duration::from_secs(1);
-const MEMBERS_TIME: Duration = Duration::from_secs(5);
 /// How long a node may take to answer a client that keeps answers: longer than a lease.
 const RENEWAL_TIME: Duration = Duration::from_millis(600);
 /// How long the test of the preferred node may take.
@@ -67,6 +66,10 @@ struct Inner {
     nodes: Mutex<Nodes>,
     links: Links,
     resolver: Resolver,
+    /// A request has left its node for the next one.
+    node_changed: Arc<Notify>,
+    /// The node that was last found [silent](liveness).
+    silent: watch::Sender<Option<SocketAddr>>,
 }
 
 /// Why a client has no node to connect to.
@@ -118,8 +121,15 @@ impl Client {
     }
 
     fn of(own: Identity, addresses: Vec<SocketAddr>, here: Option<Server>) -> Client {
-        let (nodes, links) = (Mutex::new(Nodes::new(addresses)), Links::new(own));
-        Client { inner: Arc::new(Inner { here, nodes, links, resolver: Resolver::default() }), holder: Arc::default() }
+        let inner = Inner {
+            here,
+            nodes: Mutex::new(Nodes::new(addresses)),
+            links: Links::new(own),
+            resolver: Resolver::default(),
+            node_changed: Arc::default(),
+            silent: watch::Sender::default(),
+        };
+        Client { inner: Arc::new(inner), holder: Arc::default() }
     }
 
     /// The same connections, for another session.
@@ -134,7 +144,7 @@ impl Client {
     /// Keep the addresses those of the members, as long as the client exists.
     pub(super) fn follow_members(&self) {
         if self.inner.here.is_none() {
-            tokio::spawn(follow_members(Arc::downgrade(&self.inner)));
+            tokio::spawn(liveness::watch(Arc::downgrade(&self.inner), self.inner.node_changed.clone()));
         }
     }
 
@@ -394,12 +404,17 @@ impl Client {
         body: &Bytes,
         deadline: Instant,
     ) -> Result<Answered<C::Response>, Failure> {
-        let (mut uncertain, mut tries, mut since, mut leader) = (false, 0, Instant::now(), None);
+        let mut uncertain = false;
+        let mut tries = 0;
+        let mut failing_since = None;
+        let mut leader = None;
+        let may_change_node = only.is_none() && repeat != Repeat::No;
         while Instant::now() < deadline {
             let target = only.cloned().or_else(|| leader.take()).or_else(|| self.target());
             let target = target.ok_or(Failure::NoMajority)?;
+            let begun = Instant::now();
             let until = match (&target, repeat) {
-                (Route::At(_), Repeat::Yes) => deadline.min(Instant::now() + TRY_TIME),
+                (Route::At(_), Repeat::Yes) => deadline.min(begun + TRY_TIME),
                 _ => deadline,
             };
             let heard = *self.inner.links.heard.lock();
@@ -408,7 +423,11 @@ impl Client {
             if C::IS_COMMAND && caller::is_gone() {
                 break;
             }
-            let mut tried = self.try_at(&target, whole, body, deadline.min(until + GRACE)).await;
+            let mut tried = tokio::select! {
+                biased;
+                tried = self.try_at(&target, whole, body, deadline.min(until + GRACE)) => tried,
+                () = self.falls_silent(&target, body), if may_change_node => Err(TryError::Unknown),
+            };
             if C::IS_COMMAND && Lane::of(body) == Lane::Bulk && self.may_be_late(&tried, heard) {
                 tried = Box::pin(self.try_without_body(&target, &request, deadline)).await;
             }
@@ -430,9 +449,13 @@ impl Client {
             if uncertain && repeat == Repeat::No {
                 break;
             }
-            if since.elapsed() >= STAY_TIME {
+            // One failure is no reason to leave a node: it ends a try when it learns of a new leader.
+            let now = Instant::now();
+            let has_used_its_time = now + GRACE >= until && now >= begun + STAY_TIME;
+            let since = *failing_since.get_or_insert(now);
+            if has_used_its_time || now >= since + STAY_TIME {
                 self.leave(&target);
-                since = Instant::now();
+                failing_since = None;
             }
             sleep_until(deadline.min(Instant::now() + pause(tries)).into()).await;
         }
@@ -497,6 +520,7 @@ impl Client {
     fn leave(&self, target: &Route) {
         if let Route::At(address) = target {
             self.inner.nodes.lock().leave(*address);
+            self.inner.node_changed.notify_one();
         }
     }
 
@@ -518,16 +542,6 @@ fn has_always_confirmed(failure: &Failure, freshness: Freshness) -> bool {
 /// The result of a request that changes nothing. It does not matter then whether a try was executed.
 fn unchanged<T>(result: Result<T, Failure>) -> Result<T, Failure> {
     result.map_err(|failure| if failure == Failure::Unknown { Failure::NoMajority } else { failure })
-}
-
-async fn follow_members(client: Weak<Inner>) {
-    loop {
-        sleep(MEMBERS_EVERY).await;
-        let Some(inner) = client.upgrade() else { return };
-        let client = Client { inner, holder: Arc::default() };
-        client.learn_members(Instant::now() + MEMBERS_TIME).await;
-        client.test_preferred_node().await;
-    }
 }
 
 /// The pause after so many tries: none, then doubling.

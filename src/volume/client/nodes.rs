@@ -52,6 +52,14 @@ impl Nodes {
         self.at = next;
     }
 
+    /// Use this substitute, unless a request has already left the silent node.
+    pub(super) fn replace(&mut self, silent: SocketAddr, substitute: SocketAddr) {
+        if self.current() == Some(silent) {
+            self.leave(silent);
+            self.at = self.addresses.iter().position(|address| *address == substitute).unwrap_or(self.at);
+        }
+    }
+
     /// The preferred node, if it is time to test it.
     pub(super) fn to_test(&self) -> Option<SocketAddr> {
         let is_due = self.at != 0 && self.failed.elapsed() >= TEST_AFTER;

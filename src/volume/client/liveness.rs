@@ -1,0 +1,97 @@
+//! Notices that the node in use has fallen silent.
+//!
+//! A machine that loses its power or its cable closes no connection, so a request to it would wait for the whole time of
+//! a try. A client asks for the members every second. When that answer is late, the client probes all nodes.
+//!
+//! Decision: a node counts as silent only if another node answers at the same time. So a client whose own link is slow
+//! or cut keeps its requests in flight.
+
+use super::{Client, Inner, Route};
+use crate::links::{Lane, To};
+use crate::protocol::GetRoster;
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use std::convert::Infallible;
+use std::future::pending;
+use std::net::SocketAddr;
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant};
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+/// How often a client asks for the members, and how long that may take.
+const MEMBERS_EVERY: Duration = Duration::from_secs(1);
+const MEMBERS_TIME: Duration = Duration::from_secs(5);
+/// The nodes are probed when that answer takes longer than this.
+const LATE_TIME: Duration = Duration::from_millis(150);
+/// How long a node may take to answer a probe. With the times above, this is about as long as an election.
+const PROBE_TIME: Duration = Duration::from_millis(600);
+/// The same for the second probe, before a large request is given up. Such a request may itself fill the link.
+const SECOND_PROBE_TIME: Duration = Duration::from_secs(2);
+
+/// Follow the members, and keep the client at a node that answers, as long as the client exists. `node_changed`: the
+/// client has gone to a node of which it knows nothing.
+pub(super) async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
+    loop {
+        let _ = timeout(MEMBERS_EVERY, node_changed.notified()).await;
+        let Some(inner) = client.upgrade() else { return };
+        let client = Client { inner, holder: Arc::default() };
+        tokio::select! {
+            biased;
+            () = client.learn_members(Instant::now() + MEMBERS_TIME) => {}
+            _ = client.leave_silent_nodes() => {}
+        }
+        client.test_preferred_node().await;
+    }
+}
+
+impl Client {
+    /// Resolves when a request with this body should no longer wait for this node.
+    pub(super) async fn falls_silent(&self, target: &Route, body: &Bytes) {
+        let Route::At(node) = *target else { return pending().await };
+        let mut silent = self.inner.silent.subscribe();
+        while silent.changed().await.is_ok() {
+            if *silent.borrow() != Some(node) {
+                continue;
+            }
+            if Lane::of(body) == Lane::Small || !self.answers(node, SECOND_PROBE_TIME).await {
+                return;
+            }
+        }
+    }
+
+    async fn leave_silent_nodes(&self) -> Infallible {
+        loop {
+            sleep(LATE_TIME).await;
+            let Some(node) = self.address() else { continue };
+            if let Some(substitute) = self.substitute_for(node).await {
+                self.inner.nodes.lock().replace(node, substitute);
+                self.inner.silent.send_replace(Some(node));
+            }
+        }
+    }
+
+    /// The first other node that answers a probe. `None`: this node answers too, or no node does.
+    async fn substitute_for(&self, node: SocketAddr) -> Option<SocketAddr> {
+        let nodes = self.inner.nodes.lock().all();
+        let probe = |address| async move { (address, self.answers(address, PROBE_TIME).await) };
+        let mut probes: FuturesUnordered<_> = nodes.into_iter().map(probe).collect();
+        let mut substitute = None;
+        while let Some((address, has_answered)) = probes.next().await {
+            if has_answered && address == node {
+                return None;
+            }
+            if has_answered {
+                substitute.get_or_insert(address);
+            }
+        }
+        substitute
+    }
+
+    async fn answers(&self, address: SocketAddr, time: Duration) -> bool {
+        // No contents of files delay a response on this connection.
+        let to = To { address, node: None, lane: Lane::Renewal };
+        self.inner.links.ask(to, GetRoster {}, Bytes::new(), Instant::now() + time).await.is_ok()
+    }
+}
