@@ -62,7 +62,8 @@ pub enum ErrorKind {
     InvalidInput,
     /// The nodes run a release without this feature.
     Unsupported,
-    /// No majority of the nodes answered in time. **Nothing was changed**, so it is safe to try again.
+    /// No majority of the nodes answered in time, or a mount that writes behind has not returned the file.
+    /// **Nothing was changed**, so it is safe to try again.
     Unavailable,
     /// The change was sent, and no answer came in time. **It may have been made, or may still be.**
     Unknown,
@@ -123,6 +124,7 @@ impl From<Failure> for Error {
         let (kind, advice) = match &failure {
             Failure::Refused(refusal) => (kind_of(refusal), ""),
             Failure::NoMajority => (ErrorKind::Unavailable, "; not sent. See `keelfs status`, then try again"),
+            Failure::Borrowed => (ErrorKind::Unavailable, ". See `keelfs sessions`, then try again"),
             Failure::Unknown => {
                 (ErrorKind::Unknown, "; outcome unknown. Check with `keelfs stat` before you try again")
             }

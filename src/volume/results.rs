@@ -22,6 +22,9 @@ pub enum Failure {
     /// The node of this process has stopped or is stopping.
     #[error("keelfs has stopped: {0}")]
     Stopped(String),
+    /// The cluster works, but a client that writes behind has not returned an inode. A command will not be executed.
+    #[error("a mount that writes behind has borrowed it, and has not returned it in time: nothing was changed")]
+    Borrowed,
 }
 
 /// The result of one try at one node: a refusal of the state machine is also an answer.

@@ -145,7 +145,7 @@ impl Program {
                 0 => volume.submit(Credentials::default(), append, Bytes::from_static(b"x"), soon()).await,
                 _ => make(volume, directory, name(format!("{at}-{done}")), NewNode::Fifo).await,
             };
-            if changed == Err(Failure::NoMajority) {
+            if matches!(changed, Err(Failure::NoMajority | Failure::Borrowed)) {
                 continue;
             }
             done += changed.map(|_| 1)?;

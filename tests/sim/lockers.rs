@@ -183,7 +183,9 @@ impl Locker {
             Ok(Reply::Waiting) if request.wait => self.wait(request, session, asked_ms + request.patience_ms).await?,
             Err(Failure::Refused(Refusal::LockConflict)) if !request.wait => return None,
             Err(Failure::Refused(Refusal::Deadlock)) if request.wait => return None,
-            Err(Failure::Refused(Refusal::SessionEnded | Refusal::NoSpace) | Failure::NoMajority) => return None,
+            Err(
+                Failure::Refused(Refusal::SessionEnded | Refusal::NoSpace) | Failure::NoMajority | Failure::Borrowed,
+            ) => return None,
             Ok(_) | Err(Failure::Refused(_)) => {
                 self.violation("a lock request got an impossible response");
                 return None;

@@ -82,7 +82,7 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
     output.print_text(&summary(&reports, &remote.roster().await?))
 }
 
-/// To a client that waits for a dead holder, the cluster seems to lack a majority.
+/// A program that waits for a dead holder gets only an error number.
 async fn warn_of_awaited(remote: &Remote) {
     let Ok(tree) = remote.tree().await else { return };
     for lent in tree.delegations().await.unwrap_or_default() {

@@ -57,7 +57,7 @@ pub enum Kind {
 pub fn of_failure(failure: &Failure, kind: Kind) -> Errno {
     match failure {
         Failure::Refused(refusal) => of_refusal(refusal),
-        Failure::NoMajority => match kind {
+        Failure::NoMajority | Failure::Borrowed => match kind {
             Kind::Change => Errno::EROFS,
             Kind::Query => Errno::ETIMEDOUT,
         },

@@ -184,7 +184,7 @@ impl Call {
             match self.overwrite(at, &pages).await {
                 // The pages may have been written, but writing them again is harmless: the mapping still shows these
                 // bytes.
-                Err(Failure::NoMajority | Failure::Unknown) if !self.is_past_deadline() => {
+                Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown) if !self.is_past_deadline() => {
                     tokio::time::sleep(WRITE_BACK_PAUSE).await;
                 }
                 written => return written.map_err(|failure| of_failure(&failure, Kind::Change)),

@@ -137,7 +137,7 @@ impl Call {
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
-                Err(Failure::NoMajority | Failure::Unknown) if request.wait => {}
+                Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
             }
             if request.wait && waiting::interrupted(self.tid) {
@@ -272,7 +272,9 @@ impl Call {
         }
         let deadline = Instant::now() + SIGNAL_INTERVAL * 5;
         let reply = self.volume().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
-        reply.map_err(|failure| if failure == Failure::NoMajority { Failure::Unknown } else { failure })
+        reply.map_err(|failure| {
+            if matches!(failure, Failure::NoMajority | Failure::Borrowed) { Failure::Unknown } else { failure }
+        })
     }
 
     /// The session in which locks were taken through this handle, if any. `EIO` if that session has ended.
@@ -328,7 +330,7 @@ impl Attempt {
         let holds = match outcome {
             Ok(Outcome::Held) => true,
             Ok(Outcome::Interrupted | Outcome::Retry) => false,
-            Err(Failure::Refused(_) | Failure::NoMajority) => false,
+            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed) => false,
             Err(_) if self.request.wait => return,
             Err(_) => true,
         };
@@ -395,7 +397,7 @@ impl Mounted {
         let claimed = self.volume.submit_within(session, Credentials::default(), claim, Bytes::new(), deadline).await;
         match claimed {
             Ok(_) => self.locks.set_claimed(ino, Some(session)),
-            Err(Failure::Refused(_) | Failure::NoMajority) => {}
+            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed) => {}
             Err(_) => self.locks.set_claimed(ino, None),
         }
         claimed.map(drop)
@@ -437,7 +439,7 @@ impl Mounted {
             match self.volume.submit(Credentials::default(), command.clone(), Bytes::new(), deadline).await {
                 Ok(reply) => return Some(reply),
                 Err(Failure::Refused(_) | Failure::Stopped(_)) => return None,
-                Err(Failure::NoMajority | Failure::Unknown | Failure::Damaged(_)) => {
+                Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown | Failure::Damaged(_)) => {
                     tokio::time::sleep(RELEASE_PAUSE).await;
                 }
             }

@@ -39,6 +39,9 @@ pub enum TryError {
     /// The node has stopped or is stopping.
     #[error("the node has stopped: {why}")]
     Stopped { why: String },
+    /// Not done: a client that writes behind has not returned an inode yet. Every other node would wait for it too.
+    #[error("a mount that writes behind has borrowed the file")]
+    Borrowed,
 }
 
 /// Why a replica has failed.

@@ -20,6 +20,7 @@ use super::links::{Lane, Links, To};
 use super::protocol::*;
 use super::results::Failure;
 use super::server::Server;
+use super::server::delegations::RECALL_TIME_MIN;
 use super::status::NodeStatus;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -439,6 +440,16 @@ impl Client {
                 // This process is ending, so there is no other try.
                 Err(TryError::Stopped { why }) if matches!(target, Route::Here(_)) => {
                     return Err(if uncertain { Failure::Unknown } else { Failure::Stopped(why) });
+                }
+                // A try in the remaining time would hardly get its response, and then hide the cause.
+                Err(TryError::Borrowed) if Instant::now() + 2 * RECALL_TIME_MIN >= deadline => {
+                    return Err(if uncertain && C::IS_COMMAND { Failure::Unknown } else { Failure::Borrowed });
+                }
+                // The node has waited, and works. During a longer pause, the holder could borrow again.
+                Err(TryError::Borrowed) => {
+                    failing_since = None;
+                    sleep_until((begun + PAUSE_MIN).into()).await;
+                    continue;
                 }
                 Err(TryError::NotLeader { leader: Some((_, address)) }) => leader = Some(Route::At(address)),
                 Err(TryError::NotLeader { leader: None }) => {}

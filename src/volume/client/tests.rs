@@ -76,6 +76,15 @@ async fn a_node_that_dies_with_a_request_is_replaced_by_the_next_one() {
 }
 
 #[tokio::test]
+async fn a_borrowed_file_is_no_reason_to_leave_a_node() {
+    let borrowed = vec![submitted(Submitted::Borrowed); 200];
+    let (waiting, _node, _guard) = Scripted::start(1, borrowed.into_iter().chain([done()])).await;
+    let (other, unused, _guard) = Scripted::start(2, [done()]).await;
+    assert_eq!(submit(&client(&[waiting, other]), LONG).await, executed(false));
+    assert_eq!(unused.received.lock().len(), 0);
+}
+
+#[tokio::test]
 async fn a_change_of_the_members_goes_to_the_leader_and_is_never_sent_twice() {
     let changed = MemberChanged::Removed(3);
     let made = Act::Respond(Response::MembersChanged(Ok(changed)));

@@ -35,6 +35,8 @@ const KIND_RESPONSE: u8 = KIND_FIRST + 1;
 
 /// The body of the response to [`Submit`] if the refusal is `QuotaExceeded`.
 const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
+/// The body of a response that stands for [`TryError::Borrowed`].
+const BORROWED: &[u8] = b"inode borrowed";
 
 /// The longest time that a node works on one request, whatever its sender grants.
 const WAIT_MAX: Duration = Duration::from_secs(60);
@@ -317,6 +319,7 @@ pub(super) enum Submitted {
     NotProposed,
     Unknown,
     Stopped(String),
+    Borrowed,
 }
 
 /// What became of a command.
@@ -336,6 +339,7 @@ impl Call for Submit {
             Response::Submitted(Submitted::Outcome { outcome, uncertain }) => Ok(Executed { outcome, uncertain }),
             Response::Submitted(Submitted::NotProposed) => Err(TryError::NotLeader { leader: None }),
             Response::Submitted(Submitted::Stopped(why)) => Err(TryError::Stopped { why }),
+            Response::Submitted(Submitted::Borrowed) => Err(TryError::Borrowed),
             _ => Err(TryError::Unknown),
         }
     }
@@ -345,6 +349,7 @@ impl Call for Submit {
             Ok(Executed { outcome, uncertain }) => Submitted::Outcome { outcome, uncertain },
             Err(TryError::NotLeader { .. } | TryError::NoMajority) => Submitted::NotProposed,
             Err(TryError::Stopped { why }) => Submitted::Stopped(why),
+            Err(TryError::Borrowed) => Submitted::Borrowed,
             Err(TryError::Unknown | TryError::Unreadable { .. } | TryError::Unsupported | TryError::Denied) => {
                 Submitted::Unknown
             }
@@ -515,7 +520,18 @@ impl Request {
 impl Response {
     /// A response that cannot be encoded becomes a refusal with the reason. One that is too large becomes a failure,
     /// because it would be too large at every node.
+    ///
+    /// What earlier releases cannot decode travels in the body, beside the older response that is most like it.
     pub(super) fn message(&self, body: Bytes) -> Message {
+        let borrowed = Bytes::from_static(BORROWED);
+        match self {
+            Response::Failed(Failure::Borrowed) => Response::Failed(Failure::NoMajority).encode(borrowed),
+            Response::Submitted(Submitted::Borrowed) => Response::Submitted(Submitted::NotProposed).encode(borrowed),
+            _ => self.encode(body),
+        }
+    }
+
+    fn encode(&self, body: Bytes) -> Message {
         match codec::encode("response", self) {
             Ok(header) if header.len() > FRAME_HEADER_BYTES_MAX => {
                 let why =
@@ -528,7 +544,12 @@ impl Response {
     }
 
     pub(super) fn from_message(message: &Message) -> Result<Response, CodecError> {
-        decode("response", message, KIND_RESPONSE)
+        let is_borrowed = message.body == BORROWED;
+        Ok(match decode("response", message, KIND_RESPONSE)? {
+            Response::Failed(Failure::NoMajority) if is_borrowed => Response::Failed(Failure::Borrowed),
+            Response::Submitted(Submitted::NotProposed) if is_borrowed => Response::Submitted(Submitted::Borrowed),
+            response => response,
+        })
     }
 
     /// Once all nodes know timely requests, the body of the response to a command is a committed cluster time.
@@ -542,6 +563,7 @@ impl Response {
         match self {
             Response::NotLeader { leader } => TryError::NotLeader { leader },
             Response::Failed(Failure::NoMajority) => TryError::NoMajority,
+            Response::Failed(Failure::Borrowed) => TryError::Borrowed,
             Response::Failed(Failure::Stopped(why)) => TryError::Stopped { why },
             Response::Failed(Failure::Damaged(why)) => TryError::Unreadable { why },
             Response::Failed(Failure::Refused(_)) => TryError::Denied,
@@ -556,6 +578,7 @@ impl From<TryError> for Response {
         match error {
             TryError::NotLeader { leader } => Response::NotLeader { leader },
             TryError::NoMajority => Response::Failed(Failure::NoMajority),
+            TryError::Borrowed => Response::Failed(Failure::Borrowed),
             TryError::Unknown | TryError::Unsupported => Response::Unknown,
             TryError::Denied => Response::Failed(Failure::Refused(Refusal::NotPermitted)),
             TryError::Unreadable { why } => Response::Failed(Failure::Damaged(why)),

@@ -232,6 +232,17 @@ fn clients_of_the_earlier_release_get_a_refusal_that_they_know() {
     }
 }
 
+#[test]
+fn only_clients_of_this_release_can_tell_a_borrowed_file_from_a_missing_majority() {
+    let query = |error| RunQuery::to_response(Err(error)).message(Bytes::new());
+    let submit = |error| Submit::to_response(Err(error)).message(Bytes::new());
+    assert_eq!(query(TryError::Borrowed).header, query(TryError::NoMajority).header);
+    assert_eq!(submit(TryError::Borrowed).header, submit(TryError::NoMajority).header);
+    let received = |message| Response::from_message(&message).unwrap();
+    assert_eq!(RunQuery::from_response(received(query(TryError::Borrowed))), Err(TryError::Borrowed));
+    assert_eq!(Submit::from_response(received(submit(TryError::Borrowed))), Err(TryError::Borrowed));
+}
+
 fn query(query: Query) -> Request {
     RunQuery { query, freshness: Freshness::Nearest, wait_ms: 0 }.into()
 }

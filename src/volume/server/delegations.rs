@@ -37,18 +37,25 @@ impl Delegations {
     pub async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
         let mut last = timeout_at(deadline.into(), self.recalled.lock()).await.or(Err(TryError::NoMajority))?;
         if Instant::now() + RECALL_TIME_MIN > deadline {
-            return Err(TryError::NoMajority);
+            return Err(TryError::Borrowed);
         }
         if *last != blocked.delegation && self.replica.state().is_recalled(blocked.delegation) == Some(false) {
-            let recall = Request::sessionless(Command::Recall(blocked));
-            self.leader.propose(recall, Bytes::new(), None, deadline, pending()).await.or(Err(TryError::Unknown))?.ok();
+            self.propose_recall(blocked, deadline).await?;
             *last = blocked.delegation;
         }
         drop(last);
         self.ended(blocked, deadline).await
     }
 
+    async fn propose_recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
+        let recall = Request::sessionless(Command::Recall(blocked));
+        let proposed = self.leader.propose(recall, Bytes::new(), None, deadline, pending()).await;
+        proposed.map(drop).or(Err(TryError::Unknown))
+    }
+
+    /// Wait until a delegation has ended. Gives up early enough for the client to learn why.
     pub async fn ended(&self, Blocked { delegation, .. }: Blocked, deadline: Instant) -> Result<(), TryError> {
+        let until = deadline - deadline.saturating_duration_since(Instant::now()) / 3;
         let mut applied = self.replica.applied();
         loop {
             let state = self.replica.state();
@@ -56,11 +63,11 @@ impl Delegations {
                 return Ok(());
             }
             drop(state);
-            timeout_at(deadline.into(), applied.changed())
-                .await
-                .ok()
-                .and_then(Result::ok)
-                .ok_or(TryError::NoMajority)?;
+            match timeout_at(until.into(), applied.changed()).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_stopped)) => return Err(TryError::NoMajority),
+                Err(_elapsed) => return Err(TryError::Borrowed),
+            }
         }
     }
 

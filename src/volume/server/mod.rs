@@ -412,7 +412,7 @@ impl Server {
             }
         }
         // The client sends the command again, if its caller still waits.
-        Err(TryError::NotLeader { leader: None })
+        Err(TryError::Borrowed)
     }
 
     /// Propose what no client may, wherever the leader is. `false`: not executed, or unknown.

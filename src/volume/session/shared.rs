@@ -89,7 +89,9 @@ impl Shared {
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;
         }
-        if let (Some(change), Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority)) = (change, &executed) {
+        if let (Some(change), Ok(Executed { uncertain: false, .. }) | Err(Failure::NoMajority | Failure::Borrowed)) =
+            (change, &executed)
+        {
             change.settled();
         }
         let result = match executed {
