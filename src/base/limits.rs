@@ -102,7 +102,11 @@ pub const QUEUED_ITEMS_MAX: usize = 256;
 /// The most changes, and the most bytes, that such a mount has not made durable yet.
 pub const QUEUE_CHANGES_MAX: usize = 8192;
 pub const QUEUE_BYTES_MAX: usize = 16 << 20;
-/// How long it may be silent, in nanoseconds. A shorter time could pass during an election.
+/// The cluster remembers so many losses of such changes, each with so many paths of at most so many bytes.
+pub const LOSSES_MAX: usize = 32;
+pub const LOSS_PATHS_MAX: usize = 8;
+pub const LOSS_PATH_BYTES_MAX: usize = 512;
+/// How long such a mount may be silent, in nanoseconds. A shorter time could pass during an election.
 pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
 
 /// Highest number of snapshots of the tree.

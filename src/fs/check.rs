@@ -119,6 +119,7 @@ impl State {
             ("quotas", self.quotas.sum_is_correct()),
             ("delegations", self.delegations.active.sum_is_correct()),
             ("shares", self.delegations.shares.sum_is_correct()),
+            ("losses", self.delegations.losses.sum_is_correct()),
             ("queues", self.delegations.queues.sum_is_correct()),
             ("schedules", self.snapshots.schedules.sum_is_correct()),
             ("lifetimes", self.lifetimes.sum_is_correct()),

@@ -42,6 +42,7 @@ pub use commands::xattrs::CAPABILITIES;
 pub use interface::command::*;
 pub use interface::delegation::*;
 pub use interface::event::*;
+pub use interface::loss::*;
 pub use interface::query::*;
 pub use interface::reply::*;
 pub use interface::snapshot::*;

@@ -73,6 +73,7 @@ within! { Answer:
     Answer::Quotas(quotas) => quotas, Vec<QuotaUse>;
     Answer::Details(details) => details, Details;
     Answer::Delegations(all) => all, Vec<DelegationEntry>;
+    Answer::Losses(all) => all, Vec<Loss>;
     Answer::Snapshots(all) => all, Vec<SnapshotEntry>;
     Answer::SnapshotSizes(sizes) => sizes, BTreeMap<LogIndex, SnapshotSize>;
     Answer::SnapshotSettings(settings) => settings, SnapshotSettings;

@@ -10,7 +10,7 @@ use super::ranges::Quotas;
 use crate::state::events::Events;
 use crate::state::locks::TOKENS_FORMAT;
 use crate::state::{Entry, State};
-use crate::{Command, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
+use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{BODY_BYTES_MAX, SESSION_OUTSTANDING_MAX};
 
@@ -95,6 +95,10 @@ impl State {
         self.refuse_for(self.conflicts(command))?;
         let outcome = self.check_form(command, body_length).and_then(|()| self.execute(entry, command));
         self.refuse_for(self.reserves_in_the_way(command, &outcome))?;
+        if let (Command::Lock { ino, owner, range, mode, pid, .. }, Err(Refusal::LockConflict)) = (command, &outcome) {
+            let wanted = LockHolder { session: request.session, owner: *owner, range: *range, mode: *mode, pid: *pid };
+            self.refuse_for(Vec::from_iter(self.overdue_lock_holder(*ino, wanted)))?;
+        }
         self.keep_reply(request.session, request.sequence, &outcome);
         outcome
     }
@@ -169,6 +173,7 @@ impl State {
             Command::PutFile { parent, source, name, expected, expiry, mode } => {
                 self.put_file(entry, source, (*parent, name), *expected, *expiry, *mode)
             }
+            Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
             Command::Barrier => Ok(Reply::Done),
             Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),
             Command::Snapshot(command) => self.apply_snapshot_command(entry, command),

@@ -9,11 +9,12 @@ use crate::state::delegations::{Delegation, Queue, Share};
 use crate::state::inode::Inode;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
-use crate::{DELEGATION_LIFETIME_NS, Grant, Ino, SessionId};
+use crate::{COURTESY_FORMAT, Cause, DELEGATION_LIFETIME_NS, Grant, Ino, SessionId};
 use keelfs_base::limits::{
     DELEGATED_INODES_MAX, DELEGATION_LIFETIMES_NS, DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUE_CHANGES_MAX,
     QUEUED_ITEMS_MAX,
 };
+use std::collections::BTreeSet;
 
 /// The most names of a held file.
 pub(crate) const NAMES_MAX: u32 = 16;
@@ -31,7 +32,11 @@ impl State {
     pub(super) fn grant(&mut self, entry: &Entry, grant: &Grant, queue: &mut Queue) {
         let Some(mut delegation) = self.delegation_for(entry, grant) else { return };
         let mut bytes_left = GRANT_BYTES_MAX;
+        let awaited = self.awaited_listings();
         for ino in grant.inodes.iter().take(QUEUED_ITEMS_MAX) {
+            if self.listings_with(*ino).any(|directory| awaited.contains(&directory)) {
+                continue;
+            }
             if let Some(left) = self.bytes_to_lend(entry.session, *ino).and_then(|bytes| bytes_left.checked_sub(bytes))
             {
                 bytes_left = left;
@@ -46,6 +51,26 @@ impl State {
             queue.numbers = self.next_ino..self.next_ino.saturating_add(NUMBERS);
             self.next_ino = queue.numbers.end;
         }
+    }
+
+    /// The directories that somebody may be waiting to list. A listing needs all its inodes at once, so none of them is
+    /// lent again until the last holder has returned.
+    fn awaited_listings(&self) -> BTreeSet<Ino> {
+        let mut directories = BTreeSet::new();
+        if self.format < COURTESY_FORMAT {
+            return directories;
+        }
+        for (_, delegation) in self.delegations.active.iter() {
+            if let Some(Cause::Inode(ino)) = delegation.recalled {
+                directories.extend(self.listings_with(ino));
+            }
+        }
+        directories
+    }
+
+    /// An inode and its directories. No file with more names than these is lent.
+    fn listings_with(&self, ino: Ino) -> impl Iterator<Item = Ino> {
+        self.derived.parents_from(ino, Ino(0)).take(NAMES_MAX as usize).chain([ino])
     }
 
     /// The delegation that a grant adds to.

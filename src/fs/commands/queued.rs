@@ -2,6 +2,7 @@
 //!
 //! Apply executes the next number, confirms a lower one, and refuses a higher one. So the state has a prefix of the
 //! client's changes. A change that fails is a defect of the client: its delegation ends, and it can queue nothing more.
+//! The [record of the loss](super::losses) keeps the reason.
 
 use super::grants::NAMES_MAX;
 use crate::interface::description::Operand;
@@ -9,8 +10,8 @@ use crate::state::delegations::{Queue, Share};
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{
-    CLOCK_AHEAD_NS_MAX, Cause, Change, Command, Ino, NANOS_PER_SECOND, NewNode, Outcome, Queued, QueuedStep, Refusal,
-    Reply, Request, SessionId,
+    CLOCK_AHEAD_NS_MAX, COURTESY_FORMAT, COURTESY_NS, Cause, Change, Command, Defect, Ino, LossCause, NANOS_PER_SECOND,
+    NewNode, Outcome, Queued, QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
 };
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 
@@ -28,40 +29,75 @@ impl State {
             QueuedStep::Return => self.put_delegation(entry.session, None),
             QueuedStep::Changes(changes) => {
                 // Without the delegations, quotas have no reserves.
-                let (active, before) = (std::mem::take(&mut self.delegations.active), self.delegations.shares.len());
-                queue.next = self.apply_changes(*entry, changes, &mut queue).and(queue.next);
+                let active = std::mem::take(&mut self.delegations.active);
+                let shares_before = self.delegations.shares.len();
+                let applied = self.apply_changes(*entry, changes, &mut queue);
                 self.delegations.active = active;
-                self.account(entry.session, self.delegations.shares.len().saturating_sub(before));
+                self.account(entry.session, self.delegations.shares.len().saturating_sub(shares_before));
+                if let Err(defect) = applied {
+                    queue.next = None;
+                    self.revoke_delegation(entry.session, LossCause::Refused(defect));
+                }
             }
         }
-        let outcome = queue.next.map(|_| Reply::Done).ok_or(Refusal::Invalid);
+        let may_continue = queue.next.is_some();
         self.delegations.queues.insert(entry.session, queue);
-        outcome.inspect_err(|_| self.put_delegation(entry.session, None))
+        if !may_continue {
+            self.put_delegation(entry.session, None);
+            return Err(Refusal::Invalid);
+        }
+        Ok(Reply::Done)
     }
 
-    /// `None`: one of them has failed.
-    fn apply_changes(&mut self, mut entry: Entry, changes: &[Change], queue: &mut Queue) -> Option<()> {
+    /// Execute changes up to the first one that is refused.
+    fn apply_changes(&mut self, mut entry: Entry, changes: &[Change], queue: &mut Queue) -> Result<(), Defect> {
+        if changes.len() > QUEUED_ITEMS_MAX {
+            return Err(Defect::TooManyChanges);
+        }
         // Each change takes a nanosecond, also while the wall time is ahead of the clock.
         let latest = queue.clock.after(CLOCK_AHEAD_NS_MAX).max(self.wall.after(QUEUE_CHANGES_MAX as u64));
         let mut file = None;
-        for Change { credentials, time, made, command } in changes {
-            let is_held_since_before = |ino: Ino| {
-                self.delegations.holds(entry.session, ino) && self.inode(ino).is_ok_and(|inode| inode.ctime < *time)
-            };
-            let is_valid = changes.len() <= QUEUED_ITEMS_MAX
-                && self.may_be_queued(command)
-                && self.uses(command).into_iter().all(is_held_since_before)
-                && *time <= latest
-                && time.nanos < NANOS_PER_SECOND
-                && *made == if command.creates() { Some(Ino(queue.numbers.next()?)) } else { None }
-                && self.versioned(command, *made).is_none_or(|ino| *file.get_or_insert(ino) == ino);
-            is_valid.then_some(())?;
-            self.execute(&Entry { credentials: *credentials, wall: *time, made: *made, ..entry }, command).ok()?;
-            made.inspect(|ino| _ = self.delegations.shares.insert((*ino, entry.session), Share::Held));
+        for change in changes {
+            let Change { credentials, time, made, command } = change;
+            self.check_change(entry.session, change, latest)?;
+            let number = if command.creates() { Some(queue.numbers.next().ok_or(Defect::Number)?) } else { None };
+            if *made != number.map(Ino) {
+                return Err(Defect::Number);
+            }
+            if let Some(versioned) = self.versioned(command, *made) {
+                if file.is_some_and(|first| first != versioned) {
+                    return Err(Defect::SecondFile);
+                }
+                file = Some(versioned);
+            }
+            let as_queued = Entry { credentials: *credentials, wall: *time, made: *made, ..entry };
+            self.execute(&as_queued, command).map_err(Defect::Failed)?;
+            if let Some(ino) = made {
+                self.delegations.shares.insert((*ino, entry.session), Share::Held);
+            }
             self.wall = self.wall.max(*time);
             entry.body_offset = entry.body_offset.saturating_add(command.body_length() as u32);
         }
-        Some(())
+        Ok(())
+    }
+
+    /// A change may use only what its session holds, and must be later than the last change of that.
+    fn check_change(&self, session: SessionId, change: &Change, latest: Timestamp) -> Result<(), Defect> {
+        if !self.may_be_queued(&change.command) {
+            return Err(Defect::Command);
+        }
+        for ino in self.uses(&change.command) {
+            if !self.delegations.holds(session, ino) {
+                return Err(Defect::NotHeld(ino));
+            }
+            if change.time <= self.inode(ino).map_err(Defect::Failed)?.ctime {
+                return Err(Defect::Time);
+            }
+        }
+        if change.time > latest || change.time.nanos >= NANOS_PER_SECOND {
+            return Err(Defect::Time);
+        }
+        Ok(())
     }
 
     /// Count the inodes that queued changes have made, and recall the delegations whose reserve they have entered.
@@ -122,14 +158,16 @@ impl State {
         }
     }
 
-    /// Whether a request renews its session. While others wait for a delegation, only progress does; with a limited
-    /// key, nothing.
+    /// Whether a request renews its session. While others wait for a delegation, its holder must make progress. One
+    /// entry may take long on a slow link. A limited key cannot keep others waiting at all.
     pub(super) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
-        let Some(delegation) = self.delegations.active.get(session).filter(|it| it.recalled.is_some()) else {
+        let Some(delegation) = self.delegations.active.get(session).filter(|found| found.is_awaited()) else {
             return true;
         };
-        let next = self.delegations.queues.get(session).and_then(|queue| queue.next);
-        delegation.within.is_none() && matches!(command, Command::Queued(queued) if Some(queued.number) == next)
+        let Some(queue) = self.delegations.queues.get(session) else { return false };
+        let is_progress = matches!(command, Command::Queued(queued) if Some(queued.number) == queue.next);
+        let may_be_sending = self.format >= COURTESY_FORMAT && self.clock < queue.clock.after(COURTESY_NS);
+        delegation.within.is_none() && (is_progress || may_be_sending)
     }
 }
 

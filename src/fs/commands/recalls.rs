@@ -6,9 +6,9 @@ use crate::state::delegations::Delegation;
 use crate::{Blocked, Cause, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply, SnapshotCommand};
 
 impl State {
-    /// `None`: the delegation has ended, or has not begun in this state.
+    /// Whether a client waits for it. `None`: the delegation has ended, or has not begun in this state.
     pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
-        Some(self.delegations.find(delegation)?.1.recalled.is_some())
+        Some(self.delegations.find(delegation)?.1.is_awaited())
     }
 
     /// The delegations that have this inode, or something below it.
@@ -19,7 +19,7 @@ impl State {
     }
 
     pub(super) fn recall(&mut self, Blocked { delegation, cause }: Blocked) -> Outcome {
-        if let Some((session, found)) = self.delegations.find(delegation).filter(|(_, it)| it.recalled.is_none()) {
+        if let Some((session, found)) = self.delegations.find(delegation).filter(|(_, found)| !found.is_awaited()) {
             self.delegations.active.insert(session, Delegation { recalled: Some(cause), ..found.clone() });
         }
         Ok(Reply::Done)

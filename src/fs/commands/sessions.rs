@@ -6,7 +6,7 @@
 
 use crate::state::records::Session;
 use crate::state::{Entry, State};
-use crate::{ClusterTime, Command, Ino, Outcome, Refusal, Reply, Request, Sequence, SessionId};
+use crate::{ClusterTime, Command, Ino, LossCause, Outcome, Refusal, Reply, Request, Sequence, SessionId};
 use keelfs_base::limits::{SESSION_LABEL_BYTES_MAX, SESSION_LIFETIMES_NS, SESSIONS_MAX};
 
 impl State {
@@ -89,9 +89,6 @@ impl State {
     pub(super) fn end_idle_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
         let is_idle = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
         if self.sessions.get(&id).is_some_and(is_idle) {
-            if self.delegations.active.contains(&id) {
-                self.delegations.abandoned = entry.clock;
-            }
             self.end_session(entry, id);
         }
         Ok(Reply::Done)
@@ -100,7 +97,7 @@ impl State {
     fn end_session(&mut self, entry: &Entry, id: SessionId) {
         self.delete_replies(id, Sequence(u64::MAX));
         self.replies.remove(&(id, Sequence(u64::MAX)));
-        self.put_delegation(id, None);
+        self.revoke_delegation(id, LossCause::SessionEnded);
         self.delegations.queues.remove(&id);
         // Before the ephemeral files, so that the session does not become a holder of the orphans that their removal
         // leaves.

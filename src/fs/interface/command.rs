@@ -295,6 +295,13 @@ pub enum Command {
 
     // --- since format 10
     Snapshot(SnapshotCommand),
+
+    // --- since format 11
+    /// A client tells how many changes it had queued when its earlier session lost a delegation.
+    ReportLoss {
+        session: SessionId,
+        changes: u32,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,8 +6,12 @@ use serde::{Deserialize, Serialize};
 
 /// The first format of the state that has delegations.
 pub const DELEGATIONS_FORMAT: u32 = 9;
-/// How long a holder may be silent by default, and at most with a limited key, in nanoseconds. It is below the timeout
-/// of other clients, so their calls wait and then succeed.
+/// The first format in which a silent holder keeps what nobody needs, and in which losses are recorded.
+pub const COURTESY_FORMAT: u32 = 11;
+/// How long a holder may be silent if nobody needs what it has, in nanoseconds. The term is from Linux's NFS server.
+pub const COURTESY_NS: u64 = 600_000_000_000;
+/// How long others wait for a silent holder by default, and at most if its key is limited, in nanoseconds. It is below
+/// the timeout of other clients, so their calls wait and then succeed.
 pub const DELEGATION_LIFETIME_NS: u64 = 15_000_000_000;
 /// The time of a queued change may be so far ahead of the leader's clock, in nanoseconds.
 pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
@@ -41,6 +45,9 @@ pub enum Cause {
     /// A quota or the disks are nearly full.
     Space,
     Upgrade,
+    /// A node stops, and the others may follow. No client waits, so a silent holder keeps its delegation. Since format
+    /// 11.
+    Shutdown,
 }
 
 /// A delegation, for operators.

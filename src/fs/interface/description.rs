@@ -1,7 +1,7 @@
 //! All that is known of a command without executing it. A new command needs one arm in [`Command::describe`].
 
 use super::command::{AllocateMode, Command, LockMode, Queued, QueuedStep, RenameMode, RestoreStep};
-use super::delegation::DELEGATIONS_FORMAT;
+use super::delegation::{Blocked, COURTESY_FORMAT, Cause, DELEGATIONS_FORMAT};
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
 use super::types::{FORMAT_MIN, Ino, Location, Name};
@@ -146,6 +146,8 @@ impl Command {
             }
             Command::Barrier => on([]).since(8),
             Command::Queued(queued) => queued.describe().since(DELEGATIONS_FORMAT),
+            Command::ReportLoss { .. } => on([]).since(COURTESY_FORMAT),
+            Command::Recall(Blocked { cause: Cause::Shutdown, .. }) => on([]).since(COURTESY_FORMAT).by(Nodes),
             Command::Recall(_) => on([]).since(DELEGATIONS_FORMAT).by(Nodes),
             Command::Snapshot(command) => {
                 let is_leaders =

@@ -5,6 +5,7 @@ pub mod command;
 pub mod delegation;
 pub mod description;
 pub mod event;
+pub mod loss;
 pub mod query;
 pub mod reply;
 pub mod snapshot;

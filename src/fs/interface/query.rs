@@ -2,6 +2,7 @@
 
 use super::command::{LockMode, LockOwner, LockRange, Quota};
 use super::delegation::DelegationEntry;
+use super::loss::Loss;
 use super::snapshot::{Differences, SnapshotEntry, SnapshotSettings, SnapshotSize};
 use super::types::{Attributes, Ino, LogIndex, Name, SessionId};
 use bytes::Bytes;
@@ -65,6 +66,8 @@ pub enum Query {
     SnapshotSettings,
     /// What differs below two directories, of which at least one is in a snapshot. → [`Answer::Differences`]
     Differences { old: Ino, new: Ino, from: (Ino, u32) },
+    /// → [`Answer::Losses`]
+    Losses,
 }
 
 impl Query {
@@ -91,6 +94,7 @@ impl Query {
             Query::Resolve { .. }
             | Query::Usage
             | Query::Sessions { .. }
+            | Query::Losses
             | Query::Delegations
             | Query::SnapshotSizes
             | Query::SnapshotSettings
@@ -126,6 +130,7 @@ impl Query {
             | Query::Space { .. }
             | Query::Quotas { .. }
             | Query::Path { .. }
+            | Query::Losses
             | Query::Delegations => true,
             Query::Lookup { .. }
             | Query::Attributes { .. }
@@ -151,6 +156,7 @@ impl Query {
                 | Query::Quotas { .. }
                 | Query::Details { .. }
                 | Query::Path { .. }
+                | Query::Losses
                 | Query::Delegations
                 | Query::Snapshots { .. }
                 | Query::SnapshotSizes
@@ -190,6 +196,7 @@ pub enum Answer {
     SnapshotSizes(BTreeMap<LogIndex, SnapshotSize>),
     SnapshotSettings(SnapshotSettings),
     Differences(Differences),
+    Losses(Vec<Loss>),
 }
 
 impl Answer {

@@ -42,6 +42,7 @@ impl State {
             Query::Space { ino } => self.space(*ino).map(Answer::Space),
             Query::Quotas { below, after, limit } => self.quotas_below(*below, *after, *limit).map(Answer::Quotas),
             Query::Delegations => Ok(Answer::Delegations(self.list_delegations())),
+            Query::Losses => Ok(Answer::Losses(self.losses())),
             Query::Details { ino } => self.details(*ino).map(Answer::Details),
             Query::Path { ino } => self.path_to(*ino).map(|path| Answer::Bytes(path.into())).ok_or(Refusal::NoSuchName),
         }

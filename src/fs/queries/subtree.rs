@@ -93,6 +93,7 @@ impl State {
                 Command::OpenSession { .. }
                 | Command::KeepAlive { .. }
                 | Command::SetLifetime { .. }
+                | Command::ReportLoss { .. }
                 | Command::CloseSession,
             ) => Dependent { value: Ok(command.clone()), dependencies: Some(Vec::new()) },
             (Ok(subtree), _) => subtree.admit(command),
@@ -188,11 +189,18 @@ impl Subtree<'_> {
         self.root
     }
 
-    /// As [`State::blocks`]. The client cannot recall what lies outside.
+    /// As [`State::blockers`]. The client cannot recall what lies outside.
+    pub fn blockers(&self, query: &Query, holder: SessionId) -> Vec<Blocked> {
+        match query.inode().map(|ino| self.entered(ino)) {
+            Some(Ok(ino)) => self.state.blockers_within(self.root, &query.about(ino), holder),
+            Some(Err(_outside)) => Vec::new(),
+            None => self.state.blockers_within(self.root, query, holder),
+        }
+    }
+
+    /// The first of the [`Subtree::blockers`].
     pub fn blocks(&self, query: &Query, holder: SessionId) -> Option<Blocked> {
-        let mut query = self.state.has_delegations().then(|| query.clone())?;
-        query.inode_mut().map(|ino| self.enter(ino, &mut Vec::new())).transpose().ok()?;
-        self.state.blocks_within(self.root, &query, holder)
+        self.blockers(query, holder).first().copied()
     }
 
     pub fn answer(&self, query: &Query) -> Dependent<Result<Answer, Refusal>> {
@@ -228,7 +236,9 @@ impl Subtree<'_> {
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
             Query::Usage => Ok(Answer::Usage(Usage::default())),
             // They name other clients, and files by their full paths.
-            Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations => Err(Refusal::NotPermitted),
+            Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses => {
+                Err(Refusal::NotPermitted)
+            }
             Query::SnapshotSizes | Query::SnapshotSettings => Err(Refusal::NotPermitted),
             Query::Snapshots { ino, within } => {
                 let all = self.state.snapshots_with(*ino, self.entered(*within)?).into_iter();
@@ -328,6 +338,7 @@ impl Subtree<'_> {
             | Answer::Space(_)
             | Answer::Quotas(_)
             | Answer::Delegations(_)
+            | Answer::Losses(_)
             | Answer::Snapshots(_)
             | Answer::SnapshotSizes(_)
             | Answer::SnapshotSettings(_)
@@ -438,7 +449,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::Transaction(transaction) => transaction.directories_mut(),
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
-        Command::Recall(_) => Vec::new(),
+        Command::Recall(_) | Command::ReportLoss { .. } => Vec::new(),
         // The state machine keeps them within the root that the grant names.
         Command::Queued(_) => Vec::new(),
     }

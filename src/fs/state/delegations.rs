@@ -1,7 +1,7 @@
 //! Which sessions have borrowed which inodes.
 
 use super::hashed_map::HashedMap;
-use crate::{Blocked, Cause, Ino, LogIndex, SessionId, Timestamp};
+use crate::{Blocked, Cause, Ino, LogIndex, Loss, SessionId, Timestamp};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
@@ -10,7 +10,9 @@ pub(crate) struct Delegations {
     pub active: HashedMap<SessionId, Delegation>,
     pub shares: HashedMap<(Ino, SessionId), Share>,
     pub queues: HashedMap<SessionId, Queue>,
-    /// When a holder last fell silent for good. Only for monitoring: neither hashed nor exported.
+    /// The latest losses. Since format 11.
+    pub losses: HashedMap<SessionId, Loss>,
+    /// When a holder last fell silent for good, in earlier formats. Only for monitoring: neither hashed nor exported.
     pub abandoned: Timestamp,
 }
 
@@ -45,7 +47,20 @@ pub struct Queue {
     pub(crate) clock: Timestamp,
 }
 
+impl Delegation {
+    /// Whether another client waits for its end.
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.recalled.is_some_and(|cause| cause != Cause::Shutdown)
+    }
+}
+
 impl Delegations {
+    /// The inodes that a session has borrowed, oldest first.
+    pub fn held_by(&self, session: SessionId) -> impl Iterator<Item = Ino> {
+        let held = self.shares.iter().filter(move |((_, id), share)| *id == session && **share == Share::Held);
+        held.map(|((ino, _), _)| *ino)
+    }
+
     fn shares_of(&self, ino: Ino) -> impl Iterator<Item = (SessionId, Share)> {
         self.shares.range((ino, SessionId(0))..=(ino, SessionId(u64::MAX))).map(|((_, id), share)| (*id, *share))
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
-//! Lifetimes*, Queues*, Delegations*, Shares*, Schedules?, (Snapshot, Older*)*, End
+//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Schedules?, (Snapshot, Older*)*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -20,8 +20,8 @@ use super::older::Older;
 use super::records::{Dentry, Extent, NodeRecord, Session};
 use super::snapshots::{Counters, Record, Snapshots};
 use crate::{
-    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Name, Outcome, Quota, Reply, SNAPSHOTS_FORMAT, Schedule,
-    Sequence, SessionId, Timestamp,
+    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Loss, Name, Outcome, Quota, Reply, SNAPSHOTS_FORMAT,
+    Schedule, Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -61,6 +61,8 @@ pub enum Item {
     Schedules(Counters, Vec<(Name, Schedule)>),
     Snapshot(Record),
     Older(Vec<Older>),
+    /// Since format 11.
+    Losses(Vec<Loss>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -89,7 +91,7 @@ impl State {
         let locks = self.locks.export().map(|(ino, locks)| (ino, locks.clone()));
         let quotas = self.quotas.iter().map(|(ino, quota)| (*ino, *quota));
         let next_token = Some(self.locks.next_token()).filter(|token| *token > 0);
-        let Delegations { active, shares, queues, .. } = &self.delegations;
+        let Delegations { active, shares, queues, losses, .. } = &self.delegations;
         let Snapshots { schedules, counters, .. } = &self.snapshots;
         let schedules = schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone()));
         let snapshots = self.with_newer_trees().flat_map(|(snapshot, newer)| {
@@ -115,6 +117,7 @@ impl State {
             .chain(batches(queues.iter().map(|(id, queue)| (*id, queue.clone())), |_| 0).map(Item::Queues))
             .chain(batches(active.iter().map(|(id, it)| (*id, it.clone())), |_| 0).map(Item::Delegations))
             .chain(batches(shares.iter().map(|(key, share)| (*key, *share)), |_| 0).map(Item::Shares))
+            .chain(batches(losses.iter().map(|(_, loss)| loss.clone()), loss_bytes).map(Item::Losses))
             .chain((self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect())))
             .chain(snapshots)
             .chain(once(Item::End))
@@ -138,6 +141,10 @@ const LOCK_BYTES: usize = 64;
 
 fn locks_bytes(locks: &InodeLocks) -> usize {
     locks.held().len().saturating_add(locks.waiting().len()).saturating_mul(LOCK_BYTES)
+}
+
+fn loss_bytes(loss: &Loss) -> usize {
+    loss.paths.iter().map(Bytes::len).fold(loss.label.len(), usize::saturating_add)
 }
 
 fn versions_bytes(outcome: &Outcome) -> usize {
@@ -284,6 +291,7 @@ impl State {
             Item::Queues(items) => self.delegations.queues.extend(items.into_iter()),
             Item::Delegations(items) => self.delegations.active.extend(items.into_iter()),
             Item::Shares(items) => self.delegations.shares.extend(items.into_iter()),
+            Item::Losses(items) => self.delegations.losses.extend(items.into_iter().map(|loss| (loss.session, loss))),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

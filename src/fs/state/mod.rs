@@ -233,7 +233,11 @@ impl State {
                 match format {
                     ..crate::DELEGATIONS_FORMAT => hash,
                     crate::DELEGATIONS_FORMAT => hash_of(&(hash, self.delegations.digests())),
-                    _ => hash_of(&(hash, self.delegations.digests(), self.snapshots.digest())),
+                    crate::SNAPSHOTS_FORMAT => hash_of(&(hash, self.delegations.digests(), self.snapshots.digest())),
+                    _ => {
+                        let losses = self.delegations.losses.digest();
+                        hash_of(&(hash, self.delegations.digests(), self.snapshots.digest(), losses))
+                    }
                 }
             }
         }

@@ -108,7 +108,7 @@ impl Policy {
             }
             Cause::View => (now, YIELD_TIME, Reason::Shared),
             Cause::Space => (now, PAUSE_MIN, Reason::Space),
-            Cause::Upgrade => (now, 5 * PAUSE_MIN, Reason::Upgrade),
+            Cause::Upgrade | Cause::Shutdown => (now, 5 * PAUSE_MIN, Reason::Upgrade),
         });
     }
 
