@@ -5,6 +5,7 @@ use super::leader::LeaderPath;
 use crate::protocol::{Flush, check_body, deadline};
 use crate::results::Tried;
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
 use keelfs_fs::{
     Blocked, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request, Sequence,
@@ -33,8 +34,13 @@ impl Delegations {
         Delegations { replica, leader, recalled: Mutex::default() }
     }
 
-    /// Recall a delegation, and wait until it has ended.
-    pub async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
+    /// Recall these delegations, and wait until they have ended. If they were recalled in turn, the first holder would
+    /// borrow again before the last one has returned.
+    pub async fn recall_all(&self, blockers: Vec<Blocked>, deadline: Instant) -> Result<(), TryError> {
+        try_join_all(blockers.into_iter().map(|blocked| self.recall(blocked, deadline))).await.map(drop)
+    }
+
+    async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
         let mut last = timeout_at(deadline.into(), self.recalled.lock()).await.or(Err(TryError::NoMajority))?;
         if Instant::now() + RECALL_TIME_MIN > deadline {
             return Err(TryError::Borrowed);

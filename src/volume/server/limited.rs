@@ -194,9 +194,14 @@ impl Scope<'_> {
             Ok(subtree) => compute(|| subtree.answer(query).into_parts()),
             Err(refusal) => (Err(refusal), None),
         };
-        let blocks = |state: &State| match state.has_delegations().then(|| state.subtree(&self.limit.path, &orphans))? {
-            Ok(subtree) => compute(|| subtree.blocks(query, self.holder)),
-            Err(_) => self.blocks_root(state),
+        let blocks = |state: &State| {
+            if !state.has_delegations() {
+                return Vec::new();
+            }
+            match state.subtree(&self.limit.path, &orphans) {
+                Ok(subtree) => compute(|| subtree.blockers(query, self.holder)),
+                Err(_) => self.blocks_root(state),
+            }
         };
         let answer = self.limited.server.look(freshness, until, blocks, answer).await?;
         if let Ok(Answer::Attributes(attributes)) = &answer
@@ -208,8 +213,8 @@ impl Scope<'_> {
     }
 
     /// The creation of the client's root may still be queued.
-    fn blocks_root(&self, state: &State) -> Option<fs::Blocked> {
-        state.blocks(&Query::Resolve { path: self.limit.path.clone().into() }, self.holder)
+    fn blocks_root(&self, state: &State) -> Vec<fs::Blocked> {
+        state.blockers(&Query::Resolve { path: self.limit.path.clone().into() }, self.holder)
     }
 
     /// The file must lie within the directory before and after it is read: somebody may move it out and write secrets
@@ -314,7 +319,7 @@ impl Scope<'_> {
         for entry in &mut flush.entries {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => {
-                    grant.within = Some(server.look(Freshness::Linearizable, until, |_| None, root).await?)
+                    grant.within = Some(server.look(Freshness::Linearizable, until, |_| Vec::new(), root).await?)
                 }
                 // The client may delete a file before it has asked for it. This version counts only within its root.
                 QueuedStep::Changes(changes) => {
@@ -332,7 +337,8 @@ impl Scope<'_> {
         let admit = |state: &Arc<State>| compute(|| state.admit(command, &self.limit.path, &orphans).into_parts());
         let needs_root = !matches!(command, Command::KeepAlive { .. });
         let blocks = |state: &State| {
-            self.blocks_root(state).filter(|_| needs_root && state.subtree(&self.limit.path, &orphans).is_err())
+            let lacks_root = needs_root && state.subtree(&self.limit.path, &orphans).is_err();
+            if lacks_root { self.blocks_root(state) } else { Vec::new() }
         };
         self.limited.server.look(Freshness::Linearizable, until, blocks, admit).await
     }

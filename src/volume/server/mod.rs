@@ -305,7 +305,7 @@ impl Server {
         &self,
         freshness: Freshness,
         deadline: Instant,
-        blocks: impl Fn(&State) -> Option<Blocked> + Send + Sync,
+        blocks: impl Fn(&State) -> Vec<Blocked> + Send + Sync,
         look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>) + Send + Sync,
     ) -> Result<T, TryError> {
         let terms = Terms { freshness, holder: SessionId(0), deadline: self.patience(deadline) };
@@ -321,7 +321,7 @@ impl Server {
         // Without dependencies, a node with a lease need not wait for the entries that it has heard of.
         let is_enough = |applied| after.is_some_and(|after| after <= applied);
         let look = |state: &Arc<State>| (state.applied(), is_enough(state.applied()).then(Vec::new));
-        let newest = self.look(Freshness::Linearizable, deadline, |_| None, look).await?;
+        let newest = self.look(Freshness::Linearizable, deadline, |_| Vec::new(), look).await?;
         Ok(match after {
             None => Ok(Events { events: Vec::new(), through: newest }),
             Some(after) if after > newest => Err(Gap::Future { newest }),

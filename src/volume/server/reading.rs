@@ -13,7 +13,6 @@ use crate::links::{Lane, To};
 use crate::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX};
 use crate::results::{Capacity, Tried};
 use bytes::{Bytes, BytesMut};
-use futures_util::future::try_join_all;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Answer, Blocked, Cause, Content, Ino, LogIndex, Object, Piece, Query, Refusal, SessionId, State};
@@ -87,16 +86,17 @@ impl Reader {
     pub(super) async fn look<T>(
         &self,
         Terms { freshness, deadline, .. }: Terms,
-        blocks: impl Fn(&State) -> Option<Blocked>,
+        blocks: impl Fn(&State) -> Vec<Blocked>,
         look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
     ) -> Result<Local<T>, TryError> {
         self.replica.going_on()?;
-        let look = |state: &Arc<State>| match blocks(state).filter(|_| freshness != Freshness::Nearest) {
-            Some(blocked) => (Err(blocked), Some(Vec::new())),
-            None => {
-                let (value, dependencies) = look(state);
-                (Ok(value), dependencies)
+        let look = |state: &Arc<State>| {
+            let blockers = if freshness == Freshness::Nearest { Vec::new() } else { blocks(state) };
+            if !blockers.is_empty() {
+                return (Err(blockers), Some(Vec::new()));
             }
+            let (value, dependencies) = look(state);
+            (Ok(value), dependencies)
         };
         loop {
             let Local { value, dependencies } = if freshness == Freshness::Linearizable
@@ -108,7 +108,7 @@ impl Reader {
             };
             match value {
                 Ok(value) => return Ok(Local { value, dependencies }),
-                Err(blocked) => Box::pin(self.delegations.recall(blocked, deadline)).await?,
+                Err(blockers) => Box::pin(self.delegations.recall_all(blockers, deadline)).await?,
             }
         }
     }
@@ -119,7 +119,7 @@ impl Reader {
         let (views, top) = (self.replica.views(), Query::Resolve { path });
         let borrowed = |state: Arc<State>| match state.answer(&top) {
             Ok(Answer::Attributes(found)) => state.delegations_below(found.ino, Cause::View),
-            _ => Vec::from_iter(state.blocks(&top, SessionId(0))),
+            _ => state.blockers(&top, SessionId(0)),
         };
         self.state(Freshness::Linearizable, deadline).await?;
         while let Some(at) = views.keep() {
@@ -128,7 +128,7 @@ impl Reader {
                 return Ok(Some(at));
             }
             views.end(at);
-            try_join_all(all.into_iter().map(|blocked| self.delegations.recall(blocked, deadline))).await?;
+            self.delegations.recall_all(all, deadline).await?;
         }
         Ok(None)
     }
@@ -159,7 +159,7 @@ impl Reader {
             ((answer, without_xattrs), dependencies)
         };
         let Local { value: (answer, without_xattrs), dependencies } =
-            self.look(terms, |state| state.blocks(query, terms.holder), look).await?;
+            self.look(terms, |state| state.blockers(query, terms.holder), look).await?;
         Ok(LeasedAnswer { answer, dependencies, without_xattrs })
     }
 
@@ -169,7 +169,7 @@ impl Reader {
         let empty = content_query(FileRange { length: 0, ..range });
         let find = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));
         let Local { value: state, dependencies } =
-            self.look(terms, |state| state.blocks(&empty, terms.holder), find).await?;
+            self.look(terms, |state| state.blockers(&empty, terms.holder), find).await?;
         let version = content(&state, &empty).map(|content| content.version);
         let read = self.read_from(state, &content_query(range), terms.deadline).await?;
         Ok(read.map(|(head, bytes)| {
