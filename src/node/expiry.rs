@@ -10,12 +10,15 @@
 //! [`LISTENED_FOR`] without a break, or for the lifetime that the session has chosen.
 //! Cost: after a break, the locks of a dead mount are held for that much longer.
 //!
+//! A mount that writes behind loses changes with its session. So that session lives for [`COURTESY_NS`], unless somebody
+//! needs what it has. Cost: files that are deleted meanwhile keep their space, so there is no courtesy on full disks.
+//!
 //! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
 //! that: each client then has the full lifetime of a session to return.
 //!
 //! Cost: one entry a second in an idle cluster while there is any deadline. Each session has one.
 
-use crate::fs::{ClusterTime, Command, Request, State};
+use crate::fs::{COURTESY_NS, ClusterTime, Command, Request, State};
 use crate::limits::SESSION_TTL_NS;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
@@ -122,7 +125,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         silence.see(root.cluster_time(), now);
         let Some(time) = time else { continue };
         silence.see_jump(time, now);
-        let commands = match due(&root, time, &silence, now) {
+        let commands = match due(&root, time, &silence, now, || !replica.are_disks_full()) {
             Due::Nothing => continue,
             Due::Tick => vec![Command::Tick],
             Due::Commands(commands) => commands,
@@ -134,11 +137,15 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
     }
 }
 
-fn due(root: &State, time: ClusterTime, silence: &Silence, now: Instant) -> Due {
+fn due(root: &State, time: ClusterTime, silence: &Silence, now: Instant, has_space: impl Fn() -> bool) -> Due {
     if root.next_deadline().is_none() {
         return Due::Nothing;
     }
     let may_be_ended = |command: &Command| match command {
+        Command::EndSession { session, last_seen } if root.deserves_courtesy(*session) && has_space() => {
+            let ns = root.lifetime(*session).unwrap_or(0).max(COURTESY_NS);
+            time.0 >= last_seen.0.saturating_add(ns) && silence.has_listened_for(Duration::from_nanos(ns), now)
+        }
         Command::EndSession { session, .. } => match root.lifetime(*session) {
             Some(ns) => silence.has_listened_for(Duration::from_nanos(ns), now),
             None => silence.has_listened(now),
@@ -183,16 +190,52 @@ mod tests {
         let now = start + LISTENED_FOR;
         let silence = |since| Silence { last: at, since, unbroken: start };
         let (long, short) = (silence(now - TICK_AFTER), silence(now));
-        assert_eq!(due(&root, at, &long, now), Due::Nothing, "without deadlines no entry is needed");
+        assert_eq!(due(&root, at, &long, now, || true), Due::Nothing, "without deadlines no entry is needed");
         let open = Request::sessionless(Command::OpenSession { label: "test".into() });
         assert_eq!(root.apply(stamp(3, at), &open, 0), Ok(Reply::Session(SessionId(3))));
         let end = ClusterTime(at.0 + crate::limits::SESSION_TTL_NS);
         let before = ClusterTime(end.0 - 1_000_000_000);
-        assert_eq!((due(&root, before, &short, now), due(&root, before, &long, now)), (Due::Nothing, Due::Tick));
+        assert_eq!(
+            (due(&root, before, &short, now, || true), due(&root, before, &long, now, || true)),
+            (Due::Nothing, Due::Tick)
+        );
         let (ended, after) = (Command::EndSession { session: SessionId(3), last_seen: at }, ClusterTime(end.0 + 1));
-        assert_eq!(due(&root, after, &long, now), Due::Commands(vec![ended]));
+        assert_eq!(due(&root, after, &long, now, || true), Due::Commands(vec![ended]));
         let after_break = Silence { unbroken: start + Duration::from_millis(1), ..long };
-        assert_eq!(due(&root, after, &after_break, now), Due::Tick, "the client may be alive; its renewal was lost");
+        assert_eq!(
+            due(&root, after, &after_break, now, || true),
+            Due::Tick,
+            "the client may be alive; its renewal was lost"
+        );
+    }
+
+    /// Holds [D7].
+    #[test]
+    fn a_silent_holder_lives_for_ten_minutes_unless_the_disks_are_full() {
+        use crate::fs::{
+            DELEGATION_LIFETIME_NS, FORMAT, Grant, Ino, Name, NewNode, NodeCommand, Queued, QueuedStep, Sequence,
+        };
+        let session = SessionId(2);
+        let in_session = |command| Request { session, sequence: Sequence(1), ..Request::sessionless(command) };
+        let name = Name::new(b"file").unwrap();
+        let grant = Grant { inodes: vec![Ino(2)], format: FORMAT, lifetime_ns: DELEGATION_LIFETIME_NS, within: None };
+        let requests = [
+            Request::sessionless(Command::Node(NodeCommand::Raise { format: FORMAT })),
+            Request::sessionless(Command::OpenSession { label: "holder".into() }),
+            in_session(Command::Make { parent: Ino::ROOT, name, node: NewNode::File, mode: 0o600, umask: 0 }),
+            in_session(Command::Queued(Queued { number: 1, step: QueuedStep::Grant(grant) })),
+        ];
+        let mut root = State::new();
+        for (index, request) in (1..).zip(&requests) {
+            root.apply(stamp(index, ClusterTime(0)), request, 0).unwrap();
+        }
+        let silence = Silence::begin(Instant::now());
+        let ends = |seconds, has_space| {
+            let now = silence.since + Duration::from_secs(seconds);
+            matches!(due(&root, ClusterTime(seconds * 1_000_000_000), &silence, now, || has_space), Due::Commands(_))
+        };
+        assert_eq!([ends(599, true), ends(600, true)], [false, true]);
+        assert_eq!([ends(14, false), ends(15, false)], [false, true]);
     }
 
     #[test]
