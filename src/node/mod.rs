@@ -326,8 +326,11 @@ impl Node {
         }
     }
 
-    /// Stop the front ends, end the sessions, stop Raft, close the listener. Each step has a time limit.
+    /// Recall what mounts have borrowed, stop the front ends, end the sessions, stop Raft, close the listener. Each step
+    /// has a time limit.
     pub async fn stop(&mut self) {
+        // First, because the expiry task advances the time by which a holder counts as silent.
+        self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
         self.front.cancel();
         step("ending the sessions", join_all(self.volumes.iter().map(Volume::close))).await;
         step("ending the leases", self.replica.leases().end_clients()).await;

@@ -8,30 +8,39 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
 use keelfs_fs::{
-    Blocked, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request, Sequence,
+    Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request,
+    Sequence,
 };
 use keelfs_raft::{Replica, TryError};
 use std::future::pending;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
-use tokio::time::timeout_at;
+use tokio::time::{sleep, timeout_at};
 
 /// A request with less time recalls nothing. A listing that is only read ahead has less.
 pub(crate) const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
 /// With less free space, all changes are synchronous, so that the call which finds the disks full gets the error.
 const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
+/// A node that stops does not wait for a holder that has been silent for so long, in nanoseconds. A holder on a slow link
+/// sends at least a sign of life every five seconds.
+const SILENT_NS: u64 = 7_000_000_000;
+/// How often it checks whether the holders have returned.
+const DRAIN_POLL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Delegations {
     replica: Replica,
     leader: Arc<LeaderPath<Replica>>,
     /// The delegation that this node has last recalled. Thousands of requests may wait for it.
     recalled: Mutex<LogIndex>,
+    /// This node stops, and passes on no more grants.
+    is_stopping: AtomicBool,
 }
 
 impl Delegations {
     pub fn new(replica: Replica, leader: Arc<LeaderPath<Replica>>) -> Delegations {
-        Delegations { replica, leader, recalled: Mutex::default() }
+        Delegations { replica, leader, recalled: Mutex::default(), is_stopping: AtomicBool::new(false) }
     }
 
     /// Recall these delegations, and wait until they have ended. If they were recalled in turn, the first holder would
@@ -77,8 +86,30 @@ impl Delegations {
         }
     }
 
+    /// Have all holders send their queues, and wait for that. The other nodes may be about to stop too.
+    pub async fn drain(&self, deadline: Instant) {
+        self.is_stopping.store(true, Relaxed);
+        let cause = if self.replica.state().format() >= COURTESY_FORMAT { Cause::Shutdown } else { Cause::Upgrade };
+        let mut recalled = Vec::new();
+        while Instant::now() < deadline {
+            let mut delegations = self.replica.state().delegations_heard_within(SILENT_NS);
+            if delegations.is_empty() {
+                return;
+            }
+            delegations.retain(|delegation| !recalled.contains(delegation));
+            for delegation in delegations {
+                let proposed = self.propose_recall(Blocked { delegation, cause }, deadline).await;
+                if proposed.is_ok() {
+                    recalled.push(delegation);
+                }
+            }
+            // The holders also get their last responses during this pause.
+            sleep(DRAIN_POLL).await;
+        }
+    }
+
     /// `is_forwarded`: another node takes this one for the leader.
-    pub async fn flush(&self, flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<Receipt>> {
+    pub async fn flush(&self, mut flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<Receipt>> {
         if flush.entries.is_empty() {
             let state = self.replica.state();
             let is_supported = state.format() >= DELEGATIONS_FORMAT;
@@ -86,6 +117,14 @@ impl Delegations {
         }
         if is_forwarded && !self.leader.is_here() {
             return Err(TryError::NotLeader { leader: None });
+        }
+        if self.is_stopping.load(Relaxed) {
+            for entry in &mut flush.entries {
+                if let QueuedStep::Grant(grant) = &mut entry.step {
+                    // No delegation begins with this lifetime. The inodes stay, for the response to a repeated grant.
+                    grant.lifetime_ns = 0;
+                }
+            }
         }
         let deadline = deadline(flush.wait_ms);
         self.leader.flush((flush, body), deadline, |flush, body| self.propose(flush, body)).await

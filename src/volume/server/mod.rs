@@ -415,6 +415,14 @@ impl Server {
         Err(TryError::Borrowed)
     }
 
+    /// Before this node stops: have the mounts that write behind send their changes, while there is a majority.
+    pub async fn drain_delegations(&self, deadline: Instant) {
+        tokio::select! {
+            () = self.inner.reader.delegations.drain(deadline) => {}
+            () = self.is_leaderless() => {}
+        }
+    }
+
     /// Propose what no client may, wherever the leader is. `false`: not executed, or unknown.
     pub async fn propose_own(&self, command: Command, deadline: Instant) -> bool {
         let request = fs::Request::sessionless(command);
