@@ -25,7 +25,7 @@ use tokio::time::timeout_at;
 pub struct WriteBehind {
     /// How long the cluster waits for this client if it falls silent with borrowed inodes.
     pub lifetime: Duration,
-    /// How long closing the volume waits for the queue.
+    /// How long closing the volume waits for each request of the queue.
     pub close_time: Duration,
     /// Whether changes of this file's content must return their real versions.
     pub needs_versions: Box<dyn Fn(Ino) -> bool + Send + Sync>,
@@ -225,13 +225,25 @@ impl Behind {
         self.confirmed(deadline, last).await.map_err(|it| if it == Failure::NoMajority { Failure::Unknown } else { it })
     }
 
+    /// Send the queue, and return the delegation. Waits as long as the cluster keeps confirming entries.
     pub async fn close(&self) {
-        let is_returned = |holder: &mut Holder| {
-            holder.is_closing = true;
-            holder.delegation.as_mut().map(|it| it.end()).is_none().then_some(())
-        };
-        if self.until(Instant::now() + self.options.close_time, is_returned).await.is_err() {
-            self.holder.lock().fail("no majority has answered before the mount ended");
+        loop {
+            let confirmed = {
+                let mut holder = self.holder.lock();
+                holder.is_closing = true;
+                holder.wanted = None;
+                if holder.delegation.is_none() && holder.queue.is_empty() {
+                    return;
+                }
+                if let Some(delegation) = &mut holder.delegation {
+                    delegation.end();
+                }
+                holder.queue.confirmed
+            };
+            let progress = self.confirmed(Instant::now() + self.options.close_time, |_| confirmed + 1).await;
+            if progress.is_err() {
+                return self.holder.lock().fail("no majority has answered before the mount ended");
+            }
         }
     }
 

@@ -45,6 +45,10 @@ pub struct Load {
 }
 
 impl Load {
+    pub fn bytes(&self) -> usize {
+        self.body_bytes + self.header_bytes
+    }
+
     fn add(&mut self, more: Load) {
         self.bodies.extend(more.bodies);
         self.touched.extend(more.touched);
@@ -59,6 +63,10 @@ impl Load {
 }
 
 impl Queue {
+    pub fn is_empty(&self) -> bool {
+        self.confirmed == self.last
+    }
+
     pub fn has_unsent(&self) -> bool {
         !self.unsent.is_empty()
     }
@@ -67,10 +75,6 @@ impl Queue {
     pub fn has_space(&self) -> bool {
         let bytes_max = self.rate.clamp(RATE_MIN, QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX);
         self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_max
-    }
-
-    pub fn time_to_send(&self, load: &Load) -> Duration {
-        Duration::from_secs_f64(load.body_bytes as f64 / self.rate.max(RATE_MIN) as f64)
     }
 
     /// Whether more than locks and closes is unconfirmed.
@@ -104,7 +108,7 @@ impl Queue {
         self.changed.extend(inodes.chain(file).chain(change.made).map(|ino| (ino, self.last)));
         (self.last_change, self.file) = (self.last, self.file.or(file));
         self.changes += 1;
-        self.bytes += more.body_bytes + more.header_bytes;
+        self.bytes += more.bytes();
         if let Some((Queued { step: QueuedStep::Changes(changes), .. }, load)) = self.unsent.back_mut() {
             load.add(more);
             if !changes.last_mut().is_some_and(|last| join(last, &change)) {
@@ -126,12 +130,12 @@ impl Queue {
     }
 
     pub fn confirm(&mut self, through: u64, load: &Load, took: Duration) {
-        let rate = (load.body_bytes + load.header_bytes) * 1000 / (took.as_millis() as usize + 1);
+        let rate = load.bytes() * 1000 / (took.as_millis() as usize + 1);
         self.rate = if took < SLOW_TIME { self.rate.max(rate) } else { rate };
         self.confirmed = through;
         self.changed.retain(|_, number| *number > through);
         self.changes -= load.changes;
-        self.bytes -= load.body_bytes + load.header_bytes;
+        self.bytes -= load.bytes();
     }
 
     pub fn clear(&mut self) {

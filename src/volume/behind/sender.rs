@@ -22,6 +22,8 @@ const IDLE_TIME: Duration = Duration::from_secs(5);
 /// After this time, and that for sending its data, a request goes to another node. It doubles up to the longest.
 const TRY_TIME: Duration = Duration::from_secs(2);
 const TRY_TIME_MAX: Duration = Duration::from_secs(8);
+/// The slowest link that is waited for. A try ends earlier if its node falls silent, or loses the leader.
+const BYTES_PER_SECOND_MIN: usize = 16 << 10;
 
 pub async fn run(behind: Weak<Behind>) {
     let mut session = None;
@@ -74,7 +76,7 @@ impl Behind {
         let (entries, load) = self.holder.lock().next_request(self.options.lifetime, Instant::now());
         let Some(last) = entries.last().map(|entry| entry.number) else { return self.poll(session).await };
         let (flush, sent) = (request(session, entries), since_boot());
-        let sending = self.holder.lock().queue.time_to_send(&load);
+        let sending = Duration::from_secs((load.bytes() / BYTES_PER_SECOND_MIN) as u64);
         let delivered = self.deliver(&flush, load.bodies.concat().into(), sending).await;
         let mut holder = self.holder.lock();
         match delivered {
@@ -101,9 +103,9 @@ impl Behind {
     }
 
     async fn deliver(&self, flush: &Flush, body: Bytes, sending: Duration) -> Result<Receipt, Refusal> {
-        let mut time = TRY_TIME + sending;
+        let mut time = TRY_TIME;
         loop {
-            match self.shared.client.flush(flush, &body, Instant::now() + time).await {
+            match self.shared.client.flush(flush, &body, Instant::now() + time + sending).await {
                 Ok(receipt) => return Ok(receipt),
                 Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::Invalid))) => return Err(refusal),
                 Err(_) if self.is_closed() => return Err(Refusal::SessionEnded),

@@ -89,6 +89,8 @@ pub(super) enum Route {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Repeat {
     Yes,
+    /// Yes, but a try has all the time: on a slow link, a second copy would only delay the first one.
+    Patiently,
     /// It takes long, or a node would execute it again.
     No,
 }
@@ -302,7 +304,7 @@ impl Client {
 
     pub(super) async fn flush(&self, flush: &Flush, body: &Bytes, deadline: Instant) -> Result<fs::Receipt, Failure> {
         let request = |wait_ms| Flush { wait_ms, ..flush.clone() };
-        Ok(*self.call(None, Repeat::Yes, request, body, deadline).await?.response?)
+        Ok(*self.call(None, Repeat::Patiently, request, body, deadline).await?.response?)
     }
 
     pub(super) async fn query(

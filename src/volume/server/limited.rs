@@ -329,7 +329,7 @@ impl Scope<'_> {
                 QueuedStep::Return => {}
             }
         }
-        server.inner.reader.delegations.flush(flush, body, false).await
+        server.flush(flush, body, false).await
     }
 
     async fn admit(&self, command: &Command, until: Instant) -> Tried<Command> {

@@ -167,7 +167,7 @@ impl Server {
             }
             Request::Flush(flush) => {
                 self.inner.traffic.written.fetch_add(if from.is_none() { body.len() as u64 } else { 0 }, Relaxed);
-                respond::<Flush>(reader.delegations.flush(flush, body, from.is_some()).boxed().await)
+                respond::<Flush>(self.flush(flush, body, from.is_some()).boxed().await)
             }
             Request::ReadIndex(ReadIndex { wait_ms }) => {
                 respond::<ReadIndex>(within(deadline(wait_ms), replica.read_index()).await)
@@ -413,6 +413,12 @@ impl Server {
         }
         // The client sends the command again, if its caller still waits.
         Err(TryError::Borrowed)
+    }
+
+    /// Pass queued entries on, unless this node no longer hears of a leader. Sending them again is always safe.
+    pub(super) async fn flush(&self, flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<fs::Receipt>> {
+        let flushed = self.inner.reader.delegations.flush(flush, body, is_forwarded);
+        self.unless_leaderless(Freshness::Linearizable, flushed).await
     }
 
     /// Before this node stops: have the mounts that write behind send their changes, while there is a majority.
