@@ -139,7 +139,9 @@ impl Volume {
             if let Some(reply) = behind.queue(within, credentials, (&command, &body), look_up, deadline).await? {
                 return Ok(reply);
             }
+            let sent = Instant::now();
             let reply = self.shared.submit(within, credentials, command, body, deadline).await?;
+            behind.note_waited(sent);
             if let Reply::Attributes(changed) = &reply {
                 behind.note_seen(changed);
             }

@@ -83,8 +83,14 @@ impl Behind {
                 }
             }
             self.urgent.notify_one();
+            let begun = Instant::now();
             timeout_at(deadline.into(), progress).await.or(Err(Failure::NoMajority))?;
+            self.note_waited(begun);
         }
+    }
+
+    pub fn note_waited(&self, since: Instant) {
+        self.holder.lock().policy.note_waited(since.elapsed(), Instant::now());
     }
 
     /// Wait for the entry that `last` names now.
@@ -160,7 +166,10 @@ impl Behind {
         let (mut inodes, names) = match shadow.plan(command) {
             Plan::Never => return Some(Next::Synchronous(Reason::Command)),
             _ if command.changed_content().is_some_and(is_mapped) => return Some(Next::Synchronous(Reason::Mapped)),
-            Plan::Ready { file } => return self.execute(holder, credentials, (command, body), file).map(Next::Done),
+            Plan::Ready { file } => {
+                holder.policy.note_change(None, Instant::now());
+                return self.execute(holder, credentials, (command, body), file).map(Next::Done);
+            }
             Plan::Lacks { inodes, names } => (inodes, names),
         };
         // What was found before a grant may have changed until then.
@@ -189,7 +198,6 @@ impl Behind {
             let touched = command.touched().unwrap_or_default();
             self.shared.cache.get().filter(|_| !touched.is_empty()).inspect(|cache| cache.begin_queued(&touched));
             holder.queue.push_change(change, body.clone(), file, touched);
-            holder.policy.note_change(None, Instant::now());
             if holder.queue.bytes >= BODY_BYTES_MAX {
                 self.urgent.notify_one();
             }
@@ -221,6 +229,7 @@ impl Behind {
 
     pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
         let last = |it: &Holder| if bugs::is_enabled(Bug::SyncWithoutWait) { 0 } else { it.queue.last_change };
+        self.holder.lock().policy.note_sync();
         // The changes stay queued.
         self.confirmed(deadline, last).await.map_err(|it| if it == Failure::NoMajority { Failure::Unknown } else { it })
     }

@@ -8,7 +8,14 @@ use std::time::{Duration, Instant};
 /// A client asks after so many changes in a row that could have been queued. So grants that do not pay add at most a
 /// fifth to its rounds.
 const STREAK: u32 = 4;
-/// A client is no longer busy after this time without a change.
+/// Queued changes can be lost, so a client borrows only if that saves it much time. Each change earns it a credit, which
+/// runs out while it does not wait for the cluster. So twenty changes a second are too few.
+const CHANGE_CREDIT: Duration = Duration::from_millis(50);
+/// A sync waits as a change would, so syncing every change earns nothing. Syncing every second change does.
+const SYNC_COST: Duration = Duration::from_millis(70);
+/// With this credit a client is busy.
+const BUSY_CREDIT: Duration = Duration::from_millis(160);
+/// A client is idle when it has not been busy for this time. It is also the highest credit.
 pub const IDLE_TIME: Duration = Duration::from_millis(500);
 /// What was refused or recalled is not asked for during this time, which doubles up to the longest.
 const PAUSE_MIN: Duration = Duration::from_secs(1);
@@ -47,7 +54,11 @@ impl Reason {
 #[derive(Default)]
 pub struct Policy {
     streak: u32,
-    last_change: Option<Instant>,
+    credit: Duration,
+    /// The times of the last change, and of the last one that found the client busy, plus the waits since.
+    last_active: Option<Instant>,
+    last_busy: Option<Instant>,
+    has_changed_since_sync: bool,
     /// The end and the length of each pause.
     pauses: HashMap<Ino, (Instant, Duration)>,
     /// Since when nothing is asked for, how long, and why.
@@ -58,14 +69,34 @@ pub struct Policy {
 
 impl Policy {
     pub fn is_idle(&self, now: Instant) -> bool {
-        self.last_change.is_none_or(|last| now > last + IDLE_TIME)
+        self.last_busy.is_none_or(|last| now > last + IDLE_TIME)
     }
 
     /// `reason`: why the change was not queued.
     pub fn note_change(&mut self, reason: Option<Reason>, now: Instant) {
-        let before = if self.is_idle(now) { 0 } else { self.streak };
+        let pause = self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
+        let before = if pause > IDLE_TIME { 0 } else { self.streak };
         self.streak = if matches!(reason, None | Some(Reason::Idle)) { STREAK.min(before + 1) } else { 0 };
-        self.last_change = Some(now);
+        self.credit = IDLE_TIME.min(self.credit.saturating_sub(pause) + CHANGE_CREDIT);
+        self.has_changed_since_sync = true;
+        self.last_active = Some(now);
+        if self.credit >= BUSY_CREDIT {
+            self.last_busy = Some(now);
+        }
+    }
+
+    pub fn note_sync(&mut self) {
+        if self.has_changed_since_sync {
+            self.credit = self.credit.saturating_sub(SYNC_COST);
+        }
+        self.has_changed_since_sync = false;
+    }
+
+    /// A change or a sync has waited so long for the cluster. That was no pause of its program.
+    pub fn note_waited(&mut self, time: Duration, now: Instant) {
+        for last in [&mut self.last_active, &mut self.last_busy].into_iter().flatten() {
+            *last = now.min(*last + time);
+        }
     }
 
     pub fn note_return(&mut self, was_recalled: bool, now: Instant) {
@@ -125,5 +156,39 @@ impl Policy {
             Some((_, page)) if !page.iter().any(|ino| self.is_paused(*ino, now)) => page,
             _ => &[],
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether a program borrows that repeats so many changes, perhaps a sync, and a pause, on a slow cluster.
+    fn borrows(changes: u32, syncs: bool, pause_ms: u64) -> bool {
+        let round = Duration::from_millis(80);
+        let mut policy = Policy::default();
+        let mut now = Instant::now();
+        for _ in 0..100 {
+            for _ in 0..changes {
+                let Err(reason) = policy.may_ask(&[Ino(2)], now) else { return true };
+                policy.note_change(Some(reason), now);
+                now += round;
+                policy.note_waited(round, now);
+            }
+            if syncs {
+                policy.note_sync();
+            }
+            now += Duration::from_millis(pause_ms);
+        }
+        false
+    }
+
+    #[test]
+    fn only_a_writer_that_gains_time_borrows() {
+        assert!(borrows(1, false, 20), "a busy logger");
+        assert!(borrows(5, false, 2000), "bursts");
+        assert!(borrows(2, true, 1), "a database");
+        assert!(!borrows(1, false, 200), "five lines a second");
+        assert!(!borrows(1, true, 0), "each line is synced");
     }
 }
