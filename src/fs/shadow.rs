@@ -30,8 +30,11 @@ pub struct Receipt {
     /// `None`: the session has none.
     pub delegation: Option<LogIndex>,
     pub recalled: Option<Cause>,
-    /// The leader's clock.
+    /// The leader's clock at that entry.
     pub clock: Timestamp,
+    /// The leader's clock at its response. Earlier releases lack it, so it is sent beside the receipt.
+    #[serde(skip)]
+    pub answered: Option<Timestamp>,
     pub images: Vec<Image>,
     format: u32,
     applied: LogIndex,
@@ -94,6 +97,7 @@ impl State {
             delegation: Some(delegation.id),
             recalled: delegation.recalled,
             clock: queue.clock,
+            answered: None,
             images: granted.into_iter().filter_map(|ino| self.image(ino, delegation.within)).collect(),
             format: self.format,
             applied: self.applied,

@@ -39,6 +39,7 @@ mod storage;
 mod transport;
 
 pub use base::blocking::compute;
+pub use base::clock::wall as wall_clock;
 pub use base::errors::{Ending, TryError};
 pub use base::history::{Events, Gap, History};
 pub use base::pauses;

@@ -1,5 +1,6 @@
 //! A client's side of its delegation. Nothing here waits.
 
+use super::clock::LeaderClock;
 use super::policy::{Policy, Reason};
 use super::queue::{Load, Queue};
 use keelfs_base::bugs::{self, Bug};
@@ -42,8 +43,16 @@ pub struct Delegation {
     begun: Instant,
     /// Since the boot, so that sleep counts.
     valid_until: Duration,
-    /// The leader's clock, and when that arrived.
-    clock: (Timestamp, Instant),
+    clock: LeaderClock,
+    /// The cluster refuses a change with a much later time.
+    time_max: Timestamp,
+}
+
+/// When a request was first sent.
+#[derive(Clone, Copy)]
+pub struct Sent {
+    pub at: Instant,
+    pub since_boot: Duration,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +72,7 @@ impl Delegation {
     }
 
     pub fn time(&self) -> Timestamp {
-        self.clock.0.after((self.clock.1.elapsed().as_nanos() as u64).min(CLOCK_AHEAD_NS_MAX / 4 * 3))
+        self.clock.now().min(self.time_max)
     }
 }
 
@@ -113,16 +122,28 @@ impl Holder {
         self.asked = Some(asked);
     }
 
-    /// The cluster has applied these entries, which were first `sent` at this time since the boot.
-    pub fn confirm(&mut self, session: SessionId, entries: &[Queued], receipt: Receipt, sent: Duration, now: Instant) {
-        let (recalled, valid_until, clock) = (receipt.recalled, sent + VALID_TIME, (receipt.clock, now));
+    /// The cluster has applied these entries.
+    pub fn confirm(&mut self, session: SessionId, entries: &[Queued], receipt: Receipt, sent: Sent, now: Instant) {
+        let recalled = receipt.recalled;
         match (receipt.delegation, &mut self.delegation) {
             (Some(id), held) => {
-                let (shadow, phase) = (|| Shadow::new(session), Phase::InUse);
-                let new =
-                    || Delegation { id, shadow: shadow(), phase, is_recalled: false, begun: now, valid_until, clock };
-                let delegation = held.get_or_insert_with(new);
-                (delegation.valid_until, delegation.clock) = (valid_until, clock);
+                let valid_until = sent.since_boot + VALID_TIME;
+                let time_max = receipt.clock.after(CLOCK_AHEAD_NS_MAX / 4 * 3);
+                let clock =
+                    LeaderClock::measured(sent.at, receipt.clock, receipt.answered.unwrap_or(receipt.clock), now);
+                let delegation = held.get_or_insert_with(|| Delegation {
+                    id,
+                    shadow: Shadow::new(session),
+                    phase: Phase::InUse,
+                    is_recalled: false,
+                    begun: now,
+                    valid_until,
+                    clock,
+                    time_max,
+                });
+                delegation.valid_until = valid_until;
+                delegation.clock = clock.narrowed_by(delegation.clock);
+                delegation.time_max = time_max;
                 delegation.shadow.take(receipt);
             }
             (None, _) if entries.iter().any(|entry| entry.step == QueuedStep::Return) => self.forget(),

@@ -11,6 +11,7 @@
 //! not build on changes that nobody else will see.
 
 mod calls;
+mod clock;
 mod holder;
 mod policy;
 mod queue;

@@ -2,6 +2,7 @@
 //! waits for a synchronous command, so holders cannot deadlock.
 
 use super::calls::Behind;
+use super::holder::Sent;
 use crate::protocol::Flush;
 use crate::results::Failure;
 use crate::session::Session;
@@ -75,7 +76,8 @@ impl Behind {
     async fn send_next(&self, session: &Session) {
         let (entries, load) = self.holder.lock().next_request(self.options.lifetime, Instant::now());
         let Some(last) = entries.last().map(|entry| entry.number) else { return self.poll(session).await };
-        let (flush, sent) = (request(session, entries), since_boot());
+        let flush = request(session, entries);
+        let sent = Sent { at: Instant::now(), since_boot: since_boot() };
         let sending = Duration::from_secs((load.bytes() / BYTES_PER_SECOND_MIN) as u64);
         let delivered = self.deliver(&flush, load.bodies.concat().into(), sending).await;
         let mut holder = self.holder.lock();
@@ -83,7 +85,7 @@ impl Behind {
             // Closing may have given the queue up.
             Ok(_) if holder.queue.confirmed >= last => {}
             Ok(receipt) => {
-                holder.queue.confirm(last, &load, since_boot() - sent);
+                holder.queue.confirm(last, &load, sent.at.elapsed());
                 holder.confirm(session.id, &flush.entries, receipt, sent, Instant::now());
             }
             Err(Refusal::SessionEnded) => {

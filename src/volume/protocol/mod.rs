@@ -527,6 +527,9 @@ impl Response {
         match self {
             Response::Failed(Failure::Borrowed) => Response::Failed(Failure::NoMajority).encode(borrowed),
             Response::Submitted(Submitted::Borrowed) => Response::Submitted(Submitted::NotProposed).encode(borrowed),
+            Response::Receipt(Ok(receipt)) => {
+                self.encode(codec::encode("time", &receipt.answered).unwrap_or_default().into())
+            }
             _ => self.encode(body),
         }
     }
@@ -548,6 +551,10 @@ impl Response {
         Ok(match decode("response", message, KIND_RESPONSE)? {
             Response::Failed(Failure::NoMajority) if is_borrowed => Response::Failed(Failure::Borrowed),
             Response::Submitted(Submitted::NotProposed) if is_borrowed => Response::Submitted(Submitted::Borrowed),
+            Response::Receipt(Ok(mut receipt)) => {
+                receipt.answered = codec::decode("time", &message.body).unwrap_or(None);
+                Response::Receipt(Ok(receipt))
+            }
             response => response,
         })
     }

@@ -11,7 +11,7 @@ use keelfs_fs::{
     Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request,
     Sequence,
 };
-use keelfs_raft::{Replica, TryError};
+use keelfs_raft::{Replica, TryError, wall_clock};
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -161,6 +161,7 @@ impl Delegations {
         }
         let mut receipt = self.replica.state().receipt(session, &asked);
         receipt.recalled = receipt.recalled.or((!has_space).then_some(Cause::Space));
+        receipt.answered = Some(wall_clock());
         Ok(Ok(receipt.into()))
     }
 }
