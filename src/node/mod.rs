@@ -16,6 +16,7 @@ pub mod expiry;
 mod fatal;
 mod fence;
 pub mod identity;
+mod losses;
 pub mod members;
 pub mod memory;
 mod moved;
@@ -239,6 +240,7 @@ impl Node {
         let (replica, front) = (&self.replica, &self.front);
         self.spawn_essential("snapshots", front.clone(), snapshots::run(replica.clone(), front.clone()));
         self.spawn_essential("expiry", front.clone(), expiry::run(replica.clone(), front.clone()));
+        self.spawn_essential("the log of losses", front.clone(), losses::log(replica.clone(), front.clone()));
         self.spawn_essential("the memory watch", front.clone(), memory::watch(replica.clone(), front.clone()));
         let registration = members::register_start(self.server.clone(), replica.clone(), front.clone());
         self.spawn_essential("the registration task", front.clone(), registration);

@@ -4,7 +4,7 @@ use crate::cli::args::RemoteArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, warn};
 use crate::cli::remote::Remote;
-use crate::monitor::health::{NodeReport, damage, gather, leader, of_snapshots, setup, summary};
+use crate::monitor::health::{NodeReport, damage, gather, leader, of_losses, of_snapshots, setup, summary};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -74,6 +74,7 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
         .flat_map(damage)
         .chain(setup(&reports))
         .chain(of_snapshots(&reports))
+        .chain(of_losses(&reports))
         .for_each(|problem| warn(&problem.to_string()));
     if !majority {
         return Err(no_majority(&reports));

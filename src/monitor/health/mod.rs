@@ -7,12 +7,14 @@
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `setup` | nodes that accept other keys than the rest, or hold the format back |
 //! | `snapshots` | the snapshots of the tree |
+//! | `losses` | changes that mounts with write-behind have lost |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
 //!
 //! Every asker gets the state of all nodes from the nodes themselves. So it does not matter which node serves the page,
 //! and the answer is right also while the nodes disagree.
 
+mod losses;
 mod problem;
 mod problems;
 mod report;
@@ -23,8 +25,9 @@ pub mod tests;
 mod watch;
 mod work;
 
+pub use losses::LossReport;
 pub use problem::{Problem, Severity};
-pub use problems::{damage, of_snapshots, problems, summary};
+pub use problems::{damage, of_losses, of_snapshots, problems, summary};
 pub use report::{KeysReport, NodeReport, gather, leader, with_lags};
 pub use setup::setup;
 pub use snapshots::SnapshotsReport;

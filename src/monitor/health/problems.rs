@@ -9,6 +9,7 @@ use super::setup::{format, setup};
 use crate::raft::{FailureTolerance, Roster};
 use crate::text::size;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
 
 /// A node that lacks fewer entries than this may only be a moment behind.
 const LAG_ENTRIES: u64 = 5000;
@@ -24,6 +25,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems.extend(reports.iter().filter_map(of_node));
     problems.extend(full(reports, roster));
     problems.extend(of_snapshots(reports));
+    problems.extend(of_losses(reports));
     problems.extend(too_few(roster));
     problems.extend(setup(reports));
     problems.extend(mixed_versions(reports));
@@ -60,6 +62,12 @@ pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = tree_snapshots(reports) else { return Vec::new() };
     let is_short = reports.iter().filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
     snapshots.failure().into_iter().chain(snapshots.kept_space().filter(|_| is_short)).collect()
+}
+
+/// The losses according to the node with the newest state.
+pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
+    let Some(newest) = reports.iter().max_by_key(|report| report.applied) else { return Vec::new() };
+    newest.losses.iter().filter_map(|loss| loss.problem(SystemTime::now())).collect()
 }
 
 /// How many more nodes may fail. `None`: no leader responds.

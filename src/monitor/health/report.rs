@@ -1,5 +1,6 @@
 //! What each node says about itself.
 
+use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
 use super::work::value;
 use crate::net::{NetError, NodeId};
@@ -65,6 +66,8 @@ pub struct NodeReport {
     /// Which keys the node accepts.
     pub keys: Option<KeysReport>,
     pub tree_snapshots: Option<SnapshotsReport>,
+    /// Of mounts with write-behind, oldest first.
+    pub losses: Vec<LossReport>,
 }
 
 impl NodeReport {
@@ -113,6 +116,7 @@ impl NodeReport {
             format_supported: None,
             keys: None,
             tree_snapshots: None,
+            losses: Vec::new(),
         }
     }
 
@@ -155,8 +159,13 @@ pub(super) async fn gather_with_metrics(
 ) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
     let deadline = Instant::now() + NODE_TIMEOUT;
     let answers = nodes.into_iter().map(async |(id, address)| {
-        let report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
+        let mut report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
         let metrics = if report.responds() { client.metrics_of(id, address, deadline).await } else { None };
+        // The query counts as a read, so it is made only if there is something to find.
+        if metrics.as_deref().and_then(|metrics| value(metrics, "keelfs_losses")) > Some(0.0) {
+            let losses = client.losses_of(id, address, deadline).await.unwrap_or_default();
+            report.losses = losses.iter().map(LossReport::from).collect();
+        }
         (report.with_metrics(metrics.as_deref().unwrap_or_default()), metrics.map(|metrics| (id, metrics)))
     });
     let (mut reports, metrics): (Vec<_>, Vec<_>) = join_all(answers).await.into_iter().unzip();

@@ -209,6 +209,8 @@ fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -
     writer.gauge("keelfs_delegations_awaited", "Those of them for which other clients wait", awaited as u64)?;
     let help = "When such a mount last fell silent for good; 0: not lately";
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
+    let losses = state.recorded_losses().count() + state.overdue_holders().count();
+    writer.gauge("keelfs_losses", "Recorded losses of such mounts, and those that are silent now", losses as u64)?;
     let holders = [("node", leases.nodes as u64), ("client", leases.clients as u64)];
     writer.gauges(
         "keelfs_leases",

@@ -213,6 +213,12 @@ impl Client {
         self.ask_member(node, address, GetFormat {}, deadline).await
     }
 
+    /// The losses of queued changes that this member knows. `None`: it does not answer, or runs an earlier release.
+    pub async fn losses_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<fs::Loss>> {
+        let query = RunQuery { query: Query::Losses, freshness: Freshness::Nearest, wait_ms: wait_ms(deadline) };
+        crate::ask::typed(self.ask_member(node, address, query, deadline).await?.ok()?).ok()
+    }
+
     /// Ask one member, once. The node of this process answers through memory.
     async fn ask_member<C: Call>(
         &self,

@@ -1,0 +1,90 @@
+//! Changes that mounts with write-behind have lost, or may lose.
+
+use super::problem::{Problem, Severity};
+use crate::fs::{Loss, LossCause};
+use crate::text::{printable, unicode};
+use serde::Serialize;
+use std::fmt;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+/// A loss needs attention for as long as its alert fires. Afterwards it is a notice, for an operator who was away.
+const WARNING_TIME: Duration = Duration::from_secs(3600);
+const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The last second that has a year of four digits.
+const SECONDS_MAX: i64 = 253_402_300_799;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct LossReport {
+    pub session: u64,
+    /// The machine, the process and the mount point.
+    pub client: String,
+    /// Since 1970.
+    pub seconds: u64,
+    /// The mount is silent, and loses nothing if it returns in time.
+    pub pending: bool,
+    /// The most changes that are lost. `None`: the mount has not told.
+    pub changes: Option<u32>,
+    /// The changes were at or below these paths, and so many more.
+    pub paths: Vec<String>,
+    pub more_paths: u32,
+    /// Why the cluster has refused a change, if it has.
+    pub refusal: Option<String>,
+}
+
+impl From<&Loss> for LossReport {
+    fn from(loss: &Loss) -> LossReport {
+        LossReport {
+            session: loss.session.0,
+            client: loss.label.clone(),
+            seconds: loss.time.seconds.clamp(0, SECONDS_MAX) as u64,
+            pending: loss.cause == LossCause::Silent,
+            changes: loss.changes,
+            paths: loss.paths.iter().map(|path| unicode(path)).collect(),
+            more_paths: loss.more_paths,
+            refusal: if let LossCause::Refused(defect) = &loss.cause { Some(defect.to_string()) } else { None },
+        }
+    }
+}
+
+impl LossReport {
+    pub fn time(&self) -> SystemTime {
+        UNIX_EPOCH + Duration::from_secs(self.seconds)
+    }
+
+    /// `None`: it is too long ago.
+    pub fn problem(&self, now: SystemTime) -> Option<Problem> {
+        let severity = match now.duration_since(self.time()).unwrap_or_default() {
+            age if self.pending || age < WARNING_TIME => Severity::Warning,
+            age if age < NOTICE_TIME => Severity::Notice,
+            _ => return None,
+        };
+        let advice = match self.pending {
+            true => "they are lost unless it returns within ten minutes, and before another client needs these files",
+            false => "check these files, and restart the programs that have changed them",
+        };
+        Some(Problem { severity, node: None, what: self.to_string(), advice: advice.into() })
+    }
+}
+
+impl fmt::Display for LossReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let client = printable(self.client.as_bytes());
+        let time = humantime::format_rfc3339_seconds(self.time());
+        match self.changes {
+            _ if self.pending => write!(f, "a mount ({client}) is silent, and may have unsent changes")?,
+            None => write!(f, "at {time}, a mount ({client}) may have lost its last changes")?,
+            Some(1) => write!(f, "at {time}, a mount ({client}) has lost its last change")?,
+            Some(changes) => write!(f, "at {time}, a mount ({client}) has lost up to {changes} changes")?,
+        }
+        if !self.paths.is_empty() {
+            write!(f, " in {}", printable(self.paths.join(", ").as_bytes()))?;
+        }
+        if self.more_paths > 0 {
+            write!(f, " and {} more", self.more_paths)?;
+        }
+        if let Some(refusal) = &self.refusal {
+            write!(f, "; by a defect of keelfs, a change was refused because {refusal}")?;
+        }
+        Ok(())
+    }
+}
