@@ -175,6 +175,10 @@ impl Shadow {
         self.state.inodes.len()
     }
 
+    pub fn held(&self) -> Vec<Ino> {
+        self.state.inodes.iter().map(|(ino, _)| *ino).collect()
+    }
+
     pub fn has_numbers(&self) -> bool {
         !self.numbers.is_empty()
     }

@@ -53,11 +53,11 @@ impl Adapter {
 
     /// Without write-behind, completed writes are durable. The kernel takes `ENOSYS` for success, and never asks again.
     /// It still writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
-    fn sync(&self, request: &Request, reply: ReplyEmpty) {
-        if !self.mounted.writes_behind {
+    fn sync(&self, request: &Request, file: Option<INodeNo>, reply: ReplyEmpty) {
+        if !self.mounted.writes_behind() {
             return reply.error(Errno::ENOSYS);
         }
-        self.run(request, 0, reply, |call| async move { call.sync().await });
+        self.run(request, 0, reply, |call| async move { call.sync(file.map(|file| call.ino(file))).await });
     }
 
     /// `unlink` and `rmdir`.
@@ -268,12 +268,12 @@ impl Filesystem for Adapter {
         self.list(request, inode, handle.0, offset, reply);
     }
 
-    fn fsync(&self, request: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(request, reply);
+    fn fsync(&self, request: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.sync(request, Some(inode), reply);
     }
 
     fn fsyncdir(&self, request: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(request, reply);
+        self.sync(request, None, reply);
     }
 
     // --- contents
@@ -324,7 +324,7 @@ impl Filesystem for Adapter {
                 let written = call.write(Position { ino, offset }, handle.0, target, data, ticket).await?;
                 // The kernel sends no `fsync` after direct IO. `O_SYNC` includes this flag.
                 if flags.0 & libc::O_DSYNC != 0 {
-                    call.sync().await?;
+                    call.sync(Some(ino)).await?;
                 }
                 Ok(written)
             }

@@ -17,6 +17,7 @@ use crate::running::{Mount, MountedAt};
 use crate::state::activity::Activity;
 use crate::state::handles::Handles;
 use crate::state::lock_table::LockTable;
+use crate::state::losses::Losses;
 use crate::state::overlay::Overlay;
 use fuser::{Config, Session, SessionACL};
 use keelfs_fs::Ino;
@@ -107,6 +108,8 @@ impl Unserved {
             (Arc::new(Overlay::new(page_bytes())), Arc::new(Notifier { device: device()?, root: root.clone() }));
         let inodes = KernelInodes::new(root.clone());
         let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
+        let cluster = volume.nodes().cluster().as_u128();
+        let losses = self.options.write_behind.map(|_| Losses::new(cluster, &self.at.path, inodes.clone()));
         let mounted = Arc::new(Mounted {
             cached_attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
             inodes,
@@ -128,7 +131,7 @@ impl Unserved {
             rechecks: Default::default(),
             prefetch: Default::default(),
             warnings: Default::default(),
-            writes_behind: self.options.write_behind.is_some(),
+            losses,
             reads_pages: self.options.pages,
             has_read_only_attributes: self.options.read_only_attributes,
             snapshots: self.options.snapshots,
@@ -142,7 +145,7 @@ impl Unserved {
             let _context = mounted.runtime.enter();
             mounted.volume.enable_cache(self.options.memory_bytes, invalidate_kernel(&mounted));
         }
-        if let Some(lifetime) = self.options.write_behind {
+        if let Some((lifetime, losses)) = self.options.write_behind.zip(mounted.losses.clone()) {
             let (inodes, overlay, _context) =
                 (mounted.inodes.clone(), mounted.overlay.clone(), mounted.runtime.enter());
             // Versions tell which of the kernel's pages are current.
@@ -152,6 +155,7 @@ impl Unserved {
                 close_time: self.options.timeout,
                 needs_versions: Box::new(has_pages),
             });
+            mounted.volume.tell_programs_apart(losses);
         }
         if self.options.freshness == Freshness::Nearest {
             mounted.volume.peek_own_changes();

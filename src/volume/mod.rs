@@ -33,7 +33,7 @@ mod session;
 mod status;
 mod transaction;
 
-pub use behind::{WriteBehind, WriteBehindStatus};
+pub use behind::{Programs, WriteBehind, WriteBehindStatus};
 pub use client::cache::{Held, OnDrop, Validity};
 pub use client::caller::Caller;
 pub use client::view::View;
@@ -164,6 +164,14 @@ impl Volume {
     /// within a tokio runtime.
     pub fn write_behind(&self, options: WriteBehind) {
         self.behind.get_or_init(|| behind::start(self.shared.clone(), options));
+    }
+
+    /// After a loss of queued changes, refuse only the programs that it concerns, instead of all changes and syncs. Call
+    /// this right after [`Volume::write_behind`].
+    pub fn tell_programs_apart(&self, programs: Arc<dyn Programs>) {
+        if let Some(behind) = self.behind.get() {
+            behind.programs.get_or_init(|| programs);
+        }
     }
 
     pub fn write_behind_status(&self) -> WriteBehindStatus {

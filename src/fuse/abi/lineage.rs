@@ -1,12 +1,17 @@
 //! A caller's process and its ancestors, as `/proc` shows them.
 
 use super::caller::{field, status};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// More distant ancestors are ignored.
 const GENERATIONS_MAX: usize = 128;
 /// The unit of times in `/proc/<pid>/stat` (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
+/// The flag of a process that has not called `execve` since its fork (include/linux/sched.h).
+const PF_FORKNOEXEC: u32 = 0x40;
+/// These programs run a command in a new session, and their caller waits for it.
+const USER_SWITCHERS: [&str; 3] = ["su", "sudo", "runuser"];
 
 /// The name of the process between `keelfs lock` and its command. Not `keelfs`, so that `pkill keelfs` leaves it.
 pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";
@@ -15,7 +20,7 @@ pub const GUARD_NAME: &std::ffi::CStr = c"lock-guard";
 pub const LOST_GUARD_NAME: &std::ffi::CStr = c"lock-lost";
 
 /// A time since the boot, as exact as the start of a process is known.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Ticks(u64);
 
 impl Ticks {
@@ -29,7 +34,9 @@ pub struct Process {
     pub pid: u32,
     pub started: Ticks,
     parent: u32,
-    session: u32,
+    pub session: u32,
+    runs_parents_program: bool,
+    switches_user: bool,
     is_guard: bool,
 }
 
@@ -46,6 +53,8 @@ impl Process {
             started: Ticks(fields.get(19)?.parse().ok()?),
             parent: fields.get(1)?.parse().ok()?,
             session: fields.get(3)?.parse().ok()?,
+            runs_parents_program: fields.get(6)?.parse::<u32>().ok()? & PF_FORKNOEXEC != 0,
+            switches_user: USER_SWITCHERS.contains(&name),
             is_guard: [GUARD_NAME.to_bytes(), LOST_GUARD_NAME.to_bytes()].contains(&name.as_bytes()),
         })
     }
@@ -64,6 +73,24 @@ impl Lineage {
         let process = number(tid, "Tgid:").and_then(Process::read);
         let all = std::iter::successors(process, |child| Process::read(child.parent));
         Lineage(all.take(GENERATIONS_MAX).collect())
+    }
+
+    /// The processes whose work this one continues: itself, its ancestors in its session, and the leader of that. The
+    /// job goes on beyond a session that `su` or `sudo` has begun, or a server for a part of itself, as PostgreSQL does.
+    /// Blocks as [`Process::read`] does.
+    pub fn job(&self) -> Vec<Process> {
+        let mut job = Vec::from_iter(self.0.first().copied());
+        for (child, parent) in self.0.iter().zip(self.0.iter().skip(1)) {
+            // Process 1 is also the parent of every daemon.
+            let is_part_of_parent = child.runs_parents_program && parent.pid != 1;
+            if child.session != parent.session && !is_part_of_parent && !parent.switches_user {
+                break;
+            }
+            job.push(*parent);
+        }
+        let leader = job.last().and_then(|oldest| Process::read(oldest.session));
+        job.extend(leader);
+        job
     }
 
     pub fn pid(&self) -> Option<u32> {
@@ -90,6 +117,16 @@ impl Lineage {
             _ => number(pid, "NSsid:") == Some(guard.session),
         })
     }
+}
+
+/// The process session of a thread; 0: unknown. Does not block.
+pub fn session_of(tid: u32) -> u32 {
+    if tid == 0 {
+        return 0;
+    }
+    // SAFETY: the call takes only a number.
+    let session = unsafe { libc::getsid(tid as libc::pid_t) };
+    u32::try_from(session).unwrap_or(0)
 }
 
 /// Whether this thread belongs to that process. Does not block.

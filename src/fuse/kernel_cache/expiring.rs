@@ -35,6 +35,10 @@ impl<K: Hash + Eq, V> Expiring<K, V> {
         fits
     }
 
+    pub fn get(&self, key: &K) -> Option<&V> {
+        self.entries.get(key).filter(|(_, until)| *until > Instant::now()).map(|(value, _)| value)
+    }
+
     pub fn remove(&mut self, key: &K) -> Option<V> {
         self.entries.remove(key).filter(|(_, until)| *until > Instant::now()).map(|(value, _)| value)
     }

@@ -13,6 +13,7 @@ use crate::state::activity::Activity;
 use crate::state::handles::Handles;
 use crate::state::holders::Holders;
 use crate::state::lock_table::LockTable;
+use crate::state::losses::Losses;
 use crate::state::open_files::OpenFiles;
 use crate::state::overlay::Overlay;
 use crate::state::prefetch::Prefetch;
@@ -54,7 +55,8 @@ pub struct Mounted {
     pub warnings: Repeated,
     /// The mount option `pages`.
     pub reads_pages: bool,
-    pub writes_behind: bool,
+    /// `Some`: the mount writes behind.
+    pub losses: Option<Arc<Losses>>,
     /// The mount option `ro_attributes`.
     pub has_read_only_attributes: bool,
     pub snapshots: SnapshotAccess,
@@ -65,6 +67,10 @@ pub struct Mounted {
 }
 
 impl Mounted {
+    pub fn writes_behind(&self) -> bool {
+        self.losses.is_some()
+    }
+
     /// The inode of a number that the kernel sent. The kernel gives the root of every mount the same number.
     pub fn ino(&self, number: INodeNo) -> Ino {
         if number == INodeNo::ROOT { self.root.ino() } else { Ino(number.0) }

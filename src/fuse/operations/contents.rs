@@ -219,12 +219,15 @@ impl Call {
         self.mounted.warnings.warn(&why, message);
     }
 
-    pub async fn sync(&self) -> Result<(), Errno> {
-        self.volume().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))
+    /// `None`: the caller syncs a directory.
+    pub async fn sync(&self, file: Option<Ino>) -> Result<(), Errno> {
+        let Some(losses) = &self.mounted.losses else { return Ok(()) };
+        self.volume().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
+        if losses.fails_sync(self.tid, file).await { Err(Errno::EIO) } else { Ok(()) }
     }
 
-    async fn sync_for(&self, handle: u64) -> Result<(), Errno> {
-        if handle & SYNCS == 0 { Ok(()) } else { self.sync().await }
+    async fn sync_for(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+        if handle & SYNCS == 0 { Ok(()) } else { self.sync(Some(ino)).await }
     }
 
     /// Change any attributes, including the size.
@@ -280,7 +283,7 @@ impl Call {
             self.mounted.inodes.with(ino, |inode| inode.note_hole(self.tid));
         }
         self.after_change(ino, Some(&allocated), end).await;
-        self.sync_for(handle).await
+        self.sync_for(ino, handle).await
     }
 
     /// An allocation reserves nothing, but fails at once if it is larger than the free space.
@@ -330,13 +333,13 @@ impl Call {
         };
         let end = if bytes == 0 { 0 } else { to.offset.saturating_add(bytes) };
         self.after_change(to.ino, None, end).await;
-        self.sync_for(to_handle).await?;
+        self.sync_for(to.ino, to_handle).await?;
         u32::try_from(bytes).map_err(|_| Errno::EIO)
     }
 
     /// The bytes of a copy that is faster as a write, because that can be queued.
     async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
-        if !self.mounted.writes_behind || from.ino == to.ino {
+        if !self.mounted.writes_behind() || from.ino == to.ino {
             return Ok(None);
         }
         let Attributes { size, allocated, .. } = self.attributes(from.ino).await?;

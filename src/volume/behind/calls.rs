@@ -1,6 +1,7 @@
 //! What the calls of a volume do while it writes behind.
 
 use super::holder::Holder;
+use super::loss::Programs;
 use super::policy::Reason;
 use crate::client::caller;
 use crate::protocol::check_body;
@@ -16,7 +17,7 @@ use keelfs_fs::{
     Reply, SessionId, Shadow, syntax,
 };
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
@@ -36,7 +37,7 @@ pub struct WriteBehind {
 pub struct WriteBehindStatus {
     pub borrowed_inodes: usize,
     pub queued_changes: usize,
-    /// Not 0: every call fails.
+    /// Since the volume was opened.
     pub lost_changes: usize,
     pub recalls: u64,
     /// How many changes were synchronous, by the reason.
@@ -47,6 +48,8 @@ pub(crate) struct Behind {
     pub(super) shared: Arc<Shared>,
     pub(super) options: WriteBehind,
     pub(super) holder: Mutex<Holder>,
+    /// Unset: all callers count as one program.
+    pub(crate) programs: OnceLock<Arc<dyn Programs>>,
     /// Tells what a command needs while there is no delegation.
     empty: Shadow,
     /// To the sender: somebody waits. From it: the holder has changed.
@@ -60,27 +63,25 @@ enum Next {
     Done(Result<Reply, Refusal>),
     LookUp(Location),
     Synchronous(Reason),
+    /// Changes were lost since its caller was admitted.
+    Admit,
 }
 
 type Asked<'a> = BoxFuture<'a, Result<Answer, Failure>>;
 
 impl Behind {
     pub fn new(shared: Arc<Shared>, options: WriteBehind) -> Behind {
-        let (holder, urgent, progress, warnings) = Default::default();
-        Behind { shared, options, holder, empty: Shadow::new(SessionId(0)), urgent, progress, warnings }
+        let (holder, programs, urgent, progress, warnings) = Default::default();
+        Behind { shared, options, holder, programs, empty: Shadow::new(SessionId(0)), urgent, progress, warnings }
     }
 
     /// Wait until the sender has made `check` succeed.
     async fn until<T>(&self, deadline: Instant, mut check: impl FnMut(&mut Holder) -> Option<T>) -> Result<T, Failure> {
         loop {
             let progress = self.progress.notified();
-            match &mut *self.holder.lock() {
-                Holder { lost: 1.., .. } => return Err(Failure::Stopped("queued changes are lost".into())),
-                holder => {
-                    if let Some(value) = check(holder) {
-                        return Ok(value);
-                    }
-                }
+            let checked = check(&mut self.holder.lock());
+            if let Some(value) = checked {
+                return Ok(value);
             }
             self.urgent.notify_one();
             let begun = Instant::now();
@@ -121,11 +122,18 @@ impl Behind {
         let mut at_once = command.clone();
         let would_wait = if let Command::Lock { wait, .. } = &mut at_once { std::mem::take(wait) } else { false };
         let mut found = Vec::new();
+        // A program that has lost changes must still be able to unlock.
+        let needs_admission = !is_about_locks(command);
+        let mut admitted = if needs_admission { self.admit_caller().await? } else { 0 };
         let reason = loop {
-            match self
-                .until(deadline, |it| self.try_queue(it, within, credentials, (&at_once, body), &mut found))
-                .await?
-            {
+            let next = |holder: &mut Holder| {
+                if needs_admission && holder.lost != admitted {
+                    return Some(Next::Admit);
+                }
+                self.try_queue(holder, within, credentials, (&at_once, body), &mut found)
+            };
+            match self.until(deadline, next).await? {
+                Next::Admit => admitted = self.admit_caller().await?,
                 Next::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
                 Next::Done(outcome) => return Ok(Some(outcome?)),
                 Next::Synchronous(reason) => break reason,
@@ -141,7 +149,11 @@ impl Behind {
                 },
             }
         };
-        self.before_synchronous(command, reason, deadline).await.map(|()| None)
+        self.before_synchronous(command, reason, deadline).await?;
+        if needs_admission && self.holder.lock().lost != admitted {
+            self.admit_caller().await?;
+        }
+        Ok(None)
     }
 
     /// `found`: what lookups have found at the names of the command. `None`: the command must wait for the sender.
@@ -197,6 +209,11 @@ impl Behind {
         Some(delegation.shadow.execute(credentials, time, command).map(|(reply, change)| {
             let touched = command.touched().unwrap_or_default();
             self.shared.cache.get().filter(|_| !touched.is_empty()).inspect(|cache| cache.begin_queued(&touched));
+            if (!touched.is_empty() || file.is_some())
+                && let Some(programs) = self.programs.get()
+            {
+                programs.note_queued(caller::thread().unwrap_or(0));
+            }
             holder.queue.push_change(change, body.clone(), file, touched);
             if holder.queue.bytes >= BODY_BYTES_MAX {
                 self.urgent.notify_one();
@@ -231,18 +248,21 @@ impl Behind {
         let last = |it: &Holder| if bugs::is_enabled(Bug::SyncWithoutWait) { 0 } else { it.queue.last_change };
         self.holder.lock().policy.note_sync();
         // The changes stay queued.
-        self.confirmed(deadline, last).await.map_err(|it| if it == Failure::NoMajority { Failure::Unknown } else { it })
+        self.confirmed(deadline, last).await.or(Err(Failure::Unknown))?;
+        // A loss ends that wait too.
+        self.admit_caller().await.map(drop)
     }
 
     /// Send the queue, and return the delegation. Waits as long as the cluster keeps confirming entries.
     pub async fn close(&self) {
+        let lost_before = self.holder.lock().lost;
         loop {
             let confirmed = {
                 let mut holder = self.holder.lock();
                 holder.is_closing = true;
                 holder.wanted = None;
                 if holder.delegation.is_none() && holder.queue.is_empty() {
-                    return;
+                    break;
                 }
                 if let Some(delegation) = &mut holder.delegation {
                     delegation.end();
@@ -251,8 +271,13 @@ impl Behind {
             };
             let progress = self.confirmed(Instant::now() + self.options.close_time, |_| confirmed + 1).await;
             if progress.is_err() {
-                return self.holder.lock().fail("no majority has answered before the mount ended");
+                self.give_up(&mut self.holder.lock(), "no majority has answered before the mount ended");
             }
+        }
+        if self.holder.lock().lost == lost_before
+            && let Some(programs) = self.programs.get()
+        {
+            programs.note_closed();
         }
     }
 
@@ -265,7 +290,6 @@ impl Behind {
         kept: impl FnOnce() -> Option<Result<Answer, Refusal>>,
     ) -> Option<Result<Answer, Refusal>> {
         let mut holder = self.holder.lock();
-        (holder.lost == 0).then_some(())?;
         if let Some((delegation, answer)) =
             holder.delegation.as_ref().and_then(|it| Some((it, it.shadow.answer(query)?)))
         {

@@ -3,10 +3,10 @@
 use super::clock::LeaderClock;
 use super::policy::{Policy, Reason};
 use super::queue::{Load, Queue};
-use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{DELEGATION_LIFETIMES_NS, QUEUED_ITEMS_MAX};
 use keelfs_fs::{
-    CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Queued, QueuedStep, Receipt, SessionId, Shadow, Timestamp,
+    CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Object, Queued, QueuedStep, Receipt, SessionId, Shadow,
+    Timestamp,
 };
 use keelfs_raft::since_boot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +30,7 @@ pub struct Holder {
     /// The latest change time that a program has seen.
     pub seen: Timestamp,
     pub is_closing: bool,
+    /// The changes of all losses so far.
     pub lost: usize,
     pub recalls: u64,
     pub synchronous: BTreeMap<Reason, u64>,
@@ -172,18 +173,10 @@ impl Holder {
         self.wanted = None;
     }
 
-    /// The cluster takes no more entries.
-    pub fn fail(&mut self, why: &str) {
-        if self.queue.changes_files() && !bugs::is_enabled(Bug::LossIgnored) {
-            self.lost = self.queue.changes;
-            tracing::error!(
-                "up to {} changes are lost, the last ones that programs have made, because {why}; mount again, and \
-                 repeat their work",
-                self.lost
-            );
-        }
-        self.queue.clear();
+    /// Drop the queue and the delegation. Returns what the unsent entries have touched.
+    pub fn clear(&mut self) -> Vec<Object> {
         self.forget();
+        self.queue.clear()
     }
 
     fn forget(&mut self) {

@@ -7,18 +7,19 @@
 //! | a read of contents or of a listing | the queued changes of that inode |
 //! | `sync`, a synchronous command, a query for what only the cluster computes | all queued changes |
 //!
-//! So the cluster has a prefix of the completed changes. If the rest is lost, every later call fails: a program must
-//! not build on changes that nobody else will see.
+//! So the cluster has a prefix of the completed changes. [`loss`] says what happens if the rest cannot be sent.
 
 mod calls;
 mod clock;
 mod holder;
+mod loss;
 mod policy;
 mod queue;
 mod sender;
 
 pub(crate) use calls::Behind;
 pub use calls::{WriteBehind, WriteBehindStatus};
+pub use loss::Programs;
 
 use crate::session::shared::Shared;
 use std::sync::Arc;

@@ -82,6 +82,10 @@ impl Queue {
         !self.changed.is_empty()
     }
 
+    pub fn changed_inodes(&self) -> Vec<Ino> {
+        self.changed.keys().copied().collect()
+    }
+
     /// The entry for which a read of this inode must wait.
     pub fn last_of(&self, ino: Ino) -> u64 {
         self.changed.get(&ino).copied().unwrap_or(0)
@@ -138,8 +142,11 @@ impl Queue {
         self.bytes -= load.bytes();
     }
 
-    pub fn clear(&mut self) {
+    /// Returns what the unsent entries have touched.
+    pub fn clear(&mut self) -> Vec<Object> {
+        let touched = self.unsent.drain(..).flat_map(|(_, load)| load.touched).collect();
         *self = Queue { last: self.last, confirmed: self.last, ..Queue::default() };
+        touched
     }
 }
 

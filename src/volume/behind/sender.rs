@@ -80,22 +80,28 @@ impl Behind {
         let sent = Sent { at: Instant::now(), since_boot: since_boot() };
         let sending = Duration::from_secs((load.bytes() / BYTES_PER_SECOND_MIN) as u64);
         let delivered = self.deliver(&flush, load.bodies.concat().into(), sending).await;
+        let received = Instant::now();
         let mut holder = self.holder.lock();
         match delivered {
             // Closing may have given the queue up.
-            Ok(_) if holder.queue.confirmed >= last => {}
+            _ if holder.queue.confirmed >= last => {}
             Ok(receipt) => {
-                holder.queue.confirm(last, &load, sent.at.elapsed());
-                holder.confirm(session.id, &flush.entries, receipt, sent, Instant::now());
+                holder.queue.confirm(last, &load, received - sent.at);
+                holder.confirm(session.id, &flush.entries, receipt, sent, received);
+                if !holder.queue.changes_files()
+                    && let Some(programs) = self.programs.get()
+                {
+                    programs.note_durable();
+                }
             }
-            Err(Refusal::SessionEnded) => {
-                holder.fail("the cluster has not heard from this mount in time");
+            Err(refusal) => {
+                // After a defect the session lives, but it can queue nothing, and may lack locks that programs count on.
                 self.shared.current.ended(session, self.shared.opens.lock().len());
-            }
-            Err(_) => {
-                // Locks that programs count on may be missing, although their session lives.
-                holder.lost = holder.queue.changes;
-                holder.fail("the cluster has refused one of them, which is a defect of keelfs");
+                let why = match refusal {
+                    Refusal::SessionEnded => "the cluster has not heard from this mount in time",
+                    _ => "the cluster has refused one of them, which is a defect of keelfs",
+                };
+                self.give_up(&mut holder, why);
             }
         }
         self.shared.cache.get().inspect(|cache| cache.end_queued(load.touched));

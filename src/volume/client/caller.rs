@@ -36,3 +36,8 @@ pub fn is_gone() -> bool {
     }
     CALLER.try_with(|caller| caller.arrived.elapsed() > ALIVE_FOR && (caller.is_killed)(caller.thread)) == Ok(true)
 }
+
+/// `None`: no thread waits for the command.
+pub fn thread() -> Option<u32> {
+    CALLER.try_with(|caller| caller.thread).ok()
+}

@@ -140,8 +140,18 @@ impl Client {
         Client { inner: self.inner.clone(), holder: Arc::default() }
     }
 
+    /// The id that the nodes must have; nil: any.
+    pub fn cluster(&self) -> uuid::Uuid {
+        self.inner.links.own.cluster
+    }
+
+    /// The session that has last asked for a delegation; 0: none.
+    pub(super) fn holder_session(&self) -> fs::SessionId {
+        fs::SessionId(self.holder.load(SeqCst))
+    }
+
     fn as_holder(&self, request: impl Call) -> Request {
-        request.into().with_holder(fs::SessionId(self.holder.load(SeqCst)))
+        request.into().with_holder(self.holder_session())
     }
 
     /// Keep the addresses those of the members, as long as the client exists.

@@ -2,7 +2,7 @@
 
 use super::replies::{Replies, Unprocessed};
 use crate::kernel_cache::readers::Readers;
-use keelfs_fs::{Attributes, FileKind, LogIndex};
+use keelfs_fs::{Attributes, FileKind, LogIndex, Timestamp};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -105,6 +105,11 @@ impl KernelInode {
             (self.newest, self.caching.sent, self.caching.is_settled) = (*found, None, false);
             self.replies.outdated = self.replies.all;
         }
+    }
+
+    /// Queued changes are lost, so the next attributes count as the newest ones, whatever their time.
+    pub fn note_lost_changes(&mut self) {
+        self.newest.ctime = Timestamp::default();
     }
 
     /// Whether the kernel lacks something that no notification can tell it.
