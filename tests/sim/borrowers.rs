@@ -10,7 +10,8 @@ use crate::node::Machine;
 use crate::os::{self, Rng};
 use bytes::Bytes;
 use keelfs::fs::{Attributes, Command, Credentials, Ino, Name, NewNode, Query, Refusal, Reply};
-use keelfs::volume::{Client, Failure, Volume, WriteBehind, ask};
+use keelfs::volume::{Caller, Client, Failure, Programs, Volume, WriteBehind, ask};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -32,6 +33,26 @@ struct Program {
     rng: Rng,
     /// Whether the last change of the writer was queued.
     is_behind: Arc<AtomicBool>,
+}
+
+/// The writer of the current journal. Each journal is a new program, so its volume continues after a loss.
+#[derive(Default)]
+struct Writer {
+    has_lost: AtomicBool,
+}
+
+impl Programs for Writer {
+    fn note_queued(&self, _: u32) {}
+    fn note_durable(&self) {}
+    fn note_closed(&self) {}
+
+    fn note_lost(&self, _: &[Ino], _: &[Ino]) {
+        self.has_lost.store(true, Relaxed);
+    }
+
+    fn has_lost(&self, _: u32) -> Pin<Box<dyn Future<Output = bool> + Send + '_>> {
+        Box::pin(async { self.has_lost.load(Relaxed) })
+    }
 }
 
 pub fn start(volume: &Volume, number: u64, history: &History, rng: &Rng) {
@@ -118,19 +139,21 @@ impl Program {
     }
 
     async fn write(mut self, plain: Volume) {
+        let (volume, lifetime) = (plain.sibling(), Duration::from_secs(10));
+        let writer = Arc::new(Writer::default());
+        volume.enable_cache(1 << 20, Box::new(|_| ()));
+        volume.write_behind(WriteBehind { lifetime, close_time: lifetime, needs_versions: Box::new(|_| false) });
+        volume.tell_programs_apart(writer.clone());
         loop {
-            let (volume, lifetime) = (plain.sibling(), Duration::from_secs(10));
-            volume.enable_cache(1 << 20, Box::new(|_| ()));
-            volume.write_behind(WriteBehind { lifetime, close_time: lifetime, needs_versions: Box::new(|_| false) });
-            while volume.write_behind_status().lost_changes == 0 {
-                if self.goes_on(500).await {
-                    let _ = self.write_journal(&plain, &volume).await;
-                }
+            if self.goes_on(500).await {
+                writer.has_lost.store(false, Relaxed);
+                let caller = Caller { thread: 1, arrived: Instant::now(), is_killed: |_| false };
+                let _ = caller.waits_for(self.write_journal(&plain, &volume, &writer)).await;
             }
         }
     }
 
-    async fn write_journal(&mut self, plain: &Volume, volume: &Volume) -> Result<(), Failure> {
+    async fn write_journal(&mut self, plain: &Volume, volume: &Volume, writer: &Writer) -> Result<(), Failure> {
         let top = ensure(plain, Ino::ROOT, "lent".into(), NewNode::Directory).await?;
         let directory = ensure(plain, top, self.rng.below(30).to_string(), NewNode::Directory).await?;
         let file = ensure(plain, directory, self.rng.any().to_string(), NewNode::File).await?;
@@ -138,8 +161,8 @@ impl Program {
             records.journals.push(Journal { directory, file, completed: 0, durable: 0, first_missed: u64::MAX });
             records.journals.len() - 1
         });
-        let (mut done, length) = (0, self.rng.between(20, 100));
-        while done < length && self.goes_on(60).await {
+        let (mut done, length) = (0, self.rng.between(20, 120));
+        while done < length && self.goes_on(30).await {
             let append = Command::Append { ino: file, length: 1 };
             let changed = match done % 2 {
                 0 => volume.submit(Credentials::default(), append, Bytes::from_static(b"x"), soon()).await,
@@ -157,7 +180,7 @@ impl Program {
                 4 if volume
                     .read(file, 0, 99, soon())
                     .await
-                    .is_ok_and(|bytes| bytes.len() as u64 != done.div_ceil(2)) =>
+                    .is_ok_and(|bytes| bytes.len() as u64 != done.div_ceil(2) && !writer.has_lost.load(Relaxed)) =>
                 {
                     self.note(at, |journal| (journal.first_missed, journal.durable) = (0, done));
                 }

@@ -161,6 +161,8 @@ fn entries_are_executed_once_and_in_order_and_none_follows_a_defect() {
         assert_eq!(holder.send(&mut fs, QueuedStep::Changes(vec![change.clone()])), *outcome);
     }
     assert_eq!((fs.stat(ino).size, fs.state.has_delegations()), (1, false));
+    let causes: Vec<_> = fs.state.recorded_losses().map(|loss| &loss.cause).collect();
+    assert_eq!(causes, [&LossCause::Refused(Defect::NotHeld(directory))]);
     let nested = Change { command: Command::Queued(Queued { number: 1, step: QueuedStep::Return }), ..change };
     assert!(decode::<Change>("change", &encode("change", &nested).unwrap()).is_err());
 }
@@ -203,10 +205,7 @@ fn a_restore_waits_for_the_reserves_of_its_quotas() {
 
 #[test]
 fn busy_holders_cannot_take_turns_to_keep_others_waiting() {
-    let mut fs = TestFs::with_newest_format();
-    let directory = fs.directory("d");
-    let mut holders = ["a", "b"].map(|at| (Holder::new(&mut fs), fs.make_in(directory, at, NewNode::File)));
-    assert!(holders.iter_mut().all(|(holder, ino)| holder.borrow(&mut fs, &[*ino])));
+    let (mut fs, holders, directory) = two_holders();
     let (mut moving, all) = (fs.clone(), fs.state.delegations_below(directory, Cause::View));
     moving.rename((Ino::ROOT, "d"), (Ino::ROOT, "e"), RenameMode::Replace).unwrap_err();
     assert_eq!([0, 1].map(|at| moving.state.is_recalled(all[at].delegation)), [Some(true); 2]);
@@ -230,4 +229,77 @@ fn a_holder_that_ignores_a_recall_loses_its_session() {
     fs.run(Command::KeepAlive { closed: Vec::new() }).unwrap();
     fs.expire_until(16 * SECOND);
     assert!(!fs.state.has_delegations() && !fs.state.session_exists(fs.session));
+}
+
+/// Holders with full keys of the files `d/a` and `d/b`, and that directory.
+fn two_holders() -> (TestFs, [(Holder, Ino); 2], Ino) {
+    let mut fs = TestFs::with_newest_format();
+    let directory = fs.directory("d");
+    let mut holders = ["a", "b"].map(|at| (Holder::new(&mut fs), fs.make_in(directory, at, NewNode::File)));
+    for (holder, ino) in &mut holders {
+        assert!(holder.borrow(&mut fs, &[*ino]));
+    }
+    (fs, holders, directory)
+}
+
+#[test]
+fn a_listing_recalls_all_its_holders_and_none_borrows_there_until_the_last_has_returned() {
+    let (mut fs, [(mut fast, file), (mut slow, _)], directory) = two_holders();
+    let listing = Query::ReadDirectory { ino: directory, after: 0, limit: 10 };
+    let blockers = fs.state.blockers(&listing, fs.session);
+    assert_eq!(blockers.len(), 2);
+    for blocked in blockers {
+        fs.propose(Command::Recall(blocked)).unwrap();
+    }
+    fast.give_back(&mut fs);
+    let wanted = [fs.make_in(directory, "new", NewNode::File), directory, fs.file("elsewhere")];
+    assert_eq!(wanted.map(|ino| fast.borrow(&mut fs, &[ino])), [false, false, true]);
+    slow.give_back(&mut fs);
+    assert!(fast.borrow(&mut fs, &[file]));
+}
+
+/// Holds [L6].
+#[test]
+fn a_silent_holder_deserves_courtesy_until_somebody_needs_anything_of_it() {
+    let (mut fs, [(holder, held), _], _) = two_holders();
+    let (silent, other) = (holder.shadow.session(), fs.session);
+    let ino = fs.file("lock");
+    let (owner, range, mode) = (LockOwner::Posix(1), LockRange { start: 0, end: 9 }, LockMode::Exclusive);
+    let lock = |wait| Command::Lock { ino, owner, range, mode, pid: 1, wait };
+    fs.session = silent;
+    fs.run(lock(false)).unwrap();
+    fs.session = other;
+    assert_eq!(fs.run(lock(false)), Err(Refusal::LockConflict), "the holder is not overdue yet");
+    fs.now += 16 * SECOND;
+    let blocked = fs.state.delegations_below(held, Cause::Shutdown)[0];
+    fs.propose(Command::Recall(blocked)).unwrap();
+    assert!(fs.state.deserves_courtesy(silent));
+    assert!(fs.state.blocks(&Query::TestLock { ino, session: other, owner, range, mode }, other).is_some());
+    for (session, command) in [
+        (other, lock(false)),
+        (other, lock(true)),
+        (other, Command::Append { ino: held, length: 1 }),
+        (silent, Command::SetEphemeral { ino, ephemeral: true }),
+    ] {
+        let mut needing = fs.clone();
+        needing.session = session;
+        let _ = needing.run(command.clone());
+        assert!(!needing.state.deserves_courtesy(silent), "{command:?}");
+    }
+}
+
+#[test]
+fn a_loss_is_recorded_until_its_own_client_reports_that_nothing_was_queued() {
+    let (mut fs, holders, _) = two_holders();
+    let [first, second] = holders.map(|(holder, _)| holder.shadow.session());
+    fs.expire_until(16 * SECOND);
+    let recorded =
+        |fs: &TestFs| Vec::from_iter(fs.state.recorded_losses().map(|loss| (loss.paths.concat(), loss.changes)));
+    assert_eq!(recorded(&fs), [(b"/d/a".into(), None), (b"/d/b".into(), None)]);
+    fs.run(Command::ReportLoss { session: first, changes: 0 }).unwrap();
+    fs.run(Command::ReportLoss { session: second, changes: 3 }).unwrap();
+    fs.propose(Command::OpenSession { label: "stranger".into() }).unwrap();
+    fs.session = SessionId(fs.state.applied().0);
+    assert_eq!(fs.run(Command::ReportLoss { session: second, changes: 0 }), Err(Refusal::NotPermitted));
+    assert_eq!(recorded(&fs), [(b"/d/b".into(), Some(3))]);
 }

@@ -17,6 +17,8 @@ const ITEMS_7: &str = include_str!("items-7.hex");
 const ITEMS_8: &str = include_str!("items-8.hex");
 const ITEMS_9: &str = include_str!("items-9.hex");
 const ITEMS_10: &str = include_str!("items-10.hex");
+const ITEMS_11: &str = include_str!("items-11.hex");
+const STATE_HASH_11: &str = "HASH11";
 const STATE_HASH_10: &str = "5fec21d1d724572e39ddfa0c62d743f1";
 const STATE_HASH_9: &str = "6f4d853d15f4baa884ae7efd32ac4c63";
 const STATE_HASH_8: &str = "5654b686f8483033ba049eef5b04b34f";
@@ -227,6 +229,11 @@ fn since_format_10() -> Vec<Command> {
     commands.map(Command::Snapshot).into_iter().chain(steps.map(Command::Restore)).collect()
 }
 
+fn since_format_11() -> Vec<Command> {
+    let recall = Command::Recall(Blocked { delegation: LogIndex(8), cause: Cause::Shutdown });
+    vec![Command::ReportLoss { session: SessionId(7), changes: 300 }, recall]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -243,6 +250,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_8(),
         since_format_9(),
         since_format_10(),
+        since_format_11(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -336,7 +344,14 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     apply(Request::sessionless(since_format_10().remove(3)));
     let unlink = Command::Unlink { parent: Ino::ROOT, name: name("lent"), expected: None };
     compare_state(&apply(as_root(109, unlink)), ITEMS_10, STATE_HASH_10);
-    assert_eq!(apply(raise(2)).format(), 10, "the format never falls");
+    apply(raise(11));
+    let holder = SessionId(apply(Request::sessionless(Command::OpenSession { label: "holder".into() })).applied().0);
+    let step = QueuedStep::Grant(Grant { inodes: vec![Ino(2)], format: 11, lifetime_ns: 15 * SECOND, within: None });
+    apply(request(holder, 1, 1, USER, Command::Queued(Queued { number: 1, step })));
+    let lost = apply(request(holder, 1, 1, USER, Command::CloseSession));
+    assert_eq!(lost.recorded_losses().count(), 1);
+    compare_state(&lost, ITEMS_11, STATE_HASH_11);
+    assert_eq!(apply(raise(2)).format(), 11, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

@@ -146,25 +146,13 @@ fn what_was_synced_survives_the_mount() {
 
 /// Holds [D7].
 #[test]
-fn only_a_mount_that_is_silent_for_too_long_loses_changes_and_it_says_so() {
+fn a_time_without_a_majority_loses_nothing() {
     run(
         &Cluster::start(3, []),
         r#"
         mounted a $at1,$at2,$at3 -o write-behind=10s,timeout=5min; holding a/d
         keelfs cluster kill 1; keelfs cluster kill 2; sleep 12; keelfs cluster restart 1; keelfs cluster restart 2
         touch stop; wait $writer; sync a; keelfs read /d/log | cmp - completed
-        mounted b $at1 -o write-behind=10s; pid=$(process b); rm completed
-        # The mount may be stopped just when nothing is queued.
-        for try in $(seq 9); do
-            holding b/$try; kill -STOP $pid; keelfs read /d/log >/dev/null
-            keelfs read /$try/log --timeout 2min >kept & reader=$!
-            until says "wait for /$try/log" keelfs status; do kill -0 $reader || break; done; cat said >>statuses
-            wait $reader; seq $(wc -l <kept) | cmp - kept
-            kill -CONT $pid; touch stop; wait $writer || true; sync b || break
-            keelfs read /$try/log | cmp - completed; rm completed
-        done
-        says 'clients wait' cat statuses; refused Input/output ls b; refused Input/output mkdir b/new; says 'changes are lost' cat b.log
-        keelfs read /$try/log | cmp - kept; refused 'had lost' unshare --net keelfs umount b
     "#,
     );
 }

@@ -19,6 +19,7 @@ mod locks;
 mod machines;
 mod manual;
 mod monitoring;
+mod outages;
 mod package;
 mod page;
 mod security;

@@ -1,0 +1,30 @@
+# shellcheck shell=bash disable=SC2154
+
+# node_process [N]: the process of a node, or those of all nodes.
+node_process() {
+    keelfs cluster status | awk -v node="^${1-[0-9]}$" '$1 ~ node { print $3 }'
+}
+
+# with_queue SIGNAL PROCESS: signals a mount that is `holding`, while it has changes that it has not sent.
+with_queue() {
+    local node before
+    node=$(node_process 1)
+    for _ in $(seq 30); do
+        kill -STOP "$node"
+        before=$(wc -l <completed)
+        sleep 1
+        if [ "$(wc -l <completed)" -gt $((before + 20)) ]; then
+            kill "-$1" "$2"
+            kill -CONT "$node"
+            return
+        fi
+        kill -CONT "$node"
+        sleep 1
+    done
+    return 1
+}
+
+# as_new_service SCRIPT: runs it in a new process session, as systemd does.
+as_new_service() {
+    setsid --wait sh -ec "$1"
+}
