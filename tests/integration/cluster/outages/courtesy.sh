@@ -2,8 +2,7 @@
 mounted away "$at1" -o write-behind=10s,timeout=5min
 mount=$(process away)
 holding away/d
-exec 3>away/lock
-flock 3
+in_two_steps 'exec 3>away/lock; flock 3' 'echo still locked >&3'
 
 with_queue STOP "$mount"
 soon says 'is silent, and may have unsent changes in /d' keelfs status
@@ -16,11 +15,12 @@ wait "$writer"
 sync away
 cmp completed mnt1/d/log
 says healthy keelfs status
-echo 'still locked' >&3
+second_step
 
 # A request for a lock needs the mount, even if it does not wait, and the file is not borrowed.
 rm completed
 holding away/e
+in_two_steps 'exec 3>away/lock; flock 3' true
 with_queue STOP "$mount"
 soon says 'is silent' keelfs status
 flock --nonblock mnt1/lock touch locked || true

@@ -28,3 +28,19 @@ with_queue() {
 as_new_service() {
     setsid --wait sh -ec "$1"
 }
+
+# in_two_steps FIRST SECOND: runs the first script, and keeps its descriptors until `second_step`. If this shell had them, each of
+# its commands would close them, and wait for a mount that is stopped.
+in_two_steps() {
+    rm -f step ready
+    mkfifo step
+    sh -ec "$1; touch ready; read -r _ <step; $2" &
+    stepper=$!
+    pids+=("$stepper")
+    soon test -e ready
+}
+
+second_step() {
+    echo >step
+    wait "$stepper"
+}

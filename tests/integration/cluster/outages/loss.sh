@@ -2,7 +2,6 @@
 mounted away "$at1" -o write-behind=10s,timeout=5min
 mount=$(process away)
 echo hello >away/static
-exec 3<away/static
 mkfifo go
 as_new_service '
     read -r _ <go
@@ -12,7 +11,7 @@ as_new_service '
 bystander=$!
 pids+=("$bystander")
 holding away/d
-exec 4<away/d/log
+in_two_steps 'exec 3<away/static 4<away/d/log' 'grep hello <&3; cmp - kept <&4'
 
 with_queue STOP "$mount"
 soon refused 'has borrowed it' keelfs read /d/log --timeout 2s
@@ -27,9 +26,8 @@ seq "$(wc -l <kept)" | cmp - kept
 [ "$(wc -l <kept)" -lt "$(wc -l <completed)" ]
 
 # Everybody reads what the cluster has.
-is hello cat <&3
+second_step
 is "$(wc -c <kept)" stat -c %s away/d/log
-cmp - kept <&4
 
 # This shell has lost changes, and so has all that it starts.
 refused Input/output sync away
@@ -57,7 +55,6 @@ soon grep -r 'has lost up to .* changes in /d' --include '*.log' cluster
 says 'changes are lost' cat away.log
 
 # Whoever unmounts is told, and the next mount refuses nobody.
-exec 3<&- 4<&-
 refused 'had lost' unshare --net keelfs umount away
 soon test ! -e "/proc/$mount/fd/0"
 keelfs mount "$at1" away --background --log away.log -o write-behind
