@@ -55,3 +55,5 @@ pub use respond::log_of_killed_caller;
 pub use running::Mount;
 pub use start::{Unserved, mount};
 pub use state::activity::Activity;
+#[doc(hidden)]
+pub use state::queue_note::ForeignNote;

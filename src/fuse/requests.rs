@@ -54,7 +54,7 @@ impl Adapter {
     /// Without write-behind, completed writes are durable. The kernel takes `ENOSYS` for success, and never asks again.
     /// It still writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
     fn sync(&self, request: &Request, file: Option<INodeNo>, reply: ReplyEmpty) {
-        if !self.mounted.writes_behind() {
+        if self.mounted.losses.is_none() {
             return reply.error(Errno::ENOSYS);
         }
         self.run(request, 0, reply, |call| async move { call.sync(file.map(|file| call.ino(file))).await });

@@ -109,7 +109,8 @@ impl Unserved {
         let inodes = KernelInodes::new(root.clone());
         let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
         let cluster = volume.nodes().cluster().as_u128();
-        let losses = self.options.write_behind.map(|_| Losses::new(cluster, &self.at.path, inodes.clone()));
+        let writes_behind = self.options.write_behind.is_some();
+        let losses = Losses::new(cluster, &self.at.path, writes_behind, inodes.clone());
         let mounted = Arc::new(Mounted {
             cached_attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
             inodes,
@@ -131,6 +132,7 @@ impl Unserved {
             rechecks: Default::default(),
             prefetch: Default::default(),
             warnings: Default::default(),
+            writes_behind,
             losses,
             reads_pages: self.options.pages,
             has_read_only_attributes: self.options.read_only_attributes,

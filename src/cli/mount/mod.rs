@@ -93,7 +93,11 @@ pub fn umount(args: UmountArgs, output: Output) -> CliResult {
         let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, or risk them with --lazy";
         return Err(ExitError::new(Exit::NoMajority, format!("cannot unmount {}: {why}", dir.display())));
     }
+    let mut notes = fuse::ForeignNote::all(&dir, None);
+    // A mount that is dead, or that continues after a lazy unmount, may have losses that nobody was told of.
+    notes.retain(|note| !args.lazy && note.is_locked());
     points::release(&dir, if args.lazy { Unmount::Lazy } else { Unmount::Clean })?;
+    notes.iter().for_each(fuse::ForeignNote::remove);
     if failure == Some(libc::EIO) {
         return Err(ExitError::failed(format!(
             "{} is unmounted, but had lost its last changes; its log says why",

@@ -129,6 +129,15 @@ pub fn session_of(tid: u32) -> u32 {
     u32::try_from(session).unwrap_or(0)
 }
 
+/// A process session, then the one that has begun it with `su` or `sudo`, and so on. Does not block.
+pub fn calling_sessions(session: u32) -> impl Iterator<Item = u32> {
+    let caller = |session: &u32| {
+        let parent = number(*session, "PPid:")?;
+        USER_SWITCHERS.contains(&&*living_name(parent)?).then(|| session_of(parent))
+    };
+    std::iter::successors(Some(session), caller).take(GENERATIONS_MAX)
+}
+
 /// Whether this thread belongs to that process. Does not block.
 pub fn is_thread_of(tid: u32, pid: u32) -> bool {
     tid == pid || std::path::Path::new(&format!("/proc/{pid}/task/{tid}")).exists()

@@ -55,7 +55,8 @@ pub struct Mounted {
     pub warnings: Repeated,
     /// The mount option `pages`.
     pub reads_pages: bool,
-    /// `Some`: the mount writes behind.
+    pub writes_behind: bool,
+    /// `Some`: this mount writes behind, or an earlier one at its path has.
     pub losses: Option<Arc<Losses>>,
     /// The mount option `ro_attributes`.
     pub has_read_only_attributes: bool,
@@ -67,10 +68,6 @@ pub struct Mounted {
 }
 
 impl Mounted {
-    pub fn writes_behind(&self) -> bool {
-        self.losses.is_some()
-    }
-
     /// The inode of a number that the kernel sent. The kernel gives the root of every mount the same number.
     pub fn ino(&self, number: INodeNo) -> Ino {
         if number == INodeNo::ROOT { self.root.ino() } else { Ino(number.0) }
@@ -141,6 +138,7 @@ impl Call {
     /// As [`Call::submit_with`], but only in this session: the holder of a lock must not write after it has lost the
     /// lock.
     pub async fn submit_within(&self, session: SessionId, command: Command, body: Bytes) -> Result<Reply, Errno> {
+        self.check_inherited_losses().await.or(Err(Errno::EIO))?;
         let reply = self.volume().submit_within(session, self.credentials, command, body, self.deadline).await;
         reply.map_err(|failure| of_failure(&failure, Kind::Change))
     }

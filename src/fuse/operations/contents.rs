@@ -339,7 +339,7 @@ impl Call {
 
     /// The bytes of a copy that is faster as a write, because that can be queued.
     async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
-        if !self.mounted.writes_behind() || from.ino == to.ino {
+        if !self.mounted.writes_behind || from.ino == to.ino {
             return Ok(None);
         }
         let Attributes { size, allocated, .. } = self.attributes(from.ino).await?;

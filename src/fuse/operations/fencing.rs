@@ -21,7 +21,7 @@ use crate::state::lock_table::Requester;
 use crate::state::open_files::Mapper;
 use bytes::Bytes;
 use keelfs_fs::{Command, Ino, LockOwner, Refusal, Reply, SessionId};
-use keelfs_volume::{Caller, Failure};
+use keelfs_volume::{Caller, Failure, Programs};
 use std::time::{Duration, Instant};
 
 /// How long `/proc` may take. A process in `execve` blocks it, and may itself wait for the request that asks.
@@ -38,6 +38,7 @@ impl Call {
         command: Command,
         body: Bytes,
     ) -> Result<Reply, Failure> {
+        self.check_inherited_losses().await?;
         let check_handle = |lost: &[Holder]| match through {
             Some((ino, handle)) if self.mounted.open_files.is_fenced(ino, handle, lost) => Err(FENCED),
             _ => Ok(()),
@@ -56,6 +57,14 @@ impl Call {
                 Err(Failure::Refused(Refusal::SessionEnded)) if self.volume().live_session() != session => {}
                 outcome => return outcome,
             }
+        }
+    }
+
+    /// Fails if an earlier mount has lost changes of the caller. A volume that writes behind checks that itself.
+    pub(super) async fn check_inherited_losses(&self) -> Result<(), Failure> {
+        match &self.mounted.losses {
+            Some(losses) if !self.mounted.writes_behind && losses.has_lost(self.tid).await => Err(FENCED),
+            _ => Ok(()),
         }
     }
 

@@ -10,8 +10,8 @@
 //!
 //! A mount that is killed cannot say what it has lost. So it keeps a [note](super::queue_note) for its successor.
 
-use super::queue_note::QueueNote;
-use crate::abi::lineage::{Lineage, Process, Ticks, session_of};
+use super::queue_note::{ForeignNote, QueueNote};
+use crate::abi::lineage::{Lineage, Process, Ticks, calling_sessions, session_of};
 use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
 use futures_util::future::BoxFuture;
@@ -31,12 +31,16 @@ const LOSSES_MAX: usize = 16;
 const WRITERS_MAX: usize = 256;
 /// How long the job of a thread is remembered. Finding it takes longer than a queued change.
 const JOB_TIME: Duration = Duration::from_secs(1);
+/// How often a sync looks whether an earlier mount has sent its queue.
+const EARLIER_POLL: Duration = Duration::from_millis(10);
 
 type Job = Arc<[Process]>;
 
 pub struct Losses {
     known: Mutex<Known>,
     note: QueueNote,
+    /// The earlier mounts at this path that may still run, after a lazy unmount.
+    earlier: Mutex<Vec<ForeignNote>>,
     /// By thread and process session.
     jobs: Mutex<Expiring<(u32, u32), Job>>,
     inodes: Arc<KernelInodes>,
@@ -62,7 +66,7 @@ struct Loss {
 }
 
 /// A set of process sessions.
-#[derive(Default, Serialize, Deserialize)]
+#[derive(Default, PartialEq, Serialize, Deserialize)]
 struct Writers {
     sessions: BTreeSet<u32>,
     includes_all: bool,
@@ -99,11 +103,17 @@ impl Known {
         }
     }
 
-    /// Take over the note of an earlier mount.
-    fn inherit(&mut self, note: &[u8]) {
+    /// Take over the losses in the note of an earlier mount. Returns who has changes in its queue.
+    fn inherit(&mut self, note: &str) -> Writers {
         let damaged = |_| Known { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
-        let Known { losses, writers } = serde_json::from_slice(note).unwrap_or_else(damaged);
+        let Known { mut losses, writers } = serde_json::from_str(note).unwrap_or_else(damaged);
+        losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
         losses.into_iter().for_each(|loss| self.add(loss));
+        writers
+    }
+
+    /// An earlier mount has ended, while these had changes in its queue.
+    fn add_kill(&mut self, writers: Writers) {
         if !writers.is_empty() {
             tracing::error!(
                 "the previous mount here was killed, and may have lost its last changes; restart the programs that have \
@@ -117,25 +127,59 @@ impl Known {
 }
 
 impl Losses {
-    /// For the mount of this cluster at this path, with the losses of earlier mounts that have not ended in order.
-    pub fn new(cluster: u128, path: &Path, inodes: Arc<KernelInodes>) -> Arc<Losses> {
-        let note = QueueNote::create(cluster, path);
-        let mut known = Known::default();
-        note.take_earlier(|earlier| {
-            known.inherit(earlier);
-            note.write(&known);
-        });
-        Arc::new(Losses {
-            known: Mutex::new(known),
-            note,
+    /// For the mount of this cluster at this path, with the losses of earlier mounts there. `None`: no loss is possible.
+    pub fn new(cluster: u128, path: &Path, writes_behind: bool, inodes: Arc<KernelInodes>) -> Option<Arc<Losses>> {
+        let earlier = ForeignNote::all(path, Some(cluster));
+        if earlier.is_empty() && !writes_behind {
+            return None;
+        }
+        let losses = Losses {
+            known: Mutex::default(),
+            note: QueueNote::create(cluster, path),
+            earlier: Mutex::new(earlier),
             jobs: Mutex::default(),
             inodes,
             warnings: Repeated::default(),
-        })
+        };
+        losses.follow_earlier();
+        Some(Arc::new(losses))
+    }
+
+    /// Take over what earlier mounts have lost. Returns who has changes in the queues of those that still run.
+    fn follow_earlier(&self) -> Vec<Writers> {
+        let mut queued = Vec::new();
+        self.earlier.lock().retain(|note| {
+            let is_running = note.is_locked();
+            let mut known = self.known.lock();
+            let writers = note.read().map(|text| known.inherit(&text)).unwrap_or_default();
+            if is_running {
+                queued.push(writers);
+            } else {
+                known.add_kill(writers);
+                self.note.write(&*known);
+                note.remove();
+            }
+            is_running
+        });
+        queued
+    }
+
+    /// Wait until no earlier mount has changes of this thread's job in its queue.
+    async fn await_earlier(&self, thread: u32) {
+        if self.earlier.lock().is_empty() {
+            return;
+        }
+        let job = self.job_of(thread).await.unwrap_or_default();
+        let includes_job = |writers: &Writers| job.iter().any(|process| writers.includes(process.session));
+        while self.follow_earlier().iter().any(includes_job) {
+            tokio::time::sleep(EARLIER_POLL).await;
+        }
     }
 
     /// Whether a sync by this thread must fail, even if its own job has lost nothing. `None`: that of a directory.
+    /// The caller limits the wait.
     pub async fn fails_sync(&self, thread: u32, file: Option<Ino>) -> bool {
+        self.await_earlier(thread).await;
         let has_changed = |loss: &Loss, _: &Process| match (&loss.inodes, file) {
             (Some(inodes), Some(file)) => inodes.contains(&file),
             _ => true,
@@ -145,6 +189,7 @@ impl Losses {
 
     /// Whether a process of this thread's job began before a loss that `matters` to it.
     async fn concerns(&self, thread: u32, matters: impl Fn(&Loss, &Process) -> bool) -> bool {
+        self.follow_earlier();
         if self.known.lock().losses.is_empty() {
             return false;
         }
@@ -178,7 +223,7 @@ impl Programs for Losses {
         let session = session_of(thread);
         let mut known = self.known.lock();
         if !known.writers.includes(session) {
-            known.writers.add(session);
+            calling_sessions(session).for_each(|session| known.writers.add(session));
             self.note.write(&*known);
         }
     }
@@ -202,7 +247,9 @@ impl Programs for Losses {
     }
 
     fn note_closed(&self) {
-        self.note.remove();
+        if self.known.lock().losses.is_empty() {
+            self.note.remove();
+        }
     }
 
     fn has_lost(&self, thread: u32) -> BoxFuture<'_, bool> {

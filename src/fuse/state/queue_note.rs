@@ -3,6 +3,7 @@
 //! The file is in memory, so writing it takes a microsecond, and it ends with the boot, as the programs do. A mount locks
 //! its note: after a lazy unmount, it may still run beside its successor.
 
+use rustix::process::geteuid;
 use serde::Serialize;
 use std::fs::{DirBuilder, File};
 use std::io;
@@ -17,10 +18,12 @@ const PLACES: [&str; 2] = ["/run", "/dev/shm"];
 /// `None`: there is no place for notes.
 pub struct QueueNote(Option<(File, PathBuf)>);
 
+/// The note of another process.
+pub struct ForeignNote(PathBuf);
+
 impl QueueNote {
     pub fn create(cluster: u128, mount_point: &Path) -> QueueNote {
-        let point = xxh3_64(mount_point.as_os_str().as_bytes());
-        let name = format!("{cluster:032x}-{point:016x}.{}", keelfs_volume::since_boot().as_nanos());
+        let name = format!("{}{}", prefix(mount_point, Some(cluster)), keelfs_volume::since_boot().as_nanos());
         let created = PLACES.iter().find_map(|place| create_in(Path::new(place), &name).ok());
         if created.is_none() {
             tracing::warn!(
@@ -30,19 +33,6 @@ impl QueueNote {
             );
         }
         QueueNote(created)
-    }
-
-    /// Pass the notes of earlier mounts at the same path to `take`, and remove them.
-    pub fn take_earlier(&self, mut take: impl FnMut(&[u8])) {
-        let Some((_, own)) = &self.0 else { return };
-        let Some(Ok(entries)) = own.parent().map(std::fs::read_dir) else { return };
-        for path in entries.flatten().map(|entry| entry.path()).filter(|path| path.file_stem() == own.file_stem()) {
-            let Ok(text) = read_unless_locked(&path) else { continue };
-            if let Some(line) = text.lines().next().filter(|line| !line.is_empty()) {
-                take(line.as_bytes());
-            }
-            let _ = std::fs::remove_file(path);
-        }
     }
 
     /// Only the first line counts, so one call replaces the note.
@@ -62,25 +52,57 @@ impl QueueNote {
     }
 }
 
+impl ForeignNote {
+    /// The notes of all mounts at this path. `None`: of any cluster.
+    pub fn all(mount_point: &Path, cluster: Option<u128>) -> Vec<ForeignNote> {
+        let prefix = prefix(mount_point, cluster);
+        let directories = PLACES.iter().map(|place| directory_in(Path::new(place))).filter(|path| is_own(path));
+        let entries = directories.flat_map(std::fs::read_dir).flatten().flatten();
+        let notes = entries.filter(|entry| entry.file_name().as_bytes().starts_with(prefix.as_bytes()));
+        notes.map(|entry| ForeignNote(entry.path())).collect()
+    }
+
+    /// Whether its mount still runs.
+    pub fn is_locked(&self) -> bool {
+        File::open(&self.0).is_ok_and(|file| file.try_lock_shared().is_err())
+    }
+
+    /// `None`: the note is empty or removed.
+    pub fn read(&self) -> Option<String> {
+        let text = std::fs::read_to_string(&self.0).ok()?;
+        text.lines().next().filter(|line| !line.is_empty()).map(String::from)
+    }
+
+    pub fn remove(&self) {
+        let _ = std::fs::remove_file(&self.0);
+    }
+}
+
+fn prefix(mount_point: &Path, cluster: Option<u128>) -> String {
+    let point = xxh3_64(mount_point.as_os_str().as_bytes());
+    let cluster = cluster.map(|cluster| format!("{cluster:032x}.")).unwrap_or_default();
+    format!("{point:016x}.{cluster}")
+}
+
+fn directory_in(place: &Path) -> PathBuf {
+    place.join(format!("keelfs-{}", geteuid().as_raw()))
+}
+
+/// Anybody may have made that name in a shared place.
+fn is_own(directory: &Path) -> bool {
+    directory.symlink_metadata().is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
+}
+
 fn create_in(place: &Path, name: &str) -> io::Result<(File, PathBuf)> {
-    let user = rustix::process::geteuid().as_raw();
-    let directory = place.join(format!("keelfs-{user}"));
+    let directory = directory_in(place);
     DirBuilder::new().mode(0o700).recursive(true).create(&directory)?;
-    // Anybody may have made that name in a shared place.
-    let found = directory.symlink_metadata()?;
-    if !found.is_dir() || found.uid() != user {
+    if !is_own(&directory) {
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     let path = directory.join(name);
     let file = File::create_new(&path)?;
-    file.try_lock()?;
+    file.lock()?;
     // This takes the first page, so a usual note fits also when the place is full.
     file.write_all_at(b"\n", 0)?;
     Ok((file, path))
-}
-
-fn read_unless_locked(path: &Path) -> io::Result<String> {
-    let file = File::open(path)?;
-    file.try_lock()?;
-    io::read_to_string(file)
 }
