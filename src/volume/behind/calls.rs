@@ -1,8 +1,8 @@
 //! What the calls of a volume do while it writes behind.
 
 use super::holder::Holder;
-use super::loss::Programs;
 use super::policy::Reason;
+use super::programs::Programs;
 use crate::client::caller;
 use crate::protocol::check_body;
 use crate::results::Failure;

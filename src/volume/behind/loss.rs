@@ -10,30 +10,13 @@ use crate::client::caller;
 use crate::results::Failure;
 use crate::session::shared::Shared;
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
-use keelfs_fs::{Command, Credentials, Ino, SessionId};
+use keelfs_fs::{Command, Credentials, SessionId};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 /// How long one try to report a loss may take.
 const REPORT_TIME: Duration = Duration::from_secs(10);
-
-/// The programs that use a volume. `thread` is that of the [`Caller`](crate::Caller).
-///
-/// The queue is locked during each `note_…`, so these must be quick, and must not call the volume.
-pub trait Programs: Send + Sync {
-    /// A change of this thread was queued, and is about to complete.
-    fn note_queued(&self, thread: u32);
-    /// All changes so far are durable.
-    fn note_durable(&self);
-    /// The changes since then may be lost. Attributes of `borrowed` inodes may become older than they have been.
-    fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]);
-    /// The volume is closed, and its last changes are durable.
-    fn note_closed(&self);
-    /// Whether this thread belongs to a program that may have lost changes. Then its changes and syncs fail.
-    fn has_lost(&self, thread: u32) -> BoxFuture<'_, bool>;
-}
 
 impl Behind {
     /// Fails if the caller may have lost changes. Returns the number of lost changes for which that was judged.

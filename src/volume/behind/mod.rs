@@ -14,12 +14,13 @@ mod clock;
 mod holder;
 mod loss;
 mod policy;
+mod programs;
 mod queue;
 mod sender;
 
 pub(crate) use calls::Behind;
 pub use calls::{WriteBehind, WriteBehindStatus};
-pub use loss::Programs;
+pub use programs::Programs;
 
 use crate::session::shared::Shared;
 use std::sync::Arc;

@@ -32,7 +32,7 @@ const SECOND_PROBE_TIME: Duration = Duration::from_secs(2);
 
 /// Follow the members, and keep the client at a node that answers, as long as the client exists. `node_changed`: the
 /// client has gone to a node of which it knows nothing.
-pub(super) async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
+async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(MEMBERS_EVERY, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
@@ -47,6 +47,13 @@ pub(super) async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
 }
 
 impl Client {
+    /// Keep the addresses those of the members, as long as the client exists.
+    pub(crate) fn follow_members(&self) {
+        if self.inner.here.is_none() {
+            tokio::spawn(watch(Arc::downgrade(&self.inner), self.inner.node_changed.clone()));
+        }
+    }
+
     /// Resolves when a request with this body should no longer wait for this node.
     pub(super) async fn falls_silent(&self, target: &Route, body: &Bytes) {
         let Route::At(node) = *target else { return pending().await };

@@ -154,13 +154,6 @@ impl Client {
         request.into().with_holder(self.holder_session())
     }
 
-    /// Keep the addresses those of the members, as long as the client exists.
-    pub(super) fn follow_members(&self) {
-        if self.inner.here.is_none() {
-            tokio::spawn(liveness::watch(Arc::downgrade(&self.inner), self.inner.node_changed.clone()));
-        }
-    }
-
     /// Use the addresses of all members from now on, if a node answers.
     pub async fn learn_members(&self, deadline: Instant) {
         if let Ok(members) = self.members(deadline).await
