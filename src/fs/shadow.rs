@@ -267,6 +267,7 @@ impl Shadow {
             | Query::Xattr { ino, .. }
             | Query::ListXattrs { ino }
             | Query::Seek { ino, .. }
+            | Query::EmptyBlock { ino, .. }
             | Query::TestLock { ino, .. } => self.holds(*ino).then(|| self.state.answer(query)),
             _ => None,
         }

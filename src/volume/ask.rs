@@ -131,6 +131,10 @@ pub fn seek(ino: Ino, offset: u64, hole: bool) -> Ask<Option<u64>> {
     of(Query::Seek { ino, offset, hole })
 }
 
+pub fn empty_block(ino: Ino, offset: u64) -> Ask<Option<u64>> {
+    of(Query::EmptyBlock { ino, offset })
+}
+
 pub fn test_lock(
     ino: Ino,
     session: SessionId,

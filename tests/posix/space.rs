@@ -33,6 +33,23 @@ pub fn seek_finds_holes_and_data(fixture: &Fixture) {
         let size = file.metadata().expect("its attributes").size();
         assert_eq!(size, 3 * mib, "seeking changed the size");
     }
+
+    // Single bytes in the blocks 1, 2, 4 and 6. The file ends within the last one.
+    const BLOCK: u64 = 4096;
+    let (one, other) = fixture.open_on_both("bytes", &[]);
+    let written = [BLOCK + 7, 3 * BLOCK - 1, 4 * BLOCK, 6 * BLOCK + 1];
+    let size = 6 * BLOCK + 100;
+    written.iter().for_each(|offset| one.write_all_at(b"x", *offset).expect("a write"));
+    one.set_len(size).expect("a longer file");
+    let is_data = |offset: &u64| written.iter().any(|byte| byte / BLOCK == offset / BLOCK);
+    for file in [&one, &other] {
+        for from in (0..7).flat_map(|block| [block * BLOCK, block * BLOCK + 50]) {
+            assert_eq!(seek(file, SeekFrom::Data(from)).ok(), (from..size).find(is_data), "data from {from}");
+            let hole = (from..size).find(|offset| !is_data(offset)).unwrap_or(size);
+            assert_eq!(seek(file, SeekFrom::Hole(from)), Ok(hole), "a hole from {from}");
+        }
+        assert_eq!(seek(file, SeekFrom::Data(size)), Err(Errno::NXIO));
+    }
 }
 
 /// Holds [C2], [C3].

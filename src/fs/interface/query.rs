@@ -10,6 +10,9 @@ use keelfs_base::limits::PATH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
+/// Programs see holes as whole blocks of this size, in bytes, as on ext4. qemu and tar make wrong copies of smaller ones.
+pub const HOLE_BLOCK_BYTES: u64 = 4096;
+
 /// `State::answer` reads a single state, so every answer is consistent in itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Query {
@@ -32,7 +35,7 @@ pub enum Query {
     ListXattrs { ino: Ino },
     /// → [`Answer::Content`]
     Content { ino: Ino, offset: u64, length: u64 },
-    /// `lseek(2)` with `SEEK_DATA` or `SEEK_HOLE`. → [`Answer::Offset`]
+    /// The next byte with data, or the next one without. → [`Answer::Offset`]
     Seek { ino: Ino, offset: u64, hole: bool },
     /// `F_GETLK`: the first held lock that conflicts. → [`Answer::Lock`]
     TestLock { ino: Ino, session: SessionId, owner: LockOwner, range: LockRange, mode: LockMode },
@@ -68,6 +71,8 @@ pub enum Query {
     Differences { old: Ino, new: Ino, from: (Ino, u32) },
     /// → [`Answer::Losses`]
     Losses,
+    /// `SEEK_HOLE`: the next offset in a [block](HOLE_BLOCK_BYTES) without any data. → [`Answer::Offset`]
+    EmptyBlock { ino: Ino, offset: u64 },
 }
 
 impl Query {
@@ -83,6 +88,7 @@ impl Query {
             | Query::ListXattrs { ino }
             | Query::Content { ino, .. }
             | Query::Seek { ino, .. }
+            | Query::EmptyBlock { ino, .. }
             | Query::TestLock { ino, .. }
             | Query::LockStanding { ino, .. }
             | Query::Locks { under: ino, .. }
@@ -131,6 +137,7 @@ impl Query {
             | Query::Quotas { .. }
             | Query::Path { .. }
             | Query::Losses
+            | Query::EmptyBlock { .. }
             | Query::Delegations => true,
             Query::Lookup { .. }
             | Query::Attributes { .. }
@@ -162,6 +169,7 @@ impl Query {
                 | Query::SnapshotSizes
                 | Query::SnapshotSettings
                 | Query::Differences { .. }
+                | Query::EmptyBlock { .. }
         )
     }
 }

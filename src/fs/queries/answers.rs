@@ -2,7 +2,9 @@
 
 use crate::state::State;
 use crate::state::inode::{Inode, InodeKind};
-use crate::{Answer, Attributes, Content, DirectoryEntry, Ino, LockHolder, Name, Piece, Query, Refusal, syntax};
+use crate::{
+    Answer, Attributes, Content, DirectoryEntry, HOLE_BLOCK_BYTES, Ino, LockHolder, Name, Piece, Query, Refusal, syntax,
+};
 use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
@@ -27,7 +29,8 @@ impl State {
             Query::ListXattrs { ino } => self.list_xattrs(*ino).map(Answer::Bytes),
             Query::Content { ino, offset, length } => self.content(*ino, *offset, *length).map(Answer::Content),
             Query::Seek { ino, offset, hole: false } => self.next_data(*ino, *offset).map(Answer::Offset),
-            Query::Seek { ino, offset, hole: true } => self.next_hole(*ino, *offset).map(Answer::Offset),
+            Query::Seek { ino, offset, hole: true } => self.next_hole(*ino, *offset, 1).map(Answer::Offset),
+            Query::EmptyBlock { ino, offset } => self.next_hole(*ino, *offset, HOLE_BLOCK_BYTES).map(Answer::Offset),
             Query::TestLock { ino, session, owner, range, mode } => {
                 self.inode(*ino)?;
                 let request = LockHolder { session: *session, owner: *owner, range: *range, mode: *mode, pid: 0 };
@@ -142,8 +145,8 @@ impl State {
         Ok(self.extents_within(ino, offset, size).next().map(|(start, _)| start.max(offset)))
     }
 
-    /// The end of the file counts as a hole.
-    fn next_hole(&self, ino: Ino, offset: u64) -> Result<Option<u64>, Refusal> {
+    /// A hole consists of whole blocks. The end of the file counts as one.
+    fn next_hole(&self, ino: Ino, offset: u64, block_bytes: u64) -> Result<Option<u64>, Refusal> {
         let (inode, size) = self.readable(ino)?;
         if offset >= size {
             return Ok(None);
@@ -151,14 +154,14 @@ impl State {
         if inode.allocated() == size {
             return Ok(Some(size));
         }
-        let mut at = offset;
-        for (start, extent) in self.extents_within(ino, offset, size) {
-            if start > at {
+        let mut block = offset.saturating_sub(offset.checked_rem(block_bytes).unwrap_or(0));
+        for (start, extent) in self.extents_within(ino, block, size) {
+            if start >= block.saturating_add(block_bytes) {
                 break;
             }
-            at = extent.end(start);
+            block = extent.end(start).checked_next_multiple_of(block_bytes).unwrap_or(size);
         }
-        Ok(Some(at.min(size)))
+        Ok(Some(block.max(offset).min(size)))
     }
 }
 

@@ -265,6 +265,7 @@ impl Subtree<'_> {
             | Query::ListXattrs { .. }
             | Query::Content { .. }
             | Query::Seek { .. }
+            | Query::EmptyBlock { .. }
             | Query::TestLock { .. }
             | Query::LockStanding { .. }
             | Query::Details { .. } => self.state.answer(query),

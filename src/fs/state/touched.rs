@@ -115,7 +115,8 @@ impl State {
                 Query::ReadLink { ino }
                 | Query::ListXattrs { ino }
                 | Query::Content { ino, .. }
-                | Query::Seek { ino, .. },
+                | Query::Seek { ino, .. }
+                | Query::EmptyBlock { ino, .. },
                 Ok(_),
             ) => self.add_inode(*ino, &mut found)?,
             _ => return None,

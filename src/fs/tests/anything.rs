@@ -396,6 +396,7 @@ pub fn queries() -> Vec<Query> {
             Query::Xattr { ino, name: Bytes::from_static(b"user.keelfs.version") },
             Query::Content { ino, offset: 0, length: 99 },
             Query::Seek { ino, offset: 0, hole: false },
+            Query::EmptyBlock { ino, offset: 0 },
         ];
         lookups.chain(others)
     };

@@ -62,6 +62,7 @@ fn queries(ino: Ino) -> Vec<Query> {
         Query::ListXattrs { ino },
         Query::Content { ino, offset: 0, length: 9 },
         Query::Seek { ino, offset: 0, hole: false },
+        Query::EmptyBlock { ino, offset: 0 },
         Query::TestLock { ino, session: SessionId(1), owner, range, mode: LockMode::Exclusive },
         Query::LockStanding { ino, session: SessionId(1), owner, range },
     ]

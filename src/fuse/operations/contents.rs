@@ -15,8 +15,8 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{
-    AllocateMode, Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Query, Refusal, Reply, Space,
-    TimeChange,
+    AllocateMode, Answer, AttributeChanges, Attributes, Command, FileKind, HOLE_BLOCK_BYTES, Ino, Query, Refusal,
+    Reply, Space, TimeChange,
 };
 use keelfs_volume::ask::{self, Ask, Copied, Within};
 use keelfs_volume::{Capacity, Failure};
@@ -303,14 +303,26 @@ impl Call {
     }
 
     pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
-        let hole = match whence {
-            libc::SEEK_DATA => false,
-            libc::SEEK_HOLE => true,
+        let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
+        let size = self.attributes(ino).await?.size;
+        let block_of = |offset| offset - offset % HOLE_BLOCK_BYTES;
+        let found = match whence {
+            _ if offset >= size => None,
+            libc::SEEK_DATA => {
+                let data = self.ask(ask::seek(ino, block_of(offset), false)).await?;
+                data.map(|data| block_of(data).max(offset))
+            }
+            libc::SEEK_HOLE => match self.ask(ask::empty_block(ino, offset)).await {
+                // The node runs an earlier release. All after the first data then counts as data.
+                Err(Errno::EOPNOTSUPP) => {
+                    let data = self.ask(ask::seek(ino, block_of(offset), false)).await?;
+                    Some(if data.is_some_and(|data| block_of(data) <= offset) { size } else { offset })
+                }
+                found => found?,
+            },
             _ => return Err(Errno::EINVAL),
         };
-        let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
-        let found = self.ask(ask::seek(ino, offset, hole)).await?.ok_or(Errno::ENXIO)?;
-        i64::try_from(found).map_err(|_| Errno::EOVERFLOW)
+        i64::try_from(found.ok_or(Errno::ENXIO)?).map_err(|_| Errno::EOVERFLOW)
     }
 
     /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.

@@ -388,6 +388,7 @@ fn awaited(holder: &Holder, query: &Query) -> u64 {
         | Query::ReadLink { .. }
         | Query::ListXattrs { .. }
         | Query::Seek { .. }
+        | Query::EmptyBlock { .. }
         | Query::TestLock { .. } => 0,
         _ => holder.queue.last_change,
     }
