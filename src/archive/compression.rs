@@ -10,8 +10,8 @@ use std::path::Path;
 const XZ_PRESET: u32 = 3;
 /// The most memory for the decompression of xz, in KiB. Its highest preset needs 65 MiB.
 const XZ_MEMORY_KIB_MAX: u32 = 2 << 20;
-/// The largest window of zstd is 2 to this power, as with `zstd --long=30`.
-const ZSTD_WINDOW_BITS_MAX: u32 = 30;
+/// The largest window of zstd is 2 to this power, as with `zstd --long=31`. That is the limit of the library.
+const ZSTD_WINDOW_BITS_MAX: u32 = if usize::BITS < 64 { 30 } else { 31 };
 const BUFFER_BYTES: usize = 256 << 10;
 
 /// Other formats: the program, its suffix, and how its files begin.

@@ -369,6 +369,9 @@ fn reason(error: &std::io::Error) -> String {
         ErrorKind::UnexpectedEof => TRUNCATED.into(),
         _ if error.raw_os_error().is_some() => plain(error),
         // From the decompression.
+        _ if error.kind() == ErrorKind::OutOfMemory || error.to_string().contains("memory") => {
+            format!("its decompression needs too much memory ({}); decompress it first", plain(error))
+        }
         _ => format!("{DAMAGED} or truncated: {}", plain(error)),
     }
 }
