@@ -21,7 +21,7 @@
 use super::call::{Call, Mounted};
 use crate::abi::errno::{Kind, of_failure, of_refusal};
 use crate::abi::waiting;
-use crate::state::claims::{CLAIM_MODE, CLAIMANT, CLAIMED};
+use crate::state::claims::{CLAIM_MODE, CLAIMANT, CLAIMED, LMDB_RANGE};
 use crate::state::lock_table::{Begin, Requester};
 use bytes::Bytes;
 use fuser::Errno;
@@ -102,7 +102,35 @@ impl Call {
     pub async fn lock(&self, request: LockRequest) -> Result<(), Errno> {
         match request.mode {
             LockMode::Unlock => self.unlock(request).await,
+            _ if request.range == LMDB_RANGE && self.mounted.locks.indexes.has_name_of_lmdb(request.ino) => {
+                Box::pin(self.acquire_for_lmdb(request)).await
+            }
             LockMode::Shared | LockMode::Exclusive => self.acquire(request).await,
+        }
+    }
+
+    async fn acquire_for_lmdb(&self, request: LockRequest) -> Result<(), Errno> {
+        let (locks, ino) = (&self.mounted.locks, request.ino);
+        let was_turned_away = locks.indexes.turned_away.lock().remove(&(ino, request.handle)).is_some();
+        match (request.mode, request.wait) {
+            (LockMode::Exclusive, false) => {
+                locks.indexes.recognize(ino);
+                let acquired = self.acquire(request).await;
+                if acquired.is_err() && locks.claim_session(ino).is_none() {
+                    let until = Instant::now() + (self.deadline - self.arrived);
+                    locks.indexes.turned_away.lock().insert((ino, request.handle), (), until);
+                }
+                acquired
+            }
+            (LockMode::Shared, true) if was_turned_away => {
+                let message = format!(
+                    "process {} cannot open an LMDB database, because another mount has it open; close it there first",
+                    self.tid
+                );
+                self.mounted.warnings.warn("lmdb", message);
+                Err(Errno::EAGAIN)
+            }
+            _ => self.acquire(request).await,
         }
     }
 

@@ -1,7 +1,7 @@
-//! Files that only one mount at a time may lock: the indexes of SQLite's write-ahead logs.
+//! Files that only one mount at a time may lock: the indexes of SQLite's write-ahead logs, and the lock files of LMDB.
 //!
-//! Processes share such an index as mapped memory, and mappings are not coherent between mounts. If two mounts used one
-//! database in WAL mode, each would have its own index and overwrite what the other has committed. So while programs of
+//! Processes share such an *index* as mapped memory, and mappings are not coherent between mounts. If two mounts used one
+//! database, each would have its own index and overwrite what the other has committed. So while programs of
 //! a mount hold `fcntl` locks on an index, the mount itself holds a lock on it, the *claim*, which excludes the
 //! programs of all other mounts.
 //!
@@ -9,14 +9,23 @@
 //! works with mounts of earlier releases, which have no claims. The locks of the mount's own programs stay in the mount.
 //!
 //! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
-//! it does right before an open.
+//! it does right before an open. Other programs use names like those of LMDB, so there the first lock must fit too.
+//!
+//! LMDB tries an exclusive lock on the first byte. With it, LMDB builds the index anew. Without it, LMDB waits for a shared
+//! lock, and then trusts the index (`mdb_env_excl_lock`). That wait must fail if the holder is another mount, whose machine
+//! may end without writing the index.
 
+use crate::kernel_cache::expiring::Expiring;
 use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, Refusal, SessionId};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 
 /// The suffix that SQLite appends to the name of a database.
 const INDEX_SUFFIX: &[u8] = b"-shm";
+/// LMDB's index in the directory of a database, and the suffix for a database that is one file.
+const LMDB_NAME: &[u8] = b"lock.mdb";
+const LMDB_SUFFIX: &[u8] = b"-lock";
+pub const LMDB_RANGE: LockRange = LockRange { start: 0, end: 0 };
 /// An index is remembered until at least this many others have been looked up. At most twice as many are remembered.
 const SEEN_MAX: usize = 32_768;
 /// The owner of a claim. The kernel's owner numbers are scrambled addresses, and never this one.
@@ -47,7 +56,13 @@ impl ClaimedLocks {
 
 /// The most recently looked up indexes.
 #[derive(Default)]
-pub struct Indexes(Mutex<Seen>);
+pub struct Indexes {
+    recognized: Mutex<Seen>,
+    /// Files with a name that LMDB uses.
+    candidates: Mutex<Seen>,
+    /// The handles whose exclusive lock on an index of LMDB has just failed because of another mount.
+    pub turned_away: Mutex<Expiring<(Ino, u64), ()>>,
+}
 
 #[derive(Default)]
 struct Seen {
@@ -55,21 +70,38 @@ struct Seen {
     older: HashSet<Ino>,
 }
 
-impl Indexes {
-    pub fn record(&self, ino: Ino, name: &[u8]) {
-        if !name.ends_with(INDEX_SUFFIX) {
-            return;
-        }
-        let mut seen = self.0.lock();
-        seen.newer.insert(ino);
-        if seen.newer.len() >= SEEN_MAX {
-            seen.older = std::mem::take(&mut seen.newer);
+impl Seen {
+    fn insert(&mut self, ino: Ino) {
+        self.newer.insert(ino);
+        if self.newer.len() >= SEEN_MAX {
+            self.older = std::mem::take(&mut self.newer);
         }
     }
 
+    fn contains(&self, ino: Ino) -> bool {
+        self.newer.contains(&ino) || self.older.contains(&ino)
+    }
+}
+
+impl Indexes {
+    pub fn record(&self, ino: Ino, name: &[u8]) {
+        if name.ends_with(INDEX_SUFFIX) {
+            self.recognize(ino);
+        } else if name == LMDB_NAME || name.ends_with(LMDB_SUFFIX) {
+            self.candidates.lock().insert(ino);
+        }
+    }
+
+    pub fn recognize(&self, ino: Ino) {
+        self.recognized.lock().insert(ino);
+    }
+
     pub fn contains(&self, ino: Ino) -> bool {
-        let seen = self.0.lock();
-        seen.newer.contains(&ino) || seen.older.contains(&ino)
+        self.recognized.lock().contains(ino)
+    }
+
+    pub fn has_name_of_lmdb(&self, ino: Ino) -> bool {
+        self.candidates.lock().contains(ino)
     }
 }
 

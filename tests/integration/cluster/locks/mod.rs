@@ -5,6 +5,7 @@ mod agent_process;
 mod counter;
 mod ends;
 mod fencing;
+mod lmdb;
 mod ranges;
 mod waits;
 
