@@ -6,7 +6,7 @@
 
 use super::abi::polling::Polling;
 use super::abi::start::start;
-use super::abi::waiting;
+use super::abi::{waiting, wire};
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
 use super::mount::table::{self, MountEntry};
@@ -137,6 +137,7 @@ impl Adapter {
     }
 
     fn call(&self, request: &Request) -> Call {
+        self.mounted.places.note_request(request.pid(), wire::node(request));
         let arrived = Instant::now();
         Call {
             mounted: self.mounted.clone(),

@@ -7,12 +7,13 @@
 use super::abi::translate::{self, CreateMode};
 use super::abi::wire::{self, ParsedLock};
 use super::adapter::Adapter;
+use super::kernel_cache::places::Route;
 use super::operations::call::Call;
 use super::operations::contents::{Position, Reported, WriteAt};
 use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::replay::answers;
-use super::respond::{DirectoryReply, XattrReply};
+use super::respond::{DirectoryReply, EntryReply, XattrReply};
 use super::state::alias::is_alias;
 use bytes::Bytes;
 use fuser::{
@@ -39,7 +40,7 @@ impl Adapter {
         node: Result<NewNode, Errno>,
         reply: ReplyEntry,
     ) {
-        let name = name.to_owned();
+        let (name, reply) = (name.to_owned(), EntryReply(reply, Route::Name { parent }));
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
             let is_directory = node == Ok(NewNode::Directory);
@@ -88,7 +89,13 @@ impl Filesystem for Adapter {
     // --- names
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let name = name.to_owned();
+        let route = match name.as_bytes() {
+            b"." => Route::Itself(parent),
+            b".." => Route::Upwards,
+            _ if self.is_replay(request) => Route::Replay { parent },
+            _ => Route::Name { parent },
+        };
+        let (name, reply) = (name.to_owned(), EntryReply(reply, route));
         if self.is_replay(request) {
             let parent = self.mounted.ino(parent);
             return self.run_replayed(request, reply, move |past| async move { past.lookup(parent, &name).await });
@@ -97,6 +104,7 @@ impl Filesystem for Adapter {
     }
 
     fn forget(&self, _: &Request, inode: INodeNo, lookups: u64) {
+        self.mounted.places.forget(inode, lookups);
         self.mounted.handles.forget(self.mounted.ino(inode), lookups);
     }
 
@@ -124,7 +132,7 @@ impl Filesystem for Adapter {
     }
 
     fn link(&self, r: &Request, inode: INodeNo, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        let name = name.to_owned();
+        let (name, reply) = (name.to_owned(), EntryReply(reply, Route::Name { parent }));
         self.run_change(r, 0, reply, move |call| async move {
             call.link(call.live(inode).await.or(Err(Errno::EXDEV))?, call.changed(parent).await?, &name).await
         });
@@ -150,14 +158,14 @@ impl Filesystem for Adapter {
         reply: ReplyEmpty,
     ) {
         if self.is_replay(request) {
-            let names = [(self.mounted.ino(parent), name), (self.mounted.ino(new_parent), new_name)];
-            return self.run_replayed(request, reply, |past| ready(past.change_names(&names)));
+            return self
+                .run_replayed(request, reply, |past| ready(past.rename((parent, name), (new_parent, new_name))));
         }
         let (name, new_name) = (name.to_owned(), new_name.to_owned());
         self.run_change(request, 0, reply, move |call| async move {
             let from = translate::location(call.live(parent).await?, &name)?;
             let to = translate::location(call.changed(new_parent).await?, &new_name)?;
-            call.rename(from, to, translate::rename_options(flags)?).await
+            call.rename(from, to, translate::rename_options(flags)?, [parent, new_parent]).await
         });
     }
 
@@ -260,7 +268,8 @@ impl Filesystem for Adapter {
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
-        self.mounted.handles.close_directory(self.mounted.root.closed(inode, handle.0), handle.0);
+        let ino = self.mounted.root.closed(handle.0).unwrap_or(self.mounted.ino(inode));
+        self.mounted.handles.close_directory(ino, handle.0);
         reply.ok();
     }
 

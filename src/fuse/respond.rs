@@ -1,6 +1,7 @@
 //! One trait for all types of replies that fuser has.
 
 use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use super::kernel_cache::places::Route;
 use super::operations::call::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
 use super::operations::names::{Created, Entry, Opened};
@@ -11,7 +12,7 @@ use fuser::{
     ReplyLseek, ReplyOpen, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr,
 };
 use keelfs_base::limits::NAME_BYTES_MAX;
-use keelfs_fs::{Attributes, Ino, LockHolder, Query, Space};
+use keelfs_fs::{FileKind, Ino, LockHolder, Query, Space};
 use keelfs_volume::Capacity;
 use std::time::Duration;
 
@@ -40,7 +41,8 @@ impl Mounted {
     /// Send a reply with attributes, and with the time for which the kernel may cache them as the answer to this query.
     fn send_with_time(&self, query: &Query, Reported { attributes, caller }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
-        let is_settled = self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *caller)) == Some(true);
+        let is_settled = self.places.is_at_rest(ino)
+            && self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *caller)) == Some(true);
         if let Some(alias) = self.handles.alias(ino) {
             return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
@@ -91,17 +93,6 @@ macro_rules! respond {
 
 respond!(ReplyEmpty, (), |reply, ()| reply.ok());
 respond!(ReplyData, Bytes, |reply, bytes| reply.data(&bytes));
-respond!(ReplyEntry, Entry, |reply, mounted, Entry { attributes, query, lookup, caller }| {
-    lookup.sent();
-    // A mount of a subdirectory finds its own root as `..`.
-    let ino = if attributes.ino == mounted.root.ino() { Ino::ROOT } else { attributes.ino };
-    let attr = file_attr(&Attributes { ino, ..attributes });
-    let send = |time| reply.entry_with_ttls(&time, &Duration::ZERO, &attr, GENERATION);
-    match query {
-        Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
-        None => send(Duration::ZERO),
-    }
-});
 respond!(ReplyAttr, Reported, |reply, mounted, reported| {
     let query = Query::Attributes { ino: reported.attributes.ino };
     mounted.send_with_time(&query, &reported, |time| reply.attr(&time, &file_attr(&reported.attributes)))
@@ -147,6 +138,33 @@ respond!(ReplyStatfs, (Capacity, Space), |reply, (capacity, space)| {
     let (block, name) = (STATFS_BLOCK_BYTES, NAME_BYTES_MAX as u32);
     reply.statfs(total, free, free.min(on_disk), inodes, free_inodes, block, name, block)
 });
+
+/// A reply with an inode, and the route by which the request has reached it.
+pub struct EntryReply(pub ReplyEntry, pub Route);
+
+impl Respond for EntryReply {
+    type With = Entry;
+    fn respond(self, outcome: Result<Entry, Errno>, mounted: &Mounted) {
+        let EntryReply(reply, route) = self;
+        let Entry { attributes, query, lookup, caller } = match outcome {
+            Ok(entry) => entry,
+            Err(errno) => return reply.error(errno),
+        };
+        lookup.sent();
+        let mut attr = file_attr(&attributes);
+        // A mount of a subdirectory finds its own root as `..`.
+        if attributes.ino == mounted.root.ino() {
+            attr.ino = INodeNo::ROOT;
+        } else if attributes.kind == FileKind::Directory {
+            attr.ino = mounted.places.node_for_reply(attributes.ino, route, caller);
+        }
+        let send = |time| reply.entry_with_ttls(&time, &Duration::ZERO, &attr, GENERATION);
+        match query {
+            Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
+            None => send(Duration::ZERO),
+        }
+    }
+}
 
 /// The reply to `opendir`. It has no flags, because the kernel caches no listings.
 pub struct DirectoryReply(pub ReplyOpen, pub INodeNo);

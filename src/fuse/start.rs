@@ -5,6 +5,7 @@ use crate::adapter::Adapter;
 use crate::kernel_cache::attributes::CachedAttributes;
 use crate::kernel_cache::inodes::KernelInodes;
 use crate::kernel_cache::notifier::Notifier;
+use crate::kernel_cache::places::Places;
 use crate::kernel_cache::refresher::Refresher;
 use crate::mount::namespace::Namespace;
 use crate::mount::options::MountOptions;
@@ -104,8 +105,9 @@ impl Unserved {
             return Err(MountError::Session { why: "it has been unmounted".into() });
         };
         let device = || requests.try_clone().map_err(session_error);
-        let (overlay, notifier) =
-            (Arc::new(Overlay::new(page_bytes())), Arc::new(Notifier { device: device()?, root: root.clone() }));
+        let overlay = Arc::new(Overlay::new(page_bytes()));
+        let places = Arc::new(Places::default());
+        let notifier = Arc::new(Notifier { device: device()?, root: root.clone(), places: places.clone() });
         let inodes = KernelInodes::new(root.clone());
         let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
         let cluster = volume.nodes().cluster().as_u128();
@@ -114,6 +116,7 @@ impl Unserved {
         let mounted = Arc::new(Mounted {
             cached_attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
             inodes,
+            places,
             handles,
             notifier,
             refresher: self.device_numbers.and_then(|device| Refresher::start(device).ok()),

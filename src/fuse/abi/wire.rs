@@ -1,4 +1,4 @@
-//! Reads two fields of the kernel's protocol that fuser 0.19 does not provide: the type of a request, and whether a
+//! Reads fields of the kernel's protocol that fuser 0.19 does not provide: the type and node of any request, and whether a
 //! lock request is `flock` or `fcntl`.
 //!
 //! Both locks arrive as SETLK; the flag `FUSE_LK_FLOCK` in `fuse_lk_in.lk_flags` (linux/fuse.h) distinguishes them.
@@ -10,7 +10,7 @@
 //! are used only if the length in the header covers them and they match the values that fuser provides. Otherwise the
 //! lock is refused. For this, fuser is pinned to an exact version.
 
-use fuser::Request;
+use fuser::{INodeNo, Request};
 
 /// `struct fuse_in_header`, the part before `uid`.
 #[repr(C)]
@@ -58,6 +58,11 @@ pub struct ParsedLock {
 /// The type of a request, as a number of linux/fuse.h.
 pub fn opcode(request: &Request) -> u32 {
     header(request).opcode
+}
+
+/// The node that a request is about.
+pub fn node(request: &Request) -> INodeNo {
+    INodeNo(header(request).nodeid)
 }
 
 /// `Some(true)`: `flock(2)`; `Some(false)`: `fcntl(2)`; `None`: the request has an unknown layout.

@@ -5,6 +5,7 @@ pub mod expiring;
 pub mod inode;
 pub mod inodes;
 pub mod notifier;
+pub mod places;
 pub mod readers;
 pub mod refresher;
 pub mod times;

@@ -7,7 +7,6 @@
 //! The kernel never caches the attributes of such a root. So it asks for them before each path that begins there, and
 //! the mount looks up its own path then.
 
-use fuser::INodeNo;
 use keelfs_fs::{Ino, Name};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -51,9 +50,9 @@ impl Root {
         self.opened.lock().insert(handle, ino);
     }
 
-    /// The directory of a handle that the kernel closes.
-    pub fn closed(&self, number: INodeNo, handle: u64) -> Ino {
-        self.opened.lock().remove(&handle).unwrap_or(Ino(number.0))
+    /// The directory of a handle that the kernel closes. `None`: it is no handle of the root.
+    pub fn closed(&self, handle: u64) -> Option<Ino> {
+        self.opened.lock().remove(&handle)
     }
 }
 

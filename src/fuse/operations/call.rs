@@ -6,6 +6,7 @@ use crate::kernel_cache::attributes::CachedAttributes;
 use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
 use crate::kernel_cache::notifier::Notifier;
+use crate::kernel_cache::places::{Places, inode_of};
 use crate::kernel_cache::refresher::Refresher;
 use crate::mount::options::SnapshotAccess;
 use crate::mount::root::Root;
@@ -39,6 +40,7 @@ pub struct Mounted {
     pub refresher: Option<Refresher>,
     pub cached_attributes: CachedAttributes,
     pub inodes: Arc<KernelInodes>,
+    pub places: Arc<Places>,
     /// Directory, thread and user: the kernel may have checked this search with old permissions.
     pub rechecks: Mutex<Expiring<(Ino, u32, u32), ()>>,
     pub prefetch: Prefetch,
@@ -70,7 +72,7 @@ pub struct Mounted {
 impl Mounted {
     /// The inode of a number that the kernel sent. The kernel gives the root of every mount the same number.
     pub fn ino(&self, number: INodeNo) -> Ino {
-        if number == INodeNo::ROOT { self.root.ino() } else { Ino(number.0) }
+        if number == INodeNo::ROOT { self.root.ino() } else { inode_of(number) }
     }
 }
 

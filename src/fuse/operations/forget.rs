@@ -14,7 +14,7 @@
 //! Each inode that the kernel knows takes memory of this process too. Above a limit, all unused ones are pruned.
 
 use super::call::Mounted;
-use fuser::{INodeNo, Notifier};
+use fuser::Notifier;
 use keelfs_fs::Ino;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -64,8 +64,10 @@ fn prune_nameless(mounted: &Mounted, notifier: &Notifier, nameless: Vec<Ino>) {
     let unopened = mounted.handles.not_open(nameless);
     for directory in &unopened {
         for name in mounted.handles.take_names(*directory) {
-            // An error means that the kernel has already forgotten the name.
-            let _ = notifier.inval_entry(INodeNo(directory.0), OsStr::from_bytes(&name));
+            for node in mounted.places.ids(*directory) {
+                // An error means that the kernel has already forgotten the name.
+                let _ = notifier.inval_entry(node, OsStr::from_bytes(&name));
+            }
         }
     }
     mounted.notifier.prune(&unopened);

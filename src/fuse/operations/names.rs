@@ -14,7 +14,7 @@ use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
 use crate::state::alias::{SNAPSHOTS, is_alias};
 use crate::state::handles::{LookupGuard, OpenGuard};
-use fuser::Errno;
+use fuser::{Errno, INodeNo};
 use keelfs_fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Location, NewNode, Query, Refusal, RenameMode,
 };
@@ -167,7 +167,14 @@ impl Call {
         }
     }
 
-    pub async fn rename(&self, from: Location, to: Location, options: RenameOptions) -> Result<(), Errno> {
+    /// The nodes are those of the two directories.
+    pub async fn rename(
+        &self,
+        from: Location,
+        to: Location,
+        options: RenameOptions,
+        [from_node, to_node]: [INodeNo; 2],
+    ) -> Result<(), Errno> {
         let mut freshness = Freshness::Nearest;
         loop {
             let moved = self.find(&from, freshness).await?;
@@ -193,7 +200,13 @@ impl Call {
                     freshness = Freshness::Linearizable;
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
-                Ok(_) => return Ok(()),
+                Ok(_) => {
+                    self.mounted.places.note_rename(moved.ino, from_node, to_node);
+                    if let Some(other) = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange) {
+                        self.mounted.places.note_rename(other.ino, to_node, from_node);
+                    }
+                    return Ok(());
+                }
             }
         }
     }

@@ -52,6 +52,15 @@ impl Replayed {
         })
     }
 
+    pub fn rename(&self, (from, name): (INodeNo, &OsStr), (to, new_name): (INodeNo, &OsStr)) -> Result<(), Errno> {
+        let mounted = &self.0.mounted;
+        self.change_names(&[(mounted.ino(from), name), (mounted.ino(to), new_name)])?;
+        if let Some(moved) = mounted.replay.shown(mounted.ino(from), &translate::name(name)?).flatten() {
+            mounted.places.note_rename(moved, from, to);
+        }
+        Ok(())
+    }
+
     pub async fn get_attributes(self, number: INodeNo) -> Result<Reported, Errno> {
         let ino = self.0.current_ino(number).await?;
         let found = self.0.for_kernel(self.attributes(ino).await?, Purpose::Unknown).await;

@@ -1,10 +1,11 @@
 //! Every change against every way to observe it, on real mounts: what the kernel shows must be current. Holds [V1],
-//! [V7], [V10], [V12], [V13], [N7].
+//! [V7], [V10], [V12], [V13], [V14], [N7].
 //!
 //! | part | method |
 //! |---|---|
 //! | [`sequences`] | a local directory gets the same [changes](change) and [observations](observe), and is the oracle |
 //! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
+//! | [`moves`] | directories move between parents on two mounts, while a third program keeps the kernel's locks busy |
 //! | `tests/models/kernel.rs` | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
 //! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.
@@ -20,6 +21,7 @@
 mod change;
 mod findings;
 mod mounts;
+mod moves;
 mod observe;
 mod races;
 mod sequences;
@@ -44,6 +46,7 @@ fn run_seeds() {
         let mounts = Mounts::start();
         sequences::run(&mounts, seed, size, &findings);
         println!("seed {seed}, after the sequences: {findings}");
+        moves::run(&mounts, seed, size, &findings);
         races::run(&mounts, seed, size, &findings);
         mounts.cluster.expect_agreement();
         println!("seed {seed}: {findings}");

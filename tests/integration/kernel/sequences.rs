@@ -18,7 +18,7 @@ use std::time::Duration;
 /// The changes of each scene.
 const ROUNDS: usize = 3;
 /// Longer than attributes must stay the same before the kernel may cache them.
-const SETTLE_TIME: Duration = Duration::from_millis(300);
+pub const SETTLE_TIME: Duration = Duration::from_millis(300);
 /// Longer than a mount keeps a lease that it does not use.
 const IDLE_TIME: Duration = Duration::from_secs(12);
 
