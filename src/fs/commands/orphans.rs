@@ -89,7 +89,7 @@ impl State {
     }
 
     /// Delete the inode and all that belongs to it.
-    fn delete_inode(&mut self, ino: Ino) {
+    pub(super) fn delete_inode(&mut self, ino: Ino) {
         let offsets: Vec<_> = self.extents_of(ino).map(|(offset, _)| offset).collect();
         offsets.iter().for_each(|offset| self.remove_extent(ino, *offset));
         self.remove_xattrs(ino);

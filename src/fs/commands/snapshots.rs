@@ -10,6 +10,8 @@ use keelfs_base::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSH
 
 /// A schedule that has failed tries again after this time at the latest, in nanoseconds.
 const RETRY_NS: u64 = 60_000_000_000;
+/// From this format on, a snapshot keeps no orphans.
+const NO_ORPHANS_FORMAT: u32 = 11;
 
 impl State {
     pub(super) fn apply_snapshot_command(&mut self, entry: &Entry, command: &SnapshotCommand) -> Outcome {
@@ -67,13 +69,23 @@ impl State {
         let mut numbers = (0..=NUMBER_MASK).map(|more| all.counters.next_number.wrapping_add(more) & NUMBER_MASK);
         let free = numbers.find(|number| all.records().all(|record| record.number != *number));
         let number = free.filter(|_| self.next_ino <= INODE_MASK).ok_or_else(too_many)?;
-        let (Entry { index, now: cluster, clock, .. }, hash) = (*entry, self.tree_hash());
+        let tree = self.tree_to_keep();
+        let (Entry { index, now: cluster, clock, .. }, hash) = (*entry, tree.tree_hash());
         let (name, schedule, shared_extents) = (name.clone(), schedule.cloned(), all.counters.shared_extents);
         let record = Record { name, schedule, number, index, cluster, clock, shared_extents, hash };
         all.counters.next_number = number.wrapping_add(1);
-        all.push(record.clone(), self.frozen(&record));
+        all.push(record.clone(), tree.frozen(&record));
         self.snapshots = all;
         Ok(())
+    }
+
+    /// Each deleted file is an orphan for some seconds. Nobody could reach its data in a snapshot.
+    fn tree_to_keep(&self) -> State {
+        let mut tree = self.clone();
+        if self.format >= NO_ORPHANS_FORMAT {
+            self.orphans.iter().for_each(|(ino, _)| tree.delete_inode(*ino));
+        }
+        tree
     }
 
     fn set_schedule(&mut self, entry: &Entry, name: &Name, every_ns: u64, keep: u32) -> Result<(), Refusal> {
@@ -102,7 +114,7 @@ impl State {
             return Ok(());
         };
         let last = self.snapshots.records().rfind(|record| record.schedule.as_ref() == Some(schedule));
-        let is_unchanged = last.is_some_and(|last| last.hash == self.tree_hash());
+        let is_unchanged = last.is_some_and(|last| last.hash == self.tree_to_keep().tree_hash());
         let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };
         // A late run does not delay the following ones.
         let late_ns = entry.now.0.saturating_sub(due.next.0).checked_rem(due.every_ns).unwrap_or(0);

@@ -152,7 +152,11 @@ impl Command {
             Command::Snapshot(command) => {
                 let is_leaders =
                     matches!(command, SnapshotCommand::RunSchedule { .. } | SnapshotCommand::GiveUp { .. });
-                on([inode(&Ino::SNAPSHOTS)]).since(SNAPSHOTS_FORMAT).by(if is_leaders { Nodes } else { Writers })
+                on([inode(&Ino::SNAPSHOTS)]).since(SNAPSHOTS_FORMAT).effort(Anything).by(if is_leaders {
+                    Nodes
+                } else {
+                    Writers
+                })
             }
         }
     }

@@ -248,3 +248,15 @@ fn a_snapshot_takes_less_memory_than_it_is_charged() {
         assert!(kept.iter().all(|bytes| *bytes < charge) && charge < 5 * kept[1], "{number}: {kept:?} for {charge}");
     }
 }
+
+#[test]
+fn a_snapshot_keeps_no_data_of_a_file_that_was_deleted_before() {
+    let mut fs = TestFs::with_newest_format();
+    let file = fs.file("big");
+    let body = fs.write(file, 0, 9).version;
+    fs.unlink("big").unwrap();
+    fs.run(Command::Snapshot(SnapshotCommand::Create { name: name("s"), verdict: Verdict::Fits })).unwrap();
+    assert!(fs.state.refers_to(body), "a program may have it open");
+    fs.run(Command::KeepAlive { closed: vec![file] }).unwrap();
+    assert!(!fs.state.refers_to(body));
+}
