@@ -57,6 +57,25 @@ pub struct FileVersion {
 pub struct RestoreOptions {
     pub(crate) to: Option<PathBuf>,
     pub(crate) replace: bool,
+    pub(crate) missing: bool,
+}
+
+/// What a restore does with what is at its path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Existing {
+    Refuse,
+    Replace,
+    Keep,
+}
+
+impl Existing {
+    pub fn of(replace: bool, missing: bool) -> Existing {
+        match (replace, missing) {
+            (_, true) => Existing::Keep,
+            (true, false) => Existing::Replace,
+            (false, false) => Existing::Refuse,
+        }
+    }
 }
 
 impl RestoreOptions {
@@ -73,6 +92,11 @@ impl RestoreOptions {
     /// Whether to delete what is at the path now.
     pub fn replace(self, replace: bool) -> RestoreOptions {
         RestoreOptions { replace, ..self }
+    }
+
+    /// Whether to put back only the names that are missing. Then nothing is replaced.
+    pub fn missing(self, missing: bool) -> RestoreOptions {
+        RestoreOptions { missing, ..self }
     }
 }
 

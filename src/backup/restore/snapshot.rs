@@ -7,7 +7,7 @@ use super::steps::Steps;
 use super::tasks::{Failed, shortened};
 use super::upload::{Metadata, Top, Upload};
 use crate::backup::save::{in_task, join};
-use crate::client::{Client, Error, ErrorKind, Pages, RestoreOptions, Result, Snapshot, TreePath};
+use crate::client::{Client, Error, ErrorKind, Existing, Pages, RestoreOptions, Result, Snapshot, TreePath};
 use crate::fs::*;
 use crate::text::printable;
 use crate::volume::{Failure, ask};
@@ -41,7 +41,7 @@ impl Snapshot {
             TreePath::new(path.as_os_str().as_bytes()).map_err(|it| it.during("restore", &path.display()))
         };
         let (from, to) = (parsed(path.as_ref())?, parsed(options.to.as_deref().unwrap_or(path.as_ref()))?);
-        self.restore_for(&mut Unattended, (&from, &to), options.replace, |_| ()).await
+        self.restore_for(&mut Unattended, (&from, &to), Existing::of(options.replace, options.missing), |_| ()).await
     }
 
     /// `progress` gets the number of names so far.
@@ -49,7 +49,7 @@ impl Snapshot {
         &self,
         observer: &mut O,
         (from, to): (&TreePath, &TreePath),
-        replace: bool,
+        existing: Existing,
         progress: impl FnMut(u64),
     ) -> Result<u64> {
         let mut live = self.client.as_root();
@@ -62,24 +62,33 @@ impl Snapshot {
             let why = format!("{above} does not exist; restore or create that directory");
             return Err(Error::new(ErrorKind::NotFound, why).during("restore", to));
         }
+        let found = live.find(to).await.map_err(|failure| Error::call("restore", to, &failure))?;
+        let kept = found.filter(|_| existing == Existing::Keep);
+        if kept.is_some_and(|kept| !are_directories(&kept, &source)) {
+            return Ok(0);
+        }
         if source.kind != FileKind::Directory {
+            let replace = existing == Existing::Replace;
             let steps = Steps { client: live, is_known: true };
             return restore_file(&steps, source, to, replace).await.map(|()| 1).map_err(|it| it.during("restore", to));
         }
         let plan = Plan::new(&live, to, true).await?;
-        if from != to && from.as_ref().starts_with(to) && !plan.old_names.is_empty() {
+        if from != to && from.as_ref().starts_with(to) && !plan.old_names.is_empty() && kept.is_none() {
             let why =
                 format!("everything beside {from} would be deleted; --to names the copy itself, not its directory");
             return Err(Error::new(ErrorKind::AlreadyExists, why).during("restore", to));
         }
-        if let Some(first) = plan.old_names.first().filter(|_| !replace) {
+        if let Some(first) = plan.old_names.first().filter(|_| existing == Existing::Refuse) {
             return Err(
                 taken(&format!("it is not empty, it contains {}", printable(first.as_bytes()))).during("restore", to)
             );
         }
-        let staging = Staging::create(&live, plan, replace, O::warn).await?;
-        let load =
-            async { load(&live, source, staging.upload(true), progress).await.map_err(|it| it.in_archive(&origin)) };
+        let staging = Staging::create(&live, plan, existing, O::warn).await?;
+        let load = async {
+            load(&live, (source, kept), staging.upload(kept.is_none()), progress)
+                .await
+                .map_err(|it| it.in_archive(&origin))
+        };
         Box::pin(staging.complete(load, observer)).await
     }
 }
@@ -87,23 +96,36 @@ impl Snapshot {
 fn taken(why: &str) -> Error {
     Error::new(
         ErrorKind::AlreadyExists,
-        format!("{why}; name a new path with --to, or delete what is there with --replace"),
+        format!("{why}; name a new path with --to, keep what is there with --missing, or delete it with --replace"),
     )
 }
 
+fn are_directories(one: &Attributes, other: &Attributes) -> bool {
+    one.kind == FileKind::Directory && other.kind == FileKind::Directory
+}
+
+/// `kept`: the files that this live directory has are left out.
 async fn load(
     client: &Client,
-    top: Attributes,
+    (top, kept): (Attributes, Option<Attributes>),
     mut upload: Upload,
     mut progress: impl FnMut(u64),
 ) -> Result<(u64, Top), Failed> {
     let failed = |path: &[u8], failure: Failure| Failed { path: shortened(path), why: failure.into() };
     let (node, metadata) = describe(client.clone(), top).await.map_err(|failure| failed(b"", failure))?;
     upload.share(Vec::new(), top, node, metadata).await?;
-    let (mut left, mut first_names, mut names) = (vec![(Vec::new(), top.ino)], HashMap::<Ino, Vec<u8>>::new(), 1);
-    while let Some((directory, ino)) = left.pop() {
+    let mut left = vec![(Vec::new(), top.ino, kept)];
+    let mut first_names = HashMap::<Ino, Vec<u8>>::new();
+    let mut names = u64::from(kept.is_none());
+    while let Some((directory, ino, kept)) = left.pop() {
+        let mut present = HashMap::new();
+        if let Some(kept) = kept {
+            let entries = client.entries(kept.ino, usize::MAX).await.map_err(|failure| failed(&directory, failure))?;
+            present.extend(entries.into_iter().map(|entry| (entry.name, entry.attributes)));
+        }
         let mut pages = Pages::of(ino);
-        while let Some(page) = client.next_page(&mut pages).await.map_err(|failure| failed(&directory, failure))? {
+        while let Some(mut page) = client.next_page(&mut pages).await.map_err(|failure| failed(&directory, failure))? {
+            page.retain(|entry| present.get(&entry.name).is_none_or(|live| are_directories(live, &entry.attributes)));
             let reads: Vec<_> = page.iter().map(|entry| in_task(describe(client.clone(), entry.attributes))).collect();
             let mut ahead = stream::iter(reads).buffered(INODES_AHEAD).zip(stream::iter(page));
             while let Some((described, entry)) = ahead.next().await {
@@ -114,11 +136,11 @@ async fn load(
                     None => upload.share(path.clone(), source, node, metadata).await?,
                 }
                 if source.kind == FileKind::Directory {
-                    left.push((path, source.ino));
+                    left.push((path, source.ino, present.get(&entry.name).copied()));
                 } else if source.nlink > 1 {
                     first_names.entry(source.ino).or_insert(path);
                 }
-                names += 1;
+                names += u64::from(!present.contains_key(&entry.name));
                 progress(names);
             }
         }
@@ -135,6 +157,7 @@ async fn restore_file(steps: &Steps, source: Attributes, path: &TreePath, replac
             return Err(Error::new(ErrorKind::IsADirectory, why));
         }
         Some(_) if !replace => return Err(taken("it exists")),
+        Some(old) if old.ino == source.ino.live() && old.change == source.change => return Ok(()),
         _ => {}
     }
     let Location { parent: directory, name: to } = steps.client.locate(path).await?;

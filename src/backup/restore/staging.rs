@@ -3,10 +3,11 @@
 //! * A path that does not exist gets the hidden directory by a rename.
 //! * A directory that exists exchanges all its entries with the hidden one, which is one of them. So
 //!   it stays the same directory for mounts and programs that use it, and the root can be restored too.
+//! * If it has entries, only those that differ are exchanged, at any depth. That is a merge.
 
 use super::steps::{self, Steps};
 use super::upload::{ABOVE_QUOTA, Budget, Metadata, TOO_MANY_NAMES, Top, Upload};
-use crate::client::{Client, Error, TreePath, remove_entry};
+use crate::client::{Client, Error, Existing, TreePath, remove_entry};
 use crate::fs::*;
 use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
 use crate::volume::{Failure, ask};
@@ -53,8 +54,7 @@ enum Way {
 /// The hidden directory.
 pub struct Staging {
     plan: Plan,
-    /// Delete the old entries.
-    replace: bool,
+    existing: Existing,
     steps: Steps,
     hidden: DirectoryEntry,
     hidden_path: TreePath,
@@ -108,7 +108,7 @@ impl Plan {
 
 impl Staging {
     /// Create the hidden directory.
-    pub async fn create(client: &Client, plan: Plan, replace: bool, warn: fn(&str)) -> Result<Staging, Error> {
+    pub async fn create(client: &Client, plan: Plan, existing: Existing, warn: fn(&str)) -> Result<Staging, Error> {
         let failed = |failure: Failure| Error::call("restore", &plan.path, &failure);
         let name = format!("{}{}", RestoreStep::HIDDEN, uuid::Uuid::new_v4().simple());
         let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
@@ -133,7 +133,7 @@ impl Staging {
         let hidden = DirectoryEntry { name, cookie: 0, attributes: made.map_err(failed)? };
         steps.disinherit(&hidden.attributes).await.map_err(failed)?;
         let hidden_path = plan.parent_path.join(hidden.name.as_bytes());
-        Ok(Staging { plan, replace, steps, hidden, hidden_path, warn })
+        Ok(Staging { plan, existing, steps, hidden, hidden_path, warn })
     }
 
     /// `is_alone`: there is only one archive. An increment may delete what exceeds a limit.
@@ -200,6 +200,12 @@ impl Staging {
         let path = &self.plan.path;
         let why = match self.try_publish(top.quota).await {
             Ok(()) => return Ok(()),
+            Err(Failure::Refused(Refusal::TooManyLinks)) if self.only_adds() => {
+                "too much is missing for one step; restore its subdirectories one by one"
+            }
+            Err(Failure::Refused(Refusal::Unsupported)) if self.only_adds() => {
+                "some nodes run a release before 0.6.0; upgrade them"
+            }
             Err(Failure::Refused(Refusal::TooManyLinks)) => TOO_MANY_NAMES,
             Err(Failure::Refused(Refusal::QuotaExceeded)) => ABOVE_QUOTA,
             Err(failure) => {
@@ -216,6 +222,9 @@ impl Staging {
         let (directory, name, inner) = (self.plan.parent.ino, self.hidden.name.clone(), self.ino());
         if matches!(self.plan.way, Way::Rename(_)) && quota.is_limited() {
             self.steps.submit(Command::SetQuota { ino: inner, quota }).await?;
+        }
+        if self.try_merge(quota).await? {
+            return Ok(());
         }
         let command = match (&self.plan.way, self.steps.is_known) {
             (Way::Rename(to), true) => Command::Restore(RestoreStep::Rename { directory, name, inner, to: to.clone() }),
@@ -237,11 +246,41 @@ impl Staging {
         self.steps.submit(command).await
     }
 
+    /// `false`: the tree must become visible in another way.
+    async fn try_merge(&self, quota: Quota) -> Result<bool, Failure> {
+        let Way::Exchange { keeps_quota, .. } = self.plan.way else { return Ok(false) };
+        let only_adds = self.only_adds();
+        if self.plan.old_names.is_empty() && !only_adds {
+            return Ok(false);
+        }
+        let (directory, name, inner) = (self.plan.parent.ino, self.hidden.name.clone(), self.ino());
+        let quota = (!keeps_quota && !only_adds).then_some(quota);
+        let merge = Command::Restore(RestoreStep::Merge { directory, name, inner, quota, only_adds });
+        let why = match self.steps.submit(merge).await {
+            Err(Failure::Refused(Refusal::TooManyLinks)) if !only_adds => "it is too large to compare in one step",
+            Err(Failure::Refused(Refusal::Unsupported)) if !only_adds => "some nodes run a release before 0.6.0",
+            merged => return merged.map(|()| true),
+        };
+        (self.warn)(&format!(
+            "all directories and files below {} are replaced, also unchanged ones, because {why}; restart the containers \
+             and programs that use them",
+            self.plan.path
+        ));
+        Ok(false)
+    }
+
+    fn only_adds(&self) -> bool {
+        self.existing == Existing::Keep
+    }
+
     /// After the tree has become visible: delete what it has replaced, unless `interrupted` comes first.
     async fn finish(&self, top: &Top, interrupted: impl Future<Output = ()>) {
         let Way::Exchange { old, keeps_quota } = &self.plan.way else {
             return self.set_expiry(self.ino(), top.expiry).await;
         };
+        if self.only_adds() {
+            return self.remove_old().await;
+        }
         let (ino, path) = (self.plan.parent.ino, &self.plan.path);
         let old_quota = steps::quota(&old.xattrs).unwrap_or_default();
         let text = |quota: Quota| if quota.is_limited() { syntax::quota_text(quota) } else { "none".into() };
@@ -274,7 +313,7 @@ impl Staging {
     /// After an exchange, the hidden directory has the old entries.
     async fn remove_old(&self) {
         let (Staging { hidden, hidden_path, steps, .. }, parent) = (self, self.plan.parent.ino);
-        let removed = if self.replace {
+        let removed = if self.existing != Existing::Refuse {
             remove_entry(&steps.client, parent, hidden).await
         } else {
             steps

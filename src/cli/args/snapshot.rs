@@ -64,9 +64,12 @@ pub struct SnapshotRestoreArgs {
     /// Restore it to this path instead
     #[arg(long, value_name = "PATH")]
     pub to: Option<TreePath>,
-    /// Delete what is there now
+    /// Delete or replace what has changed since
     #[arg(long)]
     pub replace: bool,
+    /// Put back only what is missing, and change nothing that exists
+    #[arg(long, conflicts_with = "replace")]
+    pub missing: bool,
 }
 
 #[derive(Debug, Args)]

@@ -1,11 +1,14 @@
 //! `keelfs snapshot` and `keelfs history`.
 
+use super::restore::RESTART;
 use super::stat::{kind, rfc3339};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, Progress, columns, for_stdout, with_path};
 use crate::cli::remote::{Remote, paths};
-use crate::client::{Client, Difference, DifferenceKind, Error, ErrorKind, FileVersion, Schedule, Snapshot, TreePath};
+use crate::client::{
+    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, Schedule, Snapshot, TreePath,
+};
 use crate::node::signals::Signals;
 use crate::text::{printable, size};
 use serde_json::{Value, json};
@@ -114,13 +117,25 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
     }
     let (mut signals, mut progress) = (Signals::listen()?, Progress::new());
     let show = move |names| progress.count("restoring", names, 0);
-    let names = match snapshot.restore_for(&mut signals, (&args.path, to), args.replace, show).await {
+    let names = match snapshot
+        .restore_for(&mut signals, (&args.path, to), Existing::of(args.replace, args.missing), show)
+        .await
+    {
         Ok(names) => names,
         Err(error) => return Err(with_hint(&snapshot.client, &args.path, error).await),
     };
+    if args.replace {
+        output::warn(RESTART);
+    }
     let object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
-    output
-        .show(&with_path(to, object), || format!("{} is restored from {}", for_stdout(to.as_bytes()), snapshot.name()))
+    output.show(&with_path(to, object), || {
+        let (to, name) = (for_stdout(to.as_bytes()), snapshot.name());
+        if args.missing {
+            format!("{to}: missing names restored from {name}: {names}")
+        } else {
+            format!("{to} is restored from {name}")
+        }
+    })
 }
 
 /// Nobody should think that a file is gone, because its path was given through a mount or a link.

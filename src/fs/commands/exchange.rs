@@ -49,14 +49,17 @@ impl State {
         [Object::Inode(outer), Object::Inode(inner)].into_iter().chain(names.flat_map(both))
     }
 
-    /// `bytes_max`: the limit of the names in both directories.
-    pub(super) fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino, bytes_max: usize) -> Result<(), Refusal> {
+    /// Check that `inner` is the directory at this name, and has no entry that would take the name.
+    pub(super) fn check_hidden(&self, outer: Ino, name: &Name, inner: Ino) -> Result<(), Refusal> {
         self.linked_directory(outer)?;
         self.lookup_expected(outer, name, Some(inner))?;
         self.directory(inner)?;
-        if self.dentry(inner, name).is_some() {
-            return Err(Refusal::NameTaken);
-        }
+        self.dentry(inner, name).map_or(Ok(()), |_| Err(Refusal::NameTaken))
+    }
+
+    /// `bytes_max`: the limit of the names in both directories.
+    pub(super) fn check_exchange(&self, outer: Ino, name: &Name, inner: Ino, bytes_max: usize) -> Result<(), Refusal> {
+        self.check_hidden(outer, name, inner)?;
         let bytes = |(name, _): (Name, Dentry)| name.as_bytes().len().saturating_add(EXCHANGED_NAME_BYTES);
         let mut left = bytes_max;
         for entry in self.entries_of(outer).chain(self.entries_of(inner)) {
@@ -87,7 +90,7 @@ impl State {
         entries
     }
 
-    fn exchange_xattrs(&mut self, outer: Ino, inner: Ino) {
+    pub(super) fn exchange_xattrs(&mut self, outer: Ino, inner: Ino) {
         let of = |ino| -> Vec<(Bytes, Bytes)> {
             self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone())).collect()
         };

@@ -13,6 +13,8 @@ pub mod grants;
 pub mod locking;
 pub mod losses;
 pub mod members;
+pub mod merge;
+pub mod merge_plan;
 pub mod names;
 pub mod orphans;
 pub mod queued;

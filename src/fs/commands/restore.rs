@@ -51,6 +51,10 @@ impl State {
             RestoreStep::Exchange { directory, name, inner, quota } => {
                 self.restore_entries(entry, (*directory, name), *inner, *quota)
             }
+            RestoreStep::Merge { directory, name, inner, quota, only_adds } => {
+                let plan = self.plan_merge((*directory, name), *inner, *only_adds)?;
+                self.merge(entry, &plan, *quota)
+            }
         }
     }
 

@@ -394,6 +394,17 @@ pub enum RestoreStep {
         inner: Ino,
         to: Name,
     },
+
+    // --- since format 11
+    /// As `Exchange`, but only for the entries that differ, at any depth (see `merge`).
+    Merge {
+        directory: Ino,
+        name: Name,
+        inner: Ino,
+        quota: Option<Quota>,
+        /// Nothing that exists is changed.
+        only_adds: bool,
+    },
 }
 
 impl RestoreStep {

@@ -190,7 +190,11 @@ impl Command {
 
 impl RestoreStep {
     fn format(&self) -> u32 {
-        if matches!(self, RestoreStep::Copy { .. } | RestoreStep::Replace { .. }) { SNAPSHOTS_FORMAT } else { 6 }
+        match self {
+            RestoreStep::Merge { .. } => 11,
+            RestoreStep::Copy { .. } | RestoreStep::Replace { .. } => SNAPSHOTS_FORMAT,
+            _ => 6,
+        }
     }
 
     fn describe(&self) -> Description<'_> {
@@ -203,7 +207,9 @@ impl RestoreStep {
             RestoreStep::Rename { directory, name, to, .. } | RestoreStep::Replace { directory, name, to, .. } => {
                 on([Name(*directory, name), Name(*directory, to)])
             }
-            RestoreStep::Exchange { directory, .. } => on([Tree(*directory)]).touches_more(),
+            RestoreStep::Exchange { directory, .. } | RestoreStep::Merge { directory, .. } => {
+                on([Tree(*directory)]).touches_more()
+            }
         }
     }
 }

@@ -360,7 +360,10 @@ impl Subtree<'_> {
         | Command::SetEphemeral { ino: Ino::ROOT, .. }
         | Command::SetQuota { ino: Ino::ROOT, .. }
         | Command::Snapshot(_)
-        | Command::Restore(RestoreStep::Exchange { directory: Ino::ROOT, quota: Some(_), .. }) = command
+        | Command::Restore(
+            RestoreStep::Exchange { directory: Ino::ROOT, quota: Some(_), .. }
+            | RestoreStep::Merge { directory: Ino::ROOT, quota: Some(_), .. },
+        ) = command
         {
             return Dependent::refused(Refusal::NotPermitted);
         }
@@ -421,6 +424,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
             RestoreStep::Copy { from, to, .. } => vec![from, to],
             RestoreStep::Rename { directory, inner, .. }
             | RestoreStep::Replace { directory, inner, .. }
+            | RestoreStep::Merge { directory, inner, .. }
             | RestoreStep::Exchange { directory, inner, .. } => {
                 vec![directory, inner]
             }

@@ -68,6 +68,10 @@ impl State {
             | Command::Restore(RestoreStep::Exchange { directory, inner, .. }) => {
                 at_most(limit, self.touched_by_exchange(*directory, *inner))
             }
+            Command::Restore(RestoreStep::Merge { directory, name, inner, only_adds, .. }) => {
+                let plan = self.plan_merge((*directory, name), *inner, *only_adds);
+                at_most(limit, plan.iter().flat_map(|plan| plan.touched()))
+            }
             Command::CloseSession => at_most(limit, self.touched_by_end(request.session)),
             Command::EndSession { session, .. } => at_most(limit, self.touched_by_end(*session)),
             other => at_most(limit, other.touched().into_iter().flatten()),

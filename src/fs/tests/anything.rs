@@ -223,6 +223,8 @@ fn restore_step() -> impl Strategy<Value = RestoreStep> {
         1 => (ino(), number(), 0..12_u32).prop_map(|(ino, offset, length)| RestoreStep::Write { ino, offset, length }),
         1 => (ino(), ino(), at()).prop_map(|(ino, parent, name)| RestoreStep::Link { ino, parent, name }),
         2 => (ino(), at(), ino(), at()).prop_map(|(directory, name, inner, to)| RestoreStep::Rename { directory, name, inner, to }),
+        2 => (ino(), at(), ino(), quota.clone(), any::<bool>())
+            .prop_map(|(directory, name, inner, quota, only_adds)| RestoreStep::Merge { directory, name, inner, quota, only_adds }),
         2 => (ino(), at(), ino(), quota)
             .prop_map(|(directory, name, inner, quota)| RestoreStep::Exchange { directory, name, inner, quota }),
     ]

@@ -231,7 +231,9 @@ fn since_format_10() -> Vec<Command> {
 
 fn since_format_11() -> Vec<Command> {
     let recall = Command::Recall(Blocked { delegation: LogIndex(8), cause: Cause::Shutdown });
-    vec![Command::ReportLoss { session: SessionId(7), changes: 300 }, recall]
+    let merge =
+        RestoreStep::Merge { directory: Ino::ROOT, name: name("a"), inner: Ino(2), quota: None, only_adds: true };
+    vec![Command::ReportLoss { session: SessionId(7), changes: 300 }, recall, Command::Restore(merge)]
 }
 
 #[test]

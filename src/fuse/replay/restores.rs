@@ -1,4 +1,4 @@
-//! A restore, as watchers get it: the old entries are removed, and then the new ones are created.
+//! A restore, as watchers get it: the entries that it replaces are removed, and then the new ones are created.
 //!
 //! The events of its hidden directory are left out. It has moved before a watcher could add a watch to all that is
 //! in it. A watcher of a whole tree lists a directory that was created, but not one that was renamed.
@@ -35,6 +35,11 @@ impl Restores {
             }
             return Shown::Event(event);
         };
+        if let EventKind::Rename { from } = &event.kind
+            && split(&from.path).is_none()
+        {
+            return Shown::Event(Event { kind: EventKind::Remove, site: from.clone(), deleted: None, ..event });
+        }
         let exchanged = self.0.get(&target).copied().flatten();
         match (&event.kind, below.iter().filter(|byte| **byte == b'/').count(), exchanged) {
             (EventKind::Create, 0, _) => {

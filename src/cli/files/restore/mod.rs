@@ -13,10 +13,12 @@ use crate::cli::error::CliResult;
 use crate::cli::output::{self, Output, Progress};
 use crate::cli::remote::Remote;
 use crate::client::TreePath;
-use crate::client::{Client, Error};
+use crate::client::{Client, Error, Existing};
 use crate::node::signals::Signals;
 use serde_json::json;
 use sources::Source;
+
+pub const RESTART: &str = "restart the programs that have replaced files open: they still use the old ones, and what they write there is lost";
 
 pub async fn restore(args: RestoreArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
@@ -41,8 +43,13 @@ async fn run(
     let plan = Plan::new(tree, path, start.is_some()).await?;
     guard::check(remote, args, (path, &plan.old_names), start.as_ref()).await?;
     let mut signals = Signals::listen()?;
-    let staging = Staging::create(tree, plan, args.replace, output::warn).await?;
-    Ok(Box::pin(staging.complete(load(staging.upload(sources.len() == 1), sources), &mut signals)).await?)
+    let replaces = !plan.old_names.is_empty();
+    let staging = Staging::create(tree, plan, Existing::of(args.replace, false), output::warn).await?;
+    let members = Box::pin(staging.complete(load(staging.upload(sources.len() == 1), sources), &mut signals)).await?;
+    if replaces {
+        output::warn(RESTART);
+    }
+    Ok(members)
 }
 
 impl Observer for Signals {

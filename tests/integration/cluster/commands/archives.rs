@@ -104,7 +104,8 @@ fn a_mount_of_a_subdirectory_follows_its_path() {
         r#"
         mkdir -p mnt1/projects/web; echo good >mnt1/projects/web/page; keelfs backup --to full.tar
         mounted web "$at1:/projects/web"; exec 3<web; echo broken >web/page
-        keelfs restore full.tar --replace; is good cat web/page; exec 3<&-
+        keelfs restore full.tar --replace; is good cat web/page
+        rm -r mnt1/projects; keelfs restore full.tar --replace; is good cat web/page; exec 3<&-
         grep 'was replaced' web.log
         mv mnt1/projects mnt1/moved; is good cat web/page
         mkdir -p mnt1/projects/web; echo new >web/page; is new cat mnt1/projects/web/page

@@ -189,7 +189,6 @@ fn the_replay_process_ends_with_a_killed_mount_and_lost_events_are_made_up_for()
     kill_process(process, Signal::KILL).expect("a signal");
     pair.change("chmod 700 d");
     watches.until("d ATTRIB");
-    // Nobody knows what a restore has changed.
     finished(&pair.cluster, "backup /d --to d.tar").expect_success();
     finished(&pair.cluster, "restore d.tar /d --replace").expect_success();
     assert!(watches.until("d/f DELETE_SELF").contains(&"d ATTRIB".into()));

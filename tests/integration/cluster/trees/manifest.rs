@@ -79,6 +79,15 @@ impl Manifest {
         Manifest(found)
     }
 
+    /// Check that the paths which both trees have lead to the same inodes.
+    pub fn expect_inodes_of(&self, earlier: &Manifest, only_directories: bool) {
+        let counts = |texts: &[String; 4]| !only_directories || texts[0] == "40000 ";
+        for (path, (ino, _)) in self.0.iter().filter(|(_, (_, texts))| counts(texts)) {
+            let old = earlier.0.get(path).filter(|(_, texts)| counts(texts));
+            assert!(old.is_none_or(|(old, _)| old == ino), "{path:?} is another inode");
+        }
+    }
+
     /// A restore leaves out ephemeral files, which a backup notes as expired in the first second of 1970.
     pub fn without_ephemeral(&self) -> Manifest {
         let (mut kept, mark) = (self.0.clone(), format!("\"user.keelfs.expires\": {:?}", b"1"));

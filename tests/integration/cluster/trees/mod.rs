@@ -1,4 +1,4 @@
-//! Every backup restores exactly, and other programs extract it. So does every snapshot. Holds [B3], [S1].
+//! Every backup restores exactly, and other programs extract it. So does every snapshot. Holds [B3], [B4], [S1].
 //!
 //! Each seed makes a random tree from all commands of the state machine, and saves it and two increments. `KEELFS_SEED`
 //! is the first seed, and `KEELFS_TREES` their number.
@@ -112,8 +112,19 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
     expect("a new path", &full, "/copy");
     keelfs(&format!("restore 0.tar /copy --replace --then 1.tar --then {last}"));
     expect("increments over an old tree", &changed, "/copy");
+    keelfs("snapshot restore full /tree --replace");
+    expect("a rollback", &lasting, "/tree");
+    let rolled_back = Manifest::of_tree(tree, "/tree");
+    rolled_back.expect_inodes_of(&changed, true);
+    keelfs("snapshot restore full /tree --replace");
+    Manifest::of_tree(tree, "/tree").expect_inodes_of(&rolled_back, false);
+    keelfs(&format!("backup /tree --to 3.tar --since {last}"));
+    keelfs(&format!("restore 0.tar /copy --replace --then 1.tar --then {last} --then 3.tar"));
+    expect("an increment over a rollback", &lasting, "/copy");
     keelfs("restore 0.tar /tree --replace");
     expect("back in its place", &full, "/tree");
+    Manifest::of_tree(tree, "/tree").expect_inodes_of(&rolled_back, true);
+    keelfs("check");
     keelfs("rm --recursive /tree");
 
     let mounted = Manifest::of_directory(&cluster.at(1).join(".snapshots/full/tree"));

@@ -105,6 +105,7 @@ fn a_restore_undoes_what_diff_shows_and_respects_quotas_locks_and_watchers() {
         refused exists keelfs snapshot create s; refused 'none of this name' keelfs snapshot delete u; is '' keelfs snapshot diff t
 
         inotifywait -m mnt1/q/app >events 2>ready & pids+=($!); soon grep established ready
+        touch mnt1/q/app/large
         written=$(keelfs metrics | grep ^keelfs_written); keelfs snapshot restore s /q/app/large --replace; soon grep 'MOVED_TO large' events
         keelfs lock /q/app/lock --ttl 10s -- sh -c 'touch held; sleep 600' & holder=$!; pids+=($!); soon test -e held
         keelfs snapshot restore s /q/app --replace; is '' keelfs snapshot diff s; says "$written" keelfs metrics
@@ -119,6 +120,12 @@ fn a_restore_undoes_what_diff_shows_and_respects_quotas_locks_and_watchers() {
         keelfs snapshot limit 1G; soon says 'the newest is often-2' keelfs status
     "#,
     );
+}
+
+/// Holds [B4].
+#[test]
+fn a_rollback_leaves_alone_what_has_not_changed() {
+    run(&Cluster::start_with(1, [1], &["-o", "notify"]), include_str!("rollback.sh"));
 }
 
 /// Holds [S1].

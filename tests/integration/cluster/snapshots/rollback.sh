@@ -1,0 +1,44 @@
+# shellcheck shell=bash disable=SC2154
+mounted behind "$at1" -o write-behind
+mkdir -p behind/app/{html,conf,data/{a,b}}
+for file in html/page conf/settings data/{log,one,two} data/{a,b}/file; do
+    echo good >behind/app/$file
+done
+ln behind/app/data/{one,link}
+keelfs snapshot create s
+cp -a mnt1/app expected
+
+exec 3<mnt1/app/html 4>>behind/app/data/log
+echo bad >behind/app/conf/settings
+mv behind/app/data/{link,renamed}
+chmod 700 behind/app/data
+inotifywait -m mnt1/app/{conf,html} >events 2>ready &
+pids+=($!)
+soon grep established ready
+
+says 'restart the programs' keelfs snapshot restore s /app --replace
+is good cat /proc/$$/fd/3/page
+for mount in mnt1 behind; do
+    is '' rsync -naicH --delete expected/ $mount/app
+done
+soon grep 'conf/ CREATE settings' events
+touch behind/app/conf/later
+soon grep 'conf/ CREATE later' events
+no_match -E 'html/ (DELETE|CREATE|MOVE)' events
+echo later >&4
+is $'good\nlater' cat mnt1/app/data/log
+
+# An interrupted rm -r, and work that was done since.
+rm -r behind/app/data/{a,b/file,two} behind/app/html
+echo new >behind/app/conf/settings
+set_attribute quota 1 mnt1/app/data/b
+refused quota keelfs snapshot restore s /app --missing
+test ! -e mnt1/app/html
+set_attribute quota 1M mnt1/app/data/b
+says ': 6' keelfs snapshot restore s /app --missing
+says ': 0' keelfs snapshot restore s /app/conf/settings --missing
+keelfs snapshot diff s | xargs >changes
+is 'created /app/conf/later modified /app/conf/settings modified /app/data/b modified /app/data/log' cat changes
+keelfs check
+
+keelfs backup /app | zstd --long=31 | says 'restart the programs' keelfs restore - /app --replace
