@@ -13,6 +13,23 @@ use crate::volume::{Failure, ask};
 const LINKS_MAX: usize = 40;
 
 impl Client {
+    /// As [`Client::real_path`]. But a link at the end that leads to no file of the tree stands for itself.
+    pub(crate) async fn target_or_link(&self, path: &TreePath) -> Result<TreePath> {
+        match self.real_path(path).await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => Err(error),
+            Ok(real) if self.find(&real).await?.is_some() => Ok(real),
+            _ => self.real_directory(path).await,
+        }
+    }
+
+    /// Follow all links but one at the end.
+    pub(crate) async fn real_directory(&self, path: &TreePath) -> Result<TreePath> {
+        match path.split() {
+            Some((above, name)) if !above.is_root() => Ok(self.real_path(&above).await?.join(name)),
+            _ => Ok(path.clone()),
+        }
+    }
+
     /// The path without links that this one leads to. It need not exist.
     pub(crate) async fn real_path(&self, path: &TreePath) -> Result<TreePath> {
         match self.resolve(path).await {
@@ -21,8 +38,13 @@ impl Client {
             Ok(_) | Err(Failure::Refused(_)) => return Ok(path.clone()),
             Err(failure) => return Err(failure.into()),
         }
+        self.follow_from(TreePath::root(), path.as_bytes()).await
+    }
+
+    /// The same for a path that begins in this directory, and may contain `..`.
+    pub(crate) async fn follow_from(&self, directory: TreePath, path: &[u8]) -> Result<TreePath> {
         let names = |path: &[u8]| path.rsplit(|byte| *byte == b'/').map(<[u8]>::to_vec).collect::<Vec<_>>();
-        let (mut real, mut left, mut links) = (TreePath::root(), names(path.as_bytes()), 0..LINKS_MAX);
+        let (mut real, mut left, mut links) = (directory, names(path), 0..LINKS_MAX);
         let refused = |why: &str| Error::new(ErrorKind::WrongKind, format!("a symbolic link leads {why}"));
         while let Some(name) = left.pop() {
             let next = match &name[..] {

@@ -184,8 +184,7 @@ impl Client {
     }
 
     async fn version_at(&self, path: &TreePath, follows_links: bool) -> Result<Option<Metadata>> {
-        let real = if follows_links { self.real_path(path).await } else { Ok(path.clone()) };
-        // A link that leads nowhere counts itself.
+        let real = if follows_links { self.target_or_link(path).await } else { Ok(path.clone()) };
         let real =
             real.or_else(|error| if error.kind() == ErrorKind::Unavailable { Err(error) } else { Ok(path.clone()) });
         match self.resolve(&real?).await {

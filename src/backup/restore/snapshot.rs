@@ -69,6 +69,9 @@ impl Snapshot {
         }
         if source.kind != FileKind::Directory {
             let replace = existing == Existing::Replace;
+            if replace && source.kind == FileKind::Symlink && found.is_some_and(|old| old.kind == FileKind::File) {
+                check_link_over_file(&live, source, (from, to)).await.map_err(|it| it.during("restore", to))?;
+            }
             let steps = Steps { client: live, is_known: true };
             return restore_file(&steps, source, to, replace).await.map(|()| 1).map_err(|it| it.during("restore", to));
         }
@@ -147,6 +150,28 @@ async fn load(
     }
     upload.end_archive().await?;
     Ok((names, upload.finish().await?))
+}
+
+/// A link that replaces the file to which it leads would destroy that file.
+async fn check_link_over_file(live: &Client, link: Attributes, (from, to): (&TreePath, &TreePath)) -> Result {
+    let target = live.ask(ask::read_link(link.ino)).await?;
+    let may_lead_there = if target.starts_with(b"/") {
+        // Nobody knows where the tree is mounted.
+        from != to
+    } else {
+        match live.follow_from(to.parent_and_name()?.0, &target).await {
+            Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+            real => real.is_ok_and(|real| real == *to),
+        }
+    };
+    if !may_lead_there {
+        return Ok(());
+    }
+    let why = format!(
+        "the snapshot has a symbolic link to {}, which may be this very file; restore the target of the link",
+        printable(&target)
+    );
+    Err(Error::new(ErrorKind::WrongKind, why))
 }
 
 /// Anything but a directory is built beside its place and renamed, as an editor does it.

@@ -9,6 +9,7 @@ use crate::cli::remote::{Remote, paths};
 use crate::client::{
     Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, Schedule, Snapshot, TreePath,
 };
+use crate::fs::FileKind;
 use crate::node::signals::Signals;
 use crate::text::{printable, size};
 use serde_json::{Value, json};
@@ -110,21 +111,23 @@ fn parts(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>)
 }
 
 async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> CliResult {
-    let (snapshot, to) = (tree.snapshot(&args.snapshot.name).await?, args.to.as_ref().unwrap_or(&args.path));
-    if snapshot.metadata(&args.path).await.is_ok_and(|found| !found.is_dir()) {
+    let snapshot = tree.snapshot(&args.snapshot.name).await?;
+    let (from, to) = &restored_paths(&snapshot.client, tree, args).await?;
+    let source = snapshot.metadata(from).await.ok().map(|found| found.kind());
+    if source.is_some_and(|kind| kind != FileKind::Directory) {
         paths::check_file(&snapshot.client, &args.path).await?;
-        paths::check_file(tree, to).await?;
+        paths::check_file(tree, args.to.as_ref().unwrap_or(&args.path)).await?;
     }
     let (mut signals, mut progress) = (Signals::listen()?, Progress::new());
     let show = move |names| progress.count("restoring", names, 0);
-    let names = match snapshot
-        .restore_for(&mut signals, (&args.path, to), Existing::of(args.replace, args.missing), show)
-        .await
-    {
-        Ok(names) => names,
-        Err(error) => return Err(with_hint(&snapshot.client, &args.path, error).await),
-    };
-    if args.replace {
+    let names =
+        match snapshot.restore_for(&mut signals, (from, to), Existing::of(args.replace, args.missing), show).await {
+            Ok(names) => names,
+            Err(error) => return Err(with_hint(&args.path, error)),
+        };
+    if source == Some(FileKind::Symlink) {
+        output::warn(&format!("{from} is a symbolic link; what it leads to is not restored"));
+    } else if args.replace {
         output::warn(RESTART);
     }
     let object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
@@ -138,13 +141,26 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
     })
 }
 
-/// Nobody should think that a file is gone, because its path was given through a mount or a link.
-async fn with_hint(tree: &Client, path: &TreePath, error: Error) -> ExitError {
-    let meant = match error.kind() {
-        ErrorKind::NotFound => paths::in_mount(path.as_ref()),
-        ErrorKind::NotADirectory => paths::followed_above(tree, "find", path).await.ok(),
-        _ => None,
+/// The path in the snapshot, and that in the live tree. Links are followed as by `read` and `history`, unless the link
+/// itself is what has changed.
+async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs) -> CliResult<(TreePath, TreePath)> {
+    let failed = |error: Error| error.during("restore", &args.path);
+    let target = old.target_or_link(&args.path).await.map_err(failed)?;
+    if let Some(to) = &args.to {
+        return Ok((target, paths::followed_above(live, "restore", to).await?));
+    }
+    let link = paths::followed_above(old, "restore", &args.path).await?;
+    let restored = match live.real_path(&link).await {
+        Ok(now) if now == target => target,
+        Err(error) if error.kind() == ErrorKind::Unavailable => return Err(failed(error).into()),
+        _ => link,
     };
+    Ok((restored.clone(), restored))
+}
+
+/// Nobody should think that a file is gone, because its path was given through a mount.
+fn with_hint(path: &TreePath, error: Error) -> ExitError {
+    let meant = paths::in_mount(path.as_ref()).filter(|_| error.kind() == ErrorKind::NotFound);
     match meant.filter(|meant| meant != path) {
         Some(meant) => error.and(&format!("did you mean {meant}?")).into(),
         None => error.into(),
@@ -173,7 +189,7 @@ pub async fn history(args: PathArgs, output: Output) -> CliResult {
     let tree = Remote::new(&args.remote)?.tree().await?;
     let all = match tree.versions(args.path.as_ref(), true).await {
         Ok(all) => all,
-        Err(error) => return Err(with_hint(&tree, &args.path, error).await),
+        Err(error) => return Err(with_hint(&args.path, error)),
     };
     let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
         json!({
@@ -185,7 +201,8 @@ pub async fn history(args: PathArgs, output: Output) -> CliResult {
         let names: Vec<_> = snapshots.iter().map(Snapshot::name).chain(is_current.then_some("(now)")).collect();
         let places =
             if let [first, _, .., last] = names[..] { format!("{first} … {last}") } else { names.join(", ") };
-        [file.version().to_string(), file.size().to_string(), rfc3339(file.0.mtime), places]
+        let size = if file.kind() == FileKind::Symlink { "link".into() } else { file.size().to_string() };
+        [file.version().to_string(), size, rfc3339(file.0.mtime), places]
     });
     output.show(&objects.collect::<Value>(), || columns(["VERSION", "SIZE", "MODIFIED", "IN"], rows.collect()))
 }

@@ -96,11 +96,10 @@ pub async fn followed(tree: &Client, action: &str, path: &TreePath) -> CliResult
 
 /// The same, but a link at its end is followed only before a slash.
 pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> CliResult<TreePath> {
-    match path.split().filter(|_| !path.spelling().is_directory) {
-        Some((above, _)) if above.is_root() => Ok(path.clone()),
-        Some((above, name)) => Ok(tree.real_path(&above).await.map_err(|error| error.during(action, path))?.join(name)),
-        None => followed(tree, action, path).await,
+    if path.spelling().is_directory {
+        return followed(tree, action, path).await;
     }
+    Ok(tree.real_directory(path).await.map_err(|error| error.during(action, path))?)
 }
 
 /// `None`: the path leads to no file. A check must not pass because the cluster has not answered.

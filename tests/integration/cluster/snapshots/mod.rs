@@ -111,8 +111,7 @@ fn a_restore_undoes_what_diff_shows_and_respects_quotas_locks_and_watchers() {
         keelfs snapshot restore s /q/app --replace; is '' keelfs snapshot diff s; says "$written" keelfs metrics
         code=0; wait $holder || code=$?; [ $code = 5 ]; soon grep 'CREATE gone' events
 
-        ln -s q/app mnt1/link; keelfs snapshot create u; refused 'mean /q/app/gone?' keelfs snapshot restore u /link/gone
-        refused 'mean /q/app/gone?' keelfs history $PWD/mnt1/q/app/gone; keelfs snapshot delete u
+        refused 'mean /q/app/gone?' keelfs history $PWD/mnt1/q/app/gone
 
         keelfs doctor >said || true; grep 'no schedule' said; says 'the newest is t' keelfs status
         keelfs snapshot limit 1; refused 'limit of memory' keelfs snapshot create u
@@ -126,6 +125,11 @@ fn a_restore_undoes_what_diff_shows_and_respects_quotas_locks_and_watchers() {
 #[test]
 fn a_rollback_leaves_alone_what_has_not_changed() {
     run(&Cluster::start_with(1, [1], &["-o", "notify"]), include_str!("rollback.sh"));
+}
+
+#[test]
+fn history_read_and_restore_follow_links_alike() {
+    run(&Cluster::start(1, [1]), include_str!("links.sh"));
 }
 
 /// Holds [S1].
