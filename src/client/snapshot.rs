@@ -17,6 +17,9 @@ use futures_util::future::try_join_all;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+/// What an administrator must know before the first snapshot.
+pub const SNAPSHOTS_RISK: &str = "the owner of a directory can read its .snapshots, so a web server may send deleted files; mount with snapshots=root to prevent that";
+
 /// The whole tree as it was at one entry of the log, without the files that expire or are ephemeral.
 ///
 /// It never changes. Once it is deleted, its methods fail with [`ErrorKind::NotFound`].
@@ -191,6 +194,13 @@ impl Client {
             Err(Failure::Refused(_)) => Ok(None),
             found => Ok(Some(Metadata(found?))),
         }
+    }
+
+    /// What is wrong, and what to do, if a call such as `chmod` has made a real directory of `.snapshots`.
+    pub(crate) async fn hidden_snapshots(&self) -> Option<(String, &'static str)> {
+        let path = self.ask(ask::hidden_snapshots()).await.ok()?;
+        let advice = "remove it with rmdir. To open snapshots to other users, mount with snapshots=all";
+        Some((format!("the empty directory {} hides the snapshots there", printable(&path)), advice))
     }
 
     /// For the message that the disks are full: the snapshots that keep data, and that the cluster never gives up.

@@ -181,6 +181,10 @@ pub fn snapshots(ino: Ino, within: Ino) -> Ask<Vec<SnapshotEntry>> {
     of(Query::Snapshots { ino, within })
 }
 
+pub fn hidden_snapshots() -> Ask<Bytes> {
+    of(Query::HiddenSnapshots)
+}
+
 pub fn snapshot_sizes() -> Ask<BTreeMap<LogIndex, SnapshotSize>> {
     of(Query::SnapshotSizes)
 }

@@ -7,7 +7,8 @@ use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, Progress, columns, for_stdout, with_path};
 use crate::cli::remote::{Remote, paths};
 use crate::client::{
-    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, Schedule, Snapshot, TreePath,
+    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, SNAPSHOTS_RISK, Schedule, Snapshot,
+    TreePath,
 };
 use crate::fs::FileKind;
 use crate::node::signals::Signals;
@@ -28,7 +29,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> CliResult {
     };
     let work = async |tree: &Client| match &subcommand {
         Create(args) => {
-            let index = tree.create_snapshot(&args.name).await?;
+            let index = with_first_warning(tree, tree.create_snapshot(&args.name)).await?;
             output.show(&json!({ "name": args.name, "index": index }), || index.to_string())
         }
         Delete(args) => {
@@ -50,7 +51,20 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> CliResult {
     Remote::new(remote)?.with_tree(work).await
 }
 
+/// Make a change that leads to a snapshot. If there is none yet, tell who can read it.
+async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let is_first = tree.snapshots().await?.is_empty();
+    let changed = change.await?;
+    if is_first {
+        output::warn(SNAPSHOTS_RISK);
+    }
+    Ok(changed)
+}
+
 async fn list(tree: &Client, output: Output) -> CliResult {
+    if let Some((what, advice)) = tree.hidden_snapshots().await {
+        output::warn(&format!("{what}; {advice}"));
+    }
     let all: Vec<(Snapshot, [Option<u64>; 2])> = match tree.snapshot_usage().await {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             tree.snapshots().await?.into_iter().map(|snapshot| (snapshot, [None; 2])).collect()
@@ -169,7 +183,7 @@ fn with_hint(path: &TreePath, error: Error) -> ExitError {
 
 async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> CliResult {
     match (&args.name, args.every.zip(args.keep)) {
-        (Some(name), Some((every, keep))) => tree.set_schedule(name, every, keep).await?,
+        (Some(name), Some((every, keep))) => with_first_warning(tree, tree.set_schedule(name, every, keep)).await?,
         (Some(name), None) if args.off => tree.remove_schedule(name).await?,
         _ => {}
     }

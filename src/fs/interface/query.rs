@@ -73,6 +73,8 @@ pub enum Query {
     Losses,
     /// `SEEK_HOLE`: the next offset in a [block](HOLE_BLOCK_BYTES) without any data. → [`Answer::Offset`]
     EmptyBlock { ino: Ino, offset: u64 },
+    /// The path of an empty directory `.snapshots`, which hides snapshots and has no use. → [`Answer::Bytes`]
+    HiddenSnapshots,
 }
 
 impl Query {
@@ -100,6 +102,7 @@ impl Query {
             Query::Resolve { .. }
             | Query::Usage
             | Query::Sessions { .. }
+            | Query::HiddenSnapshots
             | Query::Losses
             | Query::Delegations
             | Query::SnapshotSizes
@@ -136,6 +139,7 @@ impl Query {
             | Query::Space { .. }
             | Query::Quotas { .. }
             | Query::Path { .. }
+            | Query::HiddenSnapshots
             | Query::Losses
             | Query::EmptyBlock { .. }
             | Query::Delegations => true,
@@ -163,6 +167,7 @@ impl Query {
                 | Query::Quotas { .. }
                 | Query::Details { .. }
                 | Query::Path { .. }
+                | Query::HiddenSnapshots
                 | Query::Losses
                 | Query::Delegations
                 | Query::Snapshots { .. }

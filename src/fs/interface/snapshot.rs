@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 
 /// The first format of the state that has snapshots.
 pub const SNAPSHOTS_FORMAT: u32 = 10;
+/// Mounts show the snapshots of a directory under this name.
+pub const SNAPSHOTS_NAME: &[u8] = b".snapshots";
 
 const IN_SNAPSHOT: u64 = 1 << 60;
 const INODE_BITS: u32 = 42;

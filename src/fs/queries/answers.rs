@@ -17,6 +17,9 @@ impl State {
         match query {
             Query::Snapshots { ino, within } => Ok(Answer::Snapshots(self.snapshots_with(*ino, *within))),
             Query::SnapshotSizes => Ok(Answer::SnapshotSizes(self.snapshot_sizes())),
+            Query::HiddenSnapshots => {
+                self.hidden_snapshots().map(|path| Answer::Bytes(path.into())).ok_or(Refusal::NoSuchName)
+            }
             Query::SnapshotSettings => Ok(Answer::SnapshotSettings(self.snapshot_settings())),
             Query::Differences { old, new, from } => self.differences(*old, *new, *from).map(Answer::Differences),
             Query::Lookup { parent, name } => self.lookup(*parent, name).map(Answer::Attributes),

@@ -3,7 +3,7 @@
 use crate::state::State;
 use crate::state::snapshots::Record;
 use crate::state::trees::Snapshot;
-use crate::{Answer, Attributes, Ino, Query, Refusal, SnapshotEntry, SnapshotSettings};
+use crate::{Answer, Attributes, Ino, Query, Refusal, SNAPSHOTS_NAME, SnapshotEntry, SnapshotSettings};
 
 impl State {
     /// The snapshots in which this directory is at or below `within`, oldest first.
@@ -14,6 +14,13 @@ impl State {
             tree.is_ancestor_or_self(within, ino).then_some(SnapshotEntry { name, index, time, schedule, directory })
         };
         self.snapshots.all().iter().filter_map(entry).collect()
+    }
+
+    pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
+        self.snapshots.all().first()?;
+        let named = self.dentries.iter().filter(|((_, name), _)| name.as_bytes() == SNAPSHOTS_NAME);
+        let mut empty = named.filter(|(_, dentry)| self.directory(dentry.ino).is_ok_and(|it| it.entries() == 0));
+        empty.find_map(|(_, dentry)| self.path_to(dentry.ino))
     }
 
     pub fn snapshot_settings(&self) -> SnapshotSettings {

@@ -239,7 +239,7 @@ impl Subtree<'_> {
             Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses => {
                 Err(Refusal::NotPermitted)
             }
-            Query::SnapshotSizes | Query::SnapshotSettings => Err(Refusal::NotPermitted),
+            Query::SnapshotSizes | Query::SnapshotSettings | Query::HiddenSnapshots => Err(Refusal::NotPermitted),
             Query::Snapshots { ino, within } => {
                 let all = self.state.snapshots_with(*ino, self.entered(*within)?).into_iter();
                 Ok(Answer::Snapshots(all.filter_map(|entry| self.shown_snapshot(entry)).collect()))

@@ -75,6 +75,8 @@ pub enum SnapshotAccess {
     /// Root, and the owner of the directory.
     Owner,
     All,
+    /// For other users, the name does not exist.
+    Root,
 }
 
 /// How long a mount is retried, and whether in the background: `retry=`, `bg` and `fg` of nfs(5).
@@ -337,9 +339,10 @@ impl MountOptions {
             ("consistency", "quorum") => self.freshness = Freshness::Confirmed,
             ("consistency", _) => return Err(Some("consistency=strict, consistency=quorum or consistency=local")),
             ("snapshots", "owner") => self.snapshots = SnapshotAccess::Owner,
+            ("snapshots", "root") => self.snapshots = SnapshotAccess::Root,
             ("snapshots", "all") => self.snapshots = SnapshotAccess::All,
             ("snapshots", "off") => self.snapshots = SnapshotAccess::Off,
-            ("snapshots", _) => return Err(Some("snapshots=owner, snapshots=all or snapshots=off")),
+            ("snapshots", _) => return Err(Some("snapshots=root, snapshots=owner, snapshots=all or snapshots=off")),
             ("write-behind", _) => {
                 let time = duration(value).filter(|time| DELEGATION_LIFETIMES_NS.contains(&(time.as_nanos() as u64)));
                 self.write_behind = Some(time.ok_or(Some("a time from 10s to 1h, as in write-behind=15s"))?);

@@ -14,15 +14,18 @@ use crate::state::alias::{Alias, SNAPSHOTS, is_alias};
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{
-    Answer, Attributes, CAPABILITIES, Command, DirectoryEntry, FileKind, Ino, Name, NewNode, Query, SnapshotEntry,
+    Answer, AttributeChanges, Attributes, CAPABILITIES, Command, DirectoryEntry, FileKind, Ino, Name, NewNode, Query,
+    SnapshotEntry,
 };
 use keelfs_volume::ask;
+use std::collections::HashSet;
 
 impl Call {
     /// `.snapshots` in a live directory that has no such entry.
     pub(super) async fn lookup_list(&self, directory: Ino) -> Result<Entry, Errno> {
         let (tid, uid, access) = (self.tid, self.credentials.uid, self.mounted.snapshots);
         if access == SnapshotAccess::Off
+            || (access == SnapshotAccess::Root && uid != 0)
             || self.mounted.replay.is_replay(tid)
             || self.snapshots(directory).await?.is_empty()
         {
@@ -41,12 +44,43 @@ impl Call {
     pub(super) async fn lookup_in_alias(&self, parent: Alias, name: Name) -> Result<Entry, Errno> {
         let query = Query::Lookup { parent: parent.ino, name: name.clone() };
         let found: Attributes = if parent.is_list() {
-            self.snapshots(parent.ino).await?.into_iter().find(|it| it.name == name).ok_or(Errno::ENOENT)?.directory
+            let snapshot = self.snapshots(parent.ino).await?.into_iter().find(|it| it.name == name);
+            let directory = snapshot.ok_or(Errno::ENOENT)?.directory;
+            self.check_former_parents(directory.ino).await?;
+            directory
         } else {
             typed(self.lookup_and_prefetch(parent.ino, &query).await?)?
         };
         let shown = Some(shown(parent, found)).filter(|shown| !is_hidden(shown)).ok_or(Errno::ENOENT)?;
         Ok(Entry { query: Some(query), ..self.alias_entry(Alias { ino: found.ino, ..parent }, shown).await? })
+    }
+
+    /// Check that the directories above this one of a snapshot had let the caller through. The kernel has checked only
+    /// those of today. One that is still above it, and still refuses, does not count: a bind mount leads past it.
+    async fn check_former_parents(&self, directory: Ino) -> Result<(), Errno> {
+        if self.credentials.uid == 0 {
+            return Ok(());
+        }
+        let closed_then = self.closed_parents(directory).await?;
+        if closed_then.is_empty() {
+            return Ok(());
+        }
+        let closed_now = self.closed_parents(directory.live()).await?;
+        if closed_then.is_subset(&closed_now) { Ok(()) } else { Err(Errno::EACCES) }
+    }
+
+    /// The live numbers of the directories above this one, within the mount, that the caller may not search.
+    async fn closed_parents(&self, mut directory: Ino) -> Result<HashSet<Ino>, Errno> {
+        let mut closed = HashSet::new();
+        while ![self.mounted.root.ino(), Ino::ROOT].contains(&directory.live()) {
+            let parent = self.ask(ask::parent(directory)).await?;
+            match self.check_access(&parent, EXECUTE).await {
+                Err(Errno::EACCES) => _ = closed.insert(parent.ino.live()),
+                checked => checked?,
+            }
+            directory = parent.ino;
+        }
+        Ok(closed)
     }
 
     async fn alias_entry(&self, alias: Alias, shown: Attributes) -> Result<Entry, Errno> {
@@ -135,16 +169,28 @@ impl Call {
         may_use.then_some(Some(real.ino)).ok_or(Errno::ESTALE)
     }
 
+    /// It gets the mode and the owner that were shown: a program does not set what is right already.
     async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
         let (above, name) = (self.volume_attributes(parent).await?, Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?);
         self.check_access(&above, WRITE | EXECUTE).await?;
-        match self
-            .submit(Command::Make { parent, name, node: NewNode::Directory, mode: above.mode & 0o777, umask: 0o002 })
-            .await
-        {
-            Ok(_) | Err(Errno::EEXIST) => Ok(()),
-            Err(errno) => Err(errno),
+        let Attributes { mode, uid, gid, .. } = self.as_list(above);
+        let real: Attributes =
+            match self.submit(Command::Make { parent, name, node: NewNode::Directory, mode, umask: 0o002 }).await {
+                Err(Errno::EEXIST) => return Ok(()),
+                made => typed(made?)?,
+            };
+        if self.credentials.uid == 0 {
+            let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
+            self.submit(Command::SetAttributes { ino: real.ino, changes }).await?;
         }
+        let path: Bytes = self.query_volume(Query::Path { ino: real.ino }).await.and_then(typed).unwrap_or_default();
+        tracing::warn!(
+            "process {} has changed {}, which is now a real directory and hides the snapshots there on all machines; \
+             remove it to see them again. To open snapshots to other users, mount with snapshots=all",
+            self.tid,
+            path.escape_ascii()
+        );
+        Ok(())
     }
 
     async fn snapshots(&self, directory: Ino) -> Result<Vec<SnapshotEntry>, Errno> {
@@ -162,7 +208,8 @@ impl Call {
     /// The attributes of `.snapshots` in this live directory.
     fn as_list(&self, live: Attributes) -> Attributes {
         let users = if self.mounted.snapshots == SnapshotAccess::All { 0o777 } else { 0o700 };
-        Attributes { ino: Alias::of_list(live.ino).number(), mode: (live.mode | 0o555) & users, nlink: 1, ..live }
+        let uid = if self.mounted.snapshots == SnapshotAccess::Root { 0 } else { live.uid };
+        Attributes { ino: Alias::of_list(live.ino).number(), uid, mode: (live.mode | 0o555) & users, nlink: 1, ..live }
     }
 }
 

@@ -4,8 +4,8 @@
 //! cluster. So the number depends on the way there too. It is a hash, so that a listing can show it without a record.
 
 use keelfs_fs::Ino;
+pub use keelfs_fs::SNAPSHOTS_NAME as SNAPSHOTS;
 
-pub const SNAPSHOTS: &[u8] = b".snapshots";
 /// The numbers from here to the [placeholders](super::replay).
 const FIRST: u64 = 1 << 61;
 

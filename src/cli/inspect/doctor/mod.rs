@@ -86,10 +86,15 @@ async fn check_connections(args: RemoteArgs, local: Local) -> Vec<Finding> {
         Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],
         Err(why) => return vec![Check::Nodes.bad(why.message, "solve this first: no connection could be checked")],
     };
-    let (probes, schedules) = tokio::join!(nodes::probe_all(&remote, CHECK_TIME), check_schedules(&remote));
+    let (probes, schedules, access) = tokio::join!(
+        nodes::probe_all(&remote, CHECK_TIME),
+        check_schedules(&remote),
+        timeout(CHECK_TIME, check_snapshot_access(&remote))
+    );
+    let snapshots = schedules.into_iter().chain(access.ok().flatten());
     let findings =
         [nodes::reached(&probes), nodes::keys(&probes), nodes::space(&probes), nodes::clocks(&probes)].concat();
-    findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).chain(schedules).collect()
+    findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).chain(snapshots).collect()
 }
 
 /// A cluster may do without snapshots, so that is only mentioned. `None`: no named node tells.
@@ -101,6 +106,16 @@ async fn check_schedules(remote: &Remote) -> Option<Finding> {
         (_, Some(problem)) => Check::Snapshots.bad(problem.what, problem.advice),
         ([], _) => Check::Snapshots.good("no schedule, so no undo; add one with `keelfs snapshot schedule`"),
         (all, _) => Check::Snapshots.good(format!("scheduled: {}", all.join(", "))),
+    })
+}
+
+/// The risk is only mentioned, because the options of other machines are unknown. `None`: there is no snapshot.
+async fn check_snapshot_access(remote: &Remote) -> Option<Finding> {
+    let tree = remote.tree().await.ok()?;
+    tree.snapshots().await.ok()?.first()?;
+    Some(match tree.hidden_snapshots().await {
+        Some((what, advice)) => Check::Snapshots.bad(what, advice),
+        None => Check::Snapshots.good(format!("by default, {}", client::SNAPSHOTS_RISK)),
     })
 }
 

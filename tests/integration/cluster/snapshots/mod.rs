@@ -132,6 +132,12 @@ fn history_read_and_restore_follow_links_alike() {
     run(&Cluster::start(1, [1]), include_str!("links.sh"));
 }
 
+/// Holds [S3].
+#[test]
+fn the_past_opens_to_nobody_by_a_move_or_a_chmod() {
+    run(&Cluster::start(1, [1]), include_str!("access.sh"));
+}
+
 /// Holds [S1].
 #[test]
 fn a_snapshot_has_queued_changes_and_outlives_all_nodes() {
