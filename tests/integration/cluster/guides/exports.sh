@@ -1,4 +1,4 @@
-nodes 2 -o notify
+nodes 2 -o notify,snapshots=all
 for n in 1 2; do
     mkdir -p keel$n/{etc/samba,lib/samba/private,log/samba}
     printf '%s\n' '[global]' 'cache directory = /var/lib/samba' 'load printers = no' >keel$n/etc/samba/smb.conf
@@ -20,3 +20,18 @@ soon test -s holder; refused LOCK_CONFLICT smb 2 'get file got'; kill $(<holder)
 
 smb 1 'open file; notify d' >opened &
 soon grep fnum opened; grep SHARING_VIOLATION <(smb 1 'del file'); smb 2 'del file'; ssh keel1 test ! -e /srv/shared/office/file
+
+smb 1 'put sent d/report'
+ssh keel1 "set -e; $(example 2)"
+ssh keel1 smbcontrol smbd reload-config
+soon says @GMT smb 1 'allinfo d/report'
+version=$(grep -m 1 -o '@GMT[-.0-9]*' said)
+ssh keel2 'echo spoiled >/srv/shared/office/d/report'
+smb 1 "get $version/d/report got"
+cmp sent got
+
+settings="export RESTIC_REPOSITORY=$PWD/restic RESTIC_PASSWORD=secret BORG_REPO=$PWD/borg HOME=$PWD"
+# borg always reads the newest file again.
+ssh keel1 "set -e; $settings; restic init; borg init -e none; touch /srv/shared/newest; $(example 3)"
+says '0 new,     0 changed' ssh keel1 "set -e; $settings; $(example 3)"
+grep '^U .*/d/report' said

@@ -46,7 +46,7 @@ fn a_container_moves_and_loses_no_commit() {
 }
 
 #[test]
-#[ignore = "needs Samba; scripts/check --long runs it"]
+#[ignore = "needs Samba, restic and borg; scripts/check --long runs it"]
 fn two_samba_servers_share_changes_and_locks() {
     follow("exports", 2);
 }
