@@ -146,8 +146,11 @@ impl Known {
         }
         // The kernel refuses to move a directory below itself with ELOOP, and does not try again.
         let would_fail = self.retrying.get(&caller.tid).is_some() || self.is_above(node.id, parent);
+        // A move between two copies of its parent would change the `..` of all who work in it.
+        let is_twin = |other: INodeNo| other != parent && inode_of(other) == inode_of(parent);
+        let is_in_twin = self.nodes(ino).iter().any(|node| node.parent.is_some_and(is_twin));
         if may_copy
-            && would_fail
+            && (would_fail || is_in_twin)
             && let Some(copy) = self.unused_id(ino)
         {
             self.place(copy, parent);

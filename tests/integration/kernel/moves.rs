@@ -36,6 +36,7 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
         // With `notify`, the replay process may hold the kernel's locks at that moment.
         if observer.kind != "notify" {
             check("a descriptor follows a move", scene.follow());
+            check("a subdirectory stays below the new path", scene.stay());
         }
         check("a parent moves below its child", scene.invert());
         for job in 0..size / 12 {
@@ -54,6 +55,18 @@ impl Scene {
         let path = self.here.join("done/followed");
         (0..3).try_for_each(|_| path.metadata().map(drop))?;
         expect("its path", through(&open).read_link()?, path)
+    }
+
+    fn stay(&self) -> io::Result<()> {
+        fs::create_dir_all(self.here.join("new/copied/sub"))?;
+        let original = File::open(self.here.join("new/copied"))?;
+        fs::rename(self.there.join("new/copied"), self.there.join("working/copied"))?;
+        fs::rename(self.here.join("working/copied"), self.here.join("done/copied"))?;
+        let path = self.here.join("done/copied/sub");
+        let sub = File::open(&path)?;
+        // This thread would get copies in any case, because its move has failed.
+        scope(|scope| scope.spawn(|| through(&original).join("sub").metadata()).join().expect("no panic"))?;
+        expect("its path", through(&sub).read_link()?, path)
     }
 
     fn invert(&self) -> io::Result<()> {
