@@ -7,15 +7,19 @@
 use super::merge_plan::{MergePlan, Pair};
 use crate::state::events::Events;
 use crate::state::inode::InodeKind;
+use crate::state::records::Dentry;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
-use crate::{EventKind, Ino, Name, Outcome, Quota, Refusal, Reply};
+use crate::{EventKind, Ino, Location, Name, Outcome, Quota, Refusal, Reply};
 
 impl State {
     /// `quota`: as in [`RestoreStep::Exchange`](crate::RestoreStep::Exchange).
     pub(super) fn merge(&mut self, entry: &Entry, plan: &MergePlan, quota: Option<Quota>) -> Outcome {
         let mut merged = self.clone();
-        merged.without_totals(|state| plan.swaps.iter().for_each(|(pair, name)| state.swap_name(entry, *pair, name)));
+        merged.without_totals(|state| {
+            plan.links.iter().for_each(|(file, at)| state.pass_link(entry, *file, at));
+            plan.swaps.iter().for_each(|(pair, name)| state.swap_name(entry, *pair, name));
+        });
         merged.recount_merged(self, plan);
         self.check_merged_quotas(&merged, plan, quota.is_none())?;
         if !plan.only_adds {
@@ -36,6 +40,14 @@ impl State {
         }
         *self = merged;
         Ok(Reply::Done)
+    }
+
+    /// The two files are equal, so neither the directory nor any total changes.
+    fn pass_link(&mut self, entry: &Entry, file: Pair, at: &Location) {
+        let Some(dentry) = self.dentry(at.parent, &at.name) else { return };
+        self.put_dentry(at.parent, &at.name, Dentry { ino: file.live, ..dentry });
+        self.update_metadata(entry, file.live, |inode| inode.nlink = inode.nlink.saturating_add(1));
+        self.update_metadata(entry, file.restored, |inode| inode.nlink = inode.nlink.saturating_sub(1));
     }
 
     fn swap_name(&mut self, entry: &Entry, Pair { live, restored }: Pair, name: &Name) {

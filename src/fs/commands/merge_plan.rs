@@ -4,9 +4,11 @@
 //! its data, as an unchanged file of a snapshot does. No content is read.
 
 use crate::state::State;
+use crate::state::derived::Branch;
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::touched::Object;
-use crate::{Ino, Name, Refusal};
+use crate::{Ino, Location, Name, Refusal};
+use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The most work of one merge, in the units below. All other changes of the cluster wait for it.
@@ -32,6 +34,8 @@ pub(crate) struct MergePlan {
     pub(super) changed: BTreeSet<Pair>,
     /// The names whose entries change places. One of the two directories may lack the name.
     pub(super) swaps: Vec<(Pair, Name)>,
+    /// Names in the hidden tree that pass from a copy to the file that stays.
+    pub(super) links: Vec<(Pair, Location)>,
     work_left: usize,
 }
 
@@ -39,7 +43,11 @@ impl MergePlan {
     pub(crate) fn touched(&self) -> impl Iterator<Item = Object> + '_ {
         let directories = self.changed.iter().flat_map(|pair| [pair.live, pair.restored].map(Object::Inode));
         let both = |(pair, name): &(Pair, Name)| [pair.live, pair.restored].map(|it| Object::Name(it, name.clone()));
-        directories.chain(self.swaps.iter().flat_map(both))
+        let links = self.links.iter().flat_map(|(file, at)| {
+            let inodes = [file.live, file.restored, at.parent].map(Object::Inode);
+            inodes.into_iter().chain([Object::Name(at.parent, at.name.clone())])
+        });
+        directories.chain(self.swaps.iter().flat_map(both)).chain(links)
     }
 
     fn spend(&mut self, work: usize) -> Result<(), Refusal> {
@@ -69,8 +77,15 @@ impl State {
         self.check_hidden(outer, name, inner)?;
         let top = Pair { live: outer, restored: inner };
         let changed = BTreeSet::from([top]);
-        let mut plan =
-            MergePlan { top, only_adds, directories: Vec::new(), changed, swaps: Vec::new(), work_left: WORK_MAX };
+        let mut plan = MergePlan {
+            top,
+            only_adds,
+            directories: Vec::new(),
+            changed,
+            swaps: Vec::new(),
+            links: Vec::new(),
+            work_left: WORK_MAX,
+        };
         // The names at which two files meet.
         let mut files = BTreeMap::<Pair, Vec<(Pair, Name)>>::new();
         let mut left = vec![top];
@@ -96,15 +111,41 @@ impl State {
                 }
             }
         }
-        let mut kept = BTreeSet::new();
+        let hidden = Branch::new(&self.derived, inner);
+        // The result must have exactly the hard links of the restored tree. So one file stands for one other.
+        let mut matched = BTreeSet::new();
         for (pair, names) in files {
-            // The result must have exactly the hard links of the restored tree.
-            let has_all_names = names.len() == self.inode(pair.restored)?.nlink as usize;
-            if !(has_all_names && self.may_stay(&mut plan, pair)? && kept.insert(pair.live)) {
+            let is_free = !matched.contains(&pair.live) && !matched.contains(&pair.restored);
+            if is_free && self.may_stay(&mut plan, pair)? && self.plan_links(&mut plan, pair, &names, &hidden)? {
+                matched.extend([pair.live, pair.restored]);
+            } else {
                 names.into_iter().try_for_each(|(directory, name)| plan.swap(directory, name))?;
             }
         }
         Ok(plan)
+    }
+
+    /// Let a file that stays take the other names of its copy. `false`: it cannot.
+    fn plan_links(
+        &self,
+        plan: &mut MergePlan,
+        file: Pair,
+        common: &[(Pair, Name)],
+        hidden: &Branch,
+    ) -> Result<bool, Refusal> {
+        let names = self.inode(file.restored)?.nlink as usize;
+        if names == common.len() {
+            return Ok(true);
+        }
+        plan.spend(names.saturating_mul(CHANGE_WORK))?;
+        let common: BTreeSet<_> = common.iter().map(|(directory, name)| (directory.restored, name.clone())).collect();
+        let others: Vec<_> = self.links_of(file.restored).filter(|link| !common.contains(link)).collect();
+        let has_room = others.len() <= LINKS_MAX.saturating_sub(self.inode(file.live)?.nlink) as usize;
+        let can_take = has_room && others.iter().all(|(parent, _)| hidden.contains(*parent));
+        if can_take {
+            plan.links.extend(others.into_iter().map(|(parent, name)| (file, Location { parent, name })));
+        }
+        Ok(can_take)
     }
 
     fn plan_removals(&self, plan: &mut MergePlan, directory: Pair) -> Result<(), Refusal> {

@@ -8,7 +8,7 @@ ln behind/app/data/{one,link}
 keelfs snapshot create s
 cp -a mnt1/app expected
 
-exec 3<mnt1/app/html 4>>behind/app/data/log
+exec 3<mnt1/app/html 4>>behind/app/data/log 5<mnt1/app/data/one
 echo bad >behind/app/conf/settings
 mv behind/app/data/{link,renamed}
 chmod 700 behind/app/data
@@ -18,6 +18,7 @@ soon grep established ready
 
 says 'restart the programs' keelfs snapshot restore s /app --replace
 is good cat /proc/$$/fd/3/page
+test /proc/$$/fd/5 -ef mnt1/app/data/link
 for mount in mnt1 behind; do
     is '' rsync -naicH --delete expected/ $mount/app
 done
