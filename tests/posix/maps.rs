@@ -28,6 +28,12 @@ pub fn mappings_and_calls_agree_on_one_side(fixture: &Fixture) {
     }
     drop((map, second));
     assert_same(&content(&file), &expected, "after the maps");
+
+    let (sparse, _) = fixture.open_on_both("sparse", &[]);
+    sparse.set_len(LENGTH as u64).expect("a hole");
+    let map = Map::shared(&sparse, LENGTH);
+    map.write(0, b"stored");
+    assert_eq!(rustix::fs::seek(&sparse, rustix::fs::SeekFrom::Data(0)), Ok(0), "a store into a hole");
 }
 
 /// A dirty page is written back as a whole, while system calls write other parts of it. Neither may overwrite the

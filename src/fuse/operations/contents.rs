@@ -304,7 +304,11 @@ impl Call {
 
     pub async fn seek(&self, ino: Ino, offset: i64, whence: i32) -> Result<i64, Errno> {
         let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
-        let size = self.attributes(ino).await?.size;
+        let Attributes { size, allocated, .. } = self.attributes(ino).await?;
+        // A store through a mapping may have filled a hole.
+        if allocated < size && !self.mounted.open_files.mappers(ino).is_empty() {
+            self.write_back_pages(ino).await;
+        }
         let block_of = |offset| offset - offset % HOLE_BLOCK_BYTES;
         let found = match whence {
             _ if offset >= size => None,
