@@ -9,6 +9,7 @@ try() {
     seq 16000 | mdb_load -T "$@" "mnt1/$path"
     # This reader keeps the database open, until its pipe is closed.
     exec 3< <(exec mdb_dump "$@" "mnt1/$path")
+    pids+=($!)
     read -r _ <&3
     mdb_load -T "$@" "mnt1/$path" <<<$'beside\nvalue'
     refused 'temporarily unavailable' mdb_load -T "$@" "other/$path" <<<$'refused\nvalue'
