@@ -87,7 +87,8 @@ proptest! {
                     prop_assert_eq!(found, expected(copy, &query, *number), "{:?}", query);
                 }
             }
-            let extents = copies.values().chain([&fs.state]).flat_map(|state| state.extents.iter());
+            let named = copies.values().flat_map(|copy| copy.extents.iter().filter(|((ino, _), _)| copy.path_to(*ino).is_some()));
+            let extents = named.chain(fs.state.extents.iter());
             let bodies: BTreeSet<_> = extents.map(|(_, extent)| extent.index).collect();
             prop_assert!(fs.state.live_bodies(LogIndex(0)).eq(bodies.clone()));
             prop_assert!((0..=fs.index).map(LogIndex).filter(|index| fs.state.refers_to(*index)).eq(bodies));
