@@ -189,7 +189,11 @@ fn the_replay_process_ends_with_a_killed_mount_and_lost_events_are_made_up_for()
     kill_process(process, Signal::KILL).expect("a signal");
     pair.change("chmod 700 d");
     watches.until("d ATTRIB");
+    // With paths so long, the events of the restore are too large for one entry.
+    let deep = format!("d/{}", vec!["n".repeat(250); 12].join("/"));
+    pair.change(&format!("mkdir -p {deep}"));
     finished(&pair.cluster, "backup /d --to d.tar").expect_success();
+    pair.change(&format!("echo changed >d/f; cd {deep}; touch $(seq 400)"));
     finished(&pair.cluster, "restore d.tar /d --replace").expect_success();
     assert!(watches.until("d/f DELETE_SELF").contains(&"d ATTRIB".into()));
 
