@@ -226,11 +226,22 @@ impl Shared {
         (take(), Some(creating))
     }
 
+    /// Numbered downwards, because recycled segments use the low numbers. A listing would take long in a large log.
+    fn unused_spare_name(&self) -> Result<String, StorageError> {
+        let mut sequence = u32::MAX;
+        loop {
+            let name = spare_name(sequence);
+            match self.disk.cached_length(&name) {
+                Ok(_) => sequence -= 1,
+                Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(name),
+                Err(error) => return Err(self.disk.io_error("find", &name, error)),
+            }
+        }
+    }
+
     fn create_spare(&self) -> Result<(), StorageError> {
         let _one_at_a_time = self.creating.lock();
-        let names = self.disk.list().map_err(|e| self.disk.io_error("list", "", e))?;
-        // Numbered downwards, because recycled segments use the low numbers.
-        let name = (0..).map(|n| spare_name(u32::MAX - n)).find(|name| !names.contains(name)).unwrap_or_default();
+        let name = self.unused_spare_name()?;
         let temporary = format!("{name}.tmp");
         let file = self.disk.create(&temporary).map_err(|e| self.disk.io_error("create", &temporary, e))?;
         let allocated =

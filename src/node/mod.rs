@@ -56,7 +56,7 @@ use uuid::Uuid;
 
 /// The version of this build; in the profile `dist` with the commit.
 pub const VERSION: &str = env!("KEELFS_VERSION");
-/// Enough for the connections, and for the log segments of a terabyte of live data.
+/// Enough for the most clients. With a lower limit, a node accepts fewer.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
 /// For a node with keys that also serves the cs733 protocol.
 pub const CS733_WARNING: &str = "the cs733 protocol checks neither keys nor permissions: whoever reaches its port, such as any user of \
@@ -350,7 +350,7 @@ async fn step<T>(what: &str, work: impl Future<Output = T>) {
     }
 }
 
-/// Each log segment and each connection needs an open file; the usual limit of 1024 is too low for a server.
+/// Each connection needs an open file; the usual limit of 1024 is too low for a server.
 fn raise_open_files_limit() {
     let mut limit = getrlimit(Resource::Nofile);
     limit.current = limit.maximum;

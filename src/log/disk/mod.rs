@@ -7,6 +7,7 @@
 //! Deliberately absent: retries of a failed sync. After the first failure the kernel marks the pages clean, and a
 //! second sync succeeds without writing them. So after an error, the log is not written any more.
 
+pub(crate) mod descriptors;
 pub mod lock;
 pub mod read_only;
 #[doc(hidden)]
@@ -19,20 +20,24 @@ use std::num::NonZeroU64;
 use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use keelfs_base::durable::sync_name;
 use keelfs_base::telemetry::stalls::before_disk;
+use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, fdatasync, statvfs};
 
 use super::error::StorageError;
+use descriptors::{Descriptor, Pool};
 
 /// Maximum number of slices in one vectored write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
 /// Alignment of offsets, lengths and addresses of direct reads. It suffices for all disks.
 const DIRECT_ALIGN: usize = 4096;
+/// So long after a change, the blocks of a file are final. ZFS counts them some seconds late.
+const SETTLED_AFTER: Duration = Duration::from_secs(60);
 
 /// A flat directory of files. Names contain no separators.
 pub trait Disk: Send + Sync + 'static {
@@ -84,11 +89,17 @@ pub trait DiskFile: Send + Sync {
     fn modified(&self) -> io::Result<SystemTime> {
         Err(io::ErrorKind::Unsupported.into())
     }
+    /// The file is durable, and keeps this name until [`keep_open`](Self::keep_open). Meanwhile it needs no descriptor.
+    fn release(&self, _name: &str) {}
+    fn keep_open(&self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 /// A directory of the host.
 pub struct RealDisk {
-    directory: PathBuf,
+    directory: Arc<Path>,
+    pool: Pool,
 }
 
 impl RealDisk {
@@ -98,7 +109,12 @@ impl RealDisk {
             std::fs::create_dir(directory)?;
             sync_name(directory)?;
         }
-        Ok(RealDisk { directory: directory.to_path_buf() })
+        Ok(RealDisk { directory: directory.into(), pool: Pool::default() })
+    }
+
+    fn wrap(&self, file: File) -> Arc<dyn DiskFile> {
+        let descriptor = Descriptor::new(file, &self.pool);
+        Arc::new(RealFile { directory: self.directory.clone(), descriptor, allocated: Mutex::default() })
     }
 }
 
@@ -106,14 +122,14 @@ impl Disk for RealDisk {
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         before_disk();
         let file = OpenOptions::new().read(true).write(true).open(self.directory.join(name))?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(self.wrap(file))
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
         before_disk();
         let path = self.directory.join(name);
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(true).open(path)?;
-        Ok(Arc::new(RealFile(file)))
+        Ok(self.wrap(file))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -149,7 +165,7 @@ impl Disk for RealDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        let disk = statvfs(&self.directory)?;
+        let disk = statvfs(&*self.directory)?;
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
@@ -158,17 +174,22 @@ impl Disk for RealDisk {
     }
 }
 
-struct RealFile(File);
+struct RealFile {
+    directory: Arc<Path>,
+    descriptor: Descriptor,
+    /// Known while the file does not change. Each `df` asks all segments.
+    allocated: Mutex<Option<u64>>,
+}
 
 impl DiskFile for RealFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
         before_disk();
-        match fallocate(&self.0, FallocateFlags::empty(), 0, bytes) {
+        self.change(|file| match fallocate(file, FallocateFlags::empty(), 0, bytes) {
             // File systems without fallocate work too; there, segments grow as they are written.
-            Err(rustix::io::Errno::OPNOTSUPP) if self.0.metadata()?.len() < bytes => self.0.set_len(bytes),
+            Err(rustix::io::Errno::OPNOTSUPP) if file.metadata()?.len() < bytes => file.set_len(bytes),
             Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
             other => Ok(other?),
-        }
+        })
     }
 
     fn write_at(&self, mut offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
@@ -177,8 +198,8 @@ impl DiskFile for RealFile {
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             let count = rest.len().min(SLICES_MAX);
-            let written = match rustix::io::pwritev(&self.0, &rest[..count], offset) {
-                Err(rustix::io::Errno::INTR) => continue,
+            let written = match self.change(|file| Ok(rustix::io::pwritev(file, &rest[..count], offset)?)) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 other => other?,
             };
@@ -190,21 +211,21 @@ impl DiskFile for RealFile {
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         before_disk();
-        self.0.read_exact_at(buffer, offset)
+        self.descriptor.file()?.read_exact_at(buffer, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
         before_disk();
-        Ok(fdatasync(&self.0)?)
+        Ok(fdatasync(self.descriptor.file()?)?)
     }
 
     fn punch_hole(&self, offset: u64, bytes: u64) -> io::Result<()> {
         before_disk();
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        match fallocate(&self.0, flags, offset, bytes) {
+        self.change(|file| match fallocate(file, flags, offset, bytes) {
             Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(offset, bytes),
             other => Ok(other?),
-        }
+        })
     }
 
     /// On file systems without direct reads, drops the pages from the cache first.
@@ -214,7 +235,7 @@ impl DiskFile for RealFile {
             Err(error) if error.raw_os_error() != Some(libc::EIO) => {
                 let pages = whole_pages(offset, buffer.len());
                 let length = NonZeroU64::new(pages.end - pages.start);
-                let _ = rustix::fs::fadvise(&self.0, pages.start, length, rustix::fs::Advice::DontNeed);
+                let _ = rustix::fs::fadvise(self.descriptor.file()?, pages.start, length, rustix::fs::Advice::DontNeed);
                 self.read_at(offset, buffer)
             }
             done => done,
@@ -222,15 +243,33 @@ impl DiskFile for RealFile {
     }
 
     fn length(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.descriptor.metadata()?.len())
     }
 
     fn allocated(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.blocks() * 512)
+        let mut known = self.allocated.lock();
+        if let Some(bytes) = *known {
+            return Ok(bytes);
+        }
+        let metadata = self.descriptor.metadata()?;
+        let bytes = metadata.blocks() * 512;
+        if metadata.modified()?.elapsed().is_ok_and(|age| age > SETTLED_AFTER) {
+            *known = Some(bytes);
+        }
+        Ok(bytes)
     }
 
     fn modified(&self) -> io::Result<SystemTime> {
-        self.0.metadata()?.modified()
+        self.descriptor.metadata()?.modified()
+    }
+
+    fn release(&self, name: &str) {
+        self.descriptor.release(self.directory.join(name));
+    }
+
+    fn keep_open(&self) -> io::Result<()> {
+        before_disk();
+        self.descriptor.keep_open()
     }
 }
 
@@ -240,9 +279,16 @@ fn whole_pages(offset: u64, length: usize) -> Range<u64> {
 }
 
 impl RealFile {
+    fn change<T>(&self, change: impl FnOnce(&File) -> io::Result<T>) -> io::Result<T> {
+        let result = change(&*self.descriptor.file()?);
+        *self.allocated.lock() = None;
+        result
+    }
+
     /// Uses its own file descriptor, because the log is written through the page cache.
     fn read_directly(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let path = format!("/proc/self/fd/{}", self.0.as_raw_fd());
+        let buffered = self.descriptor.file()?;
+        let path = format!("/proc/self/fd/{}", buffered.as_raw_fd());
         let file = OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(path)?;
         let pages = whole_pages(offset, buffer.len());
         let (before, length) = ((offset - pages.start) as usize, (pages.end - pages.start) as usize);
@@ -268,7 +314,7 @@ impl RealFile {
         let mut done = 0;
         while done < bytes {
             let piece = (bytes - done).min(zeros.len() as u64) as usize;
-            self.0.write_all_at(&zeros[..piece], offset + done)?;
+            self.descriptor.file()?.write_all_at(&zeros[..piece], offset + done)?;
             done += piece as u64;
         }
         Ok(())

@@ -84,19 +84,16 @@ struct ReadOnlyFile(Mutex<Content>);
 enum Content {
     /// Unchanged, at this path on the disk.
     Overlaid(PathBuf),
-    Opened(File),
     Changed(Vec<u8>),
 }
 
 impl Content {
-    fn file(&mut self) -> io::Result<Option<&File>> {
-        if let Content::Overlaid(path) = self {
-            *self = Content::Opened(File::open(path)?);
+    /// Each use opens the file, because there may be more segments than descriptors.
+    fn file(&self) -> io::Result<Option<File>> {
+        match self {
+            Content::Overlaid(path) => File::open(path).map(Some),
+            Content::Changed(_) => Ok(None),
         }
-        Ok(match self {
-            Content::Opened(file) => Some(file),
-            Content::Overlaid(_) | Content::Changed(_) => None,
-        })
     }
 
     /// The content, kept in memory from now on and extended to at least `length` bytes.
@@ -111,7 +108,7 @@ impl Content {
                 bytes.resize(bytes.len().max(length), 0);
                 Ok(bytes)
             }
-            Content::Overlaid(_) | Content::Opened(_) => Err(io::Error::other("the file was not read")),
+            Content::Overlaid(_) => Err(io::Error::other("the file was not read")),
         }
     }
 }

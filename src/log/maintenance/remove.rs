@@ -62,6 +62,7 @@ impl Shared {
     /// Keep the file as a spare if one is wanted and nobody reads the file, or else remove it. After an error the file
     /// still has its name.
     fn retire(&self, segment: &Arc<Segment>, name: &str) -> std::io::Result<()> {
+        segment.file.keep_open()?;
         let is_reusable = Arc::strong_count(segment) == 1
             && segment.header.bytes == self.options.segment_bytes
             && self.memory.lock().spares.len() < self.spares_wanted();

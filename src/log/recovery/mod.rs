@@ -115,6 +115,7 @@ fn reopen(
         let rows = sealed_rows(&segment, &mut replay)?;
         rows.iter().for_each(|row| segment.bounds.add(row));
         replay.apply(&rows);
+        segment.release();
         segments.insert(*sequence, segment);
     }
     let (mut tail, mut fetched) = open_tail(disk, open_segment(disk, last)?, &mut replay, fetch)?;

@@ -116,6 +116,11 @@ impl IndexBounds {
 }
 
 impl Segment {
+    /// It is sealed, and needs a descriptor only while it is read.
+    pub fn release(&self) {
+        self.file.release(&segment_name(self.header.sequence));
+    }
+
     pub fn damaged(&self, offset: u64, index: Option<u64>, what: impl Into<String>) -> StorageError {
         StorageError::Damaged { file: self.path.clone(), offset, index, what: what.into() }
     }

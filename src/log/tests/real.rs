@@ -112,3 +112,32 @@ fn a_scrub_reads_from_the_disk_and_keeps_the_page_cache() {
     assert!(read >= stored as u64 && read < 8 * stored as u64, "{read} bytes were read for {stored}");
     assert!(is_in_memory(&first, stored));
 }
+
+#[test]
+fn the_descriptors_of_a_log_do_not_grow_with_its_segments() {
+    use crate::disk::descriptors::POOL_FILES_MAX;
+    let directory = tempfile::tempdir().unwrap();
+    let open_files = || {
+        let all = std::fs::read_dir("/proc/self/fd").unwrap().flatten().flat_map(|fd| fd.path().read_link());
+        all.filter(|path| path.starts_with(directory.path())).count()
+    };
+    let open = || {
+        let options = Options { segment_bytes: 16 << 10, cache_bytes: 0, ..Options::default() };
+        Log::open_on(std::sync::Arc::new(crate::disk::RealDisk::open(directory.path()).unwrap()), options).unwrap()
+    };
+    let entries: Vec<_> = (0..12 * POOL_FILES_MAX as u64).map(|index| entry(1, index, 10, 1800)).collect();
+    let (log, (done, appended)) = (open(), callback());
+    log.append(entries.clone(), done);
+    appended.recv().unwrap().unwrap();
+    assert_eq!(open_files(), 1);
+    drop(log);
+
+    let log = open();
+    assert_eq!(log.entries(0, u64::MAX, usize::MAX, true).unwrap(), entries);
+    assert!(open_files() <= POOL_FILES_MAX + 1, "{} files", open_files());
+    let being_read = log.shared.memory.lock().segments[&1].clone();
+    log.purge(entries.last().unwrap().id, callback().0);
+    log.reclaim(&|_| false).unwrap();
+    being_read.read(0, 100).expect("a removed segment stays readable");
+    assert!(open_files() <= 3, "removed segments keep their space while they are open");
+}

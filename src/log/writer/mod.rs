@@ -285,6 +285,7 @@ impl Writer {
         let written = self.segment.file.write_at(at, &mut [IoSlice::new(&trailer)]);
         written.map_err(|e| self.segment.io("write", e))?;
         self.sync()?;
+        self.segment.release();
         let (spare, creating) = self.shared.take_spare();
         let was_spare = u64::from(spare.is_some());
         let sequence = self.segment.header.sequence + 1;
