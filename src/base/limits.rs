@@ -152,7 +152,7 @@ pub const FUSE_LOCK_WAITS_MAX: usize = 16_384;
 pub const SEGMENT_BYTES: u64 = 64 << 20;
 /// Bytes of a body covered by one checksum.
 pub const BODY_CHECKSUM_BYTES: usize = 16 << 10;
-/// Bytes of log since the last snapshot that trigger the next one.
+/// Bytes of log since the last snapshot that trigger the next one, unless the state is large.
 pub const SNAPSHOT_AFTER_BYTES: u64 = 128 << 20;
 
 /// Default read rate of the scrub while no requests are waiting, in bytes per second.

@@ -63,6 +63,7 @@ pub use disk::lock::DirectoryLock;
 pub use disk::simulated;
 pub use entry::{Body, Entry, EntryId};
 pub use error::{StorageError, is_full};
+pub use maintenance::compact::Compaction;
 pub use memory::queue::{Done, LogState};
 pub use options::{Options, Threading};
 pub use recovery::FetchEntries;

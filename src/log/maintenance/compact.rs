@@ -32,7 +32,7 @@ use keelfs_base::limits::BODY_BYTES_MAX;
 const ROUND_BYTES_MAX: u64 = 32 << 20;
 /// Bytes that are read and queued at a time.
 const PIECE_BYTES: usize = 1 << 20;
-/// A segment is compacted if at least this fraction of it is dead, and at least as much as is live.
+/// A segment is compacted only if at least this fraction of it is dead.
 const GAIN_PARTS: u64 = 256;
 /// The disk is nearly full if it has space for fewer segments than this.
 const NEARLY_FULL_SEGMENTS: u64 = 2;
@@ -41,6 +41,14 @@ const GAIN_PARTS_WHEN_NEARLY_FULL: u64 = 8;
 /// In that case, at least so many bytes must be dead: the unused end of a segment, where the next record did not fit,
 /// is no gain.
 const GAIN_BYTES_WHEN_NEARLY_FULL: u64 = 2 * BODY_BYTES_MAX as u64;
+
+/// How many live bytes may be written to free a dead one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Compaction {
+    Cheap = 1,
+    /// For a disk that has little else to do.
+    Thorough = 3,
+}
 
 /// A live body that is to be rewritten.
 struct Moving {
@@ -57,9 +65,9 @@ struct Candidate {
 
 impl Log {
     /// Compact segments below `below`, up to the limit of one call. Returns whether there is more to do.
-    pub(crate) fn compact(&self, below: u32) -> Result<bool, StorageError> {
+    pub(crate) fn compact(&self, below: u32, compaction: Compaction) -> Result<bool, StorageError> {
         let mut written = 0;
-        for Candidate { segment, live_bytes } in self.shared.worth_compacting(below) {
+        for Candidate { segment, live_bytes } in self.shared.worth_compacting(below, compaction) {
             if written > 0 && written + live_bytes > ROUND_BYTES_MAX {
                 return Ok(true);
             }
@@ -131,7 +139,7 @@ impl Shared {
     }
 
     /// The segments below `below` that are worth compacting, those with the fewest live bytes first.
-    fn worth_compacting(&self, below: u32) -> Vec<Candidate> {
+    fn worth_compacting(&self, below: u32, compaction: Compaction) -> Vec<Candidate> {
         let candidates: Vec<Candidate> = {
             let memory = self.memory.lock();
             let mut older_end = 0;
@@ -146,18 +154,20 @@ impl Shared {
             segments.collect()
         };
         let is_nearly_full = self.free_space().free < NEARLY_FULL_SEGMENTS * self.options.segment_bytes;
-        let mut worth: Vec<_> =
-            candidates.into_iter().filter(|candidate| candidate.is_worth_compacting(is_nearly_full)).collect();
+        let mut worth: Vec<_> = candidates
+            .into_iter()
+            .filter(|candidate| candidate.is_worth_compacting(compaction, is_nearly_full))
+            .collect();
         worth.sort_by_key(|candidate| (candidate.live_bytes, candidate.segment.header.sequence));
         worth
     }
 }
 
 impl Candidate {
-    fn is_worth_compacting(&self, is_nearly_full: bool) -> bool {
+    fn is_worth_compacting(&self, compaction: Compaction, is_nearly_full: bool) -> bool {
         let size = self.segment.header.bytes;
         let dead = self.segment.file.allocated().unwrap_or(size).saturating_sub(self.live_bytes);
-        dead >= self.live_bytes.max(size / GAIN_PARTS)
+        dead >= (self.live_bytes / compaction as u64).max(size / GAIN_PARTS)
             || (is_nearly_full && dead >= GAIN_BYTES_WHEN_NEARLY_FULL.max(size / GAIN_PARTS_WHEN_NEARLY_FULL))
     }
 }

@@ -6,6 +6,7 @@
 //!
 //! Holes are not recorded: if a large body does not verify and reads as zeros, it was reclaimed.
 
+use super::compact::Compaction;
 use crate::Log;
 use crate::error::StorageError;
 use crate::memory::queue::{Memory, Shared};
@@ -32,6 +33,10 @@ impl Log {
     /// and for every snapshot that is kept. Waits until everything that is queued is durable; appends continue in the
     /// meantime. Returns whether there is more to compact than one call does.
     pub fn reclaim(&self, is_live: &dyn Fn(u64) -> bool) -> Result<bool, StorageError> {
+        self.reclaim_with(is_live, Compaction::Cheap)
+    }
+
+    pub fn reclaim_with(&self, is_live: &dyn Fn(u64) -> bool, compaction: Compaction) -> Result<bool, StorageError> {
         let _one_at_a_time = self.runner.reclaims.lock();
         let mut cutoff = None;
         self.barrier(|memory| cutoff = Some(Cutoff::take(memory)))?;
@@ -42,7 +47,7 @@ impl Log {
             Err(error) if error.is_full() => tracing::warn!("cannot free all space: {error}"),
             done => done?,
         }
-        let more = self.compact(unused_below)?;
+        let more = self.compact(unused_below, compaction)?;
         self.shared.remove_segments(unused_below)?;
         Ok(more)
     }

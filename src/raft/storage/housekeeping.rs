@@ -7,6 +7,8 @@
 //! remain until no file refers to them; then their space is reclaimed. A backup protects the bodies of the state that
 //! it reads ([`crate::base::views`]), unless the disk is full.
 //!
+//! When writes pause, all of this happens once more. Otherwise their dead data would stay until the next ones.
+//!
 //! openraft's own policies are off. Its issue 2116 is a panic when a purge overtakes apply. In alpha.37 a purge waits
 //! for the snapshot that covers it (`Condition::Snapshot`), replies for purged entries are dropped first, and a
 //! triggered purge never passes the snapshot, which is never ahead of apply. The entries that are kept here increase
@@ -24,6 +26,7 @@ use crate::members::progress;
 use crate::members::voters::Voters;
 use crate::parts::Parts;
 use keelfs_fs::{Answer, LogIndex, Query, State};
+use keelfs_log::Compaction;
 use std::cell::Cell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -34,6 +37,13 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const SNAPSHOT_AFTER_ENTRIES: u64 = 100_000;
 /// … unless it takes longer to write: replaying an entry costs about as much as writing so many inodes.
 const INODES_PER_ENTRY: u64 = 8;
+/// The log between two snapshots is at least so many times the space that one needs.
+const LOG_PER_SNAPSHOT: u64 = 6;
+/// Writes have paused if the log has grown by less than these bytes in this time.
+const PAUSE_BYTES: u64 = 1 << 20;
+const PAUSE_TIME: Duration = Duration::from_secs(10);
+/// Then a snapshot is due after so many bytes.
+const PAUSE_SNAPSHOT_AFTER_BYTES: u64 = 16 << 20;
 /// How often the reserve is checked while entries are applied. An idle node checks it every [`INTERVAL`].
 const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
 /// Space is reclaimed at least so often while entries are applied.
@@ -67,6 +77,14 @@ struct Done {
     /// At the last check the disk was full, or nearly full.
     full: bool,
     short: bool,
+    /// When the log had last grown by [`PAUSE_BYTES`], and up to which entry.
+    grown: (Instant, u64),
+}
+
+impl Done {
+    fn have_writes_paused(&self) -> bool {
+        self.grown.0.elapsed() >= PAUSE_TIME
+    }
 }
 
 struct Reclaimed {
@@ -99,8 +117,16 @@ impl Housekeeping {
     pub async fn run(self) {
         let (at, applied) = (Instant::now(), self.parts.published.applied());
         let reclaimed = Reclaimed { at, applied, took: Duration::ZERO, more: false, protected: false };
-        let mut done =
-            Done { purged: 0, reclaimed, snapshot_at: at, due_since: None, agreeing: None, full: false, short: false };
+        let mut done = Done {
+            purged: 0,
+            reclaimed,
+            snapshot_at: at,
+            due_since: None,
+            agreeing: None,
+            full: false,
+            short: false,
+            grown: (at, applied.0),
+        };
         let looks = async {
             loop {
                 self.look(&mut done).await;
@@ -134,6 +160,9 @@ impl Housekeeping {
 
     async fn look(&self, done: &mut Done) {
         self.note_shortage(done);
+        if self.parts.log.bytes_since(done.grown.1) >= PAUSE_BYTES {
+            done.grown = (Instant::now(), self.parts.published.applied().0);
+        }
         self.transfer_if_full().await;
         self.parts.views.end_idle();
         let report = self.parts.reports.now();
@@ -193,7 +222,7 @@ impl Housekeeping {
             let root = self.parts.published.root();
             let (schedule, entries) = (self.schedule(&root), root.applied().0.saturating_sub(snapshot));
             let are_many = entries >= SNAPSHOT_AFTER_ENTRIES.max(schedule.inodes / INODES_PER_ENTRY);
-            if since < self.tuning.snapshot_after_bytes && !are_many {
+            if !are_many && !self.is_worth_a_snapshot(since, done) {
                 done.due_since = None;
                 return false;
             }
@@ -204,6 +233,12 @@ impl Housekeeping {
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
         let overdue = done.full && since > 0 && done.snapshot_at.elapsed() >= SHORT_SNAPSHOT_INTERVAL;
         (since >= enough || overdue) && free >= needed
+    }
+
+    fn is_worth_a_snapshot(&self, log_bytes: u64, done: &Done) -> bool {
+        let is_long = log_bytes >= self.tuning.snapshot_after_bytes
+            || (log_bytes >= PAUSE_SNAPSHOT_AFTER_BYTES && done.have_writes_paused());
+        is_long && log_bytes >= LOG_PER_SNAPSHOT * self.parts.log.space_for_snapshot().1
     }
 
     /// The receiver of a snapshot fetches the bodies from the members that the snapshot names. All of them may have left,
@@ -255,14 +290,18 @@ impl Housekeeping {
         low
     }
 
-    fn reclaim_is_due(&self, Done { reclaimed, short, .. }: &Done) -> bool {
+    /// Each round looks at all bodies, so the pauses grow with the time that it takes.
+    fn reclaim_is_due(&self, done: &Done) -> bool {
+        let reclaimed = &done.reclaimed;
+        let is_new_pause = done.have_writes_paused() && reclaimed.at < done.grown.0 + PAUSE_TIME;
         let pause = match () {
-            // Reclaiming takes at most a tenth of the time.
-            () if *short => SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took),
-            () if reclaimed.more => COMPACT_INTERVAL,
-            () => RECLAIM_INTERVAL,
+            () if done.short => SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took),
+            () if reclaimed.more => COMPACT_INTERVAL.max(2 * reclaimed.took),
+            () if is_new_pause => 10 * reclaimed.took,
+            () => RECLAIM_INTERVAL.max(50 * reclaimed.took),
         };
-        let has_work = reclaimed.more || reclaimed.protected || self.parts.published.applied() > reclaimed.applied;
+        let has_changed = self.parts.published.applied() > reclaimed.applied;
+        let has_work = reclaimed.more || reclaimed.protected || is_new_pause || has_changed;
         has_work && reclaimed.at.elapsed() >= pause
     }
 
@@ -274,6 +313,7 @@ impl Housekeeping {
         // After the newest state: a view that is kept later refers to no older body than that state.
         let views = self.parts.views.states();
         let (at, applied) = (Instant::now(), state.applied());
+        let compaction = if done.have_writes_paused() { Compaction::Thorough } else { Compaction::Cheap };
         let reclaimed = blocking(move || {
             let protected = Cell::new(false);
             let is_viewed = |index| {
@@ -282,7 +322,7 @@ impl Housekeeping {
                 is_viewed
             };
             let is_live = |index| state.refers_to(LogIndex(index)) || is_viewed(LogIndex(index));
-            let result = log.reclaim(&is_live).map_err(io_error);
+            let result = log.reclaim_with(&is_live, compaction).map_err(io_error);
             drop(space);
             Ok((result?, protected.get()))
         });
