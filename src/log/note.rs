@@ -1,21 +1,30 @@
-//! The note: a file of a few bytes beside the log, overwritten in place.
+//! Notes: files of a few bytes beside the log, overwritten in place.
 //!
-//! It may be lost, and after a power failure an older version may be back. So it holds only what a node can do without.
+//! A note may be lost, and after a power failure an older version may be back. So it holds only what a node can do without.
 
 use super::Log;
 use bytes::Bytes;
 use std::io::{self, IoSlice};
 
-const NAME: &str = "clock";
+const CLOCK: &str = "clock";
 /// The note and its head fit in one sector, which a disk writes completely or not at all.
 const NOTE_BYTES_MAX: usize = 256;
 /// Bytes of the length of the note and of a checksum over length and note.
 const HEAD_BYTES: usize = 8;
 
 impl Log {
-    /// The note; `None` if it is missing or damaged.
+    /// The note about the clock.
     pub fn note(&self) -> Option<Bytes> {
-        let file = self.shared.disk.open(NAME).ok()?;
+        self.named_note(CLOCK)
+    }
+
+    pub fn write_note(&self, note: &[u8], durable: bool) -> io::Result<()> {
+        self.write_named_note(CLOCK, note, durable)
+    }
+
+    /// `None` if it is missing or damaged.
+    pub fn named_note(&self, name: &str) -> Option<Bytes> {
+        let file = self.shared.disk.open(name).ok()?;
         let mut bytes = vec![0; file.length().ok()?.min((HEAD_BYTES + NOTE_BYTES_MAX) as u64) as usize];
         file.read_at(0, &mut bytes).ok()?;
         let (length, rest) = bytes.split_first_chunk::<4>()?;
@@ -24,8 +33,8 @@ impl Log {
         (checksum(*length, note) == *crc).then(|| Bytes::copy_from_slice(note))
     }
 
-    /// Overwrite the note. Unless `durable` is set, the previous one may be back after a power failure.
-    pub fn write_note(&self, note: &[u8], durable: bool) -> io::Result<()> {
+    /// Overwrite a note. Unless `durable` is set, the previous one may be back after a power failure.
+    pub fn write_named_note(&self, name: &str, note: &[u8], durable: bool) -> io::Result<()> {
         if note.len() > NOTE_BYTES_MAX {
             return Err(io::Error::other(format!(
                 "a note of {} bytes, at most {NOTE_BYTES_MAX} are allowed",
@@ -33,9 +42,9 @@ impl Log {
             )));
         }
         let disk = &self.shared.disk;
-        let (file, is_new) = match disk.open(NAME) {
+        let (file, is_new) = match disk.open(name) {
             Ok(file) => (file, false),
-            Err(_) => (disk.create(NAME)?, true),
+            Err(_) => (disk.create(name)?, true),
         };
         let length = (note.len() as u32).to_le_bytes();
         let bytes = [&length, &checksum(length, note), note].concat();
@@ -74,7 +83,7 @@ mod tests {
         assert_eq!(open(&disk.kill()).note().as_deref(), Some(&b"short"[..]));
         let disk = disk.crash(Survival::Nothing);
         assert_eq!(open(&disk).note().as_deref(), Some(&b"a longer one"[..]));
-        assert!(disk.flip_bit(NAME, 10, 0));
+        assert!(disk.flip_bit(CLOCK, 10, 0));
         assert_eq!(open(&disk).note(), None);
         assert!(log.write_note(&[0; NOTE_BYTES_MAX + 1], true).is_err());
     }

@@ -6,7 +6,7 @@ use crate::cli::output::{Output, columns, for_stdout, warn};
 use crate::cli::remote::Remote;
 use crate::monitor::health::{NodeReport, damage, gather, leader, of_losses, of_snapshots, setup, summary};
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// How long a majority may take to respond. This is longer than an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,16 +27,18 @@ pub fn table(reports: &[NodeReport]) -> String {
         "STORAGE",
         "VERSION",
         "MOUNT",
+        "SCRUBBED",
     ];
     // During an upgrade, one wants to know which nodes are done.
     let versions: BTreeSet<_> = reports.iter().filter_map(|report| report.version.as_ref()).collect();
     columns(heads, reports.iter().map(|report| row(report, versions.len() > 1)).collect())
 }
 
-fn row(report: &NodeReport, with_version: bool) -> [String; 13] {
+fn row(report: &NodeReport, with_version: bool) -> [String; 14] {
     fn or_dash(value: Option<impl ToString>) -> String {
         value.map_or("-".into(), |v| v.to_string())
     }
+    let scrubbed = report.scrub_ended_seconds.map(|seconds| UNIX_EPOCH + Duration::from_secs(seconds));
     let hash = report.state_hash.as_ref().map(|hash| hash.chars().take(12).collect::<String>());
     [
         report.id.to_string(),
@@ -52,6 +54,7 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 13] {
         or_dash(report.storage_full.filter(|full| *full).map(|_| "full")),
         or_dash(report.version.as_ref().filter(|_| with_version)),
         or_dash(report.mount.as_ref().map(|path| path.display())),
+        or_dash(scrubbed.map(humantime::format_rfc3339_seconds)),
     ]
 }
 

@@ -48,6 +48,8 @@ pub struct NodeReport {
     pub compared: Option<Comparison>,
     /// The last scrub, and its result.
     pub scrub: Option<ScrubStatus>,
+    /// When a pass of the scrub last ended, since 1970.
+    pub scrub_ended_seconds: Option<u64>,
     /// How much the node can store until only its reserve is left, in bytes.
     pub free_bytes: Option<u64>,
     /// Whether only the reserve is left.
@@ -111,6 +113,7 @@ impl NodeReport {
             version: status.as_ref().map(|status| status.version.clone()),
             mount: status.as_ref().and_then(|status| status.mounts.first()).map(PathBuf::from),
             error,
+            scrub_ended_seconds: None,
             down_seconds: None,
             format: None,
             format_supported: None,
@@ -137,6 +140,7 @@ impl NodeReport {
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),
+            scrub_ended_seconds: number("keelfs_scrub_ended_timestamp_seconds").filter(|time| *time > 0),
             tree_snapshots: SnapshotsReport::parse(metrics),
             ..self
         }

@@ -16,6 +16,7 @@ mod node;
 mod process;
 mod snapshots;
 mod text;
+mod upkeep;
 
 pub use mount::mount_metrics;
 pub use node::NodeMetrics;

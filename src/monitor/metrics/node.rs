@@ -1,7 +1,7 @@
 //! The metrics of a node.
 
 use super::text::{Writer, text};
-use super::{process, snapshots};
+use super::{process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
 use crate::net::{Keys, keys::Summary};
 use crate::raft::{Gauges, Replica, ReplicaStatus, Roster};
@@ -90,6 +90,7 @@ impl NodeMetrics {
             )?;
             storage(writer, &status.replica, &gauges)?;
             scrub(writer, &status.replica)?;
+            upkeep::write(writer, &node.replica)?;
             clients(writer, &state, &gauges)?;
             writer.histograms(
                 "keelfs_request_duration_seconds",

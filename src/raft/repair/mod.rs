@@ -1,6 +1,7 @@
 //! Damaged or missing data is replaced with intact copies of peers.
 
 pub mod bodies;
+pub mod bookmark;
 pub mod compare;
 pub mod install;
 pub mod scrub;

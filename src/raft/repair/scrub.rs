@@ -3,12 +3,14 @@
 //! A pass covers the log, the bodies to which files refer, and the newest snapshot, in this order. It reads from the
 //! disk, not from the page cache. Damaged or missing data is repaired at once with the copies of peers: entries and
 //! bodies are appended again, a snapshot is built from the state in memory. The rate is limited, so that the disk has
-//! little additional work. A pass that was requested runs at full speed, and may only look.
+//! little additional work. After a restart, the pass continues. A pass that was requested covers everything at full
+//! speed, and may only look.
 //!
 //! Deliberately absent: the headers and trailers of segment files. The next start reads them. It does not need both,
 //! and refuses without either. Nothing else is lost, because every entry is on a majority of the nodes.
 
 use super::bodies::{fetch_body, missing};
+use super::bookmark::Bookmark;
 use crate::base::blocking::{blocking, io_error};
 use crate::parts::Parts;
 use crate::storage::entries;
@@ -19,13 +21,15 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 use tokio::sync::mpsc;
 
-/// The time from the start of the process to the first pass.
+/// The time from the start of the process to the first pass, unless one was interrupted.
 const FIRST_AFTER: Duration = Duration::from_secs(300);
 /// The time from the beginning of one pass to the next one.
 const PASS_EVERY: Duration = Duration::from_secs(24 * 3600);
+/// How often a slow pass notes how far it is.
+const BOOKMARK_INTERVAL: Duration = Duration::from_secs(10);
 /// The most findings of one pass that are kept in full.
 const FINDINGS_MAX: usize = 32;
 /// The most files that a finding names.
@@ -72,6 +76,7 @@ struct Demand {
 #[derive(Clone)]
 pub struct ScrubHandle {
     status: Arc<Mutex<ScrubStatus>>,
+    bookmark: Arc<Mutex<Bookmark>>,
     demanded: Arc<Mutex<u64>>,
     demands: mpsc::Sender<Demand>,
 }
@@ -79,6 +84,11 @@ pub struct ScrubHandle {
 impl ScrubHandle {
     pub fn status(&self) -> ScrubStatus {
         self.status.lock().clone()
+    }
+
+    /// When a pass last ended, since 1970.
+    pub fn ended_seconds(&self) -> Option<u64> {
+        self.bookmark.lock().ended_seconds
     }
 
     /// Request a pass. Returns its number, which [`ScrubStatus::demand_done`] reaches when the pass is done. `None`:
@@ -95,26 +105,30 @@ impl ScrubHandle {
 /// Start the scrubber. It runs until the replica stops. `rate`: bytes per second; 0: only on request.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let (demands, wanted) = mpsc::channel(DEMANDS_MAX);
-    let handle = ScrubHandle { status: Arc::default(), demanded: Arc::default(), demands };
-    let (stop, status) = (parts.stop.clone(), handle.status.clone());
-    tokio::spawn(stop.run_until_cancelled_owned(async move { run(&raft, &parts, &status, rate, wanted).await }));
+    let handle = ScrubHandle { status: Arc::default(), bookmark: Arc::default(), demanded: Arc::default(), demands };
+    let (stop, shared) = (parts.stop.clone(), handle.clone());
+    tokio::spawn(stop.run_until_cancelled_owned(async move { run(&raft, &parts, &shared, rate, wanted).await }));
     handle
 }
 
-async fn run(raft: &Raft, parts: &Parts, status: &Mutex<ScrubStatus>, rate: u64, mut wanted: mpsc::Receiver<Demand>) {
-    let mut next = Instant::now() + FIRST_AFTER;
+async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wanted: mpsc::Receiver<Demand>) {
+    let ScrubHandle { status, bookmark, .. } = shared;
+    let loaded = Bookmark::load(&parts.log).await;
+    *bookmark.lock() = loaded;
+    let mut next = Instant::now() + if loaded.next.is_some() { Duration::ZERO } else { FIRST_AFTER };
     loop {
         let pass_when_due = async {
             tokio::time::sleep_until(next.into()).await;
             next = Instant::now() + PASS_EVERY;
-            Pass { raft, parts, status, repair: true, rate: Some(rate) }.run().await;
+            let from = *bookmark.lock();
+            Pass { raft, parts, status, bookmark, repair: true, rate: Some(rate) }.run(from).await;
         };
         // A requested pass replaces the slow one.
         tokio::select! {
             () = pass_when_due, if rate > 0 => {}
             demand = wanted.recv() => {
                 let Some(Demand { number, repair }) = demand else { return };
-                Pass { raft, parts, status, repair, rate: None }.run().await;
+                Pass { raft, parts, status, bookmark, repair, rate: None }.run(Bookmark::default()).await;
                 status.lock().demand_done = number;
             }
         }
@@ -125,27 +139,41 @@ struct Pass<'s> {
     raft: &'s Raft,
     parts: &'s Parts,
     status: &'s Mutex<ScrubStatus>,
+    bookmark: &'s Mutex<Bookmark>,
     repair: bool,
     /// Bytes per second.
     rate: Option<u64>,
 }
 
 impl Pass<'_> {
-    async fn run(&self) {
+    async fn run(&self, from: Bookmark) {
         {
             let mut status = self.status.lock();
             let (passes, demand_done) = (status.passes, status.demand_done);
-            *status = ScrubStatus { running: true, passes, demand_done, ..ScrubStatus::default() };
+            *status =
+                ScrubStatus { running: true, passes, demand_done, damaged: from.unrepaired, ..ScrubStatus::default() };
         }
-        self.records().await;
+        self.records(from.next.unwrap_or(0)).await;
         self.missing_bodies().await;
         self.snapshot().await;
+        let ended_seconds = UNIX_EPOCH.elapsed().ok().map(|time| time.as_secs());
+        self.remember(Bookmark { ended_seconds, ..Bookmark::default() }).await;
         let mut status = self.status.lock();
         status.running = false;
         status.passes += 1;
         if status.damaged > 0 {
             tracing::warn!("the scrub found {} damaged parts and repaired {} of them", status.damaged, status.mended);
         }
+    }
+
+    async fn remember(&self, bookmark: Bookmark) {
+        *self.bookmark.lock() = bookmark;
+        bookmark.save(&self.parts.log).await;
+    }
+
+    fn bookmark_at(&self, index: u64) -> Bookmark {
+        let status = self.status.lock();
+        Bookmark { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.bookmark.lock() }
     }
 
     /// Whether the entry is in the log, or a file refers to its body.
@@ -210,11 +238,18 @@ impl Pass<'_> {
         true
     }
 
-    async fn records(&self) {
+    async fn records(&self, first: u64) {
         let log = &self.parts.log;
-        let (mut next, mut ahead) = (log.next_stored(0), ReadAhead::default());
-        while let Some(index) = next {
+        // The log may grow faster than a pass reads.
+        let last = log.state().last.map_or(u64::MAX, |id| id.index);
+        let (mut next, mut ahead) = (log.next_stored(first), ReadAhead::default());
+        let mut remembered = Instant::now();
+        while let Some(index) = next.filter(|index| *index <= last) {
             next = log.next_stored(index + 1);
+            if self.rate.is_some() && remembered.elapsed() >= BOOKMARK_INTERVAL {
+                self.remember(self.bookmark_at(index)).await;
+                remembered = Instant::now();
+            }
             if !self.is_needed(index) {
                 continue;
             }

@@ -23,6 +23,11 @@ pub struct Gauges {
 }
 
 impl Replica {
+    /// When a pass of the scrub last ended, since 1970.
+    pub fn scrub_ended_seconds(&self) -> Option<u64> {
+        self.scrub.ended_seconds()
+    }
+
     pub fn gauges(&self) -> Gauges {
         let snapshot = self.parts.reports.now().snapshot.map_or(0, |id| id.index);
         Gauges {

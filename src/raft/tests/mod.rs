@@ -45,6 +45,7 @@ mod rot;
 mod space;
 mod succession;
 mod suite;
+mod upkeep;
 mod views;
 
 /// Open a log as a node does: missing entries come from the other nodes.
@@ -122,6 +123,7 @@ impl Handler for Serve {
 struct Cluster {
     nodes: Vec<Node>,
     segment_bytes: u64,
+    tuning: Tuning,
     incarnation: u64,
     session: SessionId,
     sequence: u64,
@@ -171,7 +173,8 @@ impl Cluster {
                 running: None,
             });
         }
-        let mut cluster = Cluster { nodes, segment_bytes, incarnation: 0, session: SessionId(0), sequence: 0 };
+        let mut cluster =
+            Cluster { nodes, segment_bytes, tuning: TUNING, incarnation: 0, session: SessionId(0), sequence: 0 };
         for id in 1..=count {
             cluster.boot(id).await;
         }
@@ -201,7 +204,7 @@ impl Cluster {
         let log = open_log(&asks, disk, options, &addresses).await.unwrap();
         let log_end = log.state().last.map_or(0, |id| id.index);
         let own = Identity { start: Start { run: self.incarnation, log_end, ..start }, ..asks };
-        let replica = Replica::start_tuned(own.clone(), log, addresses, TIMING, TUNING).await.unwrap();
+        let replica = Replica::start_tuned(own.clone(), log, addresses, TIMING, self.tuning).await.unwrap();
         let stop = CancellationToken::new();
         let listener = TcpListener::bind(node.address).await.unwrap();
         let server = tokio::spawn(Server::run(
