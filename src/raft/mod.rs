@@ -49,6 +49,7 @@ pub use base::types::{Member, TargetRole};
 /// The error of [`Replica::read_body`].
 pub use keelfs_log::StorageError;
 pub use leases::{Awake, Invalidation, LeaseHolders, Local, since_boot};
+pub use members::catching_up::CatchUp;
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{
     FailureTolerance, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, member_name,

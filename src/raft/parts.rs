@@ -6,6 +6,7 @@ use super::base::types::Reports;
 use super::base::views::Views;
 use super::leases::Leases;
 use super::members::admission::AdmissionControl;
+use super::members::catching_up::CatchingUp;
 use super::members::disks::Disks;
 use super::members::downtime::Downtime;
 use super::members::voters::Voters;
@@ -27,6 +28,7 @@ pub struct Parts {
     pub published: Arc<Published>,
     pub leases: Leases,
     pub disks: Arc<Disks>,
+    pub catching_up: CatchingUp,
     pub downtime: Downtime,
     pub views: Views,
     /// Locked while the log contains bodies to which the published state does not refer yet. Then nothing may be

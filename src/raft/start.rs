@@ -91,6 +91,7 @@ impl Replica {
         let parts = Arc::new(Parts {
             own: node,
             disks: Arc::new(Disks::new(node, log.clone())),
+            catching_up: Default::default(),
             downtime: Downtime::new(log.clone(), published.clone()),
             log,
             appended: watch::Sender::new(0),

@@ -83,6 +83,9 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
         return Err(no_majority(&reports));
     }
     warn_of_awaited(&remote).await;
+    for (node, progress) in reports.iter().filter_map(|report| Some((report.id, report.progress()?))) {
+        output.print_text(&format!("node {node} is {progress}"))?;
+    }
     output.print_text(&summary(&reports, &remote.roster().await?))
 }
 

@@ -10,6 +10,7 @@ mod enroll;
 mod invitation;
 mod invite;
 mod machine;
+mod progress;
 mod start;
 
 pub use invite::invite;
@@ -17,7 +18,7 @@ pub use invite::invite;
 use crate::cli::args::{AUTHORITY, SETTINGS, SetupArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::node::serve::is_usable;
-use crate::cli::output::{Output, Progress};
+use crate::cli::output::Output;
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
 use crate::net::NodeId;
@@ -45,18 +46,31 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
         None => enroll::found(&machine, args.address).await?,
     }
     let (node, deadline) = (machine.node()?.map(|own| own.node), Instant::now() + args.timeout);
-    let runs = match node {
-        Some(_) => start::service(&machine, deadline).await? || machine.mount.as_deref().is_some_and(is_usable),
-        None => start::client(&machine, deadline).await.map(|()| true)?,
+    let started = tokio::select! {
+        started = Box::pin(bring_up(&machine, node, deadline)) => started,
+        never = Box::pin(progress::show(&machine, node)) => match never {},
     };
-    let tolerance = if runs { Some(await_usable(&machine, node, deadline).await?) } else { None };
-    report(&machine, node, tolerance, output)
+    if let (Err(ExitError { exit: Exit::NoMajority, .. }), Some(node)) = (&started, node)
+        && let Some(progress) = Box::pin(progress::of_node(&machine, node)).await
+    {
+        let why = format!("the node is still {progress}. It continues by itself: see `keelfs status`");
+        return Err(ExitError::new(Exit::NoMajority, why));
+    }
+    report(&machine, node, started?, output)
+}
+
+/// `None`: this machine has no service that starts the node.
+async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> CliResult<Option<FailureTolerance>> {
+    let runs = match node {
+        Some(_) => start::service(machine, deadline).await? || machine.mount.as_deref().is_some_and(is_usable),
+        None => start::client(machine, deadline).await.map(|()| true)?,
+    };
+    if runs { await_usable(machine, node, deadline).await.map(Some) } else { Ok(None) }
 }
 
 /// A new node counts only when it votes.
 async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> CliResult<FailureTolerance> {
     let remote = Remote::of_machine(&Local::of_package()?, Some(&machine.keys), deadline - Instant::now())?;
-    let mut progress = Progress::new();
     let tolerance = loop {
         let roster = remote.roster().await?;
         let own = node.and_then(|node| roster.nodes.get(&node));
@@ -69,7 +83,6 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
             let why = "the node still copies the data, or waits for a majority: see `keelfs status`, and repeat `keelfs setup`";
             return Err(ExitError::new(Exit::NoMajority, why));
         }
-        progress.show("waiting until the node has all data …");
         tokio::time::sleep(start::POLL_INTERVAL).await;
     };
     match machine.mount.as_deref().filter(|mount| !is_usable(mount)).map(Path::display) {

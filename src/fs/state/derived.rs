@@ -26,7 +26,7 @@ pub(crate) struct Derived {
     pub(crate) cookies: PackedMap<(Ino, u64), Name>,
     /// (inode, directory, cookie) for every directory entry, to find the names of an inode.
     pub(crate) links: PackedMap<(Ino, Ino, u64), ()>,
-    /// Number of extents that refer to the body of an entry; at least one.
+    /// The total length of the extents that refer to the body of an entry; never 0. Copies count each time.
     pub(crate) bodies: PackedMap<LogIndex, u64>,
     /// Inodes with an effective deadline.
     pub(crate) deadlines: OrdSet<(ClusterTime, Ino)>,
@@ -45,9 +45,12 @@ impl Derived {
     pub(super) fn new(dentries: &HashedMap<(Ino, Name), Dentry>, extents: &HashedMap<(Ino, u64), Extent>) -> Derived {
         let cookies = dentries.iter().map(|((parent, name), dentry)| ((*parent, dentry.cookie), name.clone()));
         let links = dentries.iter().map(|((parent, _), dentry)| ((dentry.ino, *parent, dentry.cookie), ()));
-        let mut bodies: Vec<LogIndex> = extents.iter().map(|(_, extent)| extent.index).collect();
-        bodies.sort_unstable();
-        let bodies = bodies.chunk_by(|a, b| a == b).filter_map(|users| Some((*users.first()?, users.len() as u64)));
+        let mut uses: Vec<(LogIndex, u32)> = extents.iter().map(|(_, extent)| (extent.index, extent.length)).collect();
+        uses.sort_unstable();
+        let bodies = uses.chunk_by(|a, b| a.0 == b.0).filter_map(|uses| {
+            let bytes = uses.iter().map(|(_, length)| u64::from(*length)).fold(0, u64::saturating_add);
+            Some((uses.first()?.0, bytes))
+        });
         Derived {
             cookies: cookies.collect(),
             links: links.collect(),
@@ -168,16 +171,17 @@ impl Derived {
     }
 
     pub(super) fn add_extent(&mut self, extent: &Extent) {
-        let users = self.bodies.get(&extent.index).copied().unwrap_or(0);
-        self.bodies.insert(extent.index, users.saturating_add(1));
+        let used = self.bodies.get(&extent.index).copied().unwrap_or(0);
+        self.bodies.insert(extent.index, used.saturating_add(extent.length.into()));
         self.allocated = self.allocated.saturating_add(u64::from(extent.length));
     }
 
     pub(super) fn drop_extent(&mut self, extent: &Extent) {
-        match self.bodies.get(&extent.index).copied() {
-            Some(users) if users > 1 => drop(self.bodies.insert(extent.index, users.saturating_sub(1))),
-            _ => drop(self.bodies.remove(&extent.index)),
-        }
+        let used = self.bodies.get(&extent.index).copied().unwrap_or(0);
+        match used.saturating_sub(extent.length.into()) {
+            0 => self.bodies.remove(&extent.index),
+            rest => self.bodies.insert(extent.index, rest),
+        };
         self.allocated = self.allocated.saturating_sub(u64::from(extent.length));
     }
 }

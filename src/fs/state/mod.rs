@@ -38,7 +38,7 @@ use hashed_map::HashedMap;
 use inode::{Inode, InodeKind, Rare};
 use itertools::Itertools;
 use keelfs_base::bugs::{self, Bug};
-use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_base::limits::{BODY_BYTES_MAX, SESSION_TTL_NS};
 use last_parents::LastParents;
 use locks::Locks;
 use records::{Dentry, Extent, NodeRecord, Session};
@@ -312,6 +312,12 @@ impl State {
         let may_have =
             |tree: &&State| !tree.is_snapshot || tree.applied > index && !bugs::is_enabled(Bug::SnapshotDataFreed);
         self.trees().take_while(may_have).any(|tree| tree.derived.bodies.contains_key(&index))
+    }
+
+    /// About how many bytes of this body files use, in the newest tree that has it.
+    pub fn used_bytes(&self, index: LogIndex) -> u64 {
+        let used = self.trees().find_map(|tree| tree.derived.bodies.get(&index).copied());
+        used.unwrap_or(0).min(BODY_BYTES_MAX as u64)
     }
 
     /// Indexes, from `from` on and ascending, of all entries whose bodies hold data of files.

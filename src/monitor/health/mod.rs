@@ -8,12 +8,14 @@
 //! | `setup` | nodes that accept other keys than the rest, or hold the format back |
 //! | `snapshots` | the snapshots of the tree |
 //! | `losses` | changes that mounts with write-behind have lost |
+//! | `catching_up` | nodes that copy the data of the others |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
 //!
 //! Every asker gets the state of all nodes from the nodes themselves. So it does not matter which node serves the page,
 //! and the answer is right also while the nodes disagree.
 
+mod catching_up;
 mod losses;
 mod problem;
 mod problems;

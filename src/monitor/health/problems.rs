@@ -156,9 +156,10 @@ fn of_node(report: &NodeReport) -> Option<Problem> {
         let advice = "delete files, or free space on its disk".into();
         return problem(Severity::Notice, format!("it has only {} free", size(free)), advice);
     }
-    let lag = report.lag.filter(|lag| *lag >= LAG_ENTRIES)?;
+    let lag = report.lag.filter(|lag| *lag >= LAG_ENTRIES);
+    let what = report.progress().or(lag.map(|lag| format!("it lacks {lag} entries of the leader's log")))?;
     let advice = "it catches up by itself; if this lasts, check its disk and its network".into();
-    problem(Severity::Notice, format!("it lacks {lag} entries of the leader's log"), advice)
+    problem(Severity::Notice, what, advice)
 }
 
 /// The disks of a majority are full.

@@ -1,10 +1,11 @@
 //! What each node says about itself.
 
+use super::catching_up;
 use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
 use super::work::value;
 use crate::net::{NetError, NodeId};
-use crate::raft::{Comparison, ScrubStatus};
+use crate::raft::{CatchUp, Comparison, ScrubStatus};
 use crate::volume::{Client, NodeStatus};
 use futures_util::future::join_all;
 use serde::Serialize;
@@ -35,6 +36,8 @@ pub struct NodeReport {
     pub applied: Option<u64>,
     /// Number of entries in the leader's log that this node does not have.
     pub lag: Option<u64>,
+    /// While it lacks much data.
+    pub catch_up: Option<CatchUp>,
     /// Number of the node's last start.
     pub incarnation: Option<u64>,
     /// Hexadecimal, at `applied`.
@@ -101,6 +104,7 @@ impl NodeReport {
             last_log: stored.map(|r| r.last_log),
             applied: stored.map(|r| r.applied),
             lag: None,
+            catch_up: None,
             incarnation: whole.map(|status| status.incarnation),
             state_hash: stored.map(|r| r.state_hash.clone()),
             snapshot: stored.map(|r| r.snapshot),
@@ -140,10 +144,16 @@ impl NodeReport {
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),
+            catch_up: catching_up::parse(metrics, self.id),
             scrub_ended_seconds: number("keelfs_scrub_ended_timestamp_seconds").filter(|time| *time > 0),
             tree_snapshots: SnapshotsReport::parse(metrics),
             ..self
         }
+    }
+
+    /// How far the node has caught up, and how long it will need. `None`: it lacks little or nothing.
+    pub fn progress(&self) -> Option<String> {
+        self.catch_up.as_ref().map(catching_up::describe)
     }
 
     pub fn responds(&self) -> bool {
@@ -178,6 +188,9 @@ pub(super) async fn gather_with_metrics(
     for report in reports.iter_mut().filter(|report| !report.responds()) {
         let series = format!("keelfs_member_silent_seconds{{member=\"{}\"}}", report.id);
         report.down_seconds = of_leader.and_then(|metrics| value(metrics, &series)).map(|seconds| seconds as u64);
+    }
+    for report in reports.iter_mut().filter(|report| report.catch_up.is_none()) {
+        report.catch_up = of_leader.and_then(|metrics| catching_up::parse(metrics, report.id));
     }
     (with_lags(reports), metrics)
 }

@@ -1,10 +1,21 @@
 //! The metrics of what a node does in the background.
 
 use super::text::Writer;
-use crate::raft::Replica;
+use crate::raft::{CatchUp, Replica};
 use std::fmt::Result;
 
 pub fn write(writer: &mut Writer, replica: &Replica) -> Result {
+    catching_up(writer, replica)?;
     let help = "When a pass of the scrub last ended, since 1970; 0: never";
     writer.gauge("keelfs_scrub_ended_timestamp_seconds", help, replica.scrub_ended_seconds().unwrap_or(0))
+}
+
+fn catching_up(writer: &mut Writer, replica: &Replica) -> Result {
+    let members = replica.catching_up();
+    let mut gauges = |name, help, value: fn(&CatchUp) -> Option<u64>| {
+        writer.gauges(name, help, "member", members.iter().filter_map(|(node, it)| Some((node, value(it)?))))
+    };
+    gauges("keelfs_catch_up_bytes", "The most that a member has lacked", |it| Some(it.total_bytes))?;
+    gauges("keelfs_catch_up_remaining_bytes", "What it still lacks", |it| Some(it.remaining_bytes))?;
+    gauges("keelfs_catch_up_remaining_seconds", "How long it will need for that", |it| it.remaining_seconds)
 }

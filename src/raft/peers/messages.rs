@@ -154,9 +154,16 @@ pub struct SnapshotItems {
 /// The progress of the receiver of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Progress {
-    Working { bodies_fetched: u64 },
-    Installed { vote: StoredVote },
-    Failed { why: String },
+    /// No release reads the number.
+    Working {
+        bodies_fetched: u64,
+    },
+    Installed {
+        vote: StoredVote,
+    },
+    Failed {
+        why: String,
+    },
 }
 
 #[derive(Serialize, Deserialize)]

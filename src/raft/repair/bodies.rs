@@ -5,7 +5,7 @@
 //! *dead at index X*: no file refers to it in the committed state at X. A receiver that applies up to X before it
 //! answers linearizable reads does not need it.
 
-use crate::base::blocking::{blocking, durable, io_error, is_full};
+use crate::base::blocking::{blocking, compute, durable, io_error, is_full};
 use crate::base::published::Published;
 use crate::parts::Parts;
 use crate::peers::Peers;
@@ -27,8 +27,10 @@ use std::time::{Duration, Instant};
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The most bodies in one request.
 const ASKED_MAX: usize = 256;
-/// How long one response may take.
+/// How long one response may take for a repair, which can ask another node.
 const FETCH_TIME: Duration = Duration::from_secs(30);
+/// The same for a snapshot: the largest one at half a megabit a second.
+const COPY_TIME: Duration = Duration::from_secs(90);
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
 /// The pause after a failed repair of a body.
@@ -85,12 +87,13 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
 /// count.
 pub async fn missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> io::Result<Vec<u64>> {
     let (state, log) = (state.clone(), log.clone());
-    blocking(move || {
-        let is_missing =
-            |index: &u64| if uncertain.contains(index) { !log.has_import(*index) } else { !log.has_body(*index) };
-        Ok(state.live_bodies(from).map(|index| index.0).filter(is_missing).take(ASKED_MAX).collect())
-    })
-    .await
+    blocking(move || Ok(all_missing(&log, &state, from, uncertain).take(ASKED_MAX).collect())).await
+}
+
+fn all_missing(log: &Log, state: &State, from: LogIndex, uncertain: Range<u64>) -> impl Iterator<Item = u64> {
+    let is_missing =
+        move |index: &u64| if uncertain.contains(index) { !log.has_import(*index) } else { !log.has_body(*index) };
+    state.live_bodies(from).map(|index| index.0).filter(is_missing)
 }
 
 /// Fetches bodies from peers into the log.
@@ -106,23 +109,32 @@ pub struct Fetcher {
 impl Fetcher {
     /// Fetch every body to which `state` refers and that is missing here. At the `uncertain` indexes, which are all
     /// above the purge point, the log's own bodies do not count: these entries may never have been committed. Peers
-    /// send only bodies of entries that they have applied ([`serve`]). `fetched` gets the number of bodies so far.
-    /// Returns the dead ones.
+    /// send only bodies of entries that they have applied ([`serve`]). `progress` gets the bytes of files that are
+    /// still missing. Returns the dead bodies.
     pub async fn fetch_missing(
         &self,
         state: &State,
         uncertain: Range<u64>,
-        fetched: impl Fn(u64),
+        progress: impl Fn(u64),
     ) -> io::Result<BTreeSet<u64>> {
         let mut dead = BTreeSet::new();
-        let (mut from, mut count) = (LogIndex(0), 0);
+        let mut from = LogIndex(0);
+        let bytes = |index| state.used_bytes(LogIndex(index));
+        let mut remaining: u64 = compute(|| all_missing(&self.log, state, from, uncertain.clone()).map(bytes).sum());
         loop {
-            let missing = missing(&self.log, state, from, uncertain.clone()).await?;
-            let Some(last) = missing.last() else { return Ok(dead) };
+            progress(remaining);
+            let (mut wanted, mut wanted_bytes) = (Vec::new(), 0);
+            for index in missing(&self.log, state, from, uncertain.clone()).await? {
+                // About one response, so that the progress also moves on a slow link.
+                if wanted_bytes < RESPONSE_BYTES_MAX as u64 {
+                    wanted.push(index);
+                    wanted_bytes += bytes(index);
+                }
+            }
+            let Some(last) = wanted.last() else { return Ok(dead) };
             from = LogIndex(last + 1);
-            count += missing.len() as u64;
-            dead.extend(self.fetch(missing).await?);
-            fetched(count);
+            dead.extend(self.fetch(wanted).await?);
+            remaining = remaining.saturating_sub(wanted_bytes);
         }
     }
 
@@ -154,7 +166,8 @@ impl Fetcher {
         let mut unreadable = 0;
         while unreadable < wanted.len() {
             let asked = &wanted[unreadable..];
-            let (found, body): (Vec<FetchedBody>, _) = self.peers.ask(node, FETCH_BODIES, &asked, FETCH_TIME).await?;
+            let time = if self.is_repair { FETCH_TIME } else { COPY_TIME };
+            let (found, body): (Vec<FetchedBody>, _) = self.peers.ask(node, FETCH_BODIES, &asked, time).await?;
             let answered = found.len();
             if answered == 0 || answered > asked.len() {
                 return Err(io::Error::other(format!("{answered} responses for {} bodies", asked.len())));

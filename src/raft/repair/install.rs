@@ -96,7 +96,7 @@ impl Installer {
         *self.current.lock().await = Some(transfer);
         let (raft, parts) = (raft.clone(), parts.clone());
         tokio::spawn(stop.run_until_cancelled_owned(async move {
-            let done = match install(&raft, &parts, from, begin, queue, &report).await {
+            let done = match install(&raft, &parts, from, begin, queue).await {
                 Ok(vote) => Progress::Installed { vote: vote.into() },
                 Err(e) => Progress::Failed { why: e.to_string() },
             };
@@ -152,7 +152,6 @@ async fn install(
     from: NodeId,
     begin: SnapshotBegin,
     queue: mpsc::Receiver<Bytes>,
-    report: &watch::Sender<Progress>,
 ) -> io::Result<Vote> {
     let space = parts.space.clone().lock_owned().await;
     let (state, bytes) = import(&begin, queue).await?;
@@ -162,11 +161,11 @@ async fn install(
     sources.sort_by_key(|(node, _)| *node != from);
     let log = parts.log.clone();
     let fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
-    let fetched = |bodies_fetched| drop(report.send_replace(Progress::Working { bodies_fetched }));
+    let copying = parts.catching_up.begin_copy(parts.own);
     // Without an end: entries that a leader appends meanwhile may be truncated again, and their bodies with them.
     // Fetched bodies remain.
     let uncertain = parts.published.applied().0 + 1..u64::MAX;
-    let dead = fetcher.fetch_missing(&state, uncertain, fetched).await?;
+    let dead = fetcher.fetch_missing(&state, uncertain, |remaining| copying.note(remaining)).await?;
     let (free, needed) = log.space_for_snapshot();
     // The own snapshot may be small. The file of this one is about as long as its items.
     if free < needed.max(bytes + bytes / 8) {

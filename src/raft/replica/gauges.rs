@@ -3,9 +3,11 @@
 use super::Replica;
 use crate::base::blocking::compute;
 use crate::leases::LeaseHolders;
+use crate::members::catching_up::CatchUp;
 use crate::members::progress;
 use keelfs_base::telemetry::timings::Histogram;
 use keelfs_net::NodeId;
+use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 #[derive(Clone, Debug)]
@@ -23,6 +25,11 @@ pub struct Gauges {
 }
 
 impl Replica {
+    /// The members that lack much data, as far as this node knows.
+    pub fn catching_up(&self) -> BTreeMap<NodeId, CatchUp> {
+        self.parts.catching_up.all()
+    }
+
     /// When a pass of the scrub last ended, since 1970.
     pub fn scrub_ended_seconds(&self) -> Option<u64> {
         self.scrub.ended_seconds()

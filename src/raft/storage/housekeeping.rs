@@ -163,6 +163,7 @@ impl Housekeeping {
         if self.parts.log.bytes_since(done.grown.1) >= PAUSE_BYTES {
             done.grown = (Instant::now(), self.parts.published.applied().0);
         }
+        self.note_lags();
         self.transfer_if_full().await;
         self.parts.views.end_idle();
         let report = self.parts.reports.now();
@@ -193,6 +194,18 @@ impl Housekeeping {
             _ => {}
         }
         (done.full, done.short) = (full, self.parts.disks.is_nearly_full());
+    }
+
+    /// Only a leader knows them. Members that are silent or full do not catch up.
+    fn note_lags(&self) {
+        let (Parts { own, log, disks, published, catching_up, .. }, report) = (&*self.parts, self.parts.reports.now());
+        let uncommitted = log.bytes_since(published.applied().0);
+        let others = report.replication.iter().flatten().filter(|(node, _)| *node != own && disks.has_space(**node));
+        let lags = others.map(|(node, matched)| {
+            let lacking = log.bytes_since(matched.map_or(0, |id| id.index));
+            (*node, lacking.saturating_sub(uncommitted))
+        });
+        catching_up.note_lags(*own, &lags.collect());
     }
 
     /// A leader with a full disk transfers leadership to a node with space.

@@ -76,6 +76,7 @@ fn parts_alone(log: &Log) -> Arc<Parts> {
         reports,
         leases: Leases::new(trust, published.clone(), None),
         disks: Arc::new(Disks::new(1, log.clone())),
+        catching_up: Default::default(),
         downtime: Downtime::new(log.clone(), published.clone()),
         views: Views::new(published.clone()),
         published,
