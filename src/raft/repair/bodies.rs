@@ -27,10 +27,8 @@ use std::time::{Duration, Instant};
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// The most bodies in one request.
 const ASKED_MAX: usize = 256;
-/// How long one response may take for a repair, which can ask another node.
+/// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(30);
-/// The same for a snapshot: the largest one at half a megabit a second.
-const COPY_TIME: Duration = Duration::from_secs(90);
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
 /// The pause after a failed repair of a body.
@@ -166,8 +164,7 @@ impl Fetcher {
         let mut unreadable = 0;
         while unreadable < wanted.len() {
             let asked = &wanted[unreadable..];
-            let time = if self.is_repair { FETCH_TIME } else { COPY_TIME };
-            let (found, body): (Vec<FetchedBody>, _) = self.peers.ask(node, FETCH_BODIES, &asked, time).await?;
+            let (found, body): (Vec<FetchedBody>, _) = self.peers.ask(node, FETCH_BODIES, &asked, FETCH_TIME).await?;
             let answered = found.len();
             if answered == 0 || answered > asked.len() {
                 return Err(io::Error::other(format!("{answered} responses for {} bodies", asked.len())));

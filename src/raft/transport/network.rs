@@ -24,6 +24,7 @@ use crate::parts::Parts;
 use crate::peers::links::call;
 use crate::peers::messages::{self, Appended, Progress, SnapshotBegin, SnapshotItems, Transfer, Transferred};
 use crate::storage::snapshot::{self, SnapshotData};
+use crate::storage::tail::weight;
 use bytes::Bytes;
 use futures_util::Stream;
 use keelfs_net::{Link, NetError, NodeId, Purpose};
@@ -41,6 +42,9 @@ use std::time::{Duration, Instant};
 
 /// How long an AppendEntries may take: transfer and fsync on a slow machine.
 const APPEND_TIME: Duration = Duration::from_secs(8);
+/// A request gets a further second for each so many bytes in flight. Otherwise the end of a full pipeline would time out
+/// on a slow link, and be sent twice.
+const SLOW_LINK_BYTES_PER_SECOND: u64 = 128 << 10;
 /// How long the response to one message of a snapshot may take.
 const SNAPSHOT_MESSAGE_TIME: Duration = Duration::from_secs(30);
 /// How often the receiver of a snapshot is asked for its progress.
@@ -187,12 +191,20 @@ impl RaftNetworkV2<Types> for Connection {
     {
         Box::pin(async move {
             let (link, time) = (self.link(self.purpose)?, option.hard_ttl().max(APPEND_TIME));
+            let in_flight = Arc::new(AtomicU64::new(0));
             Ok(pipeline(input, self.parts.appended.subscribe(), move |request| {
-                let (connection, link) = (self.clone(), link.clone());
+                let (connection, link, in_flight) = (self.clone(), link.clone(), in_flight.clone());
                 async move {
                     let (previous, last) = (request.prev_log_id, last_of(&request));
-                    let response = connection.append(&link, request, time).await?;
-                    Ok(async move { append_result(response.await?, previous, last) })
+                    let bytes = request.entries.iter().map(weight).sum::<usize>() as u64;
+                    let bytes_before = in_flight.fetch_add(bytes, Ordering::Relaxed);
+                    let transfer = Duration::from_secs((bytes_before + bytes) / SLOW_LINK_BYTES_PER_SECOND);
+                    let response = connection.append(&link, request, time + transfer).await?;
+                    Ok(async move {
+                        let response = response.await?;
+                        in_flight.fetch_sub(bytes, Ordering::Relaxed);
+                        append_result(response, previous, last)
+                    })
                 }
             }))
         })
