@@ -71,10 +71,12 @@ pub enum Bug {
     LossIgnored,
     /// The log frees data that only a snapshot of the tree has.
     SnapshotDataFreed,
+    /// A rewrite also replaces what was written after the leader had read the data.
+    RewriteOvertakesWrite,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 31] = [
+    pub const ALL: [Bug; 32] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -106,6 +108,7 @@ impl Bug {
         Bug::SyncWithoutWait,
         Bug::LossIgnored,
         Bug::SnapshotDataFreed,
+        Bug::RewriteOvertakesWrite,
     ];
 }
 

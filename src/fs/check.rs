@@ -111,6 +111,7 @@ impl State {
             ("dentries", self.dentries.sum_is_correct()),
             ("extents", self.extents.sum_is_correct()),
             ("attributes", self.xattrs.sum_is_correct()),
+            ("corrections", self.corrections.sum_is_correct()),
             ("sessions", self.sessions.sum_is_correct()),
             ("replies", self.replies.sum_is_correct()),
             ("orphans", self.orphans.sum_is_correct()),
@@ -277,6 +278,8 @@ impl State {
         let exists = |ino: &Ino| self.inodes.contains(ino);
         let extent = self.extents.iter().find(|((ino, _), _)| !exists(ino));
         ensure("I6", extent.is_none(), || format!("extent of a missing file: {extent:?}"))?;
+        let correction = self.corrections.iter().find(|(ino, _)| !exists(ino));
+        ensure("I6", correction.is_none(), || format!("correction of a missing file: {correction:?}"))?;
         let xattr = self.xattrs.iter().find(|((ino, _), _)| !exists(ino));
         ensure("I12", xattr.is_none(), || format!("attribute of a missing inode: {xattr:?}"))?;
         let orphan = self.orphans.iter().find(|(ino, _)| !exists(ino));

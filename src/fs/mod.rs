@@ -45,6 +45,7 @@ pub use interface::event::*;
 pub use interface::loss::*;
 pub use interface::query::*;
 pub use interface::reply::*;
+pub use interface::rewrite::*;
 pub use interface::snapshot::*;
 pub use interface::syntax;
 pub use interface::transaction::*;

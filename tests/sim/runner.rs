@@ -109,6 +109,7 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::LockOutlastsSession => &["locks: both were held "],
         Bug::HistoryWithGap => &["events: "],
         Bug::SnapshotDataFreed => &["snapshots: "],
+        Bug::RewriteOvertakesWrite => &["bytes that no client wrote", "linearizability of register ", "stale read: "],
         Bug::TornTransaction => &["half a transaction "],
         Bug::ReadWithoutRecall | Bug::GrantWithoutMarker | Bug::SyncWithoutWait | Bug::LossIgnored => {
             &["write-behind: "]

@@ -56,6 +56,10 @@ impl State {
     }
 
     fn apply_outside_session(&mut self, entry: &Entry, command: &Command, body_length: u64) -> Outcome {
+        if let Command::Rewrite(rewrite) = command {
+            self.check_form(command, body_length)?;
+            return self.rewrite(entry, rewrite);
+        }
         if body_length != 0 {
             return Err(Refusal::Invalid);
         }
@@ -123,6 +127,7 @@ impl State {
             | Command::Expire { .. }
             | Command::Tick
             | Command::Recall(_)
+            | Command::Rewrite(_)
             | Command::Node(_) => Err(Refusal::Invalid),
             Command::Queued(_) => Err(Refusal::Invalid),
             Command::KeepAlive { closed } => self.keep_alive(entry, closed),

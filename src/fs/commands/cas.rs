@@ -23,7 +23,7 @@ impl State {
         self.file(ino)?;
         check_version(self.linked_inode(ino)?, Expected::Version(expected))?;
         self.check_data(ino, length.into(), self.file(ino)?.allocated())?;
-        self.rewrite(entry, ino, length);
+        self.replace_content(entry, ino, length);
         self.change_deadline(entry, ino, expiry);
         self.attributes_reply(ino)
     }
@@ -38,7 +38,7 @@ impl State {
         (mode, length): (u32, u32),
     ) -> Outcome {
         let ino = self.file_to_put(entry, (parent, name), expected, expiry, (mode, length.into()))?;
-        self.rewrite(entry, ino, length);
+        self.replace_content(entry, ino, length);
         self.attributes_reply(ino)
     }
 

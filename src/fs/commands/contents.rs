@@ -43,7 +43,7 @@ impl State {
     }
 
     /// Replace the whole content by the body of the entry.
-    pub(super) fn rewrite(&mut self, entry: &Entry, ino: Ino, length: u32) {
+    pub(super) fn replace_content(&mut self, entry: &Entry, ino: Ino, length: u32) {
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, 0, u64::MAX);
             if length > 0 {
@@ -82,6 +82,9 @@ impl State {
             entry.mark_content(inode);
             drop_privileges(inode, entry);
         });
+        if self.inodes.get(&ino).is_some_and(|inode| inode.allocated() == 0) {
+            self.corrections.remove(&ino);
+        }
         self.drop_capabilities(ino);
         self.record(EventKind::Write, ino);
     }

@@ -164,7 +164,12 @@ impl State {
         if guards_a_command || !self.have_same_attributes(plan, file)? {
             return Ok(false);
         }
-        are_equal(plan, self.extents_of(file.live), self.extents_of(file.restored))
+        // A snapshot in which the file has its current version may have it from before a rewrite.
+        let version = |tree: &State| tree.inodes.get(&file.live).map(|inode| inode.version);
+        let correction = self.corrections.get(&file.restored);
+        let mut unchanged = self.trees().take_while(|tree| version(tree) == version(self));
+        let source = unchanged.find(|tree| tree.corrections.get(&file.live) == correction);
+        are_equal(plan, source.unwrap_or(self).extents_of(file.live), self.extents_of(file.restored))
     }
 
     fn have_same_attributes(&self, plan: &mut MergePlan, Pair { live, restored }: Pair) -> Result<bool, Refusal> {

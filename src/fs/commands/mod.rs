@@ -23,6 +23,7 @@ pub mod ranges;
 pub mod recalls;
 pub mod rename;
 pub mod restore;
+pub mod rewrite;
 pub mod sessions;
 pub mod snapshots;
 pub mod transaction;

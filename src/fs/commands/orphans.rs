@@ -92,6 +92,7 @@ impl State {
     pub(super) fn delete_inode(&mut self, ino: Ino) {
         let offsets: Vec<_> = self.extents_of(ino).map(|(offset, _)| offset).collect();
         offsets.iter().for_each(|offset| self.remove_extent(ino, *offset));
+        self.corrections.remove(&ino);
         self.remove_xattrs(ino);
         self.locks.forget(ino);
         self.put_quota(ino, None);

@@ -101,10 +101,14 @@ impl State {
             return Err(Refusal::Invalid);
         }
         let (shared, length) = source.share(from.live(), from_offset, length);
+        let correction = source.corrections.get(&from.live()).copied();
         let end = to_offset.saturating_add(length);
         let bytes = shared.iter().fold(0_u64, |sum, (_, extent)| sum.saturating_add(extent.length.into()));
         if quotas == Quotas::Judge {
             self.check_range(to, (to_offset, end), bytes)?;
+        }
+        if self.file(to)?.allocated() == 0 {
+            self.corrections.set(to, correction);
         }
         self.snapshots.note_shared(shared.len());
         self.update_content(entry, to, |state, size| {

@@ -113,8 +113,8 @@ impl State {
         let Some(due) = self.snapshots.schedules.get(schedule).filter(|it| it.next <= entry.now).cloned() else {
             return Ok(());
         };
-        let last = self.snapshots.records().rfind(|record| record.schedule.as_ref() == Some(schedule));
-        let is_unchanged = last.is_some_and(|last| last.hash == self.tree_to_keep().tree_hash());
+        let last = self.snapshots.all().iter().rfind(|it| it.record.schedule.as_ref() == Some(schedule));
+        let is_unchanged = last.is_some_and(|last| last.tree.visible_hash() == self.tree_to_keep().visible_hash());
         let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };
         // A late run does not delay the following ones.
         let late_ns = entry.now.0.saturating_sub(due.next.0).checked_rem(due.every_ns).unwrap_or(0);

@@ -23,7 +23,7 @@ impl State {
     pub(super) fn stage(&mut self, entry: &Entry, length: u32) -> Outcome {
         let ino = self.allocate_inode(entry, Inode { nlink: 0, ..new_inode(entry, &root(), InodeKind::EMPTY_FILE, 0) });
         self.hold_new_orphan(entry.session, ino);
-        self.rewrite(entry, ino, length);
+        self.replace_content(entry, ino, length);
         self.attributes_reply(ino)
     }
 

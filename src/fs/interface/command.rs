@@ -6,6 +6,7 @@
 //! command holds only their length.
 
 use super::delegation::{Blocked, Grant};
+use super::rewrite::Rewrite;
 use super::snapshot::SnapshotCommand;
 use super::transaction::Transaction;
 use super::types::{ClusterTime, Credentials, Ino, Location, LogIndex, Name, Sequence, SessionId, Timestamp};
@@ -302,6 +303,10 @@ pub enum Command {
         session: SessionId,
         changes: u32,
     },
+
+    // --- since format 12
+    /// Proposed by the leader. It changes nothing that a client can see.
+    Rewrite(Rewrite),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,6 +2,7 @@
 
 use super::command::{AllocateMode, Command, LockMode, Queued, QueuedStep, RenameMode, RestoreStep};
 use super::delegation::{Blocked, COURTESY_FORMAT, Cause, DELEGATIONS_FORMAT};
+use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
 use super::types::{FORMAT_MIN, Ino, Location, Name};
@@ -149,6 +150,10 @@ impl Command {
             Command::ReportLoss { .. } => on([]).since(COURTESY_FORMAT),
             Command::Recall(Blocked { cause: Cause::Shutdown, .. }) => on([]).since(COURTESY_FORMAT).by(Nodes),
             Command::Recall(_) => on([]).since(DELEGATIONS_FORMAT).by(Nodes),
+            // Without an operand, it recalls no delegation and outdates no answer. It may be what frees a full disk.
+            Command::Rewrite(rewrite) => {
+                on([]).since(REWRITES_FORMAT).by(Nodes).body(rewrite.length()).grows(false).effort(Anything)
+            }
             Command::Snapshot(command) => {
                 let is_leaders =
                     matches!(command, SnapshotCommand::RunSchedule { .. } | SnapshotCommand::GiveUp { .. });

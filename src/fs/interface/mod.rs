@@ -8,6 +8,7 @@ pub mod event;
 pub mod loss;
 pub mod query;
 pub mod reply;
+pub mod rewrite;
 pub mod snapshot;
 pub mod syntax;
 pub mod transaction;

@@ -68,7 +68,7 @@ impl State {
             InodeKind::Directory { default_ttl_ns, .. } => hash_of(&(default_ttl_ns, self.quotas.get(&ino))),
             // One changed byte must not cost a visit of a million extents.
             _ if is_in_both => hash_of(&(inode.version, inode.mtime)),
-            kind => self.extents_of(ino).fold(hash_of(&(kind, inode.mtime)), |hash, extent| hash_of(&(hash, extent))),
+            kind => hash_of(&(kind, inode.mtime, self.data_fingerprint(ino))),
         };
         hash_of(&(content, inode.mode, inode.uid, inode.gid, inode.is_lasting(), self.xattrs_of(ino).collect_vec()))
     }

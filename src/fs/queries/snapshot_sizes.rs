@@ -18,7 +18,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 /// The charge for one item, with its share of the indexes and of the nodes above its run.
 const ITEM_BYTES: u64 = 256;
-/// The charge for the count of a body's extents.
+/// The charge for the count of a body's used bytes.
 const COUNT_BYTES: u64 = 24;
 /// The log frees smaller bodies only when much of their segment is dead, so many more of them must go.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
@@ -111,6 +111,7 @@ impl State {
             charge(&self.xattrs, &newer.xattrs, |((_, name), old, _)| {
                 old.map(Bytes::len).map_or(0, |value| value.saturating_add(name.len()) as u64)
             }),
+            charge(&self.corrections, &newer.corrections, |_| 0) / 2,
             charge(&self.quotas, &newer.quotas, |_| 0),
         ];
         charges.into_iter().fold(0, u64::saturating_add)

@@ -454,7 +454,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::Transaction(transaction) => transaction.directories_mut(),
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
-        Command::Recall(_) | Command::ReportLoss { .. } => Vec::new(),
+        Command::Recall(_) | Command::Rewrite(_) | Command::ReportLoss { .. } => Vec::new(),
         // The state machine keeps them within the root that the grant names.
         Command::Queued(_) => Vec::new(),
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
-//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Schedules?, (Snapshot, Older*)*, End
+//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Schedules?, (Snapshot, Older*)*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -63,6 +63,8 @@ pub enum Item {
     Older(Vec<Older>),
     /// Since format 11.
     Losses(Vec<Loss>),
+    /// Since format 12.
+    Corrections(Vec<(Ino, u128)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -118,6 +120,7 @@ impl State {
             .chain(batches(active.iter().map(|(id, it)| (*id, it.clone())), |_| 0).map(Item::Delegations))
             .chain(batches(shares.iter().map(|(key, share)| (*key, *share)), |_| 0).map(Item::Shares))
             .chain(batches(losses.iter().map(|(_, loss)| loss.clone()), loss_bytes).map(Item::Losses))
+            .chain(batches(self.corrections.iter().map(|(ino, it)| (*ino, *it)), |_| 0).map(Item::Corrections))
             .chain((self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect())))
             .chain(snapshots)
             .chain(once(Item::End))
@@ -292,6 +295,7 @@ impl State {
             Item::Delegations(items) => self.delegations.active.extend(items.into_iter()),
             Item::Shares(items) => self.delegations.shares.extend(items.into_iter()),
             Item::Losses(items) => self.delegations.losses.extend(items.into_iter().map(|loss| (loss.session, loss))),
+            Item::Corrections(items) => self.corrections.extend(items.into_iter()),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

@@ -55,7 +55,7 @@ use totals::{Counted, Total, Totals};
 /// I4  Every inode number is below `next_ino`, which only rises. The root exists.
 /// I5  A directory counts its entries. Their cookies are unique and below the directory's next cookie.
 /// I6  Extents belong to files, are not empty, do not overlap, and end within the file. A file counts the bytes they
-///     cover.
+///     cover. Corrections belong to existing inodes.
 /// I7  An inode without a name is an orphan. It counts the sessions that hold it; these exist, and there is at least
 ///     one.
 /// I8  Kept replies belong to existing sessions, are not below `first_outstanding`, and are counted and bounded.
@@ -109,6 +109,8 @@ pub struct State {
     pub(super) delegations: Delegations,
     /// Since format 10.
     pub(super) snapshots: Snapshots<State>,
+    /// For [`State::data_fingerprint`], of the files that were rewritten. Since format 12.
+    pub(super) corrections: HashedMap<Ino, u128>,
     /// This is the tree of a snapshot. Its lookups find only [lasting](Inode::is_lasting) inodes.
     pub(super) is_snapshot: bool,
     pub(super) derived: Derived,
@@ -187,6 +189,7 @@ impl State {
             lifetimes: HashedMap::default(),
             delegations: Delegations::default(),
             snapshots: Snapshots::default(),
+            corrections: HashedMap::default(),
             is_snapshot: false,
             events: Events::default(),
             derived: Derived::default(),
@@ -236,11 +239,17 @@ impl State {
                     crate::SNAPSHOTS_FORMAT => hash_of(&(hash, self.delegations.digests(), self.snapshots.digest())),
                     _ => {
                         let losses = self.delegations.losses.digest();
-                        hash_of(&(hash, self.delegations.digests(), self.snapshots.digest(), losses))
+                        let hash = hash_of(&(hash, self.delegations.digests(), self.snapshots.digest(), losses));
+                        self.with_corrections(hash)
                     }
                 }
             }
         }
+    }
+
+    /// Without corrections, a hash stays that of the formats before them.
+    fn with_corrections(&self, hash: u128) -> u128 {
+        if self.corrections.len() == 0 { hash } else { hash_of(&(hash, self.corrections.digest())) }
     }
 
     fn hash_of_items(&self) -> u128 {

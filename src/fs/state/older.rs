@@ -15,6 +15,8 @@ pub enum Older {
     Extent((Ino, u64), Option<Extent>),
     Xattr((Ino, Bytes), Option<Bytes>),
     Quota(Ino, Option<Quota>),
+    /// Since format 12.
+    Correction(Ino, Option<u128>),
 }
 
 impl Older {
@@ -24,7 +26,7 @@ impl Older {
             Older::Inode(_, inode) => inode.as_ref().map_or(0, Inode::target_bytes),
             Older::Dentry((_, name), _) => name.as_bytes().len(),
             Older::Xattr((_, name), value) => name.len().saturating_add(value.as_ref().map_or(0, Bytes::len)),
-            Older::Extent(..) | Older::Quota(..) => 0,
+            Older::Extent(..) | Older::Quota(..) | Older::Correction(..) => 0,
         }
     }
 }
@@ -34,6 +36,7 @@ impl State {
         let inodes = self.inodes.verified_diff(&newer.inodes).map(|(ino, old, _)| Older::Inode(*ino, old.cloned()));
         // All removals come first: after an exchange of entries, a cookie belongs to another name.
         let dentries = || self.dentries.verified_diff(&newer.dentries);
+        let corrections = self.corrections.verified_diff(&newer.corrections);
         inodes
             .chain(dentries().filter_map(|(key, _, new)| new.map(|_| Older::Dentry(key.clone(), None))))
             .chain(dentries().filter_map(|(key, old, _)| old.map(|old| Older::Dentry(key.clone(), Some(*old)))))
@@ -42,6 +45,7 @@ impl State {
                 self.xattrs.verified_diff(&newer.xattrs).map(|(key, old, _)| Older::Xattr(key.clone(), old.cloned())),
             )
             .chain(self.quotas.verified_diff(&newer.quotas).map(|(ino, old, _)| Older::Quota(*ino, old.copied())))
+            .chain(corrections.map(|(ino, old, _)| Older::Correction(*ino, old.copied())))
     }
 
     /// A snapshot has no indexes of deadlines and no totals.
@@ -54,6 +58,7 @@ impl State {
             Older::Extent((ino, offset), None) => self.remove_extent(ino, offset),
             Older::Xattr(key, value) => self.xattrs.set(key, value),
             Older::Quota(ino, quota) => self.quotas.set(ino, quota),
+            Older::Correction(ino, correction) => self.corrections.set(ino, correction),
         }
     }
 }

@@ -12,18 +12,25 @@ impl State {
     /// The hash of all that a snapshot contains.
     pub(crate) fn tree_hash(&self) -> u128 {
         let State { inodes, dentries, extents, xattrs, quotas, .. } = self;
-        hash_of(&[inodes.digest(), dentries.digest(), extents.digest(), xattrs.digest(), quotas.digest()])
+        let digests = [inodes.digest(), dentries.digest(), extents.digest(), xattrs.digest(), quotas.digest()];
+        self.with_corrections(hash_of(&digests))
+    }
+
+    /// The hash of what users can see of a tree. Only a rewrite changes extents without their inode.
+    pub(crate) fn visible_hash(&self) -> u128 {
+        hash_of(&[self.inodes.digest(), self.dentries.digest(), self.xattrs.digest(), self.quotas.digest()])
     }
 
     /// This tree as that of a snapshot.
     pub(crate) fn frozen(&self, record: &Record) -> State {
-        let State { format, next_ino, inodes, dentries, extents, xattrs, quotas, derived, .. } = self.clone();
+        let State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, .. } =
+            self.clone();
         let Derived { cookies, links, bodies, allocated, .. } = derived;
         let derived = Derived { cookies, links, bodies, allocated, ..Derived::default() };
         let Record { index: applied, cluster, clock, .. } = *record;
         let mut empty = State { is_snapshot: true, applied, cluster, clock, ..State::without_root() };
         empty.snapshots.counters.shared_extents = record.shared_extents;
-        State { format, next_ino, inodes, dentries, extents, xattrs, quotas, derived, ..empty }
+        State { format, next_ino, inodes, dentries, extents, xattrs, quotas, corrections, derived, ..empty }
     }
 
     /// The tree that an inode is in: this one, or that of a snapshot.

@@ -18,6 +18,8 @@ const ITEMS_8: &str = include_str!("items-8.hex");
 const ITEMS_9: &str = include_str!("items-9.hex");
 const ITEMS_10: &str = include_str!("items-10.hex");
 const ITEMS_11: &str = include_str!("items-11.hex");
+const ITEMS_12: &str = include_str!("items-12.hex");
+const STATE_HASH_12: &str = "c57d98b31e293c30ecf953185d14a8aa";
 const STATE_HASH_11: &str = "243565eed368738d52c7b0586b441e84";
 const STATE_HASH_10: &str = "5fec21d1d724572e39ddfa0c62d743f1";
 const STATE_HASH_9: &str = "6f4d853d15f4baa884ae7efd32ac4c63";
@@ -236,6 +238,10 @@ fn since_format_11() -> Vec<Command> {
     vec![Command::ReportLoss { session: SessionId(7), changes: 300 }, recall, Command::Restore(merge)]
 }
 
+fn rewrite(ino: Ino, index: LogIndex) -> Command {
+    Command::Rewrite(Rewrite { ino, extents: vec![CopiedExtent { start: 3, length: 4, index, offset: 3 }] })
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -253,6 +259,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_9(),
         since_format_10(),
         since_format_11(),
+        vec![rewrite(Ino(2), LogIndex(300))],
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -308,7 +315,7 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let mut apply = |request: Request| {
         let stamp =
             Stamp { index: LogIndex(state.applied().0 + 1), cluster: state.cluster_time(), wall: state.wall_time() };
-        state.apply(stamp, &request, 0).unwrap();
+        state.apply(stamp, &request, request.command.body_length()).unwrap();
         state.clone()
     };
     let raise = |format| request(SessionId(0), 0, 0, USER, Command::Node(NodeCommand::Raise { format }));
@@ -353,7 +360,12 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let lost = apply(request(holder, 1, 1, USER, Command::CloseSession));
     assert_eq!(lost.recorded_losses().count(), 1);
     compare_state(&lost, ITEMS_11, STATE_HASH_11);
-    assert_eq!(apply(raise(2)).format(), 11, "the format never falls");
+    apply(raise(12));
+    let make = Command::Make { parent: Ino::ROOT, name: name("worn"), node: NewNode::File, mode: 0o600, umask: 0 };
+    let ino = Ino(apply(as_root(110, make)).next_ino - 1);
+    let written = apply(as_root(111, Command::Append { ino, length: 9 })).applied();
+    compare_state(&apply(Request::sessionless(rewrite(ino, written))), ITEMS_12, STATE_HASH_12);
+    assert_eq!(apply(raise(2)).format(), 12, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

@@ -42,6 +42,10 @@ enum Act {
     ListDue,
     /// The leader proposes what it listed, possibly much later.
     Propose,
+    /// The leader proposes the rewrites that it has read earlier, and reads the next ones. It skips every n-th extent.
+    Rewrite {
+        skipped: usize,
+    },
     Compare,
     Reimport,
 }
@@ -235,6 +239,7 @@ fn act() -> BoxedStrategy<Act> {
         4 => prop_oneof![4 => 0..12u64, 1 => 24..34u64].prop_map(|s| Act::Advance { ns: s * SECOND_NS + s }),
         5 => Just(Act::ListDue),
         3 => Just(Act::Propose),
+        10 => (2..9usize).prop_map(|skipped| Act::Rewrite { skipped }),
         3 => Just(Act::Compare),
         1 => Just(Act::Reimport),
     ]
@@ -249,11 +254,19 @@ struct Pair {
     clients: Vec<Client>,
     sent: Vec<Vec<(Request, Bytes)>>,
     due: Vec<Command>,
+    rewrites: Vec<(Rewrite, Bytes)>,
 }
 
 impl Pair {
     fn new() -> Pair {
-        let mut pair = Pair { world: World::new(), naive: Naive::new(), clients: vec![], sent: vec![], due: vec![] };
+        let mut pair = Pair {
+            world: World::new(),
+            naive: Naive::new(),
+            clients: vec![],
+            sent: vec![],
+            due: vec![],
+            rewrites: vec![],
+        };
         pair.lead(Command::Node(NodeCommand::Raise { format: FORMAT }));
         pair.open();
         pair.open();
@@ -291,6 +304,13 @@ impl Pair {
                 assert_eq!(self.due, self.naive.due(self.world.now_ns), "commands that are due");
             }
             Act::Propose => std::mem::take(&mut self.due).into_iter().for_each(|command| self.lead(command)),
+            Act::Rewrite { skipped } => {
+                for (rewrite, body) in std::mem::take(&mut self.rewrites) {
+                    self.both(Request::sessionless(Command::Rewrite(rewrite)), body);
+                    assert_eq!(self.world.state.take_events(), []);
+                }
+                self.rewrites = (2..30).filter_map(|ino| self.world.read_rewrite(Ino(ino), *skipped)).collect();
+            }
             Act::Compare => self.naive.compare(&self.world),
             Act::Reimport => self.world.reimport(),
         }

@@ -124,7 +124,7 @@ impl Naive {
 
     fn lead(&mut self, command: &Command) -> Outcome {
         match command {
-            Command::Tick | Command::Node(_) => {}
+            Command::Tick | Command::Node(_) | Command::Rewrite(_) => {}
             Command::Expire { ino, deadline } => {
                 if self.due_at(*ino) == Some(deadline.0) && deadline.0 <= self.now {
                     self.unname(*ino);

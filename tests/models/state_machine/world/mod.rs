@@ -136,6 +136,24 @@ impl World {
         Ok(bytes)
     }
 
+    /// A rewrite of a file without every n-th of its pieces, and its body. `None`: there is nothing to rewrite.
+    pub fn read_rewrite(&self, ino: Ino, skipped: usize) -> Option<(Rewrite, Bytes)> {
+        let (mut extents, mut body, mut start) = (Vec::new(), Vec::new(), 0);
+        for (number, piece) in (1..).zip(self.layout(ino, 0, u64::MAX).ok()?.pieces) {
+            match piece {
+                Piece::Hole { length } => start += length,
+                Piece::Body { index, offset, length } => {
+                    if number % skipped != 0 {
+                        extents.push(CopiedExtent { start, length, index, offset });
+                        body.extend(self.bytes(ino, start, length.into()).ok()?);
+                    }
+                    start += u64::from(length);
+                }
+            }
+        }
+        (!extents.is_empty()).then(|| (Rewrite { ino, extents }, body.into()))
+    }
+
     /// All entries of a directory, read two at a time, as with a small buffer.
     pub fn list(&self, ino: Ino) -> Result<Vec<DirectoryEntry>, Refusal> {
         let (mut all, mut after) = (Vec::new(), 0);
