@@ -12,7 +12,7 @@
 //! | 2 | `state` | the data, its numbered invariants, its hash, and its export |
 //! | 3 | `commands` | changes: one file for each group of commands |
 //! | 4 | `queries` | reads, and a directory as the whole tree for limited keys |
-//! | 5 | `check` `shadow` | checks of the invariants; the part of the state that a client has borrowed |
+//! | 5 | `check` `shadow` `wear` | checks of the invariants; the part of the state that a client has borrowed; what to rewrite |
 //!
 //! Deliberately absent: IO, clocks, randomness, async, iteration over hash maps, floats, and panics on any input. An
 //! entry that caused a panic would stop all replicas, and again after each restart; hence the lints below.
@@ -36,6 +36,7 @@ mod shadow;
 mod state;
 #[cfg(test)]
 mod tests;
+pub mod wear;
 
 pub use commands::members::RejectionReason;
 pub use commands::xattrs::CAPABILITIES;

@@ -9,7 +9,7 @@ use crate::state::hashed_map::HashedMap;
 use crate::state::inode::Inode;
 use crate::state::packed_map::{Difference, RUN_ITEMS_MAX};
 use crate::state::trees::Snapshot;
-use crate::{LogIndex, Shortage, SnapshotCommand, SnapshotSize, Verdict};
+use crate::{LogIndex, Rewrite, Shortage, SnapshotCommand, SnapshotSize, Verdict};
 use bytes::Bytes;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use serde::Serialize;
@@ -31,6 +31,20 @@ impl State {
             sizes.entry(snapshot).and_modify(|size| size.disk_bytes = size.disk_bytes.saturating_add(bytes));
         }
         sizes
+    }
+
+    /// What rewrites may add to the charges. The last quarter of the limit is left to the changes of clients.
+    pub fn spare_snapshot_memory(&self) -> u64 {
+        let limit = self.snapshots.counters.memory_bytes_max;
+        self.charges().map(|(_, charge)| charge).fold(limit.saturating_sub(limit / 4), u64::saturating_sub)
+    }
+
+    /// About how much a rewrite adds to them.
+    pub fn charge_of(&self, rewrite: &Rewrite) -> u64 {
+        match rewrite.extents.iter().filter(|extent| self.is_in_snapshot(extent.index)).count() {
+            0 => 0,
+            shared => (shared.saturating_add(RUN_ITEMS_MAX) as u64).saturating_mul(ITEM_BYTES),
+        }
     }
 
     /// Fill in the verdict of a command that takes a snapshot.

@@ -11,6 +11,11 @@ impl State {
         Usage { inodes: self.inodes.len() as u64, bytes: self.derived.allocated }
     }
 
+    /// Of the live tree.
+    pub fn extent_count(&self) -> u64 {
+        self.extents.len() as u64
+    }
+
     /// Of all quotas that apply to an inode, those count that leave the least space.
     pub(crate) fn space(&self, ino: Ino) -> Result<Space, Refusal> {
         self.inode(ino)?;

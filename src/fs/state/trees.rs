@@ -4,7 +4,7 @@ use super::State;
 use super::derived::Derived;
 use super::hash::hash_of;
 use super::snapshots::{self, Record};
-use crate::{Ino, Refusal};
+use crate::{Ino, LogIndex, Refusal};
 
 pub(crate) type Snapshot = snapshots::Snapshot<State>;
 
@@ -43,6 +43,12 @@ impl State {
     /// The live tree, and then those of the snapshots from the newest to the oldest.
     pub(crate) fn trees(&self) -> impl Iterator<Item = &State> {
         [self].into_iter().chain(self.snapshots.all().iter().rev().map(|snapshot| &*snapshot.tree))
+    }
+
+    /// Whether a snapshot has data in the body of this entry.
+    pub(crate) fn is_in_snapshot(&self, index: LogIndex) -> bool {
+        let mut later = self.trees().skip(1).take_while(|tree| tree.applied > index);
+        later.any(|tree| tree.derived.bodies.contains_key(&index))
     }
 
     /// Each snapshot with the next newer tree, from the newest to the oldest.

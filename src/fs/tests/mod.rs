@@ -28,6 +28,7 @@ mod transactions;
 mod tree;
 mod versions;
 mod virtuals;
+mod wear;
 
 use super::*;
 use ::bytes::Bytes;

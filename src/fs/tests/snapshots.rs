@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 impl TestFs {
     /// As a leader does it.
-    fn manage(&mut self, mut command: SnapshotCommand) -> Outcome {
+    pub(super) fn manage(&mut self, mut command: SnapshotCommand) -> Outcome {
         self.state.judge(&mut command, false);
         let command = Command::Snapshot(command);
         if command.is_for_nodes() { self.propose(command) } else { self.run_unchecked(command) }
@@ -22,19 +22,19 @@ impl TestFs {
         Ok(self.state.snapshots.all().last().unwrap().record.number)
     }
 
-    fn schedule(&mut self, keep: u32) {
+    pub(super) fn schedule(&mut self, keep: u32) {
         self.manage(SnapshotCommand::Schedule { name: name("often"), every_ns: SECOND, keep }).unwrap();
     }
 
     /// Run the schedule a second later. Returns its failure.
-    fn scheduled(&mut self, text: &str) -> Option<Shortage> {
+    pub(super) fn scheduled(&mut self, text: &str) -> Option<Shortage> {
         self.now += SECOND;
         let schedule = self.state.due_schedules(ClusterTime(self.now)).remove(0);
         self.manage(SnapshotCommand::RunSchedule { schedule, name: name(text), verdict: Verdict::Fits }).unwrap();
         self.state.snapshot_settings().schedules[0].1.failure
     }
 
-    fn snapshots(&self) -> String {
+    pub(super) fn snapshots(&self) -> String {
         self.state.snapshots.records().map(|record| record.name.to_string()).collect::<Vec<_>>().join(" ")
     }
 
