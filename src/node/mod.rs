@@ -36,7 +36,7 @@ use crate::gateway;
 use crate::log::{DirectoryLock, Log};
 use crate::monitor::{self, metrics::NodeMetrics};
 use crate::net::{Identity, Keys, NodeAddress, Role, Start};
-use crate::raft::{self, Replica, Timing, Tuning};
+use crate::raft::{self, Replica, Rewriting, Timing, Tuning};
 use crate::volume::{Client, NodeStatus, Server, Volume};
 use fatal::Fatal;
 use futures_util::future::join_all;
@@ -101,6 +101,7 @@ pub struct Claim {
     listener: TcpListener,
     cs733: Option<TcpListener>,
     metrics: Option<monitor::Server>,
+    rewriting: Rewriting,
     front: CancellationToken,
 }
 
@@ -142,7 +143,12 @@ impl Claim {
             Some(metrics) => Some(monitor::Server::bind(metrics).await.map_err(ExitError::setup)?),
             None => None,
         };
-        Ok(Claim { directory, options, lock, address, listener, cs733, metrics, front: CancellationToken::new() })
+        let (rewriting, front) = Default::default();
+        Ok(Claim { directory, options, lock, address, listener, cs733, metrics, rewriting, front })
+    }
+
+    pub fn with_rewriting(self, rewriting: Rewriting) -> Claim {
+        Claim { rewriting, ..self }
     }
 
     /// Cancelled when the node begins to stop.
@@ -152,7 +158,7 @@ impl Claim {
 
     /// Start the node. It serves on return.
     pub async fn start(self) -> Result<Node, ExitError> {
-        let Claim { mut directory, options, lock, address, listener, cs733, metrics: monitor, front } = self;
+        let Claim { mut directory, options, lock, address, listener, cs733, metrics: monitor, rewriting, front } = self;
         fence::check(&directory.path)?;
         let incarnation = directory.count_start()?;
         let DataDirectory { cluster, node, path, .. } = &directory;
@@ -210,6 +216,7 @@ impl Claim {
             node.spawn_essential("the address task", node.back.clone(), follower.run(node.back.clone()));
         }
         node.start_monitor(metrics, monitor);
+        node.start_rewriter(rewriting);
         if let Err(error) = node.bring_up(&mut directory, fresh, cs733).await {
             node.stop().await;
             return Err(error);
@@ -260,6 +267,12 @@ impl Node {
             let serving = server.serve(routes, stop.clone());
             self.spawn_essential("the metrics listener", stop, serving);
         }
+    }
+
+    fn start_rewriter(&self, mode: Rewriting) {
+        let (replica, stop) = (self.replica.clone(), self.front.clone());
+        let rewriter = async move { _ = stop.run_until_cancelled(replica.rewrite_worn_files(mode)).await };
+        self.spawn_essential("the rewriter", self.front.clone(), rewriter);
     }
 
     fn start_gateway(&mut self, cs733: Option<TcpListener>) {

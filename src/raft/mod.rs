@@ -12,7 +12,7 @@
 //! | 6 | `storage` | openraft's log storage and state machine, snapshots, housekeeping |
 //! | 7 | `repair` | damaged data is replaced with copies of peers; replicas are compared |
 //! | 8 | `transport` | the requests of Raft that a node sends, and the entries that it receives |
-//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader |
+//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, rewrite worn files |
 //! | 10 | `start` `recover` | the start of a replica; a new cluster from the log of a lost one |
 //!
 //! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request
@@ -58,6 +58,7 @@ pub use recover::{LogEnd, lead_alone, log_end};
 pub use repair::compare::Comparison;
 pub use repair::scrub::{Finding, ScrubStatus};
 pub use replica::gauges::Gauges;
+pub use replica::rewriter::Rewriting;
 pub use replica::{Replica, ReplicaStatus};
 pub use storage::entries::supply;
 

@@ -145,6 +145,7 @@ impl Replica {
             last_judged: Default::default(),
             repairing: Default::default(),
             proposed_bytes: Arc::new(Semaphore::new(PROPOSED_BYTES_MAX)),
+            rewritten_bytes: Default::default(),
             leader,
             compared,
             scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second),

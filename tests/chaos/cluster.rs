@@ -139,7 +139,7 @@ impl Cluster {
         if faked && self.setup.own_clocks {
             command.arg("env").args(self.faked_clock(id));
         }
-        command.arg(&self.setup.binary).args(words).stdin(Stdio::null());
+        command.arg(&self.setup.binary).args(words).env("KEELFS_REWRITE", "always").stdin(Stdio::null());
         command.stderr(output.try_clone().map_err(|e| e.to_string())?).stdout(output);
         command.spawn().map_err(|e| format!("cannot start {name} {id}: {e}"))
     }

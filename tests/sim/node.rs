@@ -12,7 +12,7 @@ use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
 use keelfs::log::{Log, Options, StorageError, Threading};
 use keelfs::net::{self, Identity, NodeId, Rejection, Server};
 use keelfs::node::{Dispatch, expiry, members, snapshots};
-use keelfs::raft::{Ending, Replica, Timing, Tuning};
+use keelfs::raft::{Ending, Replica, Rewriting, Timing, Tuning};
 use keelfs::volume::{self, Client, NodeStatus};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -468,6 +468,8 @@ impl Start {
         if self.campaigns {
             tokio::spawn(campaign(replica.clone()));
         }
+        let rewriter = replica.clone();
+        tokio::spawn(async move { rewriter.rewrite_worn_files(Rewriting::Always).await });
         tokio::spawn(snapshots::run(replica.clone(), stop.clone()));
         tokio::spawn(expiry::run(replica.clone(), stop.clone()));
         tokio::spawn(members::register_start(server.clone(), replica.clone(), stop.clone()));

@@ -2,6 +2,7 @@
 
 use crate::cli::args::values::MemberAt;
 use crate::net::NodeAddress;
+use crate::raft::Rewriting;
 use clap::Args;
 use std::path::PathBuf;
 
@@ -91,7 +92,19 @@ pub struct ServeArgs {
     #[arg(long, value_name = "BYTES_PER_SECOND", default_value_t = crate::limits::SCRUB_BYTES_PER_SECOND,
         value_parser = crate::cli::args::values::size)]
     pub scrub_rate: u64,
+    /// Whether this node, while it leads, rewrites files that many small writes have worn: on or off
+    #[arg(long, value_name = "MODE", default_value = "on", env = "KEELFS_REWRITE", value_parser = rewriting)]
+    pub rewrite: Rewriting,
     /// Start a new session, detached from the terminal. `keelfs cluster` starts nodes this way
     #[arg(long, hide = true)]
     pub own_session: bool,
+}
+
+fn rewriting(text: &str) -> Result<Rewriting, String> {
+    match text {
+        "on" => Ok(Rewriting::On),
+        "off" => Ok(Rewriting::Off),
+        "always" => Ok(Rewriting::Always),
+        _ => Err(format!("{text:?} is not a mode: use on or off")),
+    }
 }

@@ -91,7 +91,7 @@ pub fn serve(args: ServeArgs) -> CliResult {
     let ended = block_on_one_thread(async {
         let is_ready = Arc::new(AtomicBool::new(false));
         reload_on_sighup(options.keys.clone(), is_ready.clone())?;
-        let claim = Claim::new(options).await?;
+        let claim = Claim::new(options).await?.with_rewriting(args.rewrite);
         if let Some(mount) = mount {
             let started = Arc::new(Notify::new());
             tokio::spawn(mount.keep(started.clone(), claim.stopping()));

@@ -84,9 +84,8 @@ impl Leader {
         self.judged(rests, |judge, survey| survey.update(judge));
         let due = self.survey.due(0);
         for window in &due {
-            let worn = self.judged(rests, |judge, _| judge.worn(*window));
+            let worn = self.judged(rests, |judge, survey| survey.examine(judge, *window));
             worn.into_iter().flat_map(|it| it.rewrites).for_each(|it| self.run(Command::Rewrite(it)));
-            self.judged(rests, |judge, survey| survey.examine(judge, *window));
         }
         !due.is_empty()
     }

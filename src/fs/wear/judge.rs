@@ -81,11 +81,6 @@ impl Window {
 }
 
 impl Judge<'_> {
-    /// What to rewrite now.
-    pub fn worn(&self, window: Window) -> Option<Worn> {
-        self.examine(window).filter(|worn| self.is_due(window.ino, worn.needs_rest))
-    }
-
     /// A restore compares the extents of its hidden copies with those of the live files, so the copies must wait.
     pub(super) fn is_due(&self, ino: Ino, needs_rest: bool) -> bool {
         let mut names = self.state.derived.upwards(ino).filter_map(|at| self.state.links_of(at).next());

@@ -5,7 +5,7 @@
 //! the visit costs little beside them. They are also visited at the beginning, and when more may be rewritten than
 //! before.
 
-use super::judge::{Judge, Room, Window};
+use super::judge::{Judge, Room, Window, Worn};
 use crate::Ino;
 use crate::state::State;
 use itertools::Itertools;
@@ -39,13 +39,13 @@ impl Survey {
                 let changed = old.extents.diff(&state.extents, None).map(|((ino, at), ..)| Window::at(*ino, *at));
                 let rested: Vec<_> = self.waiting.extract_if(.., |ino, _| judge.is_due(*ino, true)).collect();
                 let windows = changed.dedup().chain(rested.into_iter().flat_map(|(_, windows)| windows));
-                windows.for_each(|window| self.examine(judge, window));
+                windows.for_each(|window| _ = self.examine(judge, window));
                 false
             }
             _ => {
                 *self = Survey { seen: self.seen.take(), ..Survey::default() };
                 let windows = state.extents.iter().map(|((ino, at), _)| Window::at(*ino, *at));
-                windows.dedup().for_each(|window| self.examine(judge, window));
+                windows.dedup().for_each(|window| _ = self.examine(judge, window));
                 true
             }
         }
@@ -57,15 +57,16 @@ impl Survey {
         worth.sorted_by_key(|(_, gain)| std::cmp::Reverse(**gain)).map(|(window, _)| *window).collect()
     }
 
-    /// Judge one window again.
-    pub fn examine(&mut self, judge: &Judge, window: Window) {
+    /// Judge one window again. Returns what to rewrite now.
+    pub fn examine(&mut self, judge: &Judge, window: Window) -> Option<Worn> {
         self.due.remove(&window);
-        let Some(worn) = judge.examine(window) else { return };
-        if judge.is_due(window.ino, worn.needs_rest) {
-            self.due.insert(window, worn.gain_percent);
-        } else {
+        let worn = judge.examine(window)?;
+        if !judge.is_due(window.ino, worn.needs_rest) {
             self.waiting.entry(window.ino).or_default().insert(window);
+            return None;
         }
+        self.due.insert(window, worn.gain_percent);
+        Some(worn)
     }
 }
 

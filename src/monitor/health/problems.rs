@@ -100,7 +100,19 @@ pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
     parts.extend(free_bytes(reports, roster).map(|bytes| format!("{} free", size(bytes))));
     parts.extend(format(reports).map(|format| format!("format {format}")));
     parts.extend(tree_snapshots(reports).and_then(|snapshots| snapshots.summary()));
+    parts.extend(stored(reports));
     parts.join("; ")
+}
+
+/// What the files take on the leader.
+fn stored(reports: &[NodeReport]) -> Option<String> {
+    let node = reports.iter().find(|report| Some(report.id) == leader(reports))?;
+    let extents = match node.extents? {
+        0 => return None,
+        1 => "1 extent".into(),
+        more => format!("{more} extents"),
+    };
+    Some(format!("{} stored for {} of files in {extents}", size(node.log_bytes?), size(node.file_bytes?)))
 }
 
 fn voters<'a>(reports: &'a [NodeReport], roster: &'a Roster) -> impl Iterator<Item = &'a NodeReport> {

@@ -47,6 +47,9 @@ pub struct NodeReport {
     /// Index up to which the Raft log was purged.
     pub purged: Option<u64>,
     pub log_bytes: Option<u64>,
+    /// The data of all files, and the number of its pieces.
+    pub file_bytes: Option<u64>,
+    pub extents: Option<u64>,
     /// The last comparison of the replicas, and its result for this node.
     pub compared: Option<Comparison>,
     /// The last scrub, and its result.
@@ -104,6 +107,8 @@ impl NodeReport {
             last_log: stored.map(|r| r.last_log),
             applied: stored.map(|r| r.applied),
             lag: None,
+            file_bytes: None,
+            extents: None,
             catch_up: None,
             incarnation: whole.map(|status| status.incarnation),
             state_hash: stored.map(|r| r.state_hash.clone()),
@@ -144,6 +149,8 @@ impl NodeReport {
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),
+            file_bytes: number("keelfs_file_bytes"),
+            extents: number("keelfs_extents"),
             catch_up: catching_up::parse(metrics, self.id),
             scrub_ended_seconds: number("keelfs_scrub_ended_timestamp_seconds").filter(|time| *time > 0),
             tree_snapshots: SnapshotsReport::parse(metrics),

@@ -6,6 +6,10 @@ use std::fmt::Result;
 
 pub fn write(writer: &mut Writer, replica: &Replica) -> Result {
     catching_up(writer, replica)?;
+    let help = "Ranges of files that are stored in one piece; each takes memory";
+    writer.gauge("keelfs_extents", help, replica.state().extent_count())?;
+    let help = "Data of worn files that this node has rewritten as the leader";
+    writer.counter("keelfs_rewritten_bytes", help, replica.rewritten_bytes() as f64)?;
     let help = "When a pass of the scrub last ended, since 1970; 0: never";
     writer.gauge("keelfs_scrub_ended_timestamp_seconds", help, replica.scrub_ended_seconds().unwrap_or(0))
 }

@@ -190,6 +190,12 @@ impl Disks {
         self.free_at(node, 0) >= Some(FULL_BYTES)
     }
 
+    /// The free bytes on the fullest disk, of this node and of those that respond.
+    pub fn least_free(&self) -> u64 {
+        let peers: Vec<NodeId> = self.known.lock().peers.keys().copied().collect();
+        peers.into_iter().filter_map(|node| self.free_at(node, 0)).fold(self.free_space().free, u64::min)
+    }
+
     /// The bytes that a majority has space for, as far as this node knows.
     pub fn writable(&self, voters: &Voters) -> u64 {
         if voters.is_empty() {

@@ -4,6 +4,7 @@ pub mod formats;
 pub mod gauges;
 pub mod membership;
 pub(super) mod proposals;
+pub mod rewriter;
 pub mod server;
 pub mod succession;
 pub mod term;
@@ -40,6 +41,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::{Duration, Instant};
 use tokio::sync::{Semaphore, watch};
 
@@ -99,6 +101,7 @@ pub struct Inner {
     pub(super) repairing: parking_lot::Mutex<BTreeMap<u64, Instant>>,
     pub(super) last_judged: parking_lot::Mutex<Option<((SessionId, Sequence), SnapshotCommand)>>,
     pub(super) proposed_bytes: Arc<Semaphore>,
+    pub(super) rewritten_bytes: AtomicU64,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
     pub(super) compared: Arc<parking_lot::Mutex<Comparison>>,
     pub(super) scrub: ScrubHandle,
