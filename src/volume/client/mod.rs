@@ -39,6 +39,8 @@ use tokio::time::{sleep_until, timeout_at};
 
 /// How long one node may work on a request before the client tries the next one. It is longer than an election.
 const TRY_TIME: Duration = Duration::from_secs(8);
+/// How long the other nodes may take to name the members, if the one in use knows none.
+const ROSTER_TIME: Duration = Duration::from_secs(1);
 /// How often a late command is repeated before its body is sent again.
 const TRIES_WITHOUT_BODY: u32 = 16;
 /// A node that keeps failing a request for so long is left.
@@ -268,7 +270,16 @@ impl Client {
 
     /// The membership, as the first node that answers knows it.
     pub async fn roster(&self, deadline: Instant) -> Result<Roster, Failure> {
-        Ok(*self.ask(|_| GetRoster {}, deadline).await?)
+        let roster = *self.ask(|_| GetRoster {}, deadline).await?;
+        if !roster.nodes.is_empty() {
+            return Ok(roster);
+        }
+        // A new node knows no member until it has copied the data.
+        let (addresses, deadline) = (self.inner.nodes.lock().all(), deadline.min(Instant::now() + ROSTER_TIME));
+        let answers = addresses.into_iter().map(|address| async move {
+            self.try_at(&Route::At(address), GetRoster {}, &Bytes::new(), deadline).await.map(|(other, _)| *other)
+        });
+        Ok(join_all(answers).await.into_iter().flatten().find(|other| !other.nodes.is_empty()).unwrap_or(roster))
     }
 
     /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not
