@@ -371,3 +371,25 @@ async fn a_damaged_entry_that_no_other_log_has_is_purged() {
     cluster.own_body(2, last, &noise(99, 9000)).await.unwrap();
     cluster.replays_alone(2).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rewrite_copies_no_damage() {
+    let mut cluster = Cluster::start(3).await;
+    let contents = [noise(1, 50_000), noise(2, 50_000)];
+    let lost = cluster.put("lost", contents[0].clone()).await;
+    let repairable = cluster.put("repairable", contents[1].clone()).await;
+    cluster.agree().await;
+    for id in 1..=3 {
+        cluster.restart(id).await;
+    }
+    cluster.agree().await;
+    let leader = cluster.leader().await;
+    (1..=3).for_each(|id| cluster.rot(id, &contents[0][30_000..30_040]));
+    cluster.rot(leader.id(), &contents[1][30_000..30_040]);
+    tokio::select! {
+        () = leader.rewrite_worn_files(Rewriting::Always) => unreachable!(),
+        () = until("a rewrite", || !leader.state().refers_to(repairable.version)) => {}
+    }
+    assert!(read(&leader, repairable.ino).await == contents[1]);
+    assert!(leader.state().refers_to(lost.version));
+}

@@ -6,6 +6,7 @@
 //! No test asserts how fast something is. What must happen is awaited with a generous limit. The only promised lower
 //! bound, that nothing expires early, is measured from before the call.
 
+mod ageing;
 mod behind;
 mod client;
 mod commands;

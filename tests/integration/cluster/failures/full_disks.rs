@@ -322,3 +322,23 @@ fn full_disks_give_up_scheduled_snapshots_and_name_the_others() {
     "#,
     );
 }
+
+#[test]
+fn a_disk_that_is_full_of_dead_data_frees_itself() {
+    const KEPT: usize = 16 << 10;
+    let Some(setup) = SmallDisks::begin(1, [1], DISK_MIB) else { return };
+    let mount = setup.cluster.at(1);
+    let files = write_until_full(mount, DISK_MIB);
+    let path = |number| mount.join(format!("file-{number}"));
+    for number in 0..files {
+        File::options()
+            .write(true)
+            .open(path(number))
+            .and_then(|file| file.set_len(KEPT as u64))
+            .expect("a truncation");
+    }
+    wait_for("free space", || (setup.node(1).row["free_bytes"].as_u64() > Some(50 << 20)).then_some(()));
+    for number in 0..files {
+        assert!(fs::read(path(number)).expect("a file") == content(number)[..KEPT], "file {number}");
+    }
+}
