@@ -11,7 +11,7 @@ use std::time::Instant;
 
 /// A member catches up from when it lacks so many bytes of committed entries, until it lacks less than the next number.
 const BEHIND_BYTES: u64 = 16 << 20;
-const CLOSE_BYTES: u64 = 2 << 20;
+pub const CLOSE_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct CatchUp {

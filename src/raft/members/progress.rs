@@ -2,9 +2,11 @@
 
 use super::voters::Voters;
 use crate::base::types::Types;
+use keelfs_fs::LogIndex;
+use keelfs_log::Log;
 use keelfs_net::NodeId;
 use openraft::{Instant, RaftMetrics};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// The members that have responded within this time, and this node.
@@ -27,6 +29,13 @@ pub fn lag(report: &RaftMetrics<Types>, node: NodeId) -> Option<u64> {
     Some(report.last_log_index.unwrap_or(0).saturating_sub(matched.index))
 }
 
+/// The bytes of the entries up to `applied` that each other member lacks, as far as this log has them.
+pub fn lacking_bytes(report: &RaftMetrics<Types>, log: &Log, applied: LogIndex) -> BTreeMap<NodeId, u64> {
+    let others = report.replication.iter().flatten().filter(|(node, _)| **node != report.id);
+    let lacking = |matched| log.bytes_since(matched).saturating_sub(log.bytes_since(applied.0));
+    others.map(|(node, matched)| (*node, lacking(matched.map_or(0, |id| id.index)))).collect()
+}
+
 /// The voter that should lead after this node: one of the `able` ones that has responded within this time, and of these
 /// the one with the smallest lag.
 pub fn successor(report: &RaftMetrics<Types>, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
@@ -41,7 +50,6 @@ mod tests {
     use crate::base::types::{Member, Membership, StoredMembership, log_id};
     use keelfs_log::EntryId;
     use openraft::type_config::alias::InstantOf;
-    use std::collections::BTreeMap;
     use std::sync::Arc;
 
     #[test]

@@ -179,7 +179,7 @@ impl Replica {
     }
 
     fn view(&self, within: Duration) -> View {
-        View::new(&self.parts.reports.now(), &self.state(), within)
+        View::new(&self.parts.reports.now(), &self.state(), &self.parts.log, within)
     }
 
     /// The membership as this node knows it.

@@ -199,13 +199,9 @@ impl Housekeeping {
     /// Only a leader knows them. Members that are silent or full do not catch up.
     fn note_lags(&self) {
         let (Parts { own, log, disks, published, catching_up, .. }, report) = (&*self.parts, self.parts.reports.now());
-        let uncommitted = log.bytes_since(published.applied().0);
-        let others = report.replication.iter().flatten().filter(|(node, _)| *node != own && disks.has_space(**node));
-        let lags = others.map(|(node, matched)| {
-            let lacking = log.bytes_since(matched.map_or(0, |id| id.index));
-            (*node, lacking.saturating_sub(uncommitted))
-        });
-        catching_up.note_lags(*own, &lags.collect());
+        let mut lags = progress::lacking_bytes(&report, log, published.applied());
+        lags.retain(|node, _| disks.has_space(*node));
+        catching_up.note_lags(*own, &lags);
     }
 
     /// A leader with a full disk transfers leadership to a node with space.

@@ -13,12 +13,14 @@
 //! wait until the new node has caught up, and a change of leaders does not matter. A change that was interrupted, with
 //! two sets of voters, is finished by the next leader.
 
-use super::progress::{lag, responding};
+use super::catching_up::CLOSE_BYTES;
+use super::progress::{lacking_bytes, lag, responding};
 use super::voters::Voters;
 use crate::base::errors::TryError;
 use crate::base::types::{LogId, Member, TargetRole, Types};
 use keelfs_base::limits::MEMBER_NAME_BYTES_MAX;
 use keelfs_fs::State;
+use keelfs_log::Log;
 use keelfs_net::{NodeAddress, NodeId};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
@@ -27,7 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A learner that lacks at most so many entries has caught up. The rest is in flight.
+/// A learner that lacks at most so many entries has caught up, unless they are large. The rest is in flight.
 const LAG_ENTRIES_MAX: u64 = 256;
 /// The refusal that ends by itself, usually within a second.
 pub const IN_PROGRESS: &str = "another change of the membership is in progress: wait a moment and try again";
@@ -160,6 +162,7 @@ pub struct View {
     pub responding: BTreeSet<NodeId>,
     /// Entries of this log that each member is not known to have.
     pub lags: BTreeMap<NodeId, u64>,
+    pub lacking_bytes: BTreeMap<NodeId, u64>,
     /// The members whose start is known to the cluster.
     pub started: BTreeSet<NodeId>,
 }
@@ -177,7 +180,7 @@ pub enum Step {
 
 impl View {
     /// `within`: members that have responded within this time count as alive.
-    pub fn new(metrics: &RaftMetrics<Types>, state: &State, within: Duration) -> View {
+    pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, within: Duration) -> View {
         let membership = &metrics.membership_config;
         let nodes: BTreeMap<_, _> = membership.nodes().map(|(node, member)| (*node, member.clone())).collect();
         View {
@@ -187,6 +190,7 @@ impl View {
             committed: metrics.committed_membership_config == *membership,
             responding: responding(metrics, within),
             lags: nodes.keys().filter_map(|node| Some((*node, lag(metrics, *node)?))).collect(),
+            lacking_bytes: lacking_bytes(metrics, log, state.applied()),
             started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
             nodes,
         }
@@ -269,7 +273,7 @@ impl View {
             return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
         }
         let lag = self.lags.get(&node).copied();
-        if lag.is_none_or(|lag| lag > LAG_ENTRIES_MAX) {
+        if lag.is_none_or(|lag| lag > LAG_ENTRIES_MAX) || self.lacking_bytes.get(&node) >= Some(&CLOSE_BYTES) {
             let lag = lag.map_or("everything".into(), |lag| format!("{lag} entries"));
             return Err(format!("node {node} has not caught up: it lacks {lag}; see `keelfs member list`").into());
         }

@@ -18,6 +18,7 @@ fn view(voters: &[NodeId], learners: &[(NodeId, TargetRole)], responding: &[Node
         entry: None,
         committed: true,
         responding: set(responding),
+        lacking_bytes: Default::default(),
         lags: responding.iter().map(|node| (*node, 0)).collect(),
         started: set(responding),
     }
