@@ -164,6 +164,18 @@ fn what_copies_and_manual_snapshots_share_is_rewritten_when_they_are_gone() {
     assert_eq!((leader.stored(), leader.fs.state.extent_count()), (DATA, DATA / MIB));
 }
 
+#[test]
+fn the_copies_of_a_log_keep_sharing_its_lines_and_new_lines_are_joined() {
+    let mut leader = Leader::new();
+    leader.append(200, 100);
+    (0..10).for_each(|number| _ = leader.copy(leader.ino, &number.to_string(), MIB));
+    leader.rest();
+    assert_eq!(leader.rewritten, 0);
+    leader.append(50, 200);
+    leader.rest();
+    assert!(leader.fs.state.extents_of(leader.ino).count() <= 201);
+}
+
 /// Holds [D9].
 #[test]
 fn what_a_schedule_shares_is_rewritten_if_there_is_room_and_the_tree_counts_as_unchanged() {

@@ -20,8 +20,10 @@ use std::collections::BTreeMap;
 const WINDOW_BYTES: u64 = BODY_BYTES_MAX as u64;
 /// So many extents fit into one command, and are applied in some milliseconds.
 const REWRITE_EXTENTS_MAX: usize = 4096;
-/// An extent counts as so many dead bytes, for its memory and the header of its record.
-const EXTENT_BYTES: i64 = 512;
+/// An extent counts as so many dead bytes, for its memory and the time to read it.
+const EXTENT_BYTES: i64 = 384;
+/// What the log stores beside each body, at least.
+const RECORD_BYTES: i64 = 128;
 /// Less is not worth an entry.
 pub(super) const GAIN_BYTES_MIN: i64 = 16 << 10;
 const JOINS_MIN: i64 = 16;
@@ -66,6 +68,8 @@ pub struct Worn {
 #[derive(Clone, Copy, Default)]
 struct Tally {
     bytes: i64,
+    /// The most of them that one body has.
+    largest: i64,
     extents: i64,
     /// How many extents fewer there would be.
     joins: i64,
@@ -115,7 +119,7 @@ impl Judge<'_> {
         is_new.then(|| Worn { rewrites: commands(ino, extents), gain_percent: i64::MAX, needs_rest: false })
     }
 
-    /// The bodies that may be rewritten, those with the most bytes first.
+    /// The bodies that may be rewritten: first those that would be stored once more, then those with the most bytes.
     fn groups(&self, extents: &[CopiedExtent]) -> Vec<(LogIndex, Tally)> {
         let mut groups = BTreeMap::<LogIndex, Tally>::new();
         for extent in extents {
@@ -126,7 +130,7 @@ impl Judge<'_> {
             .into_iter()
             .filter_map(|(index, group)| Some((index, self.with_dead_bytes(index, group)?)))
             .collect();
-        groups.sort_by_key(|(_, group)| Reverse(group.bytes));
+        groups.sort_by_key(|(_, group)| (group.dead >= 0, Reverse(group.bytes)));
         // Two neighbours are joined if both are rewritten. So the join counts for the one that is first to stay.
         let ranks: BTreeMap<LogIndex, usize> = groups.iter().map(|(index, _)| *index).zip(0..).collect();
         for (left, right) in
@@ -142,7 +146,7 @@ impl Judge<'_> {
 
     /// `None`: the body must stay.
     fn with_dead_bytes(&self, index: LogIndex, group: Tally) -> Option<Tally> {
-        let length = i64::from((self.body_length)(index)?);
+        let length = i64::from((self.body_length)(index)?).saturating_add(RECORD_BYTES);
         let used = i64::try_from(*self.state.derived.bodies.get(&index)?).ok()?;
         let is_in_snapshot = self.state.is_in_snapshot(index);
         let has_room = match self.room {
@@ -153,16 +157,16 @@ impl Judge<'_> {
         let mut manual = self.state.snapshots.all().iter().filter(|it| it.record.schedule.is_none());
         let freed = if manual.any(|it| it.tree.derived.bodies.contains_key(&index)) { 0 } else { length };
         let dead = freed.saturating_sub(used).saturating_mul(group.bytes).checked_div(used)?;
-        has_room.then_some(Tally { dead, is_in_snapshot, ..group })
+        has_room.then_some(Tally { largest: group.bytes, dead, is_in_snapshot, ..group })
     }
 }
 
 /// How many of the groups stay, and the sum of the others.
 fn choose(groups: &[(LogIndex, Tally)], rests: bool) -> Option<(usize, Tally)> {
     let (mut sum, mut chosen) = (Tally::default(), None);
-    for (kept, (_, largest)) in groups.iter().enumerate().rev() {
-        sum = sum.plus(*largest);
-        if sum.frees_enough(rests, kept == 0) || sum.joins_enough(largest) {
+    for (kept, (_, group)) in groups.iter().enumerate().rev() {
+        sum = sum.plus(*group);
+        if sum.dead >= 0 && (sum.frees_enough(rests, kept == 0) || sum.joins_enough()) {
             chosen = Some((kept, sum));
         }
     }
@@ -173,6 +177,7 @@ impl Tally {
     fn plus(self, other: Tally) -> Tally {
         Tally {
             bytes: self.bytes.saturating_add(other.bytes),
+            largest: self.largest.max(other.largest),
             extents: self.extents.saturating_add(other.extents),
             joins: self.joins.saturating_add(other.joins),
             dead: self.dead.saturating_add(other.dead),
@@ -195,10 +200,9 @@ impl Tally {
         self.gain() >= needed.max(GAIN_BYTES_MIN)
     }
 
-    fn joins_enough(&self, largest: &Tally) -> bool {
+    fn joins_enough(&self) -> bool {
         self.joins >= JOINS_MIN.max(self.extents.saturating_mul(3) / 4)
-            && largest.bytes <= self.bytes.saturating_mul(2) / 5
-            && self.gain() >= 0
+            && self.largest <= self.bytes.saturating_mul(2) / 5
     }
 }
 

@@ -6,9 +6,11 @@ truncate -s 3M mnt1/app/sparse
 for file in log sparse restored; do
     append_lines mnt1/app/$file 300
 done
-keelfs snapshot create worn
+keelfs snapshot schedule hourly --every 1h --keep 2
+soon says hourly- ls mnt1/.snapshots
+worn=$(ls mnt1/.snapshots)
 rm mnt1/app/restored
-keelfs snapshot restore worn /app/restored
+keelfs snapshot restore "$worn" /app/restored
 keelfs backup /app --to full.tar
 
 describe() {
@@ -16,7 +18,7 @@ describe() {
     md5sum mnt1/app/*
     getfattr -n user.keelfs.version mnt1/app/*
     keelfs history /app/log
-    keelfs snapshot diff worn
+    keelfs snapshot diff "$worn"
 }
 describe >before
 has_metric extents -eq 900
@@ -37,7 +39,7 @@ pids+=($!)
 mkdir mnt1/app/last
 soon grep last events
 no_match -v last events
-keelfs snapshot restore worn /app --replace
+keelfs snapshot restore "$worn" /app --replace
 test /proc/$$/fd/3 -ef mnt1/app/log
 keelfs check --data
 says SCRUBBED keelfs status
