@@ -40,7 +40,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
 }
 
 async fn relieve_disks(replica: &Replica) {
-    if let Some(command) = compute(|| replica.state().relief_for_disks()) {
+    if let Some(command) = compute(|| replica.state().relief_for_disks_with(&|index| replica.body_length(index))) {
         tracing::warn!("the disks are full: deleting the oldest scheduled snapshots");
         propose(replica, command).await;
     }

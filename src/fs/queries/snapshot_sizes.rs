@@ -23,11 +23,18 @@ const COUNT_BYTES: u64 = 24;
 /// The log frees smaller bodies only when much of their segment is dead, so many more of them must go.
 const SMALL_BODY_BYTES: u64 = 64 << 10;
 
+/// The length of a body, which only the log knows. `None`: the body counts as far as it is used.
+type Lengths<'a> = &'a dyn Fn(LogIndex) -> Option<u32>;
+
 impl State {
     pub fn snapshot_sizes(&self) -> BTreeMap<LogIndex, SnapshotSize> {
+        self.snapshot_sizes_with(&|_| None)
+    }
+
+    pub fn snapshot_sizes_with(&self, lengths: Lengths) -> BTreeMap<LogIndex, SnapshotSize> {
         let size = |memory_bytes| SnapshotSize { memory_bytes, disk_bytes: 0 };
         let mut sizes: BTreeMap<_, _> = self.charges().map(|(index, charge)| (index, size(charge))).collect();
-        for (snapshot, bytes) in self.kept_bodies().into_values() {
+        for (snapshot, bytes) in self.kept_bodies(lengths).into_values() {
             sizes.entry(snapshot).and_modify(|size| size.disk_bytes = size.disk_bytes.saturating_add(bytes));
         }
         sizes
@@ -78,10 +85,14 @@ impl State {
     /// What a leader proposes while the disks are full: the fewest of the oldest scheduled snapshots that make space
     /// for a write. `None`: their loss would be in vain.
     pub fn relief_for_disks(&self) -> Option<SnapshotCommand> {
+        self.relief_for_disks_with(&|_| None)
+    }
+
+    pub fn relief_for_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
         let manual: Vec<&Snapshot> = self.snapshots.all().iter().filter(|it| it.record.schedule.is_none()).collect();
         let stays = |body: &LogIndex| manual.iter().any(|it| it.tree.derived.bodies.contains_key(body));
         let mut freed: Vec<_> =
-            self.kept_bodies().into_iter().filter(|(body, _)| !stays(body)).map(|it| it.1).collect();
+            self.kept_bodies(lengths).into_iter().filter(|(body, _)| !stays(body)).map(|it| it.1).collect();
         freed.sort_unstable();
         let mut missing = BODY_BYTES_MAX as u64;
         freed.into_iter().find_map(|(through, bytes)| {
@@ -90,13 +101,14 @@ impl State {
         })
     }
 
-    /// The bodies that only snapshots have: the newest of these, and the length of the body as far as it is used.
-    fn kept_bodies(&self) -> BTreeMap<LogIndex, (LogIndex, u64)> {
+    /// The bodies that only snapshots have: the newest of these, and the length of the body.
+    fn kept_bodies(&self, lengths: Lengths) -> BTreeMap<LogIndex, (LogIndex, u64)> {
         let mut kept = BTreeMap::new();
         for (Snapshot { record, tree, .. }, newer) in self.with_newer_trees() {
             let extents = tree.extents.diff(&newer.extents, None).filter_map(|(_, old, _)| old);
             for extent in extents.filter(|extent| !self.derived.bodies.contains_key(&extent.index)) {
-                let (_, bytes) = kept.entry(extent.index).or_insert((record.index, 0));
+                let whole = || (record.index, lengths(extent.index).map_or(0, u64::from));
+                let (_, bytes) = kept.entry(extent.index).or_insert_with(whole);
                 *bytes = extent.end(extent.offset.into()).max(*bytes);
             }
         }

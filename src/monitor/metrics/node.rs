@@ -76,7 +76,7 @@ impl NodeMetrics {
             )?;
             keys(writer, node.keys.as_ref().map(Keys::summary))?;
             quotas(writer, &state)?;
-            snapshots::write(writer, &state, &node.snapshot_sizes)?;
+            snapshots::write(writer, &node.replica, &node.snapshot_sizes)?;
             let Traffic { written, read } = &*node.traffic;
             writer.counter(
                 "keelfs_written_bytes",

@@ -1,8 +1,8 @@
 //! The metrics of the snapshots of the tree.
 
 use super::text::Writer;
-use crate::fs::{Ino, LogIndex, SnapshotEntry, SnapshotSize, State};
-use crate::raft::compute;
+use crate::fs::{Ino, LogIndex, SnapshotEntry, SnapshotSize};
+use crate::raft::{Replica, compute};
 use crate::text::unicode;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -17,20 +17,22 @@ const PAUSE_FACTOR: u32 = 100;
 pub struct Sizes(Mutex<(BTreeMap<LogIndex, SnapshotSize>, Option<Instant>)>);
 
 impl Sizes {
-    fn of(&self, state: &State) -> BTreeMap<LogIndex, SnapshotSize> {
+    fn of(&self, replica: &Replica) -> BTreeMap<LogIndex, SnapshotSize> {
         compute(|| {
             let (mut last, began) = (self.0.lock(), Instant::now());
             if last.1 <= Some(began) {
-                *last = (state.snapshot_sizes(), Some(began + began.elapsed() * PAUSE_FACTOR));
+                let sizes = replica.state().snapshot_sizes_with(&|index| replica.body_length(index));
+                *last = (sizes, Some(began + began.elapsed() * PAUSE_FACTOR));
             }
             last.0.clone()
         })
     }
 }
 
-pub fn write(writer: &mut Writer, state: &State, sizes: &Sizes) -> Result {
+pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
+    let state = replica.state();
     let (all, settings, sizes) =
-        (state.snapshots_with(Ino::ROOT, Ino::ROOT), state.snapshot_settings(), sizes.of(state));
+        (state.snapshots_with(Ino::ROOT, Ino::ROOT), state.snapshot_settings(), sizes.of(replica));
     let size = |snapshot: &SnapshotEntry| sizes.get(&snapshot.index).copied().unwrap_or_default();
     let (disk, memory) = (all.iter().map(|it| size(it).disk_bytes), all.iter().map(|it| size(it).memory_bytes));
     writer.gauge("keelfs_tree_snapshots", "Snapshots of the tree", all.len() as u64)?;

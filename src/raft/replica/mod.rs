@@ -252,6 +252,11 @@ impl Replica {
         self.parts.published.hash_at(index)
     }
 
+    /// `None`: this node's log lacks the body.
+    pub fn body_length(&self, index: LogIndex) -> Option<u32> {
+        self.parts.log.body_length(index.0)
+    }
+
     /// `length` bytes from `offset` of the body of entry `index`, from this node's log.
     #[inline(never)]
     pub fn read_body(&self, index: LogIndex, offset: u32, length: u32) -> BoxFuture<'_, Result<Bytes, StorageError>> {

@@ -153,7 +153,11 @@ impl Reader {
     /// An answer, and whether a client may keep it.
     pub(super) async fn query(&self, query: &Query, terms: Terms) -> Result<LeasedAnswer, TryError> {
         let look = |state: &Arc<State>| {
-            let answer = answer(state, query);
+            let sizes = || state.snapshot_sizes_with(&|index| self.replica.body_length(index));
+            let answer = match query {
+                Query::SnapshotSizes => Ok(Answer::SnapshotSizes(compute(sizes))),
+                _ => answer(state, query),
+            };
             let dependencies = state.dependencies(query, &answer);
             let without_xattrs = inodes(&answer).filter(|ino| state.has_no_xattrs(*ino)).collect();
             ((answer, without_xattrs), dependencies)

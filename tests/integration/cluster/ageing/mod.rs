@@ -22,3 +22,8 @@ fn a_file_is_rewritten_while_a_mount_has_borrowed_it() {
 fn a_node_joins_on_a_slow_link_beside_a_writer_and_shows_its_progress() {
     run(&Cluster::start(1, []), include_str!("joining.sh"));
 }
+
+#[test]
+fn a_snapshot_counts_the_dead_data_that_it_keeps() {
+    run(&Cluster::start(1, [1]), include_str!("kept.sh"));
+}
