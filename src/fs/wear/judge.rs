@@ -60,6 +60,8 @@ pub struct Worn {
     pub rewrites: Vec<Rewrite>,
     /// The freed bytes for each hundred that are written.
     pub gain_percent: i64,
+    /// The file is being written.
+    pub is_busy: bool,
     /// It is worth a rewrite only when the file rests.
     pub(super) needs_rest: bool,
 }
@@ -109,14 +111,19 @@ impl Judge<'_> {
         let chosen: BTreeMap<LogIndex, Tally> = groups.into_iter().skip(kept).collect();
         extents.retain(|extent| chosen.contains_key(&extent.index));
         let gain_percent = tally.gain().saturating_mul(100).checked_div(tally.bytes)?;
-        Some(Worn { rewrites: commands(ino, extents), gain_percent, needs_rest })
+        Some(Worn { rewrites: commands(ino, extents), gain_percent, is_busy: !self.rests(ino), needs_rest })
     }
 
     fn eagerly(&self, ino: Ino, mut extents: Vec<CopiedExtent>) -> Option<Worn> {
         let version = self.state.inodes.get(&ino)?.version;
         extents.retain(|extent| (self.body_length)(extent.index).is_some());
         let is_new = extents.iter().any(|extent| extent.index <= version);
-        is_new.then(|| Worn { rewrites: commands(ino, extents), gain_percent: i64::MAX, needs_rest: false })
+        is_new.then(|| Worn {
+            rewrites: commands(ino, extents),
+            gain_percent: i64::MAX,
+            is_busy: false,
+            needs_rest: false,
+        })
     }
 
     /// The bodies that may be rewritten: first those that would be stored once more, then those with the most bytes.

@@ -27,6 +27,9 @@ const SURVEY_PARTS: u32 = 30;
 const BUSY_PAUSE_FACTOR: u32 = 4;
 /// … unless the rewrite frees so much that it is urgent. Only those run while a member catches up.
 const URGENT_GAIN_PERCENT: i64 = 150;
+/// Rewrites of busy files must keep up with their writers. They need no pause for as many bytes as clients have written,
+/// of which so many can be saved up.
+const CREDIT_BYTES_MAX: u64 = 256 << 20;
 /// A disk is nearly full with less than this free, or less than one part in so many of what it stores.
 const ROOM_BYTES: u64 = 1 << 30;
 const ROOM_PARTS: u64 = 4;
@@ -98,6 +101,14 @@ struct Rewriter<'a> {
     unreadable: BTreeSet<LogIndex>,
     /// The applied entry after the last rewrite.
     last_rewrite: LogIndex,
+    credit_bytes: u64,
+}
+
+/// What decides the pause after a rewrite.
+#[derive(Clone, Copy)]
+struct Pace {
+    is_urgent: bool,
+    is_busy: bool,
 }
 
 impl Rewriter<'_> {
@@ -116,7 +127,8 @@ impl Rewriter<'_> {
             relieved_at: None,
             victims: BTreeSet::new(),
             unreadable: BTreeSet::new(),
-            last_rewrite: LogIndex(0),
+            last_rewrite: replica.state().applied(),
+            credit_bytes: 0,
         }
     }
 
@@ -124,7 +136,7 @@ impl Rewriter<'_> {
         loop {
             self.mark_time();
             for rewrite in self.look() {
-                self.rewrite(rewrite, true).await?;
+                self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
             }
             let end = self.next_survey.max(Instant::now() + INTERVAL);
             self.rewrite_windows(end).await?;
@@ -203,15 +215,16 @@ impl Rewriter<'_> {
                 break;
             }
             let Some(worn) = compute(|| self.judged(|judge, survey| survey.examine(judge, window))) else { continue };
+            let pace = Pace { is_urgent: worn.gain_percent >= URGENT_GAIN_PERCENT, is_busy: worn.is_busy };
             for rewrite in worn.rewrites {
-                self.rewrite(rewrite, worn.gain_percent >= URGENT_GAIN_PERCENT).await?;
+                self.rewrite(rewrite, pace).await?;
             }
         }
         Ok(())
     }
 
     /// One at a time, with a pause after it.
-    async fn rewrite(&mut self, rewrite: Rewrite, is_urgent: bool) -> io::Result<()> {
+    async fn rewrite(&mut self, rewrite: Rewrite, pace: Pace) -> io::Result<()> {
         let (replica, began) = (self.replica, Instant::now());
         let Some(body) = self.read_or_repair(&rewrite).await else { return Ok(()) };
         let (bytes, charge) = (body.len() as u64, replica.state().charge_of(&rewrite));
@@ -219,12 +232,25 @@ impl Rewriter<'_> {
         outcome.map_err(io_error)?.map_err(io_error)?;
         replica.rewritten_bytes.fetch_add(bytes, Relaxed);
         self.spare_memory = self.spare_memory.saturating_sub(charge);
-
-        let before = std::mem::replace(&mut self.last_rewrite, replica.state().applied());
-        let do_clients_write = self.last_rewrite.0 > before.0 + 1;
-        let factor = if do_clients_write && !is_urgent { BUSY_PAUSE_FACTOR } else { 1 };
-        sleep(factor * began.elapsed().min(REST_TIME)).await;
+        let factor = self.pause_factor(bytes, pace);
+        if factor > 0 {
+            sleep(factor * began.elapsed().min(REST_TIME)).await;
+        }
         Ok(())
+    }
+
+    /// After a rewrite of so many bytes.
+    fn pause_factor(&mut self, bytes: u64, Pace { is_urgent, is_busy }: Pace) -> u32 {
+        let (log, now) = (&self.replica.parts.log, self.replica.state().applied());
+        let before = std::mem::replace(&mut self.last_rewrite, now);
+        let of_clients = log.bytes_since(before.0).saturating_sub(log.bytes_since(now.0) + bytes);
+        self.credit_bytes = CREDIT_BYTES_MAX.min(self.credit_bytes + of_clients);
+        if is_busy && self.credit_bytes >= bytes {
+            self.credit_bytes -= bytes;
+            return 0;
+        }
+        let do_clients_write = now.0 > before.0 + 1;
+        if do_clients_write && !is_urgent { BUSY_PAUSE_FACTOR } else { 1 }
     }
 
     /// `None`: a body is damaged, or no longer used. The window stays due.
