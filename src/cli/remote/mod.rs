@@ -206,24 +206,35 @@ impl Remote {
     /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
     pub async fn has_majority(&self, limit: Duration) -> bool {
         let deadline = self.deadline().min(Instant::now() + limit);
-        let answer = self.volume("status").confirmed_query(Query::Usage, deadline).await;
-        // The directory of a limited key may be missing.
-        matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
+        let confirms = async |volume: Volume| {
+            let answer = volume.confirmed_query(Query::Usage, deadline).await;
+            // The directory of a limited key may be missing.
+            matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
+        };
+        // A node that catches up answers only when it is done.
+        let through_leader = async {
+            tokio::time::sleep(limit / 5).await;
+            let leader = self.leader_in(&self.client().roster(deadline).await.ok()?).await?;
+            Some(confirms(leader.volume("status")).await)
+        };
+        tokio::select! {
+            is_confirmed = confirms(self.volume("status")) => is_confirmed,
+            Some(true) = Box::pin(through_leader) => true,
+        }
+    }
+
+    async fn leader_in(&self, roster: &Roster) -> Option<Client> {
+        let address: NodeAddress = roster.nodes.get(&roster.leader?)?.member.address.parse().ok()?;
+        self.only(address.looked_up().await.ok()?).ok()
     }
 
     /// The membership according to the leader; without one, according to the first node that responds.
     pub async fn roster(&self) -> CliResult<Roster> {
         self.check_access().await?;
         let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
-        let leader =
-            roster.leader.and_then(|leader| roster.nodes.get(&leader)?.member.address.parse::<NodeAddress>().ok());
-        let Some(leader) = leader else { return Ok(roster) };
-        let Ok(leader) = leader.looked_up().await else { return Ok(roster) };
+        let Some(leader) = self.leader_in(&roster).await else { return Ok(roster) };
         let deadline = self.deadline().min(Instant::now() + LEADER_TIMEOUT);
-        match self.only(leader) {
-            Ok(client) => Ok(client.roster(deadline).await.unwrap_or(roster)),
-            Err(_) => Ok(roster),
-        }
+        Ok(leader.roster(deadline).await.unwrap_or(roster))
     }
 
     /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same

@@ -25,8 +25,8 @@ pids+=("$writer")
 "${inside[@]}" keelfs serve --data second 2>second.log &
 pids+=($!)
 soon says ' s left' "${inside[@]}" keelfs status
+"${inside[@]}" keelfs status --node "$at2"
 # A voter that lacks data would delay all changes.
-sleep 2
 "${inside[@]}" keelfs member list >members
 if "${inside[@]}" keelfs status | grep 'catching up'; then
     grep learner members
