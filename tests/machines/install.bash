@@ -10,10 +10,24 @@ install_package() {
     done
 }
 
+# join_at RATE: an event before `set_up`. The third node gets data to copy at this rate, and must show its progress.
+join_at() {
+    joining_rate=$1
+}
+
 create_cluster() {
     on keel1 keelfs setup -o "${mount_options[keel1]}"
     on keel1 keelfs invite | on keel2 keelfs setup --invitation - -o "${mount_options[keel2]}"
-    on keel1 keelfs invite | on keel3 keelfs setup --invitation - -o "${mount_options[keel3]}"
+    if [ -n "${joining_rate-}" ]; then
+        on keel1 dd if=/dev/urandom of=/srv/shared/large bs=1M count=32 conv=fsync status=none
+        set_rate keel3 "$joining_rate"
+    fi
+    on keel1 keelfs invite | on keel3 keelfs setup --invitation - -o "${mount_options[keel3]}" 2>&1 | tee joined
+    if [ -n "${joining_rate-}" ]; then
+        grep -q '^catching up: ' joined
+        set_rate keel3 "$link_rate"
+        on keel1 rm /srv/shared/large
+    fi
     on keel1 keelfs invite --client | on web keelfs setup --invitation - -o "${mount_options[web]}"
 }
 
