@@ -33,6 +33,8 @@ const CREDIT_BYTES_MAX: u64 = 256 << 20;
 /// A disk is nearly full with less than this free, or less than one part in so many of what it stores.
 const ROOM_BYTES: u64 = 1 << 30;
 const ROOM_PARTS: u64 = 4;
+/// With less than this free, only urgent rewrites run. The log frees small bodies only some segments later.
+const JOINS_BYTES_MIN: u64 = 512 << 20;
 /// With less than this free, only whole bodies are rewritten.
 const WINDOWS_BYTES_MIN: u64 = 128 << 20;
 /// One round of those may take an eighth of the free space, within these limits. A full disk has it in its reserve, …
@@ -208,7 +210,9 @@ impl Rewriter<'_> {
     }
 
     async fn rewrite_windows(&mut self, end: Instant) -> io::Result<()> {
-        let gain_min = if self.replica.catching_up().is_empty() { 0 } else { URGENT_GAIN_PERCENT };
+        let is_at_ease =
+            self.replica.catching_up().is_empty() && self.replica.parts.disks.least_free() >= JOINS_BYTES_MIN;
+        let gain_min = if is_at_ease { 0 } else { URGENT_GAIN_PERCENT };
         for window in self.survey.due(gain_min) {
             let is_too_full = !self.has_space && self.replica.writable_bytes() < WINDOWS_BYTES_MIN;
             if is_too_full || Instant::now() >= end {
