@@ -6,6 +6,7 @@ declare -A addresses=([keel1]=10.79.0.1 [keel2]=10.79.0.2 [keel3]=10.79.0.3 [web
 # The systemd-nspawn of each machine.
 declare -A supervisors=()
 link_rate=100mbit
+nspawn_flags=()
 
 build_machines() {
     local machine
@@ -65,7 +66,7 @@ supervise() {
     echo $BASHPID >"$group/cgroup.procs"
     exec systemd-nspawn --boot --machine "$1" --directory "/run/$1/disk" --register=no --keep-unit --console=read-only \
         --link-journal=no --resolv-conf=off --network-namespace-path "/run/netns/$1" --capability CAP_NET_ADMIN \
-        --bind /dev/fuse --bind "$RECORDS/$1:/records" --bind "$RECORDS/$1/journal:/var/log/journal"
+        --bind /dev/fuse --bind "$RECORDS/$1:/records" --bind "$RECORDS/$1/journal:/var/log/journal" "${nspawn_flags[@]}"
 }
 
 power_off() {
