@@ -14,6 +14,12 @@ source "$here/checks.bash"
 source "$here/install.bash"
 # shellcheck source=tests/machines/events.bash
 source "$here/events.bash"
+# shellcheck source=tests/machines/docker.bash
+source "$here/docker.bash"
+# shellcheck source=tests/machines/swarm.bash
+source "$here/swarm.bash"
+# shellcheck source=tests/machines/claims.bash
+source "$here/claims.bash"
 
 cd "$RECORDS"
 mapfile -t events <events
@@ -22,5 +28,5 @@ for event in "${events[@]}"; do
     $event
 done
 echo "$(date +%T) the last checks"
-check_end
+"${last_checks:-check_end}"
 [ ! -e violations ]

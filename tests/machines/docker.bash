@@ -1,0 +1,240 @@
+# Docker and Compose on the machines, with the commands and files of docs/containers.md. The containers run the programs in app/,
+# and their output goes to the journal of their machine.
+# shellcheck shell=bash disable=SC2034,SC2154 # run.bash sources the files that share the variables
+
+# containers_example HEADING LANGUAGE [NUMBER]: prints that code block of the section.
+containers_example() {
+    awk -v heading="## $1" -v fence="\`\`\`$2" -v wanted="${3:-1}" '
+        /^## / { in_section = ($0 == heading) }
+        /^```/ { in_block = (in_section && $0 == fence && ++seen == wanted); next }
+        in_block { print }
+        END { exit seen < wanted }' "$here/../../docs/containers.md"
+}
+
+# follow_on MACHINE HEADING LANGUAGE [NUMBER]: the page says that Docker takes the flags of Podman.
+follow_on() {
+    local commands
+    commands=$(containers_example "${@:2}")
+    on "$1" bash -ec "${commands//podman/docker}" >>installation
+}
+
+# follow_with_ssh HEADING: no argument in these examples needs a shell on the machine.
+follow_with_ssh() {
+    local commands
+    commands=$(containers_example "$1" bash)
+    eval "${commands//ssh /on }" >>installation
+}
+
+boot_with_docker() {
+    local machine
+    if [ ! -e "$IMAGE/usr/sbin/dockerd" ]; then
+        echo "these events need scripts/machines --docker"
+        exit 1
+    fi
+    last_checks=check_containers_end
+    # runc gives each container a keyring, and a filter for devices.
+    nspawn_flags=(--system-call-filter '@keyring bpf')
+    # Docker changes /proc/sys/net, which belongs to the machine. The settings of the host stay read-only.
+    export SYSTEMD_NSPAWN_API_VFS_WRITABLE=network
+    build_machines
+    for machine in "${machines[@]}"; do
+        configure_docker "$machine"
+    done
+    power_on "${machines[@]}"
+    install_package "$PACKAGE" >installation
+    for machine in "${machines[@]}"; do
+        import_app "$machine"
+    done
+}
+
+set_up_with_flag() {
+    follow_with_ssh 'Preparing the machines'
+    follow_on web 'A volume' sh
+}
+
+set_up_without_flag() {
+    local machine
+    create_cluster >>installation
+    follow_on web 'A volume' sh
+    for machine in "${machines[@]}"; do
+        on "$machine" systemctl show --property After docker >order
+        if grep -qE 'keelfs|srv-shared' order; then
+            violation "Docker waits for keelfs on $machine, although nobody has asked for that"
+        fi
+    done
+}
+
+add_flag() {
+    local machine
+    for machine in "${machines[@]}"; do
+        on "$machine" keelfs setup --containers >>installation
+    done
+    on web sed -i 's/_netdev/&,write-behind,snapshots=root/' /etc/fstab
+}
+
+configure_docker() {
+    local disk=/run/$1/disk
+    mkdir -p "$disk"/{etc,var/lib}/docker
+    # An overlay cannot keep its changes on another overlay.
+    mount -t tmpfs tmpfs "$disk/var/lib/docker"
+    echo '{"log-driver": "journald", "log-opts": {"tag": "app"}}' >"$disk/etc/docker/daemon.json"
+    # Otherwise Swarm asks a registry before each start.
+    echo DOCKER_SERVICE_PREFER_OFFLINE_IMAGE=1 >>"$disk/etc/default/docker"
+}
+
+# import_image MACHINE NAME PROGRAM…: the image has these programs of the machine, their libraries, and the content of /NAME.
+import_image() {
+    local libraries
+    mapfile -t libraries < <(on "$1" ldd "${@:3}" | grep -oP '/\S+(?= \()' | sort -u)
+    on "$1" cp --dereference --parents "${@:3}" "${libraries[@]}" "/$2"
+    on "$1" tar -c -C "/$2" . | on "$1" docker import --change "ENV MACHINE=$1" - "$2" >>installation
+}
+
+import_app() {
+    install -D --target-directory "/run/$1/disk/app/bin" "$here"/app/*
+    head -c 12M /dev/urandom >"/run/$1/disk/app/state"
+    import_image "$1" app /bin/{bash,dd,sleep,sqlite3}
+}
+
+# This service has no order of its own, and stays failed if it starts too early.
+add_listed_service() {
+    local machine
+    for machine in "${machines[@]}"; do
+        cp "$here/units/backup.service" "/run/$machine/disk/etc/systemd/system"
+        on "$machine" systemctl --quiet --no-reload enable backup
+        follow_on "$machine" 'Boot and shutdown' bash
+    done
+}
+
+# sees_snapshots MACHINE USER
+sees_snapshots() {
+    on "$1" docker run --rm --user "$2" --mount type=bind,src=/srv/shared/app,dst=/data app bash -c 'test -d /data/.snapshots'
+}
+
+check_container_options() {
+    local machine
+    on keel1 keelfs snapshot create first >>installation
+    for machine in "${machines[@]}"; do
+        on "$machine" grep -q ' /srv/shared .*max_read=2147483647' /proc/mounts || violation "$machine does not write behind"
+        sees_snapshots "$machine" 0 || violation "root in a container on $machine finds no snapshots"
+        if sees_snapshots "$machine" 1000; then
+            violation "the owner of a volume finds its snapshots on $machine"
+        fi
+    done
+}
+
+start_compose() {
+    local machine
+    for machine in "${machines[@]}"; do
+        on keel1 install -d -o 1000 "/srv/shared/files/$machine"
+        containers_example 'Docker Compose' yaml >"/run/$machine/disk/compose.yaml"
+        follow_on "$machine" 'Docker Compose' bash
+    done
+    await_workers
+}
+
+# container_output MACHINE: of all containers, in all boots.
+container_output() {
+    journalctl --directory "$1/journal" --identifier app --output cat
+}
+
+# count_printed MACHINE PATTERN
+count_printed() {
+    container_output "$1" | awk -v pattern="$2" '$0 ~ pattern { count++ } END { print count + 0 }'
+}
+
+# has_printed MACHINE PATTERN TIMES
+has_printed() {
+    [ "$(count_printed "$1" "$2")" -ge "$3" ]
+}
+
+# await_printed MACHINE PATTERN TIMES: so many more times.
+await_printed() {
+    await "a container on $1 prints '$2'" has_printed "$1" "$2" $(($(count_printed "$1" "$2") + $3))
+}
+
+# Twice, because the first success may have begun before the event.
+await_workers() {
+    local machine
+    for machine in "${machines[@]}"; do
+        await_printed "$machine" worked 2
+    done
+}
+
+worker_of() {
+    on "$1" docker ps --quiet --filter name=worker
+}
+
+worker_start_time() {
+    on "$1" docker inspect --format '{{.State.StartedAt}}' "$(worker_of "$1")"
+}
+
+# restart_node MACHINE: the order must not pass the restart on to Docker.
+restart_node() {
+    local started
+    started=$(worker_start_time "$1")
+    on "$1" systemctl restart keelfs
+    await_workers
+    [ "$(worker_start_time "$1")" = "$started" ] || violation "the container on $1 has restarted with the node"
+    if has_printed "$1" /data/ 1; then
+        violation "the container on $1 has got an error"
+    fi
+}
+
+# reboot_with_containers MACHINE…
+reboot_with_containers() {
+    power_off "$@"
+    power_on "$@"
+    check_rebooted "$@"
+}
+
+# reboot_with_late_majority SECONDS: all machines stop at once. A node and the client return so much earlier than the others.
+reboot_with_late_majority() {
+    local machine
+    power_off "${machines[@]}"
+    power_on keel1 web
+    sleep "$1"
+    for machine in keel1 web; do
+        if on "$machine" pgrep --exact dockerd >/dev/null; then
+            violation "Docker has started on $machine before the mount"
+        fi
+    done
+    power_on keel2 keel3
+    check_rebooted "${machines[@]}"
+}
+
+# check_rebooted MACHINE…
+check_rebooted() {
+    local machine
+    await_workers
+    for machine; do
+        await "the listed service of $machine has found its files" on "$machine" systemctl is-active backup
+        on "$machine" cmp /app/state "/srv/shared/files/$machine/state" || violation "what $machine has saved at shutdown is lost"
+        on "$machine" rm -f "/srv/shared/files/$machine/state"
+        on "$machine" sync /srv/shared
+    done
+}
+
+# kill_mounts_of_containers MACHINE…: and apply the remedy of the manual.
+kill_mounts_of_containers() {
+    local machine
+    for machine; do
+        on "$machine" kill -KILL "$(mount_process "$machine")"
+    done
+    for machine; do
+        await_printed "$machine" 'Transport endpoint is not connected' 1
+        await "$machine has its mount" on "$machine" test -d /srv/shared/files
+        on "$machine" docker restart "$(worker_of "$machine")" >/dev/null
+    done
+    await_workers
+}
+
+check_containers_end() {
+    local machine
+    for machine in "${machines[@]}"; do
+        if has_printed "$machine" 'the volume is empty' 1; then
+            violation "a container on $machine has seen an empty volume"
+        fi
+    done
+    on keel1 keelfs check >replicas || violation "the replicas differ"
+}
