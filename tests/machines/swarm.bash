@@ -72,9 +72,13 @@ cut_off_server() {
 # freeze_server MACHINE: during a cut, the old server usually ends by a timeout. Here it survives, and writes beside its successor.
 freeze_server() {
     move_server "$1"
+    # Otherwise Docker would end the old server before its next write.
+    on "$1" systemctl kill --kill-who main --signal STOP docker
     echo 1 >"/sys/fs/cgroup/$1/cgroup.freeze"
     await_successor "$1"
     echo 0 >"/sys/fs/cgroup/$1/cgroup.freeze"
+    await "the old server has ended with an error" on "$1" sh -c '! pgrep --exact sqlite3'
+    on "$1" systemctl kill --kill-who main --signal CONT docker
     await_return "$1"
 }
 
