@@ -76,11 +76,24 @@ pub struct Change {
     mode: u32,
 }
 
+/// A size that was chosen for pages of 4 KiB, enlarged so that it crosses as many pages of this machine. The factor is
+/// at most four, because a compare-and-swap must fit into an extended attribute.
+pub fn scaled(bytes: u64) -> u64 {
+    // SAFETY: the call takes only a number.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as u64;
+    bytes * (page_bytes / 4096).min(4)
+}
+
+/// The size of `d/f` in a new scene.
+pub fn first_size() -> u64 {
+    scaled(5000)
+}
+
 /// Create a scene. `variant` chooses the owner, which decides whether the kernel asks for access lists, and the links.
 pub fn make_scene(scene: &Path, variant: u64) -> io::Result<()> {
     fs::create_dir_all(scene.join("d/e"))?;
     let file = File::create(scene.join("d/f"))?;
-    file.write_all_at(&[b'a'; 5000], 0)?;
+    file.write_all_at(&vec![b'a'; first_size() as usize], 0)?;
     file.set_times(time(0))?;
     fs::write(scene.join("d/g"), [b'b'; 300])?;
     if variant & 1 == 1 {
@@ -96,8 +109,8 @@ impl Change {
     pub fn random(kinds: &[Kind], rng: &mut Rng) -> Change {
         Change {
             kind: *rng.pick(kinds),
-            offset: rng.u64(..10_000),
-            length: rng.u64(1..=9000),
+            offset: rng.u64(..scaled(10_000)),
+            length: rng.u64(1..=scaled(9000)),
             byte: b'c' + rng.u8(..24),
             mode: *rng.pick(&[0o600, 0o700, 0o750, 0o644, 0o755, 0o666, 0o777]),
         }

@@ -9,7 +9,7 @@
 //! | `tests/models/kernel.rs` | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
 //! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.
-//! `scripts/kernels` runs this test on older kernels. It needs root, to be another user.
+//! `scripts/kernels` runs this test on older kernels, and on ARM with large pages. It needs root, to be another user.
 //!
 //! | variable | meaning |
 //! |---|---|

@@ -1,7 +1,7 @@
 //! Programs that use one inode at the same time. No oracle can follow them, so each race has a witness that cannot go
 //! back.
 
-use super::change::{Change, Kind, OF_PERMISSIONS, make_scene};
+use super::change::{Change, Kind, OF_PERMISSIONS, first_size, make_scene, scaled};
 use super::findings::Findings;
 use super::mounts::{Mounts, Observer};
 use super::observe::{Mapping, Seen, View, Way};
@@ -21,8 +21,6 @@ use std::sync::Barrier;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-/// The size of `d/f` in a new scene.
-const FIRST_SIZE: u64 = 5000;
 const OF_CONTENT: [Way; 10] = {
     use Way::*;
     [Stat, Statx, ReadByPath, Fstat, SeekEnd, Read, NewMapping, OldMapping, Sendfile, CopyRange]
@@ -95,7 +93,7 @@ fn appender<'a>(scene: &Path, size: &'a AtomicU64, calls: &'a AtomicU64) -> impl
     let mut file = File::options().append(true).open(scene.join("d/f")).expect("d/f");
     move || {
         // The file stays small enough to be read at once.
-        let length = if size.load(SeqCst) < 100_000 { 1 + calls.load(SeqCst) * 37 % 200 } else { 1 };
+        let length = if size.load(SeqCst) < 100_000 { 1 + scaled(calls.load(SeqCst) * 37 % 200) } else { 1 };
         file.write_all(&vec![b'x'; length as usize]).expect("an append");
         size.fetch_add(length, SeqCst);
         calls.fetch_add(1, SeqCst);
@@ -221,7 +219,7 @@ impl Race<'_> {
 
     /// Whoever looks sees at least the appends that have completed, and no byte that nobody wrote.
     fn a_file_grows(&mut self, also_here: bool) {
-        let (size, calls) = (AtomicU64::new(FIRST_SIZE), AtomicU64::new(0));
+        let (size, calls) = (AtomicU64::new(first_size()), AtomicU64::new(0));
         let seeds = [self.rng.u64(..), self.rng.u64(..)];
         let observer = |seed| {
             let (race, size, view, mut rng) = (&*self, &size, View::holding(&self.here), Rng::with_seed(seed));
@@ -246,7 +244,7 @@ impl Race<'_> {
     /// Threads find the last page of a growing file, and take their time before they look at its size. None gets the
     /// zeros after the former end.
     fn a_reader_holds_the_last_page(&mut self, sends: bool) {
-        let (size, calls) = (AtomicU64::new(FIRST_SIZE), AtomicU64::new(0));
+        let (size, calls) = (AtomicU64::new(first_size()), AtomicU64::new(0));
         let here = File::open(self.here.join("d/f")).expect("d/f");
         let tracepoint = match tracepoint() {
             Ok(id) => id,
@@ -408,12 +406,12 @@ impl Race<'_> {
         };
         let mut rng = self.rng.fork();
         let round = |_| {
-            let size = rng.u64(1..20_000);
+            let size = rng.u64(1..scaled(20_000));
             there.set_len(0).and_then(|()| there.write_all_at(&vec![b'x'; size as usize], 0)).expect("a rewrite");
             let end = here.seek(SeekFrom::End(0)).expect("the end");
             self.check("the end after a rewrite", None, (end != size).then(|| format!("{end}, not {size}")));
         };
-        beside(|| reader(0), || beside(|| reader(8192), || (0..self.changes / 2).for_each(round)));
+        beside(|| reader(0), || beside(|| reader(scaled(8192)), || (0..self.changes / 2).for_each(round)));
     }
 
     /// A thread makes a hole, and gets no processor until another mount has filled it and this one has read that.
