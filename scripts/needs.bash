@@ -40,6 +40,7 @@ install_needed() {
     as_root flock "$root/scripts" apt-get update -qq >&2
     # shellcheck disable=SC2086 # the list is words
     as_root flock "$root/scripts" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $list >&2
+    packages=()
 }
 
 # Finds cargo in PATH or in the directory of rustup, or installs Rust with rustup.
