@@ -45,6 +45,8 @@ have_emulator() {
         all=$(with_dependencies "$arch" "${names[@]}" | grep -vx libc6-dev)
         # shellcheck disable=SC2086 # the list is words
         unpack "$arch" "$system" $all
+        # pjdfstest calls it, and only an installer would create the link.
+        ln -sf busybox "$system/usr/bin/which"
         echo "${names[*]}" >"$system/unpacked"
     fi
 }
