@@ -81,8 +81,11 @@ impl Survey {
     /// Ask all nodes at the same time.
     pub async fn of(client: &Client, nodes: &[SocketAddr], mut deadline: Instant) -> Survey {
         let (mut survey, begun, limit) = (Survey::default(), Instant::now(), deadline);
-        let mut answers: FuturesUnordered<_> =
-            nodes.iter().copied().map(|node| async move { (node, client.status_of(node, limit).await) }).collect();
+        let ask = |node| async move {
+            let (status, ()) = tokio::join!(client.status_of(node, limit), client.learn_revocations(node, limit));
+            (node, status)
+        };
+        let mut answers: FuturesUnordered<_> = nodes.iter().copied().map(ask).collect();
         while let Ok(Some((node, answer))) = timeout_at(deadline.into(), answers.next()).await {
             match answer {
                 Ok(status) => {

@@ -16,10 +16,14 @@ impl Client {
             return error;
         }
         let (nodes, deadline) = (self.volume.nodes(), Instant::now() + ANSWER_TIME);
-        let members = nodes.members(deadline).await.unwrap_or_default();
-        let asked = members.into_iter().map(async |(node, address)| {
-            let format = nodes.format_of(node, address, deadline).await;
-            format.is_none_or(|format| format < FORMAT).then(|| format!("node {node} ({address})"))
+        let Ok(roster) = nodes.roster(deadline).await else { return error.and("all nodes must run this release") };
+        let addresses = nodes.addresses(&roster, deadline).await;
+        let asked = roster.nodes.into_iter().map(async |(node, entry)| {
+            let format = match addresses.get(&node) {
+                Some(address) => nodes.format_of(node, *address, deadline).await,
+                None => None,
+            };
+            format.is_none_or(|format| format < FORMAT).then(|| format!("node {node} ({})", entry.member.address))
         });
         let old: Vec<String> = join_all(asked).await.into_iter().flatten().collect();
         error.and(&match old[..] {

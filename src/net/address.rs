@@ -109,6 +109,33 @@ impl NodeAddress {
         }
     }
 
+    /// Whether the node listens with IPv6 too. Other machines may know its name by such an address alone. But these
+    /// addresses are often public, so a node without keys does so only if its name has no other one.
+    pub async fn needs_ipv6(&self, has_keys: bool) -> bool {
+        match self {
+            NodeAddress::At(_) => false,
+            NodeAddress::Named { .. } => has_keys || self.looked_up().await.is_ok_and(|address| address.is_ipv6()),
+        }
+    }
+
+    /// The name or the IP address, without the port.
+    pub fn host(&self) -> String {
+        match self {
+            NodeAddress::At(address) => address.ip().to_string(),
+            NodeAddress::Named { host, .. } => host.clone(),
+        }
+    }
+
+    /// What people call the node: its host, and its port if that is not the usual one.
+    pub fn short(&self) -> String {
+        if self.port() == DEFAULT_PORT { self.host() } else { self.to_string() }
+    }
+
+    /// Whether a user means this node by these words: its host, with or without the port.
+    pub fn is_called(&self, name: &str) -> bool {
+        name.eq_ignore_ascii_case(&self.host()) || name.eq_ignore_ascii_case(&self.to_string())
+    }
+
     /// Resolve the current IP address. This blocks, for some seconds if DNS does not respond.
     pub fn resolve_blocking(&self) -> Result<SocketAddr, LookupError> {
         let (host, port) = match self {

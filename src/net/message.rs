@@ -10,6 +10,8 @@ pub(super) const KIND_REFUSED: u8 = 254;
 /// An [`Rejection`](super::Rejection) of the node that gets this message: as the response to a hello or to a later
 /// request.
 pub(super) const KIND_REJECTED: u8 = 253;
+/// A request or a response of [`gossip`](super::gossip).
+pub(super) const KIND_LEDGER: u8 = 252;
 
 /// A message in either direction: a kind, a bounded header, and raw bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -14,6 +14,7 @@
 //! | `keys`, `tls_error`, `tls` | certificates, and encryption with them |
 //! | `handshake` | what both ends check before the first message |
 //! | `link`, `writer` | the calling end of a connection |
+//! | `gossip` | how machines learn which keys were invited and revoked |
 //! | `server`, `responses` | the accepting end |
 //!
 //! Deliberately absent: retries. A link reports whether a message may have arrived ([`NetError::may_have_arrived`]);
@@ -34,6 +35,7 @@
 
 mod address;
 mod frame;
+pub mod gossip;
 mod handshake;
 mod identity;
 pub mod keys;
@@ -56,7 +58,7 @@ pub use link::Link;
 pub use message::{Message, NetError, Purpose};
 pub use reach::{answer_at, is_hopeless, reaches};
 pub use server::{Handler, Server};
-pub use wire::{Dialer, Listener, Wire, dial_through};
+pub use wire::{Dialer, Listener, Wire, dial_through, listen};
 
 // Released names.
 #[doc(hidden)]

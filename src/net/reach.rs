@@ -3,6 +3,7 @@
 //! addresses that mean a different machine on each machine (127.0.0.1).
 
 use super::address::NodeAddress;
+use super::wire::listen;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -24,7 +25,7 @@ pub fn is_hopeless(why: &str) -> bool {
 
 /// Listen at this address and send the token to every caller, until the returned value is dropped.
 pub async fn answer_at(address: &NodeAddress, token: Uuid) -> io::Result<AbortOnDropHandle<()>> {
-    let listener = match TcpListener::bind(address.to_listen()).await {
+    let listener = match listen(address.to_listen(), true).await {
         // With network address translation, the others use an address that this machine does not have.
         Err(e) if e.kind() == io::ErrorKind::AddrNotAvailable => {
             TcpListener::bind(SocketAddr::from((Ipv4Addr::UNSPECIFIED, address.port()))).await?

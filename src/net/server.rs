@@ -2,10 +2,11 @@
 //! its handler and back.
 
 use super::frame::{self, Frame, Prelude, WriteDeadline, write_frames};
+use super::gossip;
 use super::handshake::{self, Hello};
 use super::identity::{Caller, Identity, NodeId, Rejection, Start};
 use super::keys::Peer;
-use super::message::{KIND_REJECTED, Message};
+use super::message::{KIND_LEDGER, KIND_REJECTED, Message};
 use super::responses::{Admitted, Responses, permits};
 use super::tls;
 use super::wire::{Listener, Wire};
@@ -63,6 +64,11 @@ pub trait Handler: Send + Sync + 'static {
     /// there is space for this many bytes.
     fn answer_bytes(&self, _message: &Message) -> usize {
         0
+    }
+
+    /// Whether this message counts as a use of the caller's key in the ledger.
+    fn is_use_of_key(&self, _message: &Message) -> bool {
+        true
     }
 
     /// A node that has connected here rejects this process.
@@ -198,7 +204,7 @@ impl<H: Handler> Server<H> {
         let shared = node.is_none().then(|| self.client_response_bytes.clone());
         let responses = Responses::new(queue, shared);
         let ended = tokio::select! {
-            ended = self.read_requests(read, &caller, request_bytes, responses, disconnected) => ended,
+            ended = self.read_requests(read, &caller, peer.clone(), request_bytes, responses, disconnected) => ended,
             ended = write_frames(&mut write, &mut frames, WriteDeadline::MinimumRate) => ended,
             why = tls::no_longer_accepted(peer) => return self.refuse(address, &format!("the caller is no longer accepted: {why}")),
         };
@@ -211,6 +217,7 @@ impl<H: Handler> Server<H> {
         &self,
         read: impl AsyncRead + Unpin,
         caller: &Caller,
+        mut unrecorded_peer: Option<Peer>,
         request_bytes: Arc<Semaphore>,
         responses: Responses,
         disconnected: CancellationToken,
@@ -234,6 +241,15 @@ impl<H: Handler> Server<H> {
                 return Err(handshake::rejected(&frame.message.header, |rejection| self.handler.expelled(rejection)));
             }
             let call = Admitted { number: frame.call, permit: call_permit, request_bytes: bytes_permit };
+            if let (KIND_LEDGER, Some(keys)) = (frame.message.kind, &self.own.keys) {
+                let response = gossip::respond(keys.clone(), caller.clone(), frame.message);
+                let respond = responses.clone().send(call, keys.ledger().bytes(), response);
+                self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond));
+                continue;
+            }
+            if let Some(peer) = unrecorded_peer.take_if(|_| self.handler.is_use_of_key(&frame.message)) {
+                peer.record_use();
+            }
             let expected_bytes = self.handler.answer_bytes(&frame.message);
             // A node may have been rejected since its handshake.
             let response = match caller.node.map_or(Ok(()), |node| self.handler.admit(node, &caller.start)) {

@@ -8,7 +8,7 @@
 use super::frame::{self, Direction, Frame};
 use super::keys::{Keys, Peer, Role};
 use super::message::Message;
-use super::tls_error::describe;
+use super::tls_error::{NEW_KEYS, describe};
 use super::wire::Wire;
 use rustls::Error as TlsError;
 use std::io::{Error, ErrorKind, Result};
@@ -20,12 +20,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 const LINGER_TIME: Duration = Duration::from_secs(1);
 
 /// Sent to a caller without TLS.
-const TLS_REQUIRED: &str = "this node speaks TLS only: give the caller keys of this cluster (--tls DIR)";
+const TLS_REQUIRED: &str = "this node speaks TLS only: give the caller keys of this cluster (--tls DIR), or use sudo on a machine of the cluster";
 /// Sent to a caller whose certificate names no role.
-const NO_ROLE: &str = "the caller's certificate is neither a node's nor a client's: make its keys with `keelfs keys`";
-
-/// Sent to a caller with a revoked key.
-const REVOKED: &str = "the caller's key was revoked: make new keys with `keelfs keys`";
+const NO_ROLE: &str = "the caller's certificate is neither a node's nor a client's: see `keelfs keys --help`";
 
 /// The caller's end. Returns the encrypted connection, and the server.
 pub(super) async fn connect(Wire { read, write }: Wire, keys: &Keys) -> Result<(Wire, Peer)> {
@@ -47,7 +44,9 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
     }
     match TlsAcceptor::from(keys.server_config()).accept(both).into_fallible().await {
         Ok(stream) => match keys.peer(stream.get_ref().1.peer_certificates()) {
-            Some(peer) if peer.is_revoked() => Err(refuse(stream, REVOKED).await),
+            Some(peer) if peer.is_revoked() => {
+                Err(refuse(stream, &format!("the caller's key was revoked: {NEW_KEYS}")).await)
+            }
             Some(peer) => Ok((halves(stream), peer)),
             None => Err(refuse(stream, NO_ROLE).await),
         },

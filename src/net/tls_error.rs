@@ -2,6 +2,9 @@
 
 use rustls::{AlertDescription, CertificateError, Error as TlsError};
 
+/// The remedy depends on who has the authority, so no single command fits.
+pub(super) const NEW_KEYS: &str = "for new keys, see --new-keys in `keelfs setup --help`";
+
 pub(super) fn describe(error: &TlsError) -> String {
     match error {
         TlsError::InvalidMessage(_) => "the other end does not speak TLS, but this one has keys (--tls): it is a node \
@@ -23,7 +26,7 @@ pub(super) fn describe(error: &TlsError) -> String {
                 .into()
         }
         TlsError::AlertReceived(AlertDescription::CertificateExpired) => {
-            "our certificate has expired, by the clock of the other end: make new keys with `keelfs keys`".into()
+            format!("our certificate has expired, by the clock of the other end: {NEW_KEYS}")
         }
         TlsError::AlertReceived(why) => format!("the other end did not accept our certificate ({why:?})"),
         other => other.to_string(),

@@ -5,12 +5,12 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use rustix::net::sockopt;
 use std::cell::RefCell;
-use std::io::Result;
-use std::net::SocketAddr;
+use std::io::{ErrorKind, Result};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 /// How long sent data may stay unacknowledged, or the receive window closed, before the connection is closed
 /// (`TCP_USER_TIMEOUT`). A network or a disk that stalls for ten seconds breaks no connection.
@@ -22,6 +22,8 @@ const CONTROL_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(8);
 /// An idle connection is probed after this time, and then at this interval, until the time above is over.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
+/// Connections that wait to be accepted. The kernel reduces this to its own limit.
+const BACKLOG: u32 = 4096;
 
 /// The two directions of a connection.
 pub struct Wire {
@@ -57,13 +59,32 @@ pub(super) fn dial(address: SocketAddr, purpose: Purpose) -> BoxFuture<'static, 
     }
 }
 
+/// Listen at an address. `with_ipv6`: 0.0.0.0 stands for the addresses of IPv6 too, if the kernel has that protocol.
+pub async fn listen(address: SocketAddr, with_ipv6: bool) -> Result<TcpListener> {
+    if with_ipv6 && address.ip() == Ipv4Addr::UNSPECIFIED {
+        match listen_with_both_protocols(address.port()) {
+            Err(why) if why.kind() != ErrorKind::AddrInUse => tracing::debug!("cannot listen with IPv6: {why}"),
+            listener => return listener,
+        }
+    }
+    TcpListener::bind(address).await
+}
+
+fn listen_with_both_protocols(port: u16) -> Result<TcpListener> {
+    let socket = TcpSocket::new_v6()?;
+    sockopt::set_ipv6_v6only(&socket, false)?;
+    socket.set_reuseaddr(true)?;
+    socket.bind((Ipv6Addr::UNSPECIFIED, port).into())?;
+    socket.listen(BACKLOG)
+}
+
 impl Listener for TcpListener {
     async fn accept(&self) -> Result<(Wire, SocketAddr)> {
         loop {
             let (stream, address) = TcpListener::accept(self).await?;
             // This fails if the caller has already disconnected, which is no error of the listener.
             if let Ok(wire) = wire(stream, UNACKNOWLEDGED_MAX) {
-                return Ok((wire, address));
+                return Ok((wire, (address.ip().to_canonical(), address.port()).into()));
             }
         }
     }

@@ -60,6 +60,17 @@ impl Links {
         Links { own, open: Mutex::default(), refusals: Repeated::default(), heard: Mutex::default() }
     }
 
+    pub(super) fn link(&self, to: To) -> Link {
+        let mut open = self.open.lock();
+        if open.len() >= LINKS_MAX {
+            // The members have changed many times. Calls in flight keep their connections.
+            open.clear();
+        }
+        let purpose = if to.lane == Lane::Confirm { Purpose::Control } else { Purpose::Client };
+        let new = || Link::new(self.own.clone(), to.address, to.node, purpose);
+        open.entry(to).or_insert_with(new).clone()
+    }
+
     /// Send one request, and wait for the response with its body.
     pub(super) async fn call(
         &self,
@@ -67,17 +78,7 @@ impl Links {
         request: Message,
         deadline: Instant,
     ) -> Result<(Response, Bytes), NetError> {
-        let link = {
-            let mut open = self.open.lock();
-            if open.len() >= LINKS_MAX {
-                // The members have changed many times. Calls in flight keep their connections.
-                open.clear();
-            }
-            let purpose = if to.lane == Lane::Confirm { Purpose::Control } else { Purpose::Client };
-            let new = || Link::new(self.own.clone(), to.address, to.node, purpose);
-            open.entry(to).or_insert_with(new).clone()
-        };
-        let response = link.call(request, deadline).await;
+        let response = self.link(to).call(request, deadline).await;
         let response = response.inspect_err(|e| tracing::debug!("a request failed: {e}"))?;
         // A response that cannot be decoded is of a later release: the request has arrived.
         let decoded = Response::from_message(&response).unwrap_or_else(|e| {

@@ -1,19 +1,20 @@
 //! The authority of a cluster: it creates the keys of nodes and clients, and revokes them.
 
-use super::certificate::{LIMITED, Limit, Role, Subject};
+use super::Keys;
+use super::certificate::{LIMITED, Limit, Role, Serial, Subject};
 use super::files::{
     AUTHORITY, AUTHORITY_KEY, CERTIFICATE, FILE_BYTES_MAX, KEY, KeyTexts, KeysError, NewFile, REVOKED, Result, Secret,
     bad, certificates, check_unencrypted, failed, read, read_revoked, replace, write_new,
 };
-use super::revoked::Revoked;
-use super::{Keys, check_issued, roots, verifier};
+use super::ledger::{Entry, Invitation, Ledger};
+use super::revoked::{Revoked, SignedList};
+use super::trust::Trust;
 use keelfs_base::durable;
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
     ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SanType,
     SerialNumber,
 };
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,9 +29,7 @@ pub const CERTIFICATE_TIME: Duration = Duration::from_secs(3652 * 24 * 3600);
 /// An authority's directory, opened to sign something.
 struct Authority {
     directory: PathBuf,
-    /// Contents of `ca.pem`.
-    text: Vec<u8>,
-    certificates: Vec<CertificateDer<'static>>,
+    trust: Arc<Trust>,
     /// Contents of `revoked.pem`. `None`: nothing was revoked.
     revoked: Option<Vec<u8>>,
     issuer: Issuer<'static, KeyPair>,
@@ -39,33 +38,27 @@ struct Authority {
 impl Authority {
     fn open(directory: &Path) -> Result<Authority> {
         let text = read(&directory.join(AUTHORITY), Secret::No)?;
-        let certificates = certificates(AUTHORITY, &text).map_err(|why| failed("use", directory, &why))?;
+        let trust = Trust::parse(&text).map_err(|why| failed("use", directory, &why))?;
         let revoked = read_revoked(directory)?;
         let path = directory.join(AUTHORITY_KEY);
         let key = String::from_utf8_lossy(&read(&path, Secret::Yes)?).into_owned();
         check_unencrypted(AUTHORITY_KEY, key.as_bytes())?;
         let key = KeyPair::from_pem(&key).map_err(|why| failed("use", &path, &why))?;
-        Ok(Authority {
-            directory: directory.into(),
-            text,
-            certificates,
-            revoked,
-            issuer: Issuer::new(authority(), key),
-        })
+        Ok(Authority { directory: directory.into(), trust, revoked, issuer: Issuer::new(authority(), key) })
     }
 
     /// The keys that were revoked so far. Fails if the list is damaged: a new one would lack them.
-    fn revoked(&self) -> Result<Revoked> {
-        let revoked = self.revoked.as_ref().map(|text| Revoked::parse(text, &self.certificates)).transpose();
-        Ok(revoked.map_err(|why| failed("use the authority in", &self.directory, &why))?.unwrap_or_default())
+    fn ledger(&self) -> Result<Ledger> {
+        let lists = SignedList::parse_all(self.revoked.as_deref(), &self.trust.authorities);
+        let lists = lists.map_err(|why| failed("use the authority in", &self.directory, &why))?;
+        Ok(Ledger::new(self.trust.clone(), lists))
     }
 
     /// The holders of the certificates in this file: at least one. Fails if this authority has not signed them all.
     fn holders(&self, path: &Path) -> Result<Vec<Subject>> {
         let all = certificates("the file", &read(path, Secret::No)?)?;
-        let verifier = verifier(&roots(&self.certificates)?, &Arc::new(ring::default_provider()))?;
         let holder = |chain: &[CertificateDer]| {
-            check_issued(&*verifier, "the certificate", chain)?;
+            self.trust.check_file("the certificate", chain)?;
             Subject::of(&chain[0]).ok_or_else(|| KeysError("it is neither a node's nor a client's".into()))
         };
         // A holder's certificate may be followed by those of its issuers.
@@ -73,7 +66,7 @@ impl Authority {
     }
 
     /// A list of revoked keys, in PEM form.
-    fn sign(&self, Revoked(revoked): &Revoked) -> Result<String> {
+    fn sign(&self, revoked: &Revoked) -> Result<String> {
         let now = SystemTime::now();
         let entry = |(serial, since): (&Vec<u8>, &UnixTime)| RevokedCertParams {
             serial_number: SerialNumber::from_slice(serial),
@@ -124,12 +117,13 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
     let certificate = certificate.map_err(|why| failed("create keys in", directory, &why))?.pem();
     // Try the keys before they are written: `ca-key.pem` may not belong to `ca.pem`.
     let texts = KeyTexts {
-        authority: authority.text,
+        authority: authority.trust.text.clone(),
         certificate: certificate.into_bytes(),
         key: key.serialize_pem().into_bytes(),
         revoked: authority.revoked,
     };
-    Keys::new(&texts).map_err(|why| failed("create keys with the authority in", authority_directory, &why))?;
+    Keys::new(directory, &texts)
+        .map_err(|why| failed("create keys with the authority in", authority_directory, &why))?;
     let KeyTexts { authority, certificate, key, revoked } = texts;
     let public = |name, text| NewFile { name, text, secret: Secret::No };
     let mut files = vec![
@@ -144,14 +138,26 @@ fn create(authority_directory: &Path, directory: &Path, params: CertificateParam
 /// Add keys to the list of revoked ones in an authority's directory. Name their directories, or files of certificates.
 /// Returns the path of the list and how many keys it contains. On an error, the list is not changed.
 pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, usize)> {
+    let authority = Authority::open(authority_directory)?;
+    let mut serials = Vec::new();
+    for path in keys {
+        let path = if path.is_dir() { &path.join(CERTIFICATE) } else { path };
+        let holders = authority.holders(path).map_err(|why| failed("revoke", path, &why))?;
+        serials.extend(holders.into_iter().map(|holder| holder.serial));
+    }
+    revoke_serials(authority_directory, &serials, &authority.ledger()?)
+}
+
+/// The same for keys with these numbers. The list also gets the revocations in `known` that another copy of this
+/// authority has signed.
+pub fn revoke_serials(authority_directory: &Path, serials: &[Serial], known: &Ledger) -> Result<(PathBuf, usize)> {
     // Of two revocations that read the same list, the later one would undo the other.
     let _lock = durable::lock(authority_directory).map_err(|why| failed("use", authority_directory, &why))?;
     let authority = Authority::open(authority_directory)?;
-    let mut revoked = authority.revoked()?;
-    for path in keys {
-        let path = if path.is_dir() { &path.join(CERTIFICATE) } else { path };
-        for holder in authority.holders(path).map_err(|why| failed("revoke", path, &why))? {
-            revoked.0.entry(holder.serial).or_insert_with(UnixTime::now);
+    let mut revoked: Revoked = serials.iter().map(|serial| (serial.clone(), UnixTime::now())).collect();
+    for list in known.lists.iter().chain(&authority.ledger()?.lists) {
+        if authority.trust.authorities.contains(&list.signer) {
+            revoked.extend(list.revoked.clone());
         }
     }
     let (text, list) = (authority.sign(&revoked)?, authority_directory.join(REVOKED));
@@ -159,10 +165,21 @@ pub fn revoke(authority_directory: &Path, keys: &[PathBuf]) -> Result<(PathBuf, 
         return bad(format!("cannot revoke more keys: {} is full. Replace the authority", list.display()));
     }
     // Try the list before it is written: `ca-key.pem` may not belong to `ca.pem`.
-    Revoked::parse(text.as_bytes(), &authority.certificates)
+    SignedList::parse_all(Some(text.as_bytes()), &authority.trust.authorities)
         .map_err(|_| failed("revoke keys with", authority_directory, &"ca-key.pem does not belong to ca.pem"))?;
     replace(&list, &text)?;
-    Ok((list, revoked.0.len()))
+    Ok((list, revoked.len()))
+}
+
+/// A ledger that trusts the authority in this directory, and contains its list of revoked keys.
+pub fn ledger_of(authority_directory: &Path) -> Result<Ledger> {
+    Authority::open(authority_directory)?.ledger()
+}
+
+/// The entry of the ledger that gives a name to the certificate in this file.
+pub fn invitation_entry(name: &str, certificate: &Path, is_tracked: bool) -> Result<Entry> {
+    let chain = certificates(&certificate.display().to_string(), &read(certificate, Secret::No)?)?;
+    Ok(Entry::Invitation(Invitation { name: name.into(), certificate: chain[0].to_vec(), is_tracked }))
 }
 
 /// What a certificate allows.
@@ -176,7 +193,7 @@ pub struct Issued {
 pub fn issued(authority_directory: &Path, certificate: &Path) -> Result<Issued> {
     let authority = Authority::open(authority_directory)?;
     let subject = authority.holders(certificate).map_err(|why| failed("use", certificate, &why))?.remove(0);
-    Ok(Issued { is_revoked: authority.revoked()?.contains(&subject), role: subject.role, limit: subject.limit })
+    Ok(Issued { is_revoked: authority.ledger()?.is_revoked(&subject.serial), role: subject.role, limit: subject.limit })
 }
 
 fn generate() -> Result<KeyPair> {

@@ -78,7 +78,7 @@ impl Limit {
 }
 
 /// The number of a certificate, as DER encodes it. It is the hash of the key, so no two authorities use the same one.
-pub(super) type Serial = Vec<u8>;
+pub type Serial = Vec<u8>;
 
 /// The holder of a certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub struct Subject {
     pub role: Role,
     /// Only for clients. `None`: the holder may use everything.
     pub limit: Option<Arc<Limit>>,
-    pub(super) serial: Serial,
+    pub serial: Serial,
 }
 
 impl Subject {

@@ -125,7 +125,7 @@ fn check_private(file: &File, path: &Path) -> Result<()> {
     let path = path.display();
     bad(format!(
         "cannot use the key {path}: its mode {mode:04o} gives access to other users; run `chmod 600 {path}`, and if somebody \
-         may have read the key, make a new one with `keelfs keys`"
+         may have read the key, replace it (docs/keys.md)"
     ))
 }
 

@@ -9,62 +9,75 @@
 //! cert.pem     certificate of this process: its role, signed by the authority
 //! key.pem      private key of cert.pem; only its owner may be able to read it
 //! revoked.pem  the keys that the authority has revoked; missing: none
+//! ledger       more revoked keys, which this machine has learned from the nodes; missing: none
 //! ca-key.pem   private key of the authority, in a directory of its own; signs new certificates, and no node needs it
 //! ```
 //!
-//! The administrator copies `revoked.pem` to the machines. Cost: a machine accepts a revoked key until it has the new
-//! list. Deliberately absent: a service that publishes the list, because each connection would depend on it.
+//! Revocations accumulate in the [`Ledger`], from `revoked.pem` and from other machines. Deliberately absent: a service
+//! that each connection asks, because each connection would depend on it.
 
 mod authority;
 mod certificate;
 mod files;
+mod ledger;
 mod revoked;
+mod store;
+mod trust;
 
-pub use authority::{CERTIFICATE_TIME, Issued, create_authority, issue, issue_limited, issued, revoke};
-pub use certificate::{Limit, Role};
+pub use authority::{
+    CERTIFICATE_TIME, Issued, create_authority, invitation_entry, issue, issue_limited, issued, ledger_of, revoke,
+    revoke_serials,
+};
+pub use certificate::{Limit, Role, Serial};
 pub use files::KeysError;
+pub use ledger::{BadEntry, Entry, Invited, Ledger, Scope};
 
-use super::tls_error::describe;
+use super::tls_error::NEW_KEYS;
 use certificate::Subject;
-use files::{AUTHORITY, CERTIFICATE, KEY, KeyTexts, Result, bad, certificates, check_unencrypted, failed};
-use revoked::Revoked;
+use files::{CERTIFICATE, KEY, KeyTexts, Result, bad, certificates, check_unencrypted, failed};
+use parking_lot::Mutex;
+use revoked::SignedList;
 use rustls::client::Resumption;
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::danger::ClientCertVerifier;
 use rustls::version::TLS13;
-use rustls::{CertificateError, ClientConfig, RootCertStore, ServerConfig};
+use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use std::collections::BTreeSet;
 use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
+use store::Store;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
+use trust::Trust;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// How often a connection compares the expiry of its certificate with the clock, which may jump.
 const CLOCK_CHECK: Duration = Duration::from_secs(60);
-/// The end of the year 9999, in Unix seconds.
-const LAST_TIME: u64 = 253_402_300_799;
+/// Keys are reported so long before they expire. This leaves time to plan their replacement.
+pub const EXPIRY_WARNING: Duration = Duration::from_secs(60 * 24 * 3600);
 
 /// The certificate, private key and trusted authority of a process. Clones share them, also after a reload.
 #[derive(Clone)]
 pub struct Keys {
     /// They were read from here.
     directory: Arc<Path>,
-    /// Changes when the keys are read again.
+    /// Connections are notified when the keys are read again, and of new revocations.
     inner: watch::Sender<Inner>,
+    store: Arc<Mutex<Store>>,
+    /// Held while the ledger is written.
+    saving: Arc<Mutex<()>>,
 }
 
 #[derive(Clone)]
 struct Inner {
     holder: Subject,
-    revoked: Arc<Revoked>,
-    verifier: Arc<dyn ClientCertVerifier>,
-    summary: Summary,
+    expires: SystemTime,
+    ledger: Arc<Ledger>,
+    reload_failed: bool,
     client_config: Arc<ClientConfig>,
     server_config: Arc<ServerConfig>,
 }
@@ -101,23 +114,23 @@ impl Keys {
     /// have read the key.
     pub fn load(directory: &Path) -> Result<Keys> {
         let keys = Keys::read(directory)?;
-        if keys.are_revoked() {
-            let why = "they were revoked: make new ones with `keelfs keys`";
-            return Err(failed("use the keys in", directory, &why));
-        }
+        keys.check_not_revoked()?;
         Ok(keys)
     }
 
     fn read(directory: &Path) -> Result<Keys> {
-        let keys = Keys::new(&KeyTexts::read(directory)?).map_err(|why| failed("use the keys in", directory, &why))?;
-        let directory = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
-        Ok(Keys { directory: directory.into(), ..keys })
+        let texts = KeyTexts::read(directory)?;
+        let absolute = std::path::absolute(directory).map_err(|why| failed("read", directory, &why))?;
+        let keys = Keys::new(&absolute, &texts).map_err(|why| failed("use the keys in", directory, &why))?;
+        keys.learn_all(store::read(directory)?);
+        keys.store.lock().saved = keys.ledger().digest(Scope::Revocations);
+        Ok(keys)
     }
 
     /// Read the same directory again. All clones then use the new keys for new connections, and connections that they
-    /// would not accept end. On an error, the previous keys stay in use.
+    /// would not accept end. On an error, the previous keys stay in use. Revoked keys stay revoked, whatever the files say.
     pub fn reload(&self) -> Result<()> {
-        self.try_reload().inspect_err(|_| self.inner.send_modify(|inner| inner.summary.reload_failed = true))
+        self.try_reload().inspect_err(|_| self.inner.send_modify(|inner| inner.reload_failed = true))
     }
 
     fn try_reload(&self) -> Result<()> {
@@ -129,47 +142,43 @@ impl Keys {
                 self.directory.display()
             ));
         }
+        self.inner.send_modify(|inner| {
+            new.learn_all(inner.ledger.entries(Scope::All));
+            *inner = new.inner.borrow().clone();
+        });
         // The list takes effect even so: the other keys in it may be stolen.
-        if new.are_revoked() {
-            let directory = self.directory.display();
-            tracing::error!(
-                "the keys in {directory} were revoked: other machines refuse them; make new ones with `keelfs keys`"
-            );
+        if let Err(why) = self.check_not_revoked() {
+            tracing::error!("{why}");
         }
-        self.inner.send_replace(new.inner.borrow().clone());
         Ok(())
     }
 
-    /// From the contents of the files.
-    fn new(texts: &KeyTexts) -> Result<Keys> {
-        let (authorities, chain) =
-            (certificates(AUTHORITY, &texts.authority)?, certificates(CERTIFICATE, &texts.certificate)?);
+    /// From the contents of the files in a directory.
+    fn new(directory: &Path, texts: &KeyTexts) -> Result<Keys> {
+        let trust = Trust::parse(&texts.authority)?;
+        let chain = certificates(CERTIFICATE, &texts.certificate)?;
         check_unencrypted(KEY, &texts.key)?;
         let key =
             PrivateKeyDer::from_pem_slice(&texts.key).map_err(|why| KeysError(format!("{KEY} holds no key: {why}")))?;
-        let (roots, provider) = (roots(&authorities)?, Arc::new(ring::default_provider()));
-        let verifier = verifier(&roots, &provider)?;
-        check_issued(&*verifier, CERTIFICATE, &chain)?;
+        trust.check_file(CERTIFICATE, &chain)?;
         let Some(holder) = Subject::of(&chain[0]) else {
-            return bad(format!("{CERTIFICATE} is neither a node's nor a client's: make the keys with `keelfs keys`"));
+            return bad(format!("{CERTIFICATE} is neither a node's nor a client's: see `keelfs keys --help`"));
         };
-        let revoked = texts.revoked.as_ref().map(|text| Revoked::parse(text, &authorities)).transpose()?;
-        let revoked = Arc::new(revoked.unwrap_or_default());
+        let lists = SignedList::parse_all(texts.revoked.as_deref(), &trust.authorities)?;
         let mismatch = |why: rustls::Error| KeysError(format!("{CERTIFICATE} and {KEY} do not match: {why}"));
-        let client = client_config(provider.clone(), roots, chain.clone(), key.clone_key()).map_err(mismatch)?;
-        let server = server_config(provider, verifier.clone(), chain, key).map_err(mismatch)?;
-        let (authorities, authorities_hash) = digest(authorities.iter().map(|authority| &authority[..]));
-        let (count, revoked_hash) = digest(revoked.0.keys().map(|serial| &serial[..]));
-        let summary = Summary { authorities, authorities_hash, revoked: count, revoked_hash, reload_failed: false };
+        let provider = Arc::new(ring::default_provider());
+        let client = client_config(provider.clone(), trust.roots.clone(), chain.clone(), key.clone_key());
+        let server = server_config(provider, trust.verifier.clone(), chain.clone(), key);
         let inner = Inner {
             holder,
-            revoked,
-            verifier,
-            summary,
-            client_config: Arc::new(client),
-            server_config: Arc::new(server),
+            expires: trust.expiry(&chain[0]),
+            ledger: Arc::new(Ledger::new(trust, lists)),
+            reload_failed: false,
+            client_config: Arc::new(client.map_err(mismatch)?),
+            server_config: Arc::new(server.map_err(mismatch)?),
         };
-        Ok(Keys { directory: Path::new("").into(), inner: watch::Sender::new(inner) })
+        let store = Arc::new(Mutex::new(Store { directory: directory.into(), scope: Scope::Revocations, saved: 0 }));
+        Ok(Keys { directory: directory.into(), inner: watch::Sender::new(inner), store, saving: Arc::default() })
     }
 
     pub fn role(&self) -> Role {
@@ -181,13 +190,80 @@ impl Keys {
         self.inner.borrow().holder.limit.clone()
     }
 
-    pub fn summary(&self) -> Summary {
-        self.inner.borrow().summary
+    pub fn serial(&self) -> Serial {
+        self.inner.borrow().holder.serial.clone()
     }
 
-    fn are_revoked(&self) -> bool {
-        let inner = self.inner.borrow();
-        inner.revoked.contains(&inner.holder)
+    pub fn expires(&self) -> SystemTime {
+        self.inner.borrow().expires
+    }
+
+    /// The contents of `ca.pem`.
+    pub fn authorities(&self) -> String {
+        String::from_utf8_lossy(&self.ledger().trust.text).into_owned()
+    }
+
+    pub fn summary(&self) -> Summary {
+        let ledger = self.ledger();
+        let (authorities, authorities_hash) = digest(ledger.trust.authorities.iter().map(|authority| &authority[..]));
+        let serials = ledger.lists.iter().flat_map(|list| list.revoked.keys());
+        let (revoked, revoked_hash) = digest(serials.map(Vec::as_slice));
+        let reload_failed = self.inner.borrow().reload_failed;
+        Summary { authorities, authorities_hash, revoked, revoked_hash, reload_failed }
+    }
+
+    fn check_not_revoked(&self) -> Result<()> {
+        if self.ledger().is_revoked(&self.serial()) {
+            return Err(failed("use the keys in", &self.directory, &format!("they were revoked: {NEW_KEYS}")));
+        }
+        Ok(())
+    }
+
+    pub fn ledger(&self) -> Arc<Ledger> {
+        self.inner.borrow().ledger.clone()
+    }
+
+    /// Add an entry to the ledger in memory. The connections of keys that it revokes end.
+    pub fn learn(&self, entry: Entry) -> std::result::Result<(), BadEntry> {
+        let is_revocation = matches!(entry, Entry::Revocations(_));
+        let mut is_new = Ok(false);
+        self.inner.send_if_modified(|inner| {
+            is_new = Arc::make_mut(&mut inner.ledger).add(entry);
+            is_revocation && is_new == Ok(true)
+        });
+        is_new.map(drop)
+    }
+
+    /// Merge another ledger. Its holder may trust other authorities, whose entries are left out.
+    pub(super) fn learn_all(&self, entries: Vec<Entry>) {
+        for entry in entries {
+            let _ = self.learn(entry);
+        }
+    }
+
+    /// Read the ledger in a node's data directory, and save it there from now on. The caller has locked the directory.
+    pub fn keep_ledger_in(&self, data: &Path) -> Result<()> {
+        self.learn_all(store::read(data)?);
+        *self.store.lock() = Store { directory: data.into(), scope: Scope::All, saved: 0 };
+        self.check_not_revoked()
+    }
+
+    /// Make the ledger durable, if it has grown.
+    pub async fn save_ledger(&self) -> Result<()> {
+        let store = self.store.lock().clone();
+        if self.ledger().digest(store.scope) == store.saved {
+            return Ok(());
+        }
+        let keys = self.clone();
+        let save = move || {
+            // The ledger is read under the lock, so an older one never replaces a newer one.
+            let _saving = keys.saving.lock();
+            let ledger = keys.ledger();
+            store.write(&ledger)?;
+            keys.store.lock().saved = ledger.digest(store.scope);
+            Ok(())
+        };
+        tokio::task::spawn_blocking(save).await.unwrap_or_else(|why| bad(format!("cannot save the ledger: {why}")))
     }
 
     pub(super) fn client_config(&self) -> Arc<ClientConfig> {
@@ -220,32 +296,30 @@ impl Peer {
     }
 
     pub(super) fn is_revoked(&self) -> bool {
-        self.keys.inner.borrow().revoked.contains(&self.holder)
+        self.keys.ledger().is_revoked(&self.holder.serial)
+    }
+
+    pub(super) fn record_use(&self) {
+        // A full ledger must not keep anybody out.
+        let _ = self.keys.learn(Entry::Use { serial: self.holder.serial.clone(), node: String::new() });
     }
 
     /// Resolves, with the reason, when a handshake would no longer accept the other end: after a reload, or when its
-    /// key expires.
+    /// key is revoked or expires.
     pub(super) async fn refused(&self) -> String {
         let mut changes = self.keys.inner.subscribe();
         loop {
-            let verifier = changes.borrow_and_update().verifier.clone();
-            let verify = |time| verifier.verify_client_cert(&self.chain[0], &self.chain[1..], time);
+            let trust = changes.borrow_and_update().ledger.trust.clone();
             if self.is_revoked() {
                 return "its key was revoked".into();
             }
-            // The library tells the end of a certificate only in this error, which comes before all other checks.
-            let end = match verify(UnixTime::since_unix_epoch(Duration::from_secs(LAST_TIME))) {
-                Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-                    not_after.as_secs()
-                }
-                _ => LAST_TIME,
-            };
-            if let Err(why) = verify(UnixTime::now()) {
-                return describe(&why);
+            if let Err(why) = trust.verify(&self.chain, SystemTime::now()) {
+                return why.to_string();
             }
+            let invalid_from = trust.expiry(&self.chain[0]) + Duration::from_secs(1);
             let expired = async {
-                while let Some(left) = end.checked_sub(UnixTime::now().as_secs()) {
-                    tokio::time::sleep(CLOCK_CHECK.min(Duration::from_secs(left + 1))).await;
+                while let Ok(left) = invalid_from.duration_since(SystemTime::now()) {
+                    tokio::time::sleep(CLOCK_CHECK.min(left)).await;
                 }
             };
             // `changed` fails only if there are no keys any more; `self` has some.
@@ -332,31 +406,6 @@ fn server_config(
 /// Whether other processes will still accept the certificate in this directory after this time. `Err`: why not.
 pub fn valid_for(directory: &Path, time: Duration) -> Result<()> {
     let texts = KeyTexts::read(directory)?;
-    let (authorities, chain) =
-        (certificates(AUTHORITY, &texts.authority)?, certificates(CERTIFICATE, &texts.certificate)?);
-    let verifier = verifier(&roots(&authorities)?, &Arc::new(ring::default_provider()))?;
-    let then = UnixTime::since_unix_epoch(Duration::from_secs(UnixTime::now().as_secs()) + time);
-    let verified = verifier.verify_client_cert(&chain[0], &chain[1..], then);
-    verified.map(drop).map_err(|why| KeysError(describe(&why)))
-}
-
-fn roots(authorities: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>> {
-    let mut roots = RootCertStore::empty();
-    for certificate in authorities {
-        roots.add(certificate.clone()).map_err(|why| KeysError(format!("{AUTHORITY} cannot be used: {why}")))?;
-    }
-    Ok(Arc::new(roots))
-}
-
-fn verifier(roots: &Arc<RootCertStore>, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>> {
-    let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone()).build();
-    verifier.map_err(|why| KeysError(format!("{AUTHORITY} cannot be used: {why}")))
-}
-
-/// Check a certificate as other processes will. An error here names the file; a refusal by the others would not.
-fn check_issued(verifier: &dyn ClientCertVerifier, file: &str, chain: &[CertificateDer]) -> Result<()> {
-    match verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now()) {
-        Ok(_) => Ok(()),
-        Err(why) => bad(format!("{file} is not valid: {}", describe(&why))),
-    }
+    let chain = certificates(CERTIFICATE, &texts.certificate)?;
+    Trust::parse(&texts.authority)?.verify(&chain, SystemTime::now() + time)
 }

@@ -8,7 +8,7 @@
 //!
 //! Lists do not expire. A machine that gets no new list for a long time keeps working with the old one.
 
-use super::certificate::{Serial, Subject};
+use super::certificate::Serial;
 use super::files::{REVOKED, Result, bad};
 use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
@@ -17,37 +17,44 @@ use std::collections::BTreeMap;
 use webpki::{BorrowedCertRevocationList, EndEntityCert};
 
 /// Revoked keys, and when each was revoked.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Revoked(pub(super) BTreeMap<Serial, UnixTime>);
+pub(super) type Revoked = BTreeMap<Serial, UnixTime>;
 
-impl Revoked {
-    /// From the text of a file. Fails unless one of these authorities has signed each list.
-    pub(super) fn parse(text: &[u8], authorities: &[CertificateDer]) -> Result<Revoked> {
+/// A list whose signature was checked.
+#[derive(Clone, Debug)]
+pub(super) struct SignedList {
+    pub(super) der: Vec<u8>,
+    pub(super) signer: CertificateDer<'static>,
+    pub(super) revoked: Revoked,
+}
+
+impl SignedList {
+    /// The lists in the text of a file; `None`: the file is missing. One of these authorities must have signed each.
+    pub(super) fn parse_all(text: Option<&[u8]>, authorities: &[CertificateDer<'static>]) -> Result<Vec<SignedList>> {
+        let Some(text) = text else { return Ok(Vec::new()) };
         let lists: std::result::Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(text).collect();
         let is_whole = text.trim_ascii_end().rsplit(|byte| *byte == b'\n').next().is_some_and(is_end);
-        let lists = match lists {
-            Ok(lists) if is_whole && !lists.is_empty() => lists,
-            _ => {
-                return bad(format!(
-                    "{REVOKED} is damaged or incomplete: copy it again from the authority's directory"
-                ));
+        match lists {
+            Ok(lists) if is_whole && !lists.is_empty() => {
+                lists.iter().map(|list| SignedList::verify(list.to_vec(), authorities)).collect()
             }
-        };
-        let mut revoked = BTreeMap::new();
-        for list in &lists {
-            if !is_signed(list, authorities) {
-                return bad(format!(
-                    "{REVOKED} is damaged, or not signed by the authority in ca.pem: copy it again from the directory of this \
-                     authority, or remove it if that has none"
-                ));
-            }
-            revoked.append(&mut entries(list)?);
+            _ => bad(format!("{REVOKED} is damaged or incomplete: copy it again from the authority's directory")),
         }
-        Ok(Revoked(revoked))
     }
 
-    pub(super) fn contains(&self, holder: &Subject) -> bool {
-        self.0.contains_key(&holder.serial)
+    pub(super) fn verify(der: Vec<u8>, authorities: &[CertificateDer<'static>]) -> Result<SignedList> {
+        let Some(signer) = authorities.iter().find(|authority| has_signed(authority, &der)) else {
+            return bad(format!(
+                "{REVOKED} is damaged, or not signed by the authority in ca.pem: copy it again from the directory of \
+                 this authority, or remove it if that has none"
+            ));
+        };
+        Ok(SignedList { revoked: entries(&der)?, signer: signer.clone(), der })
+    }
+
+    /// Whether the other list is superfluous beside this one. The list of another authority never is: that authority
+    /// may be trusted for longer.
+    pub(super) fn contains(&self, other: &SignedList) -> bool {
+        self.signer == other.signer && other.revoked.keys().all(|serial| self.revoked.contains_key(serial))
     }
 }
 
@@ -56,7 +63,7 @@ fn is_end(line: &[u8]) -> bool {
     line.starts_with(b"-----END ")
 }
 
-fn entries(list: &[u8]) -> Result<BTreeMap<Serial, UnixTime>> {
+fn entries(list: &[u8]) -> Result<Revoked> {
     let parsed = BorrowedCertRevocationList::from_der(list);
     let entries = parsed.and_then(|list| {
         let entries =
@@ -66,9 +73,8 @@ fn entries(list: &[u8]) -> Result<BTreeMap<Serial, UnixTime>> {
     entries.or_else(|why| bad(format!("{REVOKED} cannot be used: {why}")))
 }
 
-/// Whether one of these authorities has signed a revocation list: a sequence of the signed part, the algorithm, and the
-/// signature.
-fn is_signed(list: &[u8], authorities: &[CertificateDer]) -> bool {
+/// A revocation list is a sequence of the signed part, the algorithm, and the signature.
+fn has_signed(authority: &CertificateDer, list: &[u8]) -> bool {
     let parts = yasna::parse_der(list, |reader| {
         reader.read_sequence(|parts| {
             let signed = parts.next().read_der()?;
@@ -78,8 +84,6 @@ fn is_signed(list: &[u8], authorities: &[CertificateDer]) -> bool {
     });
     let Ok((signed, signature)) = parts else { return false };
     let algorithms = ring::default_provider().signature_verification_algorithms.all;
-    let has_signed = |authority: EndEntityCert| {
-        algorithms.iter().any(|algorithm| authority.verify_signature(*algorithm, &signed, &signature).is_ok())
-    };
-    authorities.iter().filter_map(|authority| EndEntityCert::try_from(authority).ok()).any(has_signed)
+    let Ok(authority) = EndEntityCert::try_from(authority) else { return false };
+    algorithms.iter().any(|algorithm| authority.verify_signature(*algorithm, &signed, &signature).is_ok())
 }

@@ -1,7 +1,7 @@
 //! Links with keys: which callers are accepted, and the errors of those that are not.
 
 use super::*;
-use crate::keys::{create_authority, issue, revoke};
+use crate::keys::{BadEntry, Scope, create_authority, invitation_entry, issue, ledger_of, revoke, revoke_serials};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -376,4 +376,41 @@ fn keys_of_the_first_release_are_valid_and_can_be_revoked() {
     keys.reload().unwrap();
     fs::copy(list, node.join("revoked.pem")).unwrap();
     assert!(Keys::load(&node).unwrap_err().to_string().contains("they were revoked"));
+}
+
+#[test]
+fn a_ledger_takes_only_what_a_trusted_authority_has_signed() {
+    let files = KeyFiles::new();
+    let (keys, victim) = (files.keys("ours/node"), files.keys("ours/client").serial());
+    let theirs = files.at("theirs");
+    revoke_serials(&theirs, std::slice::from_ref(&victim), &keys.ledger()).unwrap();
+    let list = ledger_of(&theirs).unwrap().entries(Scope::All).remove(0);
+    let named = |name, keys: &str| invitation_entry(name, &files.at(keys).join("cert.pem"), true).unwrap();
+    assert_eq!(keys.learn(list.clone()), Err(BadEntry::Untrusted));
+    assert_eq!(keys.learn(named("stranger", "theirs/client")), Err(BadEntry::Untrusted));
+    keys.learn(named("first", "ours/client")).unwrap();
+    keys.learn(named("second", "ours/client")).unwrap();
+    assert_eq!(keys.ledger().entries(Scope::All), [named("first", "ours/client")]);
+
+    // The thief of a former authority keeps nobody out.
+    files.trust("ours/node", "theirs");
+    keys.reload().unwrap();
+    keys.learn(list).unwrap();
+    assert!(keys.ledger().is_revoked(&victim));
+    fs::copy(files.at("ours/ca.pem"), files.at("ours/node/ca.pem")).unwrap();
+    keys.reload().unwrap();
+    assert!(!keys.ledger().is_revoked(&victim));
+}
+
+#[test]
+fn a_ledger_of_format_1_is_read() {
+    let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/keys");
+    let files = KeyFiles::new();
+    files.trust("ours/node", fixture.join("authority").to_str().unwrap());
+    let keys = files.keys("ours/node");
+    keys.keep_ledger_in(&fixture.join("ledger-1")).unwrap();
+    let ledger = keys.ledger();
+    let invited = ledger.invited().map(|key| (&*key.invitation.name, ledger.is_revoked(&key.holder.serial)));
+    assert_eq!(invited.collect::<Vec<_>>(), [("sold", true)]);
+    assert_eq!(ledger.keys_of_nodes().map(|(_, node)| node).collect::<Vec<_>>(), ["127.0.0.1:7700"]);
 }

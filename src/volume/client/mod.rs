@@ -13,6 +13,7 @@ pub mod caller;
 pub mod events;
 pub mod lease;
 mod liveness;
+mod members;
 pub mod nodes;
 pub mod view;
 
@@ -23,24 +24,20 @@ use super::server::Server;
 use super::server::delegations::RECALL_TIME_MIN;
 use super::status::NodeStatus;
 use bytes::Bytes;
-use futures_util::future::join_all;
 use keelfs_fs::{self as fs, Answer, Command, LogIndex, Query, Refusal};
 use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
 use keelfs_raft::{MemberChange, MemberChanged, Roster, TryError};
 use nodes::Nodes;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep_until, timeout_at};
+use tokio::time::sleep_until;
 
 /// How long one node may work on a request before the client tries the next one. It is longer than an election.
 const TRY_TIME: Duration = Duration::from_secs(8);
-/// How long the other nodes may take to name the members, if the one in use knows none.
-const ROSTER_TIME: Duration = Duration::from_secs(1);
 /// How often a late command is repeated before its body is sent again.
 const TRIES_WITHOUT_BODY: u32 = 16;
 /// A node that keeps failing a request for so long is left.
@@ -156,15 +153,6 @@ impl Client {
         request.into().with_holder(self.holder_session())
     }
 
-    /// Use the addresses of all members from now on, if a node answers.
-    pub async fn learn_members(&self, deadline: Instant) {
-        if let Ok(members) = self.members(deadline).await
-            && !members.is_empty()
-        {
-            self.inner.nodes.lock().learn(&members.into_values().collect());
-        }
-    }
-
     /// The status of the first node that answers.
     pub async fn status(&self, deadline: Instant) -> Result<NodeStatus, Failure> {
         Ok(*self.ask(|_| GetStatus {}, deadline).await?)
@@ -254,32 +242,6 @@ impl Client {
     /// many are waiting.
     pub async fn scrub(&self, repair: bool, deadline: Instant) -> Result<Option<u64>, Failure> {
         self.ask(|_| StartScrub { repair }, deadline).await
-    }
-
-    /// The addresses of the members, as the first node that answers knows them. Names are resolved here: a node may
-    /// have another address for its own name than its clients have.
-    pub async fn members(&self, deadline: Instant) -> Result<BTreeMap<NodeId, SocketAddr>, Failure> {
-        let nodes = self.roster(deadline).await?.nodes.into_iter();
-        let named = nodes.filter_map(|(node, entry)| Some((node, entry.member.address.parse().ok()?)));
-        let resolved = named.map(async |(node, address)| Some((node, self.inner.resolver.looked_up(&address).await?)));
-        match timeout_at(deadline.into(), join_all(resolved)).await {
-            Ok(members) => Ok(members.into_iter().flatten().collect()),
-            Err(_) => Err(Failure::NoMajority),
-        }
-    }
-
-    /// The membership, as the first node that answers knows it.
-    pub async fn roster(&self, deadline: Instant) -> Result<Roster, Failure> {
-        let roster = *self.ask(|_| GetRoster {}, deadline).await?;
-        if !roster.nodes.is_empty() {
-            return Ok(roster);
-        }
-        // A new node knows no member until it has copied the data.
-        let (addresses, deadline) = (self.inner.nodes.lock().all(), deadline.min(Instant::now() + ROSTER_TIME));
-        let answers = addresses.into_iter().map(|address| async move {
-            self.try_at(&Route::At(address), GetRoster {}, &Bytes::new(), deadline).await.map(|(other, _)| *other)
-        });
-        Ok(join_all(answers).await.into_iter().flatten().find(|other| !other.nodes.is_empty()).unwrap_or(roster))
     }
 
     /// Whether the node in use reaches a program at this address that answers with `token`. `None`: the node does not

@@ -2,7 +2,7 @@
 
 use super::Server;
 use super::limited::Limited;
-use crate::protocol::KIND_FIRST;
+use crate::protocol::{KIND_FIRST, Request};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Rejection, Start};
@@ -47,6 +47,12 @@ impl Handler for Dispatch {
 
     fn answer_bytes(&self, message: &Message) -> usize {
         if message.kind >= KIND_FIRST { self.server.answer_bytes(message) } else { 0 }
+    }
+
+    /// A `keelfs setup` that fails has sent only these requests, and its key counts as unused.
+    fn is_use_of_key(&self, message: &Message) -> bool {
+        let request = Request::from_message(message);
+        !matches!(request, Ok(Request::GetStatus(_) | Request::GetRoster(_) | Request::TestAddress(_)))
     }
 
     fn admit(&self, node: NodeId, start: &Start) -> Result<(), Rejection> {

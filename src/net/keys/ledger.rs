@@ -1,0 +1,218 @@
+//! The ledger: what a cluster knows about its keys. It says which keys were invited, used and revoked.
+//!
+//! The ledger is a set that only grows, so its copies merge in any order. Decision: it is not in the Raft log. A node
+//! needs it before its first connection, and a stolen key must be refused also while there is no majority.
+//!
+//! A revocation counts only with the signature of a trusted authority. So the thief of a node cannot lock the other
+//! machines out. Entries leave the ledger only together with the authority that has signed them.
+
+use super::certificate::{Serial, Subject};
+use super::revoked::SignedList;
+use super::trust::Trust;
+use rustls::pki_types::CertificateDer;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::SystemTime;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The invitations may take so many bytes together, which is enough for about 4,000. The uses may take as many.
+const PART_BYTES_MAX: usize = 2 << 20;
+/// The longest name of keys, and the longest address of a node.
+const NAME_BYTES_MAX: usize = 300;
+
+/// Stored and sent, so the order of the variants and their fields is fixed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Entry {
+    /// A certificate revocation list, in DER.
+    Revocations(Vec<u8>),
+    Invitation(Invitation),
+    /// `node` is the address of a node that has run with the key. It is empty for any other use.
+    Use {
+        serial: Serial,
+        node: String,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invitation {
+    pub name: String,
+    /// In DER.
+    pub certificate: Vec<u8>,
+    /// The nodes have recorded uses ever since the key was created. Nodes of earlier releases record none.
+    pub is_tracked: bool,
+}
+
+/// An invitation, and what its certificate says.
+#[derive(Clone, Debug)]
+pub struct Invited {
+    pub invitation: Invitation,
+    pub holder: Subject,
+    pub expires: SystemTime,
+}
+
+/// A part of the ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Scope {
+    /// All that a client needs. It tells nothing about other clients.
+    Revocations,
+    All,
+}
+
+/// Why the ledger does not take an entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BadEntry {
+    #[error("no authority in ca.pem has signed it")]
+    Untrusted,
+    #[error("a name has at most {NAME_BYTES_MAX} bytes")]
+    LongName,
+    #[error("the cluster keeps about 4,000 invitations, and has no room for more: replace the authority")]
+    Full,
+}
+
+#[derive(Clone)]
+pub struct Ledger {
+    pub(super) trust: Arc<Trust>,
+    /// No list is contained in another one of the same authority.
+    pub(super) lists: Vec<SignedList>,
+    invited: BTreeMap<Serial, Invited>,
+    invited_bytes: usize,
+    uses: BTreeSet<(Serial, String)>,
+    uses_bytes: usize,
+}
+
+impl Ledger {
+    pub(super) fn new(trust: Arc<Trust>, lists: Vec<SignedList>) -> Ledger {
+        let mut ledger = Ledger {
+            trust,
+            lists: Vec::new(),
+            invited: BTreeMap::new(),
+            invited_bytes: 0,
+            uses: BTreeSet::new(),
+            uses_bytes: 0,
+        };
+        for list in lists {
+            ledger.add_list(list);
+        }
+        ledger
+    }
+
+    /// Returns whether the entry is new.
+    pub fn add(&mut self, entry: Entry) -> Result<bool, BadEntry> {
+        match entry {
+            Entry::Revocations(der) if self.lists.iter().any(|list| list.der == der) => Ok(false),
+            Entry::Revocations(der) => {
+                let list = SignedList::verify(der, &self.trust.authorities).map_err(|_| BadEntry::Untrusted)?;
+                Ok(self.add_list(list))
+            }
+            Entry::Invitation(invitation) => self.add_invitation(invitation),
+            Entry::Use { serial, node } => self.add_use(serial, node),
+        }
+    }
+
+    fn add_list(&mut self, new: SignedList) -> bool {
+        if self.lists.iter().any(|list| list.contains(&new)) {
+            return false;
+        }
+        self.lists.retain(|list| !new.contains(list));
+        self.lists.push(new);
+        true
+    }
+
+    /// The first name of a key stays. Otherwise its holder could escape a revocation by name.
+    fn add_invitation(&mut self, invitation: Invitation) -> Result<bool, BadEntry> {
+        let certificate = CertificateDer::from(&invitation.certificate[..]);
+        let holder = Subject::of(&certificate).ok_or(BadEntry::Untrusted)?;
+        if self.invited.contains_key(&holder.serial) {
+            return Ok(false);
+        }
+        if !self.trust.has_signed(&certificate) {
+            return Err(BadEntry::Untrusted);
+        }
+        let expires = self.trust.expiry(&certificate);
+        self.invited_bytes = grown(self.invited_bytes, &invitation.name, &certificate)?;
+        self.invited.insert(holder.serial.clone(), Invited { invitation, holder, expires });
+        Ok(true)
+    }
+
+    fn add_use(&mut self, serial: Serial, node: String) -> Result<bool, BadEntry> {
+        if self.uses_of(&serial).any(|known| known == node) {
+            return Ok(false);
+        }
+        self.uses_bytes = grown(self.uses_bytes, &node, &serial)?;
+        Ok(self.uses.insert((serial, node)))
+    }
+
+    pub fn entries(&self, scope: Scope) -> Vec<Entry> {
+        let mut entries: Vec<_> = self.lists.iter().map(|list| Entry::Revocations(list.der.clone())).collect();
+        if scope == Scope::All {
+            entries.extend(self.invited().map(|invited| Entry::Invitation(invited.invitation.clone())));
+            entries.extend(self.uses.iter().cloned().map(|(serial, node)| Entry::Use { serial, node }));
+        }
+        entries
+    }
+
+    /// About the size of all entries.
+    pub(crate) fn bytes(&self) -> usize {
+        self.lists.iter().map(|list| list.der.len()).sum::<usize>() + self.invited_bytes + self.uses_bytes
+    }
+
+    /// Two ledgers have the same digest if neither can learn anything from the other.
+    pub(crate) fn digest(&self, scope: Scope) -> u64 {
+        let hash = |kind: &[u8], serial: &[u8], detail: &[u8]| xxh3_64(&[kind, serial, detail].concat());
+        let mut facts = BTreeSet::new();
+        for list in &self.lists {
+            facts.extend(list.revoked.keys().map(|serial| hash(b"revoked", serial, &list.signer)));
+        }
+        if scope == Scope::All {
+            facts.extend(self.invited.keys().map(|serial| hash(b"invited", serial, b"")));
+            facts.extend(self.uses.iter().map(|(serial, node)| hash(b"used", serial, node.as_bytes())));
+        }
+        facts.into_iter().fold(0, |digest, fact| digest ^ fact)
+    }
+
+    pub fn is_revoked(&self, serial: &Serial) -> bool {
+        self.lists.iter().any(|list| list.revoked.contains_key(serial))
+    }
+
+    pub fn invited(&self) -> impl Iterator<Item = &Invited> {
+        self.invited.values()
+    }
+
+    pub fn is_used(&self, serial: &Serial) -> bool {
+        self.uses_of(serial).next().is_some()
+    }
+
+    fn uses_of(&self, serial: &Serial) -> impl Iterator<Item = &str> {
+        let uses = self.uses.range((serial.clone(), String::new())..);
+        uses.take_while(move |(used, _)| used == serial).map(|(_, node)| node.as_str())
+    }
+
+    /// The keys with which nodes have run, each with the address of the node.
+    pub fn keys_of_nodes(&self) -> impl Iterator<Item = &(Serial, String)> {
+        self.uses.iter().filter(|(_, node)| !node.is_empty())
+    }
+
+    /// When the next invited key expires that was used, and is not revoked.
+    pub fn next_expiry(&self, now: SystemTime) -> Option<SystemTime> {
+        let in_use = self.invited.iter().filter(|(serial, _)| self.is_used(serial) && !self.is_revoked(serial));
+        in_use.map(|(_, invited)| invited.expires).filter(|expires| *expires > now).min()
+    }
+
+    /// Whether the two ledgers have an authority in common, and so belong to one cluster.
+    pub fn shares_authority(&self, other: &Ledger) -> bool {
+        self.trust.authorities.iter().any(|authority| other.trust.authorities.contains(authority))
+    }
+}
+
+/// The size of a part of the ledger with one more entry.
+fn grown(bytes: usize, name: &str, data: &[u8]) -> Result<usize, BadEntry> {
+    let bytes = bytes + name.len() + data.len();
+    if name.len() > NAME_BYTES_MAX {
+        Err(BadEntry::LongName)
+    } else if bytes > PART_BYTES_MAX {
+        Err(BadEntry::Full)
+    } else {
+        Ok(bytes)
+    }
+}

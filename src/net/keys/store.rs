@@ -1,0 +1,72 @@
+//! The file `ledger`: a line that names the format, the CRC-32C of the rest, and the entries.
+//!
+//! A node keeps the whole ledger in its data directory. Other processes keep the revocations beside their keys.
+
+use super::files::{Result, failed};
+use super::ledger::{Entry, Ledger, Scope};
+use keelfs_base::{codec, durable};
+use std::io::ErrorKind;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+const LEDGER: &str = "ledger";
+const MARK: &[u8] = b"keelfs-ledger-1\n";
+
+#[derive(Clone)]
+pub(super) struct Store {
+    pub(super) directory: PathBuf,
+    pub(super) scope: Scope,
+    /// The digest of what the next start of this process would know.
+    pub(super) saved: u64,
+}
+
+impl Store {
+    /// Blocks until the file is durable.
+    pub(super) fn write(&self, ledger: &Ledger) -> Result<()> {
+        match self.scope {
+            Scope::All => write(&self.directory, &ledger.entries(Scope::All)),
+            Scope::Revocations => write_shared(&self.directory, ledger.clone()),
+        }
+    }
+}
+
+/// Several processes use one directory of keys, and each may have learned other revocations.
+fn write_shared(directory: &Path, mut ledger: Ledger) -> Result<()> {
+    let owner = directory.metadata().map_err(|why| failed("read", directory, &why))?.uid();
+    if owner != rustix::process::geteuid().as_raw() {
+        return Err(failed("write to", directory, &"it belongs to another user"));
+    }
+    let lock = durable::try_lock(directory).map_err(|why| failed("lock", directory, &why))?;
+    let _lock = lock.ok_or_else(|| failed("lock", directory, &"another process writes there"))?;
+    for entry in read(directory)? {
+        // The entries of a former authority end here.
+        let _ = ledger.add(entry);
+    }
+    write(directory, &ledger.entries(Scope::Revocations))
+}
+
+fn write(directory: &Path, entries: &Vec<Entry>) -> Result<()> {
+    let file = directory.join(LEDGER);
+    let entries = codec::encode(LEDGER, entries).map_err(|why| failed("write", &file, &why))?;
+    let bytes = [MARK, &crc32c::crc32c(&entries).to_le_bytes(), &entries].concat();
+    durable::replace(&file, &bytes, 0o644).map_err(|why| failed("write", &file, &why))
+}
+
+/// A missing file has no entries. A damaged one is an error, because revoked keys would work again.
+pub(super) fn read(directory: &Path) -> Result<Vec<Entry>> {
+    let file = directory.join(LEDGER);
+    let damaged = "it is damaged. Delete it: this machine then learns the revoked keys from the other nodes";
+    match std::fs::read(&file) {
+        Ok(bytes) => decode(&bytes).ok_or_else(|| failed("use", &file, &damaged)),
+        Err(why) if why.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+        Err(why) => Err(failed("read", &file, &why)),
+    }
+}
+
+fn decode(bytes: &[u8]) -> Option<Vec<Entry>> {
+    let (checksum, entries) = bytes.strip_prefix(MARK)?.split_first_chunk()?;
+    if u32::from_le_bytes(*checksum) != crc32c::crc32c(entries) {
+        return None;
+    }
+    codec::decode(LEDGER, entries).ok()
+}

@@ -1,0 +1,79 @@
+//! What a client learns about its cluster: the members, their addresses, and the revoked keys.
+
+use super::{Client, Route};
+use crate::links::{Lane, To};
+use crate::protocol::GetRoster;
+use crate::results::Failure;
+use bytes::Bytes;
+use futures_util::future::join_all;
+use keelfs_net::keys::Scope;
+use keelfs_net::{Link, NodeId, gossip};
+use keelfs_raft::Roster;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+use tokio::time::timeout_at;
+
+/// How long the other nodes may take to name the members, if the one in use knows none.
+const ROSTER_TIME: Duration = Duration::from_secs(1);
+
+impl Client {
+    /// Use the addresses of all members from now on, and refuse the revoked keys, if a node answers.
+    pub async fn learn_members(&self, deadline: Instant) {
+        if let Ok(members) = self.members(deadline).await
+            && !members.is_empty()
+        {
+            self.inner.nodes.lock().learn(&members.into_values().collect());
+        }
+        if let Some(node) = self.address() {
+            self.learn_revocations(node, deadline).await;
+        }
+    }
+
+    /// Refuse the keys that the node at this address knows as revoked, if it answers.
+    pub async fn learn_revocations(&self, node: SocketAddr, deadline: Instant) {
+        let Some(keys) = &self.inner.links.own.keys else { return };
+        if Box::pin(gossip::learn(&self.link_to(node), keys, Scope::Revocations, deadline)).await.is_ok() {
+            // The directory of the keys may be read-only. Then the next process learns the same again.
+            let _ = timeout_at(deadline.into(), keys.save_ledger()).await;
+        }
+    }
+
+    /// The connection for small requests to the node at this address.
+    pub fn link_to(&self, address: SocketAddr) -> Link {
+        self.inner.links.link(To { address, node: None, lane: Lane::Small })
+    }
+
+    /// The [addresses](Self::addresses) of the members, as the first node that answers knows them.
+    pub async fn members(&self, deadline: Instant) -> Result<BTreeMap<NodeId, SocketAddr>, Failure> {
+        Ok(self.addresses(&self.roster(deadline).await?, deadline).await)
+    }
+
+    /// Names are resolved here: a node may have another address for its own name than its clients have. Members whose
+    /// names do not resolve in time are missing, so the result must not be taken for the membership.
+    pub async fn addresses(&self, roster: &Roster, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
+        let mut lookups = Vec::new();
+        for (&node, entry) in &roster.nodes {
+            lookups.push(async move {
+                let name = entry.member.address.parse().ok()?;
+                let address = timeout_at(deadline.into(), self.inner.resolver.looked_up(&name)).await.ok()??;
+                Some((node, address))
+            });
+        }
+        join_all(lookups).await.into_iter().flatten().collect()
+    }
+
+    /// The membership, as the first node that answers knows it.
+    pub async fn roster(&self, deadline: Instant) -> Result<Roster, Failure> {
+        let roster = *self.ask(|_| GetRoster {}, deadline).await?;
+        if !roster.nodes.is_empty() {
+            return Ok(roster);
+        }
+        // A new node knows no member until it has copied the data.
+        let (addresses, deadline) = (self.inner.nodes.lock().all(), deadline.min(Instant::now() + ROSTER_TIME));
+        let answers = addresses.into_iter().map(|address| async move {
+            self.try_at(&Route::At(address), GetRoster {}, &Bytes::new(), deadline).await.map(|(other, _)| *other)
+        });
+        Ok(join_all(answers).await.into_iter().flatten().find(|other| !other.nodes.is_empty()).unwrap_or(roster))
+    }
+}
