@@ -103,6 +103,16 @@ groups:
         annotations:
           summary: "The nodes of {{ $labels.job }} accept different keys, or one has refused its new ones"
 
+      - alert: KeelfsKeysExpire
+        expr: |
+          min by (job) (keelfs_keys_expiry_timestamp_seconds) - time() < 60 * 86400
+          or min by (job) (keelfs_keys_invited_expiry_timestamp_seconds) - time() < 60 * 86400
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Keys of {{ $labels.job }} expire within 60 days"
+
       - alert: KeelfsQuotaFillsUp
         expr: max by (job) (keelfs_quota_fullest_ratio) > 0.9
         for: 15m

@@ -213,6 +213,21 @@ tests:
           - exp_labels: {severity: warning, job: keelfs}
             exp_annotations: {summary: A directory of keelfs uses 95% of its quota}
 
+  - name: the keys of a client reach their last 60 days after 15 minutes
+    interval: 1m
+    input_series:
+      - series: keelfs_keys_expiry_timestamp_seconds{job="keelfs", instance="a"}
+        values: 99999999x60
+      - series: keelfs_keys_invited_expiry_timestamp_seconds{job="keelfs", instance="a"}
+        values: 5184900x60
+    alert_rule_test:
+      - {alertname: KeelfsKeysExpire, eval_time: 20m}
+      - alertname: KeelfsKeysExpire
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs}
+            exp_annotations: {summary: Keys of keelfs expire within 60 days}
+
   - name: a schedule of snapshots fails
     interval: 1m
     input_series:

@@ -9,7 +9,7 @@
 //! | 2 | `args` | the arguments and help texts of all subcommands |
 //! | 3 | `process` | children of this process, and its log |
 //! | 4 | `remote` | how a subcommand finds its cluster, or this machine's node |
-//! | 5 | `mount` | `mount`, `umount`, and mount points |
+//! | 5 | `mount` `host` | `mount`, `umount`, and mount points; fstab and the units of this machine |
 //! | 6 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
 //! | 7 | `node` `cluster` | subcommands that create, run and change nodes; a whole cluster on this machine |
 //! | 8 | `setup` `systemd` | `setup` and `invite`, which compose the others; what the units of the package run |
@@ -19,6 +19,7 @@ mod cluster;
 mod coordinate;
 mod error;
 mod files;
+mod host;
 mod inspect;
 mod modes;
 mod mount;
@@ -38,7 +39,7 @@ use coordinate::{guard, lock, txn, watch};
 use error::{CliResult, Context};
 use files::{backup, contents, cp, names, quota, restore, snapshot, stat};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
-use node::{generate, join, keys, log, member, recover, serve};
+use node::{generate, join, keys, log, member, recover, reload, serve};
 use output::Output;
 use runtime::block_on;
 use std::process::ExitCode;
@@ -112,7 +113,7 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Watch(args) => block_on(watch::watch(args, output)),
         Subcommand::Txn(args) => block_on(txn::txn(args, output)),
         Subcommand::Replay { dir } => crate::fuse::replay_orders(&dir).context(|| "cannot replay changes".into()),
-        Subcommand::Reload(args) => remote::local::reload(args, output),
+        Subcommand::Reload(args) => reload::reload(args, output),
         Subcommand::Systemd(subcommand) => systemd::run(subcommand),
         Subcommand::Generate { dir } => generate::generate(&dir),
     }

@@ -46,6 +46,15 @@ impl Output {
     }
 }
 
+/// A path for a command that the user will copy into a shell.
+pub fn shell_word(path: &std::path::Path) -> String {
+    let text = path.to_string_lossy();
+    if text.chars().all(|sign| sign.is_alphanumeric() || "/.-_".contains(sign)) {
+        return text.into();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
 /// Write bytes unchanged. Returns `false` if the reader has closed the pipe.
 pub fn raw(bytes: &[u8]) -> CliResult<bool> {
     let mut out = stdout().lock();

@@ -94,12 +94,12 @@ fn advice(error: &StorageError) -> &'static str {
         }
         StorageError::Io { .. } => {
             "; the data being written was not acknowledged, and all other data is kept. Check the disk (dmesg, smartctl): if it \
-             is sound, start the node again; if not, replace the node with `keelfs member replace`"
+             is sound, start the node again; if not, replace the node (docs/membership.md)"
         }
         StorageError::InUse { .. } => "; stop that process, or name another data directory",
         StorageError::Format { .. } => "; start it with a build that reads this format",
         StorageError::Damaged { .. } | StorageError::NoBody { .. } => {
-            ". This node must not continue with damaged data: replace it with `keelfs member replace`. The new node fetches its \
+            ". This node must not continue with damaged data. A new node fetches its \
              data from the others; keep this directory until then"
         }
     }

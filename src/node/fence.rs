@@ -69,7 +69,7 @@ pub(super) fn check(data: &Path) -> Result<(), ExitError> {
 /// The message for the operator.
 pub(super) fn fenced_message(data: &Path, why: &str) -> String {
     format!(
-        "{why}. Replace this node with `keelfs member replace`, and keep {} for an analysis; while the file {FENCED} is in it, \
+        "{why}. Keep {} for an analysis; while the file {FENCED} is in it, \
          no node starts from it",
         data.display()
     )

@@ -5,6 +5,8 @@
 //!                 written, whether the node has been removed
 //! incarnation     number of the last start; incremented and synced before a start does anything that others can see
 //! reserve         1 MiB, released so that a node can start on a full disk
+//! ledger          which keys were invited, used and revoked
+//! old-TIME/       the files of a node that this one has replaced, until the administrator deletes them
 //! log/            the log; created by `init`, so that a missing one means lost data and not a new node
 //! ```
 //!
@@ -21,6 +23,7 @@ use crate::log::is_full;
 use crate::net::{NodeAddress, NodeId, lineage};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
@@ -33,6 +36,8 @@ const FORMAT: u32 = 2;
 const NODE_MAX: NodeId = u32::MAX as NodeId;
 const IDENTITY: &str = "identity.toml";
 const INCARNATION: &str = "incarnation";
+/// How the directory with the files of a replaced node begins.
+const OLD_PREFIX: &str = "old-";
 /// XFS creates a file only if it could reserve space for the worst case (`XFS_CREATE_SPACE_RES`), about 200 KiB.
 const RESERVE_BYTES: u64 = 1 << 20;
 
@@ -121,7 +126,7 @@ impl DataDirectory {
     /// Fails if the directory contains anything: a new node cannot start from it.
     pub fn check_unused(path: &Path) -> Result<(), ExitError> {
         let path_shown = path.display();
-        match std::fs::read_dir(path).map(|mut entries| entries.next().is_some()) {
+        match own_names(path).map(|names| !names.is_empty()) {
             Err(e) if e.kind() == ErrorKind::NotFound => Ok(()),
             Err(e) => Err(failed("read", path, &e)),
             Ok(false) => Ok(()),
@@ -150,12 +155,46 @@ impl DataDirectory {
         DataDirectory::check_unused(path)
     }
 
+    /// Move the files of a stopped node into a subdirectory, and return its path. A new node can then be created here.
+    /// The directory itself stays, because it may be a mount point.
+    pub(crate) fn set_aside(path: &Path) -> Result<PathBuf, ExitError> {
+        let seconds = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+        let old = path.join(format!("{OLD_PREFIX}{seconds}"));
+        let mut names = own_names(path).map_err(|e| failed("read", path, &e))?;
+        // The log goes first, so that no node starts from the rest. The identity goes last, because it names the
+        // cluster for another try.
+        names.sort_by_key(|name| (name != "log", name == IDENTITY));
+        DirBuilder::new().mode(0o700).create(&old).map_err(|e| failed("create", &old, &e))?;
+        for name in names {
+            let from = path.join(&name);
+            std::fs::rename(&from, old.join(name)).map_err(|e| failed("move", &from, &e))?;
+        }
+        sync_directory(&old).map_err(|e| failed("sync", &old, &e))?;
+        Ok(old)
+    }
+
+    /// Whether the node has met the cluster that replaces its own.
+    pub(crate) fn is_superseded(&self) -> bool {
+        superseded::check(&self.path).is_err()
+    }
+
     pub(crate) fn exists(path: &Path) -> bool {
         path.join(IDENTITY).exists()
     }
 
     /// Read the identity of an initialised directory.
     pub fn open(path: &Path) -> Result<DataDirectory, ExitError> {
+        let directory = DataDirectory::read_identity(path)?;
+        let (node, log) = (directory.node, directory.log());
+        if !log.is_dir() {
+            let why = format!("{} is missing: node {node} has lost its log and must not vote", log.display());
+            return Err(ExitError::new(Exit::Damaged, why));
+        }
+        Ok(directory)
+    }
+
+    /// The same, whatever else the directory lacks.
+    pub(crate) fn read_identity(path: &Path) -> Result<DataDirectory, ExitError> {
         let file = path.join(IDENTITY);
         let text = match std::fs::read_to_string(&file) {
             Ok(text) => text,
@@ -164,9 +203,7 @@ impl DataDirectory {
         };
         let unusable = |why: String| {
             let file = file.display();
-            let advice = "if the file was edited, undo that; if it is damaged, replace the node with `keelfs member replace` \
-                          and keep this directory until the new node has its data";
-            ExitError::new(Exit::Damaged, format!("cannot use {file}: {why}; {advice}"))
+            ExitError::new(Exit::Damaged, format!("cannot use {file}: {why}; if the file was edited, undo that"))
         };
         let StoredFormat { format } = toml::from_str(&text).map_err(|e| unusable(plain(&e)))?;
         if format != FORMAT {
@@ -179,20 +216,7 @@ impl DataDirectory {
         let members = stored.member.into_iter().map(|member| (member.node, member.address)).collect();
         check_members(stored.node, &members)?;
         let Stored { cluster, node, instance, bootstrapped, removed, .. } = stored;
-        let path_buf = path.to_path_buf();
-        let directory = DataDirectory { path: path_buf, cluster, node, instance, members, bootstrapped, removed };
-        if !directory.log().is_dir() {
-            let log = directory.log();
-            return Err(ExitError::new(
-                Exit::Damaged,
-                format!(
-                    "{} is missing: node {node} has lost its log and must not vote; replace it with a new node, in an empty \
-                     data directory: `keelfs member replace {node}`",
-                    log.display()
-                ),
-            ));
-        }
-        Ok(directory)
+        Ok(DataDirectory { path: path.into(), cluster, node, instance, members, bootstrapped, removed })
     }
 
     /// Fails if the node was removed from its cluster.
@@ -200,8 +224,7 @@ impl DataDirectory {
         let DataDirectory { path, cluster, node, .. } = self;
         if self.removed {
             Err(ExitError::setup(format!(
-                "cannot start from {}: node {node} was removed from cluster {cluster}, and node ids are not reused; delete \
-                 the directory, and join again as a new node with `keelfs join`",
+                "cannot start from {}: node {node} was removed from cluster {cluster}, and node ids are not reused",
                 path.display()
             )))
         } else {
@@ -233,7 +256,7 @@ impl DataDirectory {
             ExitError::new(
                 Exit::Damaged,
                 format!(
-                    "cannot use {}: {:?} is not a number of starts; replace the node with `keelfs member replace`",
+                    "cannot use {}: {:?} is not a number of starts",
                     file.display(),
                     text.chars().take(40).collect::<String>()
                 ),
@@ -385,7 +408,7 @@ fn check_founders(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Resu
         None => Ok(()),
         Some((missing, _)) => Err(ExitError::usage(format!(
             "node {missing} is missing among the members: the nodes that found a cluster are numbered from 1 without gaps; if \
-             this cluster exists and node {node} has lost its disk, use `keelfs member replace {node}`"
+             this cluster exists and node {node} has lost its disk, see `keelfs member replace --help`"
         ))),
     }
 }
@@ -393,9 +416,23 @@ fn check_founders(node: NodeId, members: &BTreeMap<NodeId, NodeAddress>) -> Resu
 fn uninitialised(path: &Path) -> ExitError {
     let path = path.display();
     ExitError::setup(format!(
-        "cannot start from {path}: there is no {IDENTITY} in it; create a new node with `keelfs init`. If a node's data was \
-         here and is lost, do not use its node id again: replace the node with `keelfs member replace`"
+        "cannot start from {path}: there is no {IDENTITY} in it; a new node needs `keelfs setup` or \
+         `keelfs init --data {path}` first. If a node's data was here and is lost, do not use its node id again: \
+         replace the node (docs/membership.md)"
     ))
+}
+
+/// The names in a data directory, without what a new disk has, and what was [set aside](DataDirectory::set_aside).
+fn own_names(path: &Path) -> std::io::Result<Vec<OsString>> {
+    let mut names = Vec::new();
+    for entry in std::fs::read_dir(path)? {
+        let name = entry?.file_name();
+        let time = name.to_str().and_then(|name| name.strip_prefix(OLD_PREFIX));
+        if name != "lost+found" && time.is_none_or(|time| time.parse::<u64>().is_err()) {
+            names.push(name);
+        }
+    }
+    Ok(names)
 }
 
 fn make_private(path: &Path) -> Result<(), ExitError> {

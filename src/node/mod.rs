@@ -1,6 +1,6 @@
 //! One running node: it starts the data directory, the log, Raft, the listener and the front ends, and stops them.
 //!
-//! Start, in order: identity, directory lock and ports ([`Claim`]); incarnation; log; Raft, which votes only after the
+//! Start, in order: identity, directory lock and ports ([`Claim`]); incarnation; revoked keys; log; Raft, which votes only after the
 //! others have admitted this start; listener; the first membership (once per cluster, on the node with the lowest id);
 //! upkeep; front ends. Stop, in order: front ends and sessions, because the end of a session is a log entry; Raft; the
 //! listener last, because Raft needs it until then.
@@ -16,6 +16,7 @@ pub mod expiry;
 mod fatal;
 mod fence;
 pub mod identity;
+mod ledger;
 mod losses;
 pub mod members;
 pub mod memory;
@@ -133,7 +134,7 @@ impl Claim {
         let lock = DirectoryLock::acquire(&directory.path)?;
         let (address, listener) = listen(&mut directory, &options).await?;
         let cs733 = match options.cs733_listen {
-            Some(address) => Some(bind(address, "the cs733 protocol", &directory).await?),
+            Some(address) => Some(bind(address, false, "the cs733 protocol", &directory).await?),
             None => None,
         };
         if cs733.is_some() && options.keys.is_some() {
@@ -163,6 +164,10 @@ impl Claim {
         let incarnation = directory.count_start()?;
         let DataDirectory { cluster, node, path, .. } = &directory;
         tracing::info!("keelfs {VERSION}: node {node} of cluster {cluster}, at {address}, data in {}", path.display());
+        let ledger = match &options.keys {
+            Some(keys) => Some(ledger::Keeper::open(&directory, keys.clone()).await?),
+            None => None,
+        };
         // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
         // requests have a run of their own, and a log end that admission always accepts.
         let (instance, run) = (directory.instance, Uuid::new_v4().as_u64_pair());
@@ -210,6 +215,9 @@ impl Claim {
         let dispatch = Arc::new(Dispatch::new(replica.clone(), server));
         let serving = dispatch.clone().serve(listener, own.clone(), node.back.clone());
         node.spawn_essential("the listener", node.back.clone(), serving);
+        if let Some(ledger) = ledger {
+            node.spawn_essential("the ledger task", node.back.clone(), ledger.run(replica.clone(), node.back.clone()));
+        }
         if options.listen.is_none() {
             let may_be_open = options.keys.is_some() || options.insecure_no_tls;
             let follower = moved::Follower { replica, own, handler: dispatch, listening: vec![address], may_be_open };
@@ -389,7 +397,7 @@ fn listen_address(directory: &DataDirectory, options: &NodeOptions) -> Result<So
         )))
     };
     if open(&address) && options.keys.is_none() {
-        return refused(address, "give the node keys with --tls (`keelfs keys` makes them), use a loopback address");
+        return refused(address, "give the node keys with --tls (see `keelfs keys --help`), use a loopback address");
     }
     match options.cs733_listen.filter(open) {
         Some(cs733) => refused(cs733, "the cs733 protocol has no encryption: use a loopback address"),
@@ -402,7 +410,7 @@ pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
     match keys.map(Keys::role) {
         None | Some(Role::Node) => Ok(()),
         Some(Role::Client) => Err(ExitError::setup(
-            "cannot serve with the keys of a client: make keys for this node with `keelfs keys node`, and name their \
+            "cannot serve with the keys of a client: make keys for this node (see `keelfs keys node --help`), and name their \
              directory with --tls",
         )),
     }
@@ -411,7 +419,7 @@ pub fn check_keys(keys: Option<&Keys>) -> Result<(), ExitError> {
 /// Listen at the address of the node. If this fails, the node may have been moved while it was down.
 async fn listen(directory: &mut DataDirectory, options: &NodeOptions) -> Result<(SocketAddr, TcpListener), ExitError> {
     let address = listen_address(directory, options)?;
-    let failed = match bind(address, "peers and clients", directory).await {
+    let failed = match bind_for_peers(address, directory, options).await {
         Ok(listener) => return Ok((address, listener)),
         Err(error) if options.listen.is_some() => return Err(error),
         Err(error) => error,
@@ -419,13 +427,30 @@ async fn listen(directory: &mut DataDirectory, options: &NodeOptions) -> Result<
     let Some(node_address) = moved::new_address(directory, options.keys.as_ref()).await else { return Err(failed) };
     let moved = directory.moved_to(node_address.clone());
     let address = listen_address(&moved, options)?;
-    let listener = bind(address, "peers and clients", &moved).await?;
+    let listener = bind_for_peers(address, &moved, options).await?;
     directory.record_move(node_address)?;
     Ok((address, listener))
 }
 
-async fn bind(address: SocketAddr, purpose: &str, directory: &DataDirectory) -> Result<TcpListener, ExitError> {
-    TcpListener::bind(address).await.map_err(|error| {
+async fn bind_for_peers(
+    address: SocketAddr,
+    directory: &DataDirectory,
+    options: &NodeOptions,
+) -> Result<TcpListener, ExitError> {
+    let with_ipv6 = match (options.listen, directory.address()) {
+        (None, Some(own)) => own.needs_ipv6(options.keys.is_some()).await,
+        _ => false,
+    };
+    bind(address, with_ipv6, "peers and clients", directory).await
+}
+
+async fn bind(
+    address: SocketAddr,
+    with_ipv6: bool,
+    purpose: &str,
+    directory: &DataDirectory,
+) -> Result<TcpListener, ExitError> {
+    crate::net::listen(address, with_ipv6).await.map_err(|error| {
         let advice = match error.kind() {
             ErrorKind::AddrInUse => "; `ss -ltnp` shows the program that uses this port",
             _ => "",
@@ -481,7 +506,7 @@ async fn bootstrap(
 
 /// Fails if a peer has log entries: then the cluster exists, and this node has lost its log.
 async fn check_not_founded(directory: &DataDirectory, own: &Identity) -> Result<(), ExitError> {
-    let DataDirectory { cluster, node, members, .. } = directory;
+    let DataDirectory { cluster, members, .. } = directory;
     let looked_up =
         members.iter().map(async |(node, node_address)| Some((*node, node_address.looked_up().await.ok()?)));
     let addresses = join_all(looked_up).await.into_iter().flatten().collect();
@@ -490,8 +515,7 @@ async fn check_not_founded(directory: &DataDirectory, own: &Identity) -> Result<
         Some(peer) => Err(ExitError::new(
             Exit::Damaged,
             format!(
-                "cannot found cluster {cluster}: its node {} has data, and this node has none; its disk was lost or emptied. \
-                 Replace this node with a new one, in an empty data directory: `keelfs member replace {node}`",
+                "cannot found cluster {cluster}: its node {} has data, and this node has none; its disk was lost or emptied",
                 peer.node
             ),
         )),

@@ -80,7 +80,8 @@ impl Follower {
         if !address.ip().is_loopback() && !self.may_be_open {
             return Err("nothing would be encrypted or authenticated; start the node with --tls".into());
         }
-        let listener = TcpListener::bind(address).await.map_err(|why| why.to_string())?;
+        let with_ipv6 = node_address.needs_ipv6(self.own.keys.is_some()).await;
+        let listener = crate::net::listen(address, with_ipv6).await.map_err(|why| why.to_string())?;
         self.listening.push(address);
         Ok(listener)
     }

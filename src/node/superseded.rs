@@ -30,11 +30,7 @@ pub(super) fn remove(data: &Path) -> io::Result<()> {
 }
 
 fn error(data: &Path, why: &str) -> ExitError {
-    let message = format!(
-        "{why}. This node must not serve any more; its data stays in {}. Move that away, and add this machine to the new cluster \
-         with `keelfs join`",
-        data.display()
-    );
+    let message = format!("{why}. This node must not serve any more; its data stays in {}", data.display());
     ExitError::new(Exit::Damaged, message)
 }
 

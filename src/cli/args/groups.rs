@@ -10,7 +10,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Undo and back up", "snapshot history backup restore"),
     ("Inspect", "status top doctor check sessions locks metrics bench log"),
     ("Change the cluster", "member leave recover"),
-    ("Set up step by step", "keys init join serve"),
+    ("Set up step by step", "keys init join serve reload"),
 ];
 
 pub fn with_groups(command: Command) -> Command {

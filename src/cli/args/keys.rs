@@ -7,11 +7,9 @@ use std::path::PathBuf;
 #[derive(Debug, clap::Subcommand)]
 pub enum KeysCommand {
     /// Create the authority of a cluster, which signs the keys of its nodes and clients
-    #[command(
-        after_help = "Needed once per cluster. Keep DIR/ca-key.pem secret and away from the nodes: with it anybody can create \
+    #[command(after_help = "Needed once per cluster. Keep DIR/ca-key.pem secret: with it anybody can create \
         keys for this cluster.\n\n\
-        Example:\n  keelfs keys create authority"
-    )]
+        Example:\n  keelfs keys create authority")]
     Create {
         /// Directory for the authority; created if it is missing
         dir: PathBuf,

@@ -17,7 +17,7 @@ pub enum MemberCommand {
     Add(AddArgs),
     /// Remove a node permanently, whether it runs or not; its id is not reused
     #[command(after_help = "Refused if the remaining voters would not include a responding majority.\n\n\
-        Example:\n  keelfs member remove 3 --node 10.0.0.1")]
+        Example:\n  keelfs member remove keel3")]
     Remove(OneMemberArgs),
     /// Make a learner that has caught up a voter
     #[command(after_help = "Example:\n  keelfs member promote 6 --node 10.0.0.1")]
@@ -25,7 +25,8 @@ pub enum MemberCommand {
     /// Replace a node whose machine or disk is lost with a new node
     #[command(
         after_help = "Run this on the machine of the new node. The new node gets an id of its own, and the address of the old \
-        node unless\n--address gives another. When it has caught up, it replaces the old node in one step.\n\n\
+        node unless\n--address gives another. When it has caught up, it replaces the old node in one step.\nAfter \
+        `keelfs setup`, that command does all this: see its --help.\n\n\
         Example:\n  keelfs member replace 3 --data /var/lib/keelfs --node 10.0.0.1,10.0.0.2\n  \
         keelfs serve --data /var/lib/keelfs --tls /etc/keelfs/node-6"
     )]
@@ -95,18 +96,18 @@ pub struct AddArgs {
 
 #[derive(Debug, Args)]
 pub struct OneMemberArgs {
-    /// Its node id, as shown by `keelfs member list`
+    /// Its host name, label or id, as shown by `keelfs member list`
     #[arg(value_name = "NODE")]
-    pub member: u64,
+    pub member: String,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
 
 #[derive(Debug, Args)]
 pub struct MoveArgs {
-    /// Its node id, as shown by `keelfs member list`
+    /// Its host name, label or id, as shown by `keelfs member list`
     #[arg(value_name = "NODE")]
-    pub member: u64,
+    pub member: String,
     /// Where the others reach it from now on
     #[arg(value_name = "HOST[:PORT]")]
     pub address: NodeAddress,
@@ -119,9 +120,9 @@ pub struct MoveArgs {
 
 #[derive(Debug, Args)]
 pub struct ReplaceArgs {
-    /// The id of the lost node
+    /// The host name, label or id of the lost node
     #[arg(value_name = "NODE")]
-    pub member: u64,
+    pub member: String,
     #[command(flatten)]
     pub local: LocalArgs,
     /// Where the others reach the new node [default: the old node's address]

@@ -67,8 +67,10 @@ pub struct CommandLine {
 pub enum Subcommand {
     /// Make this machine the first node of a cluster, or let it join one: keys, data, service and mount
     #[command(
-        after_help = "Run it as root. Repeating it is harmless: it never replaces data, keys or changed settings.\n\n\
-        Example:\n  ssh keel1 keelfs setup\n  ssh keel1 keelfs invite | ssh keel2 keelfs setup --invitation -"
+        after_help = "Run it as root. Repeating it is harmless: it never replaces data, keys or changed settings by itself.\n\n\
+        Example:\n  ssh keel1 keelfs setup\n  ssh keel1 keelfs invite | ssh keel2 keelfs setup --invitation -\n\n\
+        The second command also brings a reinstalled machine back. New keys for a machine:\n  \
+        ssh keel1 keelfs invite | ssh keel2 keelfs setup --invitation - --new-keys"
     )]
     Setup(SetupArgs),
     /// Print an invitation for one more machine; list and revoke invited keys
@@ -291,8 +293,8 @@ pub enum Subcommand {
         after_help = "Example:\n  keelfs history /app/config.toml\n  keelfs read /app/config.toml --snapshot before-upgrade"
     )]
     History(PathArgs),
-    /// Have a node read its keys again, and fail if it cannot use them; for `ExecReload=` of a service
-    #[command(hide = true)]
+    /// Have this machine's node and mounts read their keys again; fails if they cannot use them
+    #[command(after_help = "Example:\n  keelfs reload")]
     Reload(ReloadArgs),
     /// Boot, mount again and shut down; only the units of the package run this
     #[command(hide = true, subcommand)]

@@ -26,9 +26,9 @@ pub struct LocalArgs {
 
 #[derive(Debug, Args)]
 pub struct ReloadArgs {
-    /// The process of the node
+    /// The process of the node [default: the node and all mounts of this machine]
     #[arg(value_parser = clap::value_parser!(i32).range(1..))]
-    pub pid: i32,
+    pub pid: Option<i32>,
     /// The settings with which it runs
     #[arg(long, value_name = "FILE", default_value = SETTINGS)]
     pub config: PathBuf,

@@ -22,6 +22,23 @@ pub struct SetupArgs {
     /// Mount options, comma-separated, as for `keelfs mount`
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
+    /// Prepare for containers: mount with write-behind and snapshots=root, and start Docker, Podman and k3s after the
+    /// mount. Invitations pass this on
+    #[arg(long)]
+    pub containers: bool,
+    /// Store the node's data here, such as on a disk of its own [default: /var/lib/keelfs]
+    #[arg(long, value_name = "DIR")]
+    pub data: Option<String>,
+    /// Take the place of this lost node. A reinstalled machine with the same address does so by itself
+    #[arg(long, value_name = "NODE", requires = "invitation")]
+    pub replace: Option<String>,
+    /// Join as a new node, because this machine's node is damaged or removed, or its cluster was recovered. The old
+    /// data moves into a subdirectory
+    #[arg(long)]
+    pub rejoin: bool,
+    /// Replace the keys of this machine with those of the invitation, while its node and mounts run
+    #[arg(long, requires = "invitation")]
+    pub new_keys: bool,
     /// Where the others reach this node: an address, or a name that they look up [default: the name of this machine]
     #[arg(long, value_name = "HOST[:PORT]")]
     pub address: Option<NodeAddress>,
@@ -47,8 +64,8 @@ pub struct InviteArgs {
     /// List the invited keys instead
     #[arg(long, conflicts_with_all = ["name", "client", "revoke"])]
     pub list: bool,
-    /// Revoke all keys that were invited under this name instead
-    #[arg(long, value_name = "NAME", value_parser = name, conflicts_with_all = ["name", "client"])]
+    /// Revoke keys for good instead: all that were invited under this name, and those of the node on this host
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["name", "client"])]
     pub revoke: Option<String>,
     /// The authority's directory
     #[arg(long, value_name = "DIR", default_value = AUTHORITY)]

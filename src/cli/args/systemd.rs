@@ -9,6 +9,8 @@ pub enum SystemdCommand {
         /// The directory of the generated units
         dir: PathBuf,
     },
+    /// After the node has ended: disable its service, if the cluster has removed the node
+    Stopped,
     /// Mount the lines of /etc/fstab again whenever the process of their mount is killed
     Remount,
     /// If the machine shuts down: wait for its services, end its mounts, and wait until others do not need its node

@@ -86,7 +86,7 @@ fn check_mount_point(cluster: &ClusterDir, path: &Path) -> CliResult {
 
 /// The directory for a new cluster must be missing or empty.
 fn check_directory(dir: &Path) -> CliResult {
-    match fs::read_dir(dir).map(|mut entries| entries.next().is_none()) {
+    match fs::read_dir(dir).map(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found")) {
         Ok(true) => Ok(()),
         Ok(false) => Err(ExitError::failed(format!(
             "{} contains other files and no cluster: choose another directory with --dir",

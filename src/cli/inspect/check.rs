@@ -13,7 +13,7 @@ use crate::cli::output::{Output, Progress};
 use crate::cli::remote::Remote;
 use crate::client::TreePath;
 use crate::fs::LogIndex;
-use crate::monitor::health::{NodeReport, gather};
+use crate::monitor::health::NodeReport;
 use crate::net::NodeId;
 use crate::raft::{Finding, ScrubStatus};
 use crate::text::size;
@@ -32,6 +32,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(20);
 struct NodeResult {
     id: NodeId,
     address: SocketAddr,
+    /// The address as the members know it.
+    host: String,
     /// Hexadecimal, at the compared index.
     state_hash: Option<String>,
     /// Why the node could not be compared or checked.
@@ -58,8 +60,7 @@ pub async fn check(args: CheckArgs, output: Output) -> CliResult {
             "cannot compare the replicas: this key is limited to a directory; use another one",
         ));
     }
-    let members = remote.members().await?;
-    let reports = gather(remote.client(), members).await;
+    let reports = remote.reports(&remote.roster().await?).await;
     let index = reports.iter().filter_map(|report| report.applied).max();
     let index =
         index.ok_or_else(|| ExitError::new(Exit::NoMajority, "cannot compare the replicas: no node responds"))?;
@@ -82,8 +83,15 @@ async fn compare(remote: &Remote, reports: &[NodeReport], index: u64) -> Compari
 
 async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeResult {
     let (id, address) = (report.id, report.address);
-    let mut result =
-        NodeResult { id, address, state_hash: None, error: report.error.clone(), broken: None, scrub: None };
+    let mut result = NodeResult {
+        id,
+        address,
+        host: report.host.clone(),
+        state_hash: None,
+        error: report.error.clone(),
+        broken: None,
+        scrub: None,
+    };
     if result.error.is_none() {
         match hash_at(remote, report, index).await {
             Ok(hash) => result.state_hash = Some(hash),
@@ -220,7 +228,7 @@ fn finding(finding: &Finding) -> String {
 fn line(node: &NodeResult) -> String {
     let hash = node.state_hash.as_deref().unwrap_or("-");
     let problem = node.broken.as_ref().or(node.error.as_ref());
-    format!("node {}  {}  {hash}  {}", node.id, node.address, problem.map_or("ok", String::as_str))
+    format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or("ok", String::as_str))
 }
 
 fn conclusion(comparison: &Comparison) -> CliResult {
@@ -277,7 +285,15 @@ mod tests {
     fn node(id: NodeId, hash: Option<&str>) -> NodeResult {
         let error = hash.is_none().then(|| "silent".to_string());
         let address = "127.0.0.1:1".parse().unwrap();
-        NodeResult { id, address, state_hash: hash.map(String::from), error, broken: None, scrub: None }
+        NodeResult {
+            host: format!("keel{id}:7700"),
+            id,
+            address,
+            state_hash: hash.map(String::from),
+            error,
+            broken: None,
+            scrub: None,
+        }
     }
 
     fn of(nodes: Vec<NodeResult>) -> CliResult {

@@ -3,8 +3,8 @@
 use crate::cli::args::RemoteArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, warn};
-use crate::cli::remote::Remote;
-use crate::monitor::health::{NodeReport, damage, gather, leader, of_losses, of_snapshots, setup, summary};
+use crate::cli::remote::{Remote, is_revocation};
+use crate::monitor::health::{NodeReport, Severity, damage, leader, of_losses, of_nodes, of_snapshots, setup, summary};
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -61,32 +61,33 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 14] {
 /// `keelfs status`, the health probe. It prints the reports, and fails if there is no majority.
 pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args)?;
-    let (members, roster) = (remote.members().await?, remote.client().roster(remote.deadline()).await);
+    let mut roster = remote.roster().await?;
     // A leader that has lost its majority may not have noticed, so the roles alone are not enough.
-    let (mut reports, majority) =
-        tokio::join!(gather(remote.client(), members.clone()), remote.has_majority(ELECTION_TIMEOUT));
-    if majority && leader(&reports).is_none() {
-        reports = gather(remote.client(), members).await;
-    }
-    if let Ok(roster) = &roster {
-        reports.iter_mut().for_each(|report| report.take_host(roster));
+    let (mut reports, majority) = tokio::join!(remote.reports(&roster), remote.has_majority(ELECTION_TIMEOUT));
+    if majority {
+        // An election may have ended meanwhile.
+        roster = remote.roster().await?;
+        if leader(&reports).is_none() {
+            reports = remote.reports(&roster).await;
+        }
     }
     output.show(&reports, || table(&reports))?;
-    reports
-        .iter()
-        .flat_map(damage)
-        .chain(setup(&reports))
-        .chain(of_snapshots(&reports))
-        .chain(of_losses(&reports))
-        .for_each(|problem| warn(&problem.to_string()));
+    let mut problems = of_nodes(&reports, &roster);
+    // The table shows the notices, and without a majority no member can be removed.
+    problems.retain(|problem| majority && problem.severity != Severity::Notice);
+    problems.extend(reports.iter().flat_map(damage));
+    problems.extend([setup(&reports), of_snapshots(&reports), of_losses(&reports)].concat());
+    for problem in problems {
+        warn(&problem.with_label(|id| reports.iter().find(|report| report.id == id).map(NodeReport::label)));
+    }
     if !majority {
         return Err(no_majority(&reports));
     }
     warn_of_awaited(&remote).await;
-    for (node, progress) in reports.iter().filter_map(|report| Some((report.id, report.progress()?))) {
-        output.print_text(&format!("node {node} is {progress}"))?;
+    for (node, progress) in reports.iter().filter_map(|report| Some((report.label(), report.progress()?))) {
+        output.print_text(&format!("{node} is {progress}"))?;
     }
-    output.print_text(&summary(&reports, &remote.roster().await?))
+    output.print_text(&summary(&reports, &roster))
 }
 
 /// A program that waits for a dead holder gets only an error number.
@@ -103,12 +104,16 @@ async fn warn_of_awaited(remote: &Remote) {
 }
 
 fn no_majority(reports: &[NodeReport]) -> ExitError {
+    // A revoked node still answers its own machine. The others have their majority.
+    if let Some(why) = reports.iter().filter_map(|report| report.error.as_ref()).find(|why| is_revocation(why)) {
+        return ExitError::new(Exit::NoMajority, format!("no majority accepts this machine: {why}"));
+    }
     let (up, all) = (reports.iter().filter(|report| report.responds()).count(), reports.len());
     ExitError::new(
         Exit::NoMajority,
         format!(
             "no majority ({up} of {all} nodes respond): files can be read and changed only while more than half of the nodes \
-             run and reach one another; if a majority is lost for good, use `keelfs recover`"
+             run and reach one another; if a majority is lost for good, see `keelfs recover --help`"
         ),
     )
 }

@@ -16,6 +16,7 @@ use crate::cli::mount::guard::hidden_by_mount;
 use crate::cli::mount::points::Unmount;
 use crate::cli::output::{Output, warn};
 use crate::cli::process::children::leave_session;
+use crate::cli::remote::local::Local;
 use crate::cli::runtime::{block_on, block_on_one_thread};
 use crate::fuse::{self, BadOption, MountOptions, Namespace};
 use serde_json::json;
@@ -24,7 +25,10 @@ use std::path::Path;
 const REMOUNT: &str = "remount";
 
 /// `keelfs mount`
-pub fn mount(args: MountArgs, output: Output) -> CliResult {
+pub fn mount(mut args: MountArgs, output: Output) -> CliResult {
+    if args.keys_directory().is_none() && !args.own_session {
+        args.tls = Local::keys_for(&args.export.nodes);
+    }
     let mounted = try_mount(&args, output);
     if let Err(error) = &mounted {
         background::report_failure(&args, error);

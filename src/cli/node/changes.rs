@@ -3,8 +3,8 @@
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::remote::Remote;
 use crate::fs::Refusal;
-use crate::net::NodeId;
-use crate::raft::{MemberChange, MemberChanged, Roster};
+use crate::net::{NodeAddress, NodeId};
+use crate::raft::{Member, MemberChange, MemberChanged, Roster};
 use crate::volume::Failure;
 
 /// Change the membership, and return the id of the node concerned.
@@ -35,7 +35,32 @@ pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &s
     }
 }
 
-pub fn no_member(roster: &Roster, node: NodeId) -> ExitError {
-    let known: Vec<_> = roster.nodes.keys().map(u64::to_string).collect();
-    ExitError::usage(format!("node {node} is not a member: the members are {}", known.join(", ")))
+/// The member that a user means: by its id, its host, or else its label. Whether an id is a member is not checked.
+pub fn find_member(roster: &Roster, name: &str) -> CliResult<NodeId> {
+    if let Ok(node) = name.parse() {
+        return Ok(node);
+    }
+    let matching = |matches: &dyn Fn(&Member) -> bool| -> Vec<NodeId> {
+        roster.nodes.iter().filter(|(_, entry)| matches(&entry.member)).map(|(node, _)| *node).collect()
+    };
+    let mut found =
+        matching(&|member| member.address.parse().is_ok_and(|address: NodeAddress| address.is_called(name)));
+    if found.is_empty() && !name.is_empty() {
+        found = matching(&|member| member.name == name);
+    }
+    match found[..] {
+        [node] => Ok(node),
+        [] => Err(no_member(roster, name)),
+        _ => Err(ExitError::usage(format!("several nodes are called {name}: give one of the numbers {found:?}"))),
+    }
+}
+
+pub fn no_member(roster: &Roster, node: impl std::fmt::Display) -> ExitError {
+    let ids: Vec<_> = roster.nodes.keys().map(u64::to_string).collect();
+    let addresses: Vec<_> = roster.nodes.values().map(|entry| entry.member.address.as_str()).collect();
+    ExitError::usage(format!(
+        "node {node} is not a member: the members are {} ({})",
+        ids.join(", "),
+        addresses.join(", ")
+    ))
 }

@@ -19,13 +19,16 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::path::Path;
 use uuid::Uuid;
 
+/// For an address that works only while the node runs.
+pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
+
 /// `keelfs join`
 pub async fn join(args: JoinArgs, output: Output) -> CliResult {
     let local = Local::of(&args.new.local)?;
     let remote = Remote::with_own_keys(&args.remote, &local)?;
     let JoinArgs { new, address, as_node, learner, .. } = args;
     let (becomes, then) = if learner {
-        (TargetRole::Learner, "it stays a learner until `keelfs member promote`")
+        (TargetRole::Learner, "it stays a learner until it is promoted: see `keelfs member promote --help`")
     } else {
         (TargetRole::Voter, "it becomes a voter when it has caught up")
     };
@@ -57,8 +60,8 @@ pub async fn new_node(
     let node = add_member(remote, node_address, name.unwrap_or_default(), becomes, what).await?;
     init_new(remote, data, node).await.map_err(|error| {
         let next = format!(
-            "node {node} is a member now: solve this and continue with `keelfs join --as {node}`, or remove the node with \
-             `keelfs member remove {node}`"
+            "node {node} is a member now: solve this and repeat the command, a join with --as {node}, or remove the node with \
+             `keelfs member remove {node}` on another one"
         );
         ExitError::new(error.exit, format!("{}; {next}", error.message))
     })?;
@@ -102,13 +105,7 @@ pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, repl
         )));
     }
     if address.is_some_and(|address| UdpSocket::bind((address.ip(), 0)).is_ok()) {
-        return check_address(
-            remote,
-            node_address,
-            replaced,
-            &format!("`keelfs member add {node_address}`, then `keelfs join --as`"),
-        )
-        .await;
+        return check_address(remote, node_address, replaced, RESERVE_FIRST).await;
     }
     let token = Uuid::new_v4();
     // With network address translation, the members reach this machine there.
@@ -121,7 +118,7 @@ pub async fn check_new_address(remote: &Remote, node_address: &NodeAddress, repl
     if !failed.is_empty() {
         warn(&format!(
             "{why}, and this machine does not have that address. Move the data directory to the machine that has, and start the node \
-             there. If the address is wrong, use `keelfs member remove`"
+             there. If the address is wrong, run `keelfs member remove {node_address}` on a node"
         ));
     }
     Ok(())
@@ -179,7 +176,7 @@ pub async fn init_reserved(remote: &Remote, data: &Path, node: NodeId) -> CliRes
     if entry.incarnation.is_some() {
         return Err(ExitError::failed(format!(
             "cannot join as node {node}: it has started before, so its data is elsewhere or lost; replace it with a new node: \
-             `keelfs member replace {node}`"
+             see `keelfs member replace --help`"
         )));
     }
     init_new(remote, data, node).await

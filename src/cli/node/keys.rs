@@ -31,7 +31,7 @@ fn create(dir: &Path, output: Output) -> CliResult {
         let dir = dir.display();
         format!(
             "{dir} can create keys: `keelfs keys node {dir} DIR` for each node, `keelfs keys client {dir} DIR` for each client. \
-             Keep it away from the nodes: with {dir}/ca-key.pem anybody can create keys for this cluster"
+             Keep it secret: with {dir}/ca-key.pem anybody can create keys for this cluster"
         )
     })
 }
@@ -66,13 +66,16 @@ pub fn limit(path: Option<&TreePath>, read_only: bool) -> CliResult<Option<Limit
 }
 
 /// `keelfs keys revoke`
-pub fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> CliResult {
+fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> CliResult {
     let (list, count) = revoke(authority, keys)?;
-    output.show(&json!({ "list": list.to_string_lossy(), "revoked": count }), || {
-        let keys = if count == 1 { "1 revoked key".into() } else { format!("{count} revoked keys") };
-        let list = list.display();
-        format!("{list} contains {keys}. Copy it into the key directory of each node, and reload the nodes (SIGHUP)")
-    })
+    output.show(&json!({ "list": list.to_string_lossy(), "revoked": count }), || how_to_install(&list, count))
+}
+
+/// What to do with a list of so many revoked keys.
+pub fn how_to_install(list: &Path, count: usize) -> String {
+    let keys = if count == 1 { "1 revoked key".into() } else { format!("{count} revoked keys") };
+    let list = list.display();
+    format!("{list} contains {keys}. Copy it into the key directory of each node, and reload the nodes (SIGHUP)")
 }
 
 impl From<KeysError> for ExitError {

@@ -4,17 +4,17 @@
 //! the id of a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the
 //! new one.
 
-use super::changes::{change_members, no_member};
+use super::changes::{change_members, find_member, no_member};
 use super::join::{add_member, check_address, check_new_address, new_node, show_new_node};
 use crate::cli::args::{AddArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
 use crate::cli::error::{CliResult, ExitError};
+use crate::cli::host::manager;
 use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::{Local, members};
 use crate::cli::runtime::block_on;
 use crate::client;
 use crate::net::{NodeAddress, NodeId};
-use crate::node::DataDirectory;
 use crate::raft::{FailureTolerance, MemberChange, Roster, RosterEntry, TargetRole};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -118,27 +118,28 @@ async fn add(args: AddArgs, output: Output) -> CliResult {
     let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), becomes, &what).await?;
     let nodes = addresses(&remote.roster().await?, Some(node));
     output.show(&json!({ "id": node, "address": args.address }), || {
-        format!("{} is node {node}. On its machine: keelfs join --as {node} --data DIR --node {nodes}", args.address)
+        format!("{} is node {node}. On its machine: keelfs join --as {node} --node {nodes}", args.address)
     })
 }
 
 /// `keelfs member promote`
 async fn promote(args: OneMemberArgs, output: Output) -> CliResult {
-    let change = MemberChange::Promote { node: args.member };
     let remote = Remote::new(&args.remote)?;
-    let node = change_members(&remote, change, &format!("promote node {}", args.member)).await?;
+    let node = find_member(&remote.roster().await?, &args.member)?;
+    change_members(&remote, MemberChange::Promote { node }, &format!("promote node {node}")).await?;
     output.show(&json!({ "id": node, "role": "voter" }), || format!("node {node} is a voter"))
 }
 
 /// `keelfs member remove`
 async fn remove(args: OneMemberArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
-    remove_member(&remote, args.member).await?;
+    let node = find_member(&remote.roster().await?, &args.member)?;
+    remove_member(&remote, node).await?;
     let text = format!(
         "node {} is removed; its node id will not be reused, and its data directory can be deleted",
         args.member
     );
-    show_removal(output, json!({ "removed": args.member }), &text, remaining(&remote).await.as_ref())
+    show_removal(output, json!({ "removed": node }), &text, remaining(&remote).await.as_ref())
 }
 
 /// How many failures the cluster tolerates after a removal. A new leader needs some time until it knows which members
@@ -186,7 +187,7 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
     let local = Local::of(&args.local)?;
     let remote = Remote::with_own_keys(&args.remote, &local)?;
     let roster = remote.roster().await?;
-    let old = args.member;
+    let old = find_member(&roster, &args.member)?;
     let entry = roster.nodes.get(&old).ok_or_else(|| no_member(&roster, old))?;
     if entry.answers == Some(true) && !args.yes {
         match confirm(&format!("node {old} is running and responds. Replace it anyway?"))? {
@@ -212,9 +213,10 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
 }
 
 /// `keelfs member move`
-async fn move_member(MoveArgs { member: node, address, unchecked, remote }: MoveArgs, output: Output) -> CliResult {
+async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, output: Output) -> CliResult {
     let remote = Remote::new(&remote)?;
     let roster = remote.roster().await?;
+    let node = find_member(&roster, &member)?;
     let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
     let is_there = |entry: &RosterEntry| entry.member.address.parse().as_ref() == Ok(&address);
     if !is_there(entry) {
@@ -259,11 +261,13 @@ async fn responds_at(remote: &Remote, node: NodeId, node_address: &NodeAddress) 
 /// `keelfs leave`
 pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
     let local = Local::of(&args.local)?;
-    let directory = DataDirectory::open(&local.data)?;
+    let directory = local.open_node()?;
     let node = directory.node;
     let json = json!({ "left": node, "cluster": directory.cluster });
     let text = format!("node {node} has left cluster {}; {} can be deleted", directory.cluster, local.data.display());
+    let retire = || if local.settings_of_package().is_some() { manager::disable_node() } else { Ok(()) };
     if directory.removed {
+        retire()?;
         return show_removal(output, json, &text, None);
     }
     let remote = Remote::to(
@@ -275,6 +279,7 @@ pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
     remove_member(&remote, node).await?;
     let remaining = remaining(&remote).await;
     wait_until_ended(&remote, directory.address().and_then(|own| own.resolve_blocking().ok()), node).await;
+    retire()?;
     show_removal(output, json, &text, remaining.as_ref())
 }
 

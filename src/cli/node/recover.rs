@@ -5,10 +5,9 @@ use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::node::log::open;
 use crate::cli::output::{Output, confirm, warn};
 use crate::cli::remote::Remote;
-use crate::cli::remote::local::Local;
+use crate::cli::remote::local::{Local, other_members};
 use crate::client;
 use crate::log::{DirectoryLock, Log};
-use crate::net::NodeList;
 use crate::net::{Keys, lineage};
 use crate::node::DataDirectory;
 use crate::raft::{LogEnd, lead_alone, log_end};
@@ -25,7 +24,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     let local = Local::of(&args.local)?;
-    let mut directory = DataDirectory::open(&local.data)?;
+    let mut directory = local.open_node()?;
     directory.check_member()?;
     let _locked = DirectoryLock::acquire(&directory.path)?;
     let data = local.data.display();
@@ -59,16 +58,16 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     let DataDirectory { cluster, node, .. } = &directory;
     output.show(&json!({ "data": data.to_string(), "cluster": cluster, "node": node }), || {
         format!(
-            "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `keelfs serve`, then add the other \
-             machines with `keelfs join`, each with an empty data directory"
+            "{data} is node {node}, the only one of the new cluster {cluster}. Start it with `{}`. Then add the other \
+             machines as new nodes: see --rejoin in `keelfs setup --help`",
+            local.start_command()
         )
     })
 }
 
 /// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
 async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> CliResult {
-    let others = directory.members.iter().filter(|(node, _)| **node != directory.node);
-    let others = NodeList(others.map(|(_, node_address)| node_address.clone()).collect());
+    let others = other_members(directory);
     // The names of lost machines may no longer exist.
     let Ok(addresses) = others.resolve_blocking() else { return Ok(()) };
     if addresses.is_empty() {
@@ -79,7 +78,7 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
     let running: Vec<NodeStatus> = join_all(statuses).await.into_iter().flatten().collect();
     if let Some(new) = running.iter().find(|other| lineage::supersedes(other.cluster, directory.cluster)) {
         return Err(ExitError::failed(format!(
-            "this cluster was recovered already, as cluster {} at {}: move this data directory away, and use `keelfs join`",
+            "this cluster was recovered already, as cluster {} at {}: join it as a new node (docs/recovery.md)",
             new.cluster, new.address
         )));
     }
@@ -98,9 +97,9 @@ async fn check_lost(directory: &DataDirectory, remote: Remote) -> CliResult {
     }
     if remote.has_majority(ELECTION_TIMEOUT).await {
         Err(ExitError::failed(format!(
-            "a majority of cluster {} responds, so nothing is lost: start this node again, or replace it with \
-             `keelfs member replace {}`",
-            directory.cluster, directory.node
+            "a majority of cluster {} responds, so nothing is lost: start this node again, or replace it \
+             (docs/membership.md)",
+            directory.cluster
         )))
     } else {
         Ok(())

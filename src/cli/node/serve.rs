@@ -11,6 +11,7 @@ use crate::cli::mount::points::{self, Found, Health};
 use crate::cli::output::{Output, is_journal};
 use crate::cli::process::children::leave_session;
 use crate::cli::remote::local::{Local, members};
+use crate::cli::remote::remedy;
 use crate::cli::runtime::block_on_one_thread;
 use crate::fs::Query;
 use crate::monitor;
@@ -65,11 +66,15 @@ pub fn init(args: InitArgs, output: Output) -> CliResult {
 
 /// `keelfs serve`: returns when the node has ended. Its mount continues.
 pub fn serve(args: ServeArgs) -> CliResult {
+    run(&args).map_err(|error| remedy::explain(error, &args))
+}
+
+fn run(args: &ServeArgs) -> CliResult {
     if args.own_session {
         leave_session()?;
     }
     mount_options(&args.options)?;
-    let mount = args.mount.as_deref().map(|path| node_mount(&args, path)).transpose()?;
+    let mount = args.mount.as_deref().map(|path| node_mount(args, path)).transpose()?;
     let keys = args.tls.as_deref().map(Keys::load).transpose();
     let keys = keys.map_err(|why| ExitError::new(Exit::Setup, why.to_string()))?;
     let options = NodeOptions {
@@ -104,12 +109,14 @@ pub fn serve(args: ServeArgs) -> CliResult {
         }
         node.run().await
     });
+    let is_removed = DataDirectory::is_removed(&args.data);
+    if is_removed && ended.is_ok() {
+        // A node that was removed while it was down learns of that at its start. systemd takes a service that ends
+        // before it is ready for a failed one.
+        notify::ready();
+    }
     if let Some(path) = path.and_then(|path| points::absolute(&path).ok()) {
-        if DataDirectory::open(&args.data).is_ok_and(|directory| directory.removed) {
-            beside_node::release(&path)
-        } else {
-            beside_node::log_remaining(&path)
-        }
+        if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
     ended
 }

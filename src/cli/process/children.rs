@@ -35,7 +35,7 @@ pub enum Service {
     Node(PathBuf),
     /// The mount of this cluster at this path.
     Mount { path: PathBuf, cluster: Uuid },
-    /// Any node, also one whose settings name its data directory.
+    /// Any node in our mount namespace, also one whose settings name its data directory.
     AnyNode,
     /// Any mount in our mount namespace, whoever has started it.
     AnyMount,
@@ -103,6 +103,23 @@ impl Daemon {
         argv.next().map(|arg| OsStr::from_bytes(arg).to_owned())
     }
 
+    /// The directory of a mount that a node, mount(8) or `--background` has started.
+    pub fn mount_point(&self) -> Option<PathBuf> {
+        let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
+        match line.split(|byte| *byte == 0).collect::<Vec<_>>()[..] {
+            [_, b"mount", b"--own-session", _, path, ..] => Some(OsStr::from_bytes(path).into()),
+            _ => None,
+        }
+    }
+
+    /// Whether another program has replaced the file that the process runs, as in an upgrade.
+    pub fn is_outdated(&self) -> bool {
+        let running = format!("/proc/{}/exe", self.pid);
+        let path = fs::read_link(&running).unwrap_or_default();
+        let Some(installed) = path.to_str().and_then(|path| path.strip_suffix(" (deleted)")) else { return false };
+        Path::new(installed).is_file() && fs::read(running).ok() != fs::read(installed).ok()
+    }
+
     /// A zombie counts as ended: it no longer has a command line.
     fn runs(&self) -> bool {
         serves(self.pid, &self.service)
@@ -129,7 +146,7 @@ fn serves(pid: u32, service: &Service) -> bool {
         (Some(named @ Service::Mount { .. }), wanted @ Service::Mount { .. }) => {
             named == *wanted && sees_our_mounts(pid)
         }
-        (_, Service::AnyNode) => matches!(argv[..], [_, b"serve", ..]),
+        (_, Service::AnyNode) => matches!(argv[..], [_, b"serve", ..]) && sees_our_mounts(pid),
         (_, Service::AnyMount) => matches!(argv[..], [_, b"mount", ..]) && sees_our_mounts(pid),
         _ => false,
     }

@@ -1,16 +1,14 @@
 //! The node of this machine, as the subcommands find it that work on its data: by their flags, or else by its settings.
 
-use crate::cli::args::{DATA_DIRECTORY, LocalArgs, ReloadArgs, SETTINGS, ServeArgs};
+use crate::cli::args::{DATA_DIRECTORY, LocalArgs, SETTINGS, ServeArgs};
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::output::Output;
 use crate::cli::remote::settings;
 use crate::client::KEYS_VARIABLE;
-use crate::net::{Keys, NodeAddress, NodeList};
+use crate::net::{NodeAddress, NodeList};
 use crate::node::DataDirectory;
-use rustix::process::{Pid, Signal, kill_process};
-use serde_json::json;
 use std::fs::File;
-use std::net::SocketAddr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, UdpSocket};
 use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
@@ -52,7 +50,8 @@ impl Local {
             return Ok(None);
         }
         if DataDirectory::exists(&self.data) {
-            return DataDirectory::open(&self.data).map(|own| Some((own.cluster, members(&own))));
+            let own = DataDirectory::read_identity(&self.data)?;
+            return Ok(Some((own.cluster, if own.removed { other_members(&own) } else { members(&own) })));
         }
         let Ok(nodes) = std::fs::read_to_string(NODES) else { return Ok(None) };
         Ok(Some((Uuid::nil(), nodes.trim().parse::<NodeList>().context(|| format!("cannot use {NODES}"))?)))
@@ -65,6 +64,48 @@ impl Local {
         let own = self.settings.as_ref().and_then(|(_, settings)| settings.tls.as_deref());
         let own = own.filter(|keys| !has_variable && File::open(keys.join("key.pem")).is_ok());
         named.or(own).map(Path::to_owned)
+    }
+
+    /// The keys of this machine, if one of these nodes belongs to its cluster. Another cluster may have no keys.
+    pub fn keys_for(nodes: &NodeList) -> Option<PathBuf> {
+        let local = Local::of_package().ok()?;
+        let keys = local.keys(None)?;
+        let (_, members) = local.cluster().ok()??;
+        if nodes.0.iter().any(|node| members.0.contains(node)) {
+            return Some(keys);
+        }
+        let (named, members) = (nodes.resolve_blocking().ok()?, members.resolve_blocking().ok()?);
+        named.iter().any(|node| members.iter().any(|member| is_same_node(*node, *member))).then_some(keys)
+    }
+
+    /// Whether this machine has a node or keys that this user cannot read.
+    pub fn needs_root(&self) -> bool {
+        let Some((_, settings)) = &self.settings else { return false };
+        let is_closed = |path: &PathBuf| File::open(path).is_err_and(|why| why.kind() == ErrorKind::PermissionDenied);
+        is_closed(&self.data) || settings.tls.as_ref().is_some_and(is_closed)
+    }
+
+    pub fn open_node(&self) -> CliResult<DataDirectory> {
+        if !DataDirectory::exists(&self.data) {
+            self.check_access()?;
+            if self.settings_of_package().is_some() && Path::new(NODES).exists() {
+                return Err(ExitError::failed("this machine is a client, and has no node"));
+            }
+        }
+        DataDirectory::open(&self.data)
+    }
+
+    pub fn check_access(&self) -> CliResult {
+        if self.needs_root() {
+            return Err(ExitError::failed("only root can use the node and the keys of this machine: use sudo"));
+        }
+        Ok(())
+    }
+
+    /// The settings, if they are those that the service of the package uses.
+    pub fn settings_of_package(&self) -> Option<&ServeArgs> {
+        let (file, settings) = self.settings.as_ref()?;
+        (file == SETTINGS && is_same(&settings.data, &self.data)).then_some(settings)
     }
 
     /// Where the others reach the node, unless a flag says so: where it listens, or at the name of this machine.
@@ -90,10 +131,20 @@ impl Local {
     }
 }
 
+pub fn other_members(own: &DataDirectory) -> NodeList {
+    let others = own.members.iter().filter(|(member, _)| **member != own.node);
+    NodeList(others.map(|(_, address)| address.clone()).collect())
+}
+
 /// The node itself comes first.
 pub fn members(own: &DataDirectory) -> NodeList {
-    let others = own.members.iter().filter(|(member, _)| **member != own.node).map(|(_, address)| address);
-    NodeList(own.address().into_iter().chain(others).cloned().collect())
+    NodeList(own.address().cloned().into_iter().chain(other_members(own).0).collect())
+}
+
+/// A machine has several addresses, and often resolves its own name to one of loopback.
+fn is_same_node(one: SocketAddr, other: SocketAddr) -> bool {
+    let is_here = |address: SocketAddr| UdpSocket::bind((address.ip(), 0)).is_ok();
+    one == other || (one.port() == other.port() && is_here(one) && is_here(other))
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {
@@ -114,14 +165,4 @@ fn own_name(listen: Option<SocketAddr>) -> CliResult<NodeAddress> {
         Ok(_) => Ok(node_address),
         Err(why) => Err(unusable(why.to_string())),
     }
-}
-
-/// `keelfs reload`. A signal has no result, so this process reads the keys too, and fails if the node will refuse them.
-pub fn reload(ReloadArgs { pid, config }: ReloadArgs, output: Output) -> CliResult {
-    let process = Pid::from_raw(pid).ok_or_else(|| ExitError::usage("0 is no process"))?;
-    kill_process(process, Signal::HUP).context(|| format!("cannot send SIGHUP to process {pid}"))?;
-    if let Some(keys) = settings::load(&config)?.tls {
-        crate::node::check_keys(Some(&Keys::load(&keys)?))?;
-    }
-    if output.json { output.show(&json!({ "reloaded": pid }), String::new) } else { Ok(()) }
 }

@@ -3,6 +3,7 @@
 pub mod cluster_file;
 pub mod local;
 pub mod paths;
+pub mod remedy;
 pub mod settings;
 
 use crate::cli::args::RemoteArgs;
@@ -14,6 +15,7 @@ use crate::client;
 use crate::client::TreePath;
 use crate::client::{Chosen, NODES_VARIABLE, choose_cluster, look_up, no_response, nodes_of_environment};
 use crate::fs::{LogIndex, Query, Refusal};
+use crate::monitor::health::{NodeReport, gather_members};
 use crate::net::NodeList;
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
@@ -58,7 +60,8 @@ impl Remote {
         let here = Path::new(DEFAULT_DIR);
         // Nil: any cluster that responds at the addresses.
         let at = |nodes: NodeList| {
-            let keys = client::load_keys(args.tls.as_deref())?;
+            let keys = args.tls.clone().or_else(|| Local::keys_for(&nodes));
+            let keys = client::load_keys(keys.as_deref())?;
             Remote::to(look_up(&nodes)?, Uuid::nil(), keys, args.timeout)
         };
         if let Some(nodes) = &args.node {
@@ -84,9 +87,14 @@ impl Remote {
     /// The cluster of this machine's settings, with its keys unless there are others.
     pub fn of_machine(local: &Local, keys: Option<&Path>, timeout: Duration) -> CliResult<Remote> {
         let (cluster, nodes) = local.cluster()?.ok_or_else(|| {
+            if local.needs_root() {
+                return ExitError::usage(
+                    "only root can read the keys of this machine: use sudo, or give --node and your own keys with --tls",
+                );
+            }
             ExitError::usage(format!(
                 "which cluster? There is none in {DEFAULT_DIR}: name nodes with --node HOST:PORT (or {NODES_VARIABLE}), or a \
-                 cluster's directory with --dir. On a node, root needs neither"
+                 cluster's directory with --dir. After `keelfs setup`, root needs neither"
             ))
         })?;
         Remote::to(look_up(&nodes)?, cluster, client::load_keys(local.keys(keys).as_deref())?, timeout)
@@ -113,6 +121,10 @@ impl Remote {
 
     pub fn client(&self) -> &Client {
         self.found.get().map_or(&self.client, |(_, client)| client)
+    }
+
+    pub fn keys(&self) -> Option<&Keys> {
+        self.keys.as_ref()
     }
 
     /// Whether this client uses keys. Then the nodes have keys, too.
@@ -251,7 +263,13 @@ impl Remote {
         }
     }
 
-    /// All members, according to the first node that responds.
+    /// What each of these members says about itself.
+    pub async fn reports(&self, roster: &Roster) -> Vec<NodeReport> {
+        let addresses = self.client().addresses(roster, self.deadline()).await;
+        Box::pin(gather_members(self.client(), roster, addresses)).await.0
+    }
+
+    /// The members whose names resolve, according to the first node that responds.
     pub async fn members(&self) -> CliResult<BTreeMap<NodeId, SocketAddr>> {
         self.check_access().await?;
         let members = self.client().members(self.deadline()).await;
@@ -329,6 +347,11 @@ impl Remote {
     fn only(&self, address: SocketAddr) -> Result<Client, String> {
         Client::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
     }
+}
+
+/// Whether a node has refused this process for its revoked key. Nodes of all releases give their reason only as text.
+pub fn is_revocation(why: &str) -> bool {
+    why.contains("the caller's key was revoked")
 }
 
 /// For `keelfs sessions`: the subcommand, and the program that `lock` runs. Other arguments may be secret.

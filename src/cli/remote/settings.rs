@@ -6,7 +6,7 @@
 //!
 //! Deliberately absent: a default file. Without `--config`, `serve` reads none.
 
-use crate::cli::args::{CommandLine, ServeArgs, Subcommand};
+use crate::cli::args::{CommandLine, SETTINGS, ServeArgs, Subcommand};
 use crate::cli::error::{CliResult, ExitError};
 use crate::text::plain;
 use clap::error::ErrorKind;
@@ -19,7 +19,7 @@ use std::ffi::OsString;
 use std::fmt::Write;
 use std::fs::File;
 use std::io::Read;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
@@ -181,6 +181,22 @@ fn check(serve: &Command, argv: &[OsString]) -> Result<(), String> {
         }
         _ => Ok(()),
     }
+}
+
+/// The text of valid settings with this value for a key. Comments and the other lines stay.
+pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
+    let table = DeTable::parse(text).ok();
+    match table.and_then(|table| table.get_ref().get(key).map(Spanned::span)) {
+        Some(old) => format!("{}{value}{}", &text[..old.start], &text[old.end..]),
+        None => format!("{text}\n{key} = {value}\n"),
+    }
+}
+
+/// A path in the settings of the package. Loading all settings would look up their host names, and a generator runs
+/// before the network is up.
+pub fn path_of_package(key: &str) -> Option<PathBuf> {
+    let settings: toml::Table = read(Path::new(SETTINGS)).ok()?.parse().ok()?;
+    settings.get(key)?.as_str().map(PathBuf::from)
 }
 
 /// The file that the package installs: all settings, with the help of their flags.

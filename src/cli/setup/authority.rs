@@ -3,7 +3,9 @@
 use super::invitation::NAME;
 use crate::cli::error::{CliResult, Context};
 use crate::durable;
+use crate::net::keys::Ledger;
 use crate::net::{Limit, Role, keys};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
@@ -16,8 +18,20 @@ const DRAFT: &str = ".keelfs-draft";
 pub struct Authority<'a>(pub &'a Path);
 
 impl Authority<'_> {
-    /// Create keys in an empty directory, and record them. Without a name, they get the next free number.
-    pub fn issue(&self, name: Option<&str>, (role, limit): (Role, Option<&Limit>), to: &Path) -> CliResult<String> {
+    pub fn exists(&self) -> bool {
+        self.0.join("ca-key.pem").exists()
+    }
+
+    /// The first of `key-1`, `key-2`, … that neither this copy of the authority nor the cluster knows.
+    pub fn unused_name(&self, ledger: &Ledger) -> String {
+        let is_unused = |name: &String| {
+            !self.0.join(INVITED).join(name).exists() && ledger.invited().all(|key| key.invitation.name != *name)
+        };
+        (1..u32::MAX).map(|number| format!("key-{number}")).find(is_unused).unwrap_or_default()
+    }
+
+    /// Create keys in an empty directory, and record them. Returns the path of the recorded certificate.
+    pub fn issue(&self, name: &str, role: Role, limit: Option<&Limit>, to: &Path) -> CliResult<PathBuf> {
         match limit {
             Some(limit) => keys::issue_limited(self.0, to, limit)?,
             None => keys::issue(self.0, to, role)?,
@@ -25,17 +39,16 @@ impl Authority<'_> {
         self.record(name, to).context(|| format!("cannot record the keys in {}", self.0.display()))
     }
 
-    fn record(&self, name: Option<&str>, keys: &Path) -> io::Result<String> {
+    fn record(&self, name: &str, keys: &Path) -> io::Result<PathBuf> {
         let all = self.0.join(INVITED);
-        let name = name.map_or_else(|| claim_number(&all), |name| Ok(name.into()))?;
-        let directory = all.join(&name);
+        let directory = all.join(name);
         fs::create_dir_all(&directory)?;
         let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
         durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
         durable::sync_name(&directory)?;
         durable::sync_name(&all)?;
         durable::replace(&keys.join(NAME), name.as_bytes(), 0o600)?;
-        Ok(name)
+        Ok(file)
     }
 
     /// The names with their certificates. A name has several if it was invited again.
@@ -43,23 +56,14 @@ impl Authority<'_> {
         let mut all = Vec::new();
         for directory in entries(&self.0.join(INVITED))? {
             let name = directory.file_name().unwrap_or_default().to_string_lossy();
-            let files = entries(&directory)?.into_iter().filter(|file| file.extension().is_some_and(|it| it == "pem"));
+            let files = entries(&directory)?
+                .into_iter()
+                .filter(|file| file.extension().is_some_and(|extension| extension == "pem"));
             all.extend(files.map(|file| (name.to_string(), file)));
         }
         all.sort();
         Ok(all)
     }
-}
-
-fn claim_number(all: &Path) -> io::Result<String> {
-    fs::create_dir_all(all)?;
-    for name in (1..u32::MAX).map(|number| format!("key-{number}")) {
-        match fs::create_dir(all.join(&name)) {
-            Err(why) if why.kind() == io::ErrorKind::AlreadyExists => {}
-            created => return created.map(|()| name),
-        }
-    }
-    Err(io::ErrorKind::AlreadyExists.into())
 }
 
 /// A missing directory has none.
@@ -93,6 +97,13 @@ impl Draft {
 
     pub fn path(&self) -> &Path {
         self.directory.path()
+    }
+
+    /// Replaces an existing directory in one step, and deletes it.
+    pub fn exchange(self) -> CliResult {
+        let what = || format!("cannot replace {}", self.target.display());
+        renameat_with(CWD, self.path(), CWD, &self.target, RenameFlags::EXCHANGE).context(what)?;
+        durable::sync_name(&self.target).context(what)
     }
 
     /// Replaces only an empty directory.

@@ -1,20 +1,26 @@
-//! Gives this machine its keys, and its place in a new cluster or in that of an invitation.
+//! Gives this machine its keys, and its place in a new cluster or in an existing one.
+//!
+//! Each function checks all that it can before its first change, so that the next try can have other flags.
 
 use super::authority::{Authority, Draft, entries};
+use super::client;
+use super::credentials::Credentials;
 use super::invitation::Invitation;
 use super::machine::Machine;
-use crate::cli::args::AUTHORITY;
+use super::seat::Seat;
+use crate::cli::args::{AUTHORITY, SetupArgs};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::node::join::{check_address, init_reserved, new_node};
+use crate::cli::mount::points::{self, Found, Unmount};
 use crate::cli::output::warn;
 use crate::cli::remote::Remote;
-use crate::cli::remote::local::{Local, NODES};
+use crate::cli::remote::local::{Local, other_members};
+use crate::cli::remote::remedy::WITH_INVITATION;
 use crate::client::look_up;
 use crate::durable;
+use crate::log::{DirectoryLock, StorageError};
 use crate::net::keys::create_authority;
-use crate::net::{Keys, NodeAddress, NodeList, Role, answer_at};
-use crate::node::{DataDirectory, InitOptions};
-use crate::raft::TargetRole;
+use crate::net::{Keys, NodeAddress, NodeList, Role, answer_at, lineage};
+use crate::node::{DataDirectory, InitOptions, check_keys};
 use std::path::Path;
 use std::time::Duration;
 use uuid::Uuid;
@@ -24,19 +30,25 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Create a cluster, unless this machine has one.
 pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> CliResult {
-    if machine.node()?.is_some() || Path::new(NODES).exists() {
-        return Ok(());
+    if machine.node()?.is_some() {
+        return machine.save();
+    }
+    if Machine::is_client() {
+        client::refresh_nodes(machine).await?;
+        return machine.save();
+    }
+    let authority = Authority(Path::new(AUTHORITY));
+    let has_authority = !entries(authority.0)?.is_empty();
+    let founded = authority.0.join("founded");
+    // After a lost disk, a new cluster would show an empty directory beside the real one.
+    if (machine.has_keys()? && !has_authority) || founded.exists() {
+        return Err(ExitError::failed(format!(
+            "this machine has keys of a cluster, but no node in {}. If that disk is not mounted, mount it. To join the \
+             cluster as a new node, {WITH_INVITATION}. For a new cluster with these keys, run `keelfs init`",
+            machine.data.display()
+        )));
     }
     DataDirectory::undo_interrupted_init(&machine.data)?;
-    let (authority, has_keys) = (Authority(Path::new(AUTHORITY)), !entries(&machine.keys)?.is_empty());
-    let (has_authority, founded) = (!entries(authority.0)?.is_empty(), authority.0.join("founded"));
-    // After a lost disk, a new cluster would show an empty directory beside the real one.
-    if (has_keys && !has_authority) || founded.exists() {
-        return Err(ExitError::failed(
-            "this machine has keys of a cluster, but no node. To join that cluster, use --invitation; after a lost disk, \
-             `keelfs member replace`; for a new cluster with these keys, `keelfs init`",
-        ));
-    }
     let address = own_address(address)?;
     let what = || format!("give another --address: no node can listen at {address}");
     address.looked_up().await.context(what)?;
@@ -46,117 +58,134 @@ pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> CliResult
         create_authority(draft.path())?;
         draft.install()?;
     }
-    if !has_keys {
+    if !machine.has_keys()? {
         let draft = Draft::of(&machine.keys)?;
-        authority.issue(Some("key-1"), (Role::Node, None), draft.path())?;
+        authority.issue("key-1", Role::Node, None, draft.path())?;
         draft.install()?;
     }
     machine.save()?;
-    let (data, members) = (machine.data.clone(), [(1, address)].into());
-    DataDirectory::init(InitOptions { data, cluster: Uuid::new_v4(), node: 1, members, joins: false })?;
+    let members = [(1, address)].into();
+    DataDirectory::init(InitOptions {
+        data: machine.data.clone(),
+        cluster: Uuid::new_v4(),
+        node: 1,
+        members,
+        joins: false,
+    })?;
     durable::replace(&founded, b"", 0o600).context(|| format!("cannot write to {AUTHORITY}"))
 }
 
 /// Join the cluster of an invitation, unless this machine has done so.
-pub async fn accept(machine: &Machine, invitation: &Invitation, address: Option<NodeAddress>) -> CliResult {
+pub async fn accept(machine: &Machine, invitation: &Invitation, args: &SetupArgs) -> CliResult {
     let node = machine.node()?;
     if let Some(own) = node.as_ref().filter(|own| own.cluster != invitation.cluster) {
-        return Err(ExitError::failed(format!(
-            "the invitation is for another cluster: this machine is node {} of cluster {}. To give that up, stop the node, \
-             unmount its directory, and move {} and /etc/keelfs away",
-            own.node,
-            own.cluster,
-            machine.data.display()
-        )));
+        check_lineage(own, invitation.cluster)?;
+        return Err(ExitError::failed(
+            "the invitation's cluster has replaced that of this node: repeat this with --rejoin",
+        ));
     }
-    let keys = choose_keys(machine, invitation)?;
-    let install = || install_keys(machine, invitation).and_then(|()| machine.save());
+    let credentials = Credentials::choose(machine, Some(invitation), args.new_keys)?;
+    let nodes = NodeList(invitation.nodes.clone());
+    let remote = connect(&nodes, invitation.cluster, &credentials.keys);
     if node.is_some() {
-        return crate::node::check_keys(Some(&keys)).and_then(|()| install());
+        check_keys(Some(&credentials.keys))?;
+        if credentials.are_new() && machine.has_keys()? {
+            // The node must not give up its keys for some that the cluster refuses.
+            remote.await?;
+        }
+        credentials.install(machine)?;
+        return machine.save();
     }
-    let (role, remote) = (keys.role(), connect(invitation, keys).await?);
-    if role == Role::Client {
+    let remote = remote.await?;
+    if credentials.keys.role() == Role::Client {
+        if args.data.is_some() || args.replace.is_some() {
+            return Err(ExitError::usage("--data and --replace are for nodes, and this invitation is for a client"));
+        }
         let root = remote.tree().await?.metadata("/").await;
         root.context(|| "the directory of this invitation must exist, and a majority of the nodes must run".into())?;
-        install()?;
-        let nodes = format!("{}\n", list(&invitation.nodes));
-        return durable::replace(Path::new(NODES), nodes.as_bytes(), 0o644).context(|| format!("cannot write {NODES}"));
+        credentials.install(machine)?;
+        machine.save()?;
+        return client::remember_nodes(&nodes);
     }
     DataDirectory::undo_interrupted_init(&machine.data)?;
-    let address = own_address(address)?;
-    let known = remote.roster().await?.nodes.into_iter().find(|(_, it)| it.member.address == address.to_string());
-    if known.is_none() {
-        let advice =
-            format!("give --address, or add the name to /etc/hosts of each node. Port {} must be open", address.port());
-        let checked = check_address(&remote, &address, None, "`keelfs join --as`").await;
-        checked.map_err(|error| ExitError::new(error.exit, format!("{}. For setup, {advice}", error.message)))?;
-    }
-    install()?;
-    match known {
-        Some((id, _)) => init_reserved(&remote, &machine.data, id).await,
-        None => {
-            let (new, what) = ((machine.data.as_path(), machine.name_of_keys()), format!("join as {address}"));
-            new_node(&remote, new, &address, TargetRole::Voter, &what).await.map(drop)
-        }
-    }
+    let seat = Seat::find(&remote, own_address(args.address.clone())?, args.replace.as_deref()).await?;
+    credentials.install(machine)?;
+    machine.save()?;
+    seat.take(&remote, machine).await
 }
 
-/// The keys that this machine has, or else those of the invitation, which stay in memory for now: the user may
-/// interrupt the wait for the cluster.
-fn choose_keys(machine: &Machine, invitation: &Invitation) -> CliResult<Keys> {
-    let draft = Draft::of(&machine.keys)?;
-    invitation.write_keys(draft.path())?;
-    let invited = Keys::load(draft.path())?;
-    if entries(&machine.keys)?.is_empty() {
-        return Ok(invited);
+/// Replace this machine's node with a new one. Its data may be damaged or missing.
+pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, args: &SetupArgs) -> CliResult {
+    if Machine::is_client() {
+        return Err(ExitError::usage("--rejoin is for nodes, and this machine is a client"));
     }
-    let own = Keys::load(&machine.keys)?;
-    let other = if own.summary().authorities_hash != invited.summary().authorities_hash {
-        "another cluster"
-    } else if (own.role(), own.limit()) != (invited.role(), invited.limit()) {
-        "another role or limit"
-    } else if is_revoked(&machine.keys, &draft)? {
-        let keys = machine.keys.display();
-        return Err(ExitError::failed(format!(
-            "the keys in {keys} are revoked. Unmount the directory, and move them away"
-        )));
-    } else {
-        warn("this machine keeps its keys: those of the invitation are not used");
-        return Ok(own);
+    let old = DataDirectory::read_identity(&machine.data).ok();
+    let has_data = DataDirectory::exists(&machine.data) || machine.data.join("incarnation").exists();
+    // The lock keeps the old node from starting.
+    let _lock = match has_data.then(|| DirectoryLock::acquire(&machine.data)).transpose() {
+        Err(StorageError::InUse { .. }) => {
+            warn("this machine's node runs, and stays. To replace it, first run `systemctl stop keelfs`");
+            return match invitation {
+                Some(invitation) => Box::pin(accept(machine, invitation, args)).await,
+                None => machine.save(),
+            };
+        }
+        lock => lock?,
     };
+    let nodes = match (invitation, &old) {
+        (Some(invitation), _) => NodeList(invitation.nodes.clone()),
+        (None, Some(old)) if old.members.len() > 1 => other_members(old),
+        _ => return Err(ExitError::failed(format!("this machine knows no other node: {WITH_INVITATION}"))),
+    };
+    let credentials = Credentials::choose(machine, invitation, args.new_keys)?;
+    check_keys(Some(&credentials.keys))?;
+    let remote = connect(&nodes, Uuid::nil(), &credentials.keys).await?;
+    let cluster = remote.cluster().await?;
+    if let Some(old) = &old {
+        check_lineage(old, cluster)?;
+    }
+    let address = own_address(args.address.clone().or_else(|| old.as_ref()?.address().cloned()))?;
+    let seat = Seat::find(&remote, address, args.replace.as_deref()).await?;
+
+    if has_data {
+        let kept = DataDirectory::set_aside(&machine.data)?;
+        warn(&format!("the old data is in {}: delete it when you no longer need it", kept.display()));
+    }
+    // A mount serves only the cluster with which it has started.
+    if old.is_some_and(|old| old.cluster != cluster)
+        && let Some(mount) = machine.mount.as_deref().filter(|mount| points::found(mount) == Found::Ours)
+    {
+        points::detach(mount, Unmount::Lazy)?;
+    }
+    credentials.install(machine)?;
+    machine.save()?;
+    seat.take(&remote, machine).await
+}
+
+/// Fails unless this cluster is that of the node, or was recovered from it.
+fn check_lineage(own: &DataDirectory, cluster: Uuid) -> CliResult {
+    if cluster == own.cluster || lineage::supersedes(cluster, own.cluster) {
+        return Ok(());
+    }
     Err(ExitError::failed(format!(
-        "the invitation is for {other} than the keys in {}. To use it, unmount the directory, and move those keys away",
-        machine.keys.display()
+        "cannot join another cluster: this machine is node {} of cluster {}. To give that up, stop the node, unmount its \
+         directory, and move {} and /etc/keelfs away",
+        own.node,
+        own.cluster,
+        own.path.display()
     )))
 }
 
-fn install_keys(machine: &Machine, invitation: &Invitation) -> CliResult {
-    if !entries(&machine.keys)?.is_empty() {
-        return Ok(());
-    }
-    let draft = Draft::of(&machine.keys)?;
-    invitation.write_keys(draft.path())?;
-    draft.install()
-}
-
-/// The invitation has the newest list.
-fn is_revoked(keys: &Path, invited: &Draft) -> CliResult<bool> {
-    for name in ["key.pem", "cert.pem"] {
-        std::fs::copy(keys.join(name), invited.path().join(name))
-            .context(|| format!("cannot read {}", keys.display()))?;
-    }
-    Ok(Keys::load(invited.path()).is_err())
-}
-
-async fn connect(invitation: &Invitation, keys: Keys) -> CliResult<Remote> {
+async fn connect(nodes: &NodeList, cluster: Uuid, keys: &Keys) -> CliResult<Remote> {
     // One lost member must not keep new machines out.
-    for node in &invitation.nodes {
-        let _ = node.looked_up().await.inspect_err(|why| warn(&why.to_string()));
+    for node in &nodes.0 {
+        if let Err(why) = node.looked_up().await {
+            warn(&why.to_string());
+        }
     }
-    let remote = Remote::to(look_up(&NodeList(invitation.nodes.clone()))?, invitation.cluster, Some(keys), TIMEOUT)?;
+    let remote = Remote::to(look_up(nodes)?, cluster, Some(keys.clone()), TIMEOUT)?;
     match remote.roster().await {
         Err(error) if error.exit == Exit::NoMajority => {
-            let nodes = list(&invitation.nodes);
             let why =
                 format!("no node responds at {nodes}: they must run, and their ports must be open to this machine");
             Err(ExitError::new(error.exit, why))
@@ -167,8 +196,4 @@ async fn connect(invitation: &Invitation, keys: Keys) -> CliResult<Remote> {
 
 fn own_address(given: Option<NodeAddress>) -> CliResult<NodeAddress> {
     given.map_or_else(|| Local::of_package()?.address(), Ok)
-}
-
-fn list(nodes: &[NodeAddress]) -> String {
-    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }

@@ -1,8 +1,10 @@
 //! An invitation: one line with a mark, JSON in base64, and a checksum. It is a secret, so no message quotes it.
 
+use super::paste;
 use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::host::containers;
 use crate::durable;
-use crate::net::NodeAddress;
+use crate::net::{Keys, NodeAddress};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
@@ -24,6 +26,9 @@ const FILES: [&str; 5] = ["key.pem", "cert.pem", "ca.pem", "revoked.pem", NAME];
 pub struct Invitation {
     pub cluster: Uuid,
     pub nodes: Vec<NodeAddress>,
+    /// The inviting machine was set up with `--containers`.
+    #[serde(default)]
+    pub containers: bool,
     files: BTreeMap<String, String>,
 }
 
@@ -32,7 +37,12 @@ impl Invitation {
         let names = FILES.into_iter().filter(|name| keys.join(name).exists());
         let files = names.map(|name| fs::read_to_string(keys.join(name)).map(|text| (name.into(), text)));
         let files = files.collect::<Result<_, _>>().context(|| "cannot read the new keys".into())?;
-        Ok(Invitation { cluster, nodes, files })
+        Ok(Invitation { cluster, nodes, containers: containers::are_chosen(), files })
+    }
+
+    /// The new machine must trust all authorities that the cluster trusts, not only the one that invites it.
+    pub fn trust_as(&mut self, keys: &Keys) {
+        self.files.insert("ca.pem".into(), keys.authorities());
     }
 
     pub fn encode(&self) -> String {
@@ -44,13 +54,16 @@ impl Invitation {
         if from.to_string_lossy().contains(MARK) {
             return Err(ExitError::usage(
                 "--invitation takes a file, or - for standard input. Other users can read arguments: revoke this invitation \
-                 with `keelfs invite --revoke`, and create a new one",
+                 (see `keelfs invite --help`), and create a new one",
             ));
         }
-        let (what, mut bytes) = (|| format!("cannot read the invitation in {}", from.display()), Vec::new());
-        let input: Box<dyn Read> =
-            if from == "-" { Box::new(std::io::stdin()) } else { Box::new(File::open(from).context(what)?) };
-        input.take(BYTES_MAX).read_to_end(&mut bytes).context(what)?;
+        let what = || format!("cannot read the invitation in {}", from.display());
+        let mut bytes = Vec::new();
+        if from == "-" {
+            bytes = paste::read(BYTES_MAX, |bytes| Invitation::decode(bytes).is_ok()).context(what)?;
+        } else {
+            File::open(from).context(what)?.take(BYTES_MAX).read_to_end(&mut bytes).context(what)?;
+        }
         Invitation::decode(&bytes).context(|| "cannot use the invitation".into())
     }
 

@@ -1,11 +1,14 @@
 //! The settings of this machine, with what the flags of `setup` add to them.
 
-use super::invitation::NAME;
-use crate::cli::args::{SETTINGS, SetupArgs};
+use super::authority::entries;
+use super::invitation::{Invitation, NAME};
+use crate::cli::args::{DATA_DIRECTORY, SETTINGS, SetupArgs};
 use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::host::containers;
 use crate::cli::mount::mount_options;
 use crate::cli::mount::points::{self, Found};
 use crate::cli::remote::local::NODES;
+use crate::cli::remote::remedy;
 use crate::cli::remote::settings::{self, MOUNT_POINT};
 use crate::durable;
 use crate::node::DataDirectory;
@@ -19,15 +22,18 @@ pub struct Machine {
     pub keys: PathBuf,
     pub mount: Option<PathBuf>,
     pub options: Vec<String>,
-    /// The new text of the settings, if the flags change it.
-    changed: Option<String>,
+    /// Whether the flag or the invitation asks to prepare for containers.
+    containers: bool,
+    /// The settings that the flags change.
+    changes: Vec<(&'static str, Value)>,
     /// Keeps a second `setup` out.
     _lock: File,
 }
 
 impl Machine {
-    pub fn open(args: &SetupArgs) -> CliResult<Machine> {
-        let (file, what) = (Path::new(SETTINGS), || format!("cannot use {SETTINGS}"));
+    pub fn open(args: &SetupArgs, invitation: Option<&Invitation>) -> CliResult<Machine> {
+        let file = Path::new(SETTINGS);
+        let what = || format!("cannot use {SETTINGS}");
         let lock = fs::create_dir_all(file.with_file_name(""))
             .and_then(|()| durable::try_lock(&file.with_file_name("")))
             .context(what)?
@@ -38,38 +44,69 @@ impl Machine {
         let old = settings::load(file)?;
         let no_keys = || ExitError::failed(format!("{SETTINGS} names no keys: add tls = \"/etc/keelfs/keys\" to it"));
         let keys = old.tls.ok_or_else(no_keys)?;
-        let mut machine =
-            Machine { data: old.data, keys, mount: old.mount, options: old.options, changed: None, _lock: lock };
-        machine.take_flags(args, fs::read_to_string(file).context(what)?)?;
+        let is_new = !DataDirectory::exists(&old.data) && !Machine::is_client();
+        let containers = args.containers || (is_new && invitation.is_some_and(|invitation| invitation.containers));
+        let mut machine = Machine {
+            data: old.data,
+            keys,
+            mount: old.mount,
+            options: old.options,
+            containers,
+            changes: Vec::new(),
+            _lock: lock,
+        };
+        machine.take_flags(args, is_new)?;
         machine.check_mount()?;
         Ok(machine)
     }
 
-    /// A flag replaces only a default, and only before the first start.
-    fn take_flags(&mut self, args: &SetupArgs, mut text: String) -> CliResult {
-        let is_new = self.node()?.is_none() && !Path::new(NODES).exists();
-        let kept = |key| {
-            ExitError::failed(format!(
-                "{SETTINGS} has another value for {key}: leave out the flag, or edit that file; on a client, /etc/fstab too"
-            ))
-        };
-        let mount = args.mount.as_ref().map(std::path::absolute).transpose().context(|| "cannot use --mount".into())?;
-        if let Some(mount) = mount.filter(|mount| self.mount.as_ref() != Some(mount)) {
-            let line = |path: &str| format!("\nmount = {}\n", Value::from(path));
-            if !is_new || !text.contains(&line(MOUNT_POINT)) {
-                return Err(kept("mount"));
-            }
-            text = text.replace(&line(MOUNT_POINT), &line(&mount.to_string_lossy()));
-            (self.mount, self.changed) = (Some(mount), Some(text.clone()));
+    /// A flag replaces only a default, and only before the first start. `--containers` can also come later.
+    fn take_flags(&mut self, args: &SetupArgs, is_new: bool) -> CliResult {
+        if let Some(data) = absolute("--data", &args.data)?.filter(|data| *data != self.data) {
+            self.change(
+                "data",
+                data.to_string_lossy().as_ref().into(),
+                is_new && self.data == Path::new(DATA_DIRECTORY),
+            )?;
+            self.data = data;
         }
-        if !args.options.is_empty() && args.options != self.options {
-            if !is_new || text.parse::<toml::Table>().is_ok_and(|table| table.contains_key("options")) {
-                return Err(kept("options"));
-            }
+        if let Some(mount) = absolute("--mount", &args.mount)?.filter(|mount| self.mount.as_ref() != Some(mount)) {
+            let is_default = self.mount.as_deref() == Some(Path::new(MOUNT_POINT));
+            self.change("mount", mount.to_string_lossy().as_ref().into(), is_new && is_default)?;
+            self.mount = Some(mount);
+        }
+        if !args.options.iter().all(|option| self.options.contains(option)) {
+            self.change("options", args.options.clone().into(), is_new && self.options.is_empty())?;
             self.options = args.options.clone();
-            self.changed = Some(format!("{text}\noptions = {}\n", Value::from(self.options.clone())));
+        }
+        if self.containers {
+            self.add_container_options();
         }
         Ok(())
+    }
+
+    fn change(&mut self, key: &'static str, value: Value, is_allowed: bool) -> CliResult {
+        if !is_allowed {
+            return Err(ExitError::failed(format!(
+                "{SETTINGS} has another value for {key}: leave out the flag, or edit that file; on a client, /etc/fstab too"
+            )));
+        }
+        self.changes.push((key, value));
+        Ok(())
+    }
+
+    /// The administrator's own value for one of them stays.
+    fn add_container_options(&mut self) {
+        for option in containers::MOUNT_OPTIONS {
+            if !self.options.iter().any(|own| own.split('=').next() == option.split('=').next()) {
+                self.options.push(option.into());
+                self.changes.push(("options", self.options.clone().into()));
+            }
+        }
+    }
+
+    pub fn has_new_options(&self) -> bool {
+        self.changes.iter().any(|(key, _)| *key == "options")
     }
 
     fn check_mount(&self) -> CliResult {
@@ -78,7 +115,7 @@ impl Machine {
         let why = match points::found(&points::absolute(mount).unwrap_or_else(|_| mount.clone())) {
             Found::Foreign => "another file system is mounted there",
             Found::Nothing if mount.is_file() => "it is a file",
-            Found::Nothing if fs::read_dir(mount).is_ok_and(|mut it| it.next().is_some()) => {
+            Found::Nothing if fs::read_dir(mount).is_ok_and(|mut files| files.next().is_some()) => {
                 "that would hide its files"
             }
             _ if self.data.starts_with(mount) || self.keys.starts_with(mount) => "the node keeps its own files there",
@@ -95,17 +132,44 @@ impl Machine {
         if let Some(mount) = self.mount.as_ref().filter(|mount| points::found(mount) == Found::Nothing) {
             fs::create_dir_all(mount).context(|| format!("cannot create {}", mount.display()))?;
         }
-        let Some(text) = &self.changed else { return Ok(()) };
-        let write = |old: fs::Metadata| durable::replace(Path::new(SETTINGS), text.as_bytes(), old.mode());
-        fs::metadata(SETTINGS).and_then(write).context(|| format!("cannot write {SETTINGS}"))
+        if self.containers {
+            containers::choose()?;
+        }
+        let what = || format!("cannot write {SETTINGS}");
+        let old = fs::read_to_string(SETTINGS).context(what)?;
+        let new = self.changes.iter().fold(old.clone(), |text, (key, value)| settings::with_value(&text, key, value));
+        if new == old {
+            return Ok(());
+        }
+        let mode = fs::metadata(SETTINGS).context(what)?.mode();
+        durable::replace(Path::new(SETTINGS), new.as_bytes(), mode).context(what)
     }
 
+    pub fn is_client() -> bool {
+        Path::new(NODES).exists()
+    }
+
+    pub fn has_keys(&self) -> CliResult<bool> {
+        Ok(!entries(&self.keys)?.is_empty())
+    }
+
+    /// Fails if this machine has a node that can never start again.
     pub fn node(&self) -> CliResult<Option<DataDirectory>> {
-        DataDirectory::exists(&self.data).then(|| DataDirectory::open(&self.data)).transpose()
+        if !DataDirectory::exists(&self.data) {
+            return Ok(None);
+        }
+        let explain = |error| remedy::explain_for_package(error, &self.data);
+        let own = DataDirectory::open(&self.data).map_err(explain)?;
+        own.check_member().map_err(explain)?;
+        Ok(Some(own))
     }
 
     /// `None`: the keys are not those of an invitation.
     pub fn name_of_keys(&self) -> Option<String> {
         fs::read_to_string(self.keys.join(NAME)).ok()
     }
+}
+
+fn absolute(flag: &str, path: &Option<String>) -> CliResult<Option<PathBuf>> {
+    path.as_ref().map(std::path::absolute).transpose().context(|| format!("cannot use {flag}"))
 }

@@ -6,11 +6,17 @@
 //! Decision: an invitation carries the keys themselves. So no node needs a port that answers without keys.
 
 mod authority;
+mod client;
+mod credentials;
 mod enroll;
 mod invitation;
 mod invite;
 mod machine;
+mod paste;
 mod progress;
+mod registry;
+mod revoke;
+mod seat;
 mod start;
 
 pub use invite::invite;
@@ -18,7 +24,7 @@ pub use invite::invite;
 use crate::cli::args::{AUTHORITY, SETTINGS, SetupArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::node::serve::is_usable;
-use crate::cli::output::Output;
+use crate::cli::output::{Output, shell_word, warn};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
 use crate::net::NodeId;
@@ -34,18 +40,21 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
         return Err(ExitError::failed("only root can set up a machine: use sudo, or try `keelfs cluster start`"));
     }
     let invitation = args.invitation.as_deref().map(Invitation::read).transpose()?;
-    let machine = Machine::open(&args)?;
-    if let Some(own) = machine.node()? {
-        own.check_member()?;
-        if args.address.is_some() && args.address.as_ref() != own.address() {
-            return Err(ExitError::failed("this node has another address: change it with `keelfs member move`"));
-        }
+    let machine = Machine::open(&args, invitation.as_ref())?;
+    if !args.rejoin {
+        check_address(&machine, &args)?;
     }
     match &invitation {
-        Some(invitation) => Box::pin(enroll::accept(&machine, invitation, args.address)).await?,
-        None => enroll::found(&machine, args.address).await?,
+        _ if args.rejoin => Box::pin(enroll::rejoin(&machine, invitation.as_ref(), &args)).await?,
+        Some(invitation) => Box::pin(enroll::accept(&machine, invitation, &args)).await?,
+        None => Box::pin(enroll::found(&machine, args.address)).await?,
     }
-    let (node, deadline) = (machine.node()?.map(|own| own.node), Instant::now() + args.timeout);
+    let node = machine.node()?.map(|own| own.node);
+    if machine.has_new_options() && machine.mount.as_deref().is_some_and(is_usable) {
+        let step = if node.is_some() { "reboot" } else { "add them to its line in /etc/fstab, and reboot" };
+        warn(&format!("the mount keeps its options. To get {}, {step}", machine.options.join(",")));
+    }
+    let deadline = Instant::now() + args.timeout;
     let started = tokio::select! {
         started = Box::pin(bring_up(&machine, node, deadline)) => started,
         never = Box::pin(progress::show(&machine, node)) => match never {},
@@ -57,6 +66,16 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
         return Err(ExitError::new(Exit::NoMajority, why));
     }
     report(&machine, node, started?, output)
+}
+
+fn check_address(machine: &Machine, args: &SetupArgs) -> CliResult {
+    match (machine.node()?, &args.address) {
+        (Some(own), Some(address)) if own.address() != Some(address) => Err(ExitError::failed(format!(
+            "this node has another address: change it with `keelfs member move {} {address}`",
+            own.node
+        ))),
+        _ => Ok(()),
+    }
 }
 
 /// `None`: this machine has no service that starts the node.
@@ -85,9 +104,9 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
         }
         tokio::time::sleep(start::POLL_INTERVAL).await;
     };
-    match machine.mount.as_deref().filter(|mount| !is_usable(mount)).map(Path::display) {
+    match machine.mount.as_deref().filter(|mount| !is_usable(mount)).map(shell_word) {
         Some(mount) => {
-            let next = if node.is_some() { "restart the node" } else { "repeat `keelfs setup`" };
+            let next = if node.is_some() { "`systemctl restart keelfs`" } else { "repeat `keelfs setup`" };
             Err(ExitError::failed(format!("no mount responds at {mount}: run `keelfs umount {mount}`, and {next}")))
         }
         None => Ok(tolerance),
@@ -107,7 +126,9 @@ fn report(machine: &Machine, node: Option<NodeId>, tolerance: Option<FailureTole
         lines.extend(machine.mount.as_ref().map(|mount| format!("{} is ready.", mount.display())));
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
         let next = match voters {
-            1 | 2 | 4 | 6 => "add a machine. On the first one: keelfs invite | ssh HOST keelfs setup --invitation -",
+            1 | 2 | 4 | 6 => {
+                "add a machine. On the one with the authority: keelfs invite | ssh HOST keelfs setup --invitation -"
+            }
             _ => "turn on undo: keelfs snapshot schedule hourly --every 1h --keep 24",
         };
         lines.extend(node.map(|_| format!("Next, {next}")));
@@ -115,10 +136,10 @@ fn report(machine: &Machine, node: Option<NodeId>, tolerance: Option<FailureTole
     lines.extend(authority.map(|authority| {
         format!(
             "The authority is in {authority}, for root alone. Whoever has it can create keys. Copy it to a safe place \
-             (scp -rp). If you move it there, name it with `keelfs invite --authority`."
+             (scp -rp). If you move it there, give `invite` its place with --authority."
         )
     }));
-    let (voters, may_fail) = tolerance.map(|it| (it.voters, it.may_fail)).unzip();
+    let (voters, may_fail) = tolerance.map(|tolerance| (tolerance.voters, tolerance.may_fail)).unzip();
     let object = json!({
         "node": node, "name": name, "mount": machine.mount.as_deref().map(Path::to_string_lossy), "voters": voters,
         "may_fail": may_fail, "authority": authority, "start": start,

@@ -1,8 +1,11 @@
-//! Adds to the units that systemd makes of `/etc/fstab`: see systemd.generator(7).
+//! Adds to the units that systemd makes of `/etc/fstab`, to that of the node, and to those of container
+//! engines: see systemd.generator(7).
 
-use super::fstab::{self, Line};
-use super::manager;
 use crate::cli::error::{CliResult, Context};
+use crate::cli::host::containers;
+use crate::cli::host::fstab::{self, Line};
+use crate::cli::host::manager::{self, NODE_UNIT};
+use crate::cli::remote::settings;
 use std::fs;
 use std::path::Path;
 
@@ -13,12 +16,33 @@ const BOOT_WAIT: &str = "10000min";
 
 pub fn generate(directory: &Path) -> CliResult {
     for line in fstab::lines() {
-        let drop_ins = directory.join(format!("{}.d", manager::mount_unit(&line.target)?));
-        let what = || format!("cannot write to {}", drop_ins.display());
-        fs::create_dir_all(&drop_ins).context(what)?;
-        fs::write(drop_ins.join("keelfs.conf"), drop_in(&line)).context(what)?;
+        add(directory, &manager::mount_unit(&line.target)?, &drop_in(&line))?;
+    }
+    if let Some(data) = settings::path_of_package("data") {
+        let path = data.to_string_lossy().replace('%', "%%");
+        add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={path:?}\n"))?;
+    }
+    for engine in containers::units() {
+        add(directory, &engine, &drop_in_of_engine()?)?;
     }
     Ok(())
+}
+
+fn add(directory: &Path, unit: &str, text: &str) -> CliResult {
+    let drop_ins = directory.join(format!("{unit}.d"));
+    let what = || format!("cannot write to {}", drop_ins.display());
+    fs::create_dir_all(&drop_ins).context(what)?;
+    fs::write(drop_ins.join("keelfs.conf"), text).context(what)
+}
+
+/// Only an order, because the boot starts these units anyway. With Requires=, each restart of the node would restart
+/// all containers; with Wants=, an engine would start a node that has left its cluster.
+fn drop_in_of_engine() -> CliResult<String> {
+    let mut text = format!("[Unit]\nAfter={NODE_UNIT}\n");
+    for line in fstab::lines() {
+        text += &format!("After={}\n", manager::mount_unit(&line.target)?);
+    }
+    Ok(text)
 }
 
 fn drop_in(line: &Line) -> String {

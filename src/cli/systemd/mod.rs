@@ -3,21 +3,27 @@
 //! Decision: the lines of `/etc/fstab` and the units of other services stay as their administrator wrote them. So an
 //! upgrade of the package is enough for an existing machine.
 
-mod fstab;
 mod generator;
 mod majority;
-mod manager;
 mod remount;
 mod shutdown;
 
 use crate::cli::args::SystemdCommand;
 use crate::cli::error::CliResult;
+use crate::cli::host::manager;
+use crate::cli::remote::local::Local;
 use crate::cli::runtime::block_on;
+use crate::node::DataDirectory;
 
 pub fn run(command: SystemdCommand) -> CliResult {
     match command {
         SystemdCommand::Generate { dir } => generator::generate(&dir),
+        SystemdCommand::Stopped => retire_if_removed(),
         SystemdCommand::Remount => remount::watch(),
         SystemdCommand::Shutdown => block_on(shutdown::shut_down()),
     }
+}
+
+fn retire_if_removed() -> CliResult {
+    if DataDirectory::is_removed(&Local::of_package()?.data) { manager::disable_node() } else { Ok(()) }
 }

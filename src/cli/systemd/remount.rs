@@ -1,9 +1,9 @@
 //! Mounts the lines of `/etc/fstab` again after the process of their mount was killed. systemd does not notice that,
 //! because the dead mount stays in the kernel's table. A node starts its own mount again, but not the bind mounts.
 
-use super::fstab::{self, Line};
-use super::manager;
 use crate::cli::error::CliResult;
+use crate::cli::host::fstab::{self, Line};
+use crate::cli::host::manager;
 use crate::cli::mount::overlap::is_announced;
 use crate::cli::mount::points::{self, Found, Health, Unmount};
 use crate::fuse::table::mounted_at;

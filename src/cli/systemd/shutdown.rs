@@ -4,12 +4,11 @@
 //! This runs from the first moment of the shutdown, because no unit is ordered after `keelfs-shutdown.service`. systemd
 //! stops the node, the mounts of fstab and the network only when this has ended.
 
-use super::fstab::{self, Line};
 use super::majority::{self, MOUNTS_NOTICE};
-use super::manager;
-use crate::cli::args::{Export, TLS_OPTION};
+use crate::cli::args::TLS_OPTION;
 use crate::cli::error::{CliResult, ExitError};
-use crate::cli::mount::helper::TYPE_PREFIX;
+use crate::cli::host::fstab::{self, Line};
+use crate::cli::host::manager;
 use crate::cli::mount::points::{self, Found};
 use crate::cli::process::children::{self, Daemon, Service};
 use crate::cli::remote::Remote;
@@ -19,7 +18,7 @@ use crate::node::DataDirectory;
 use crate::volume::Volume;
 use futures_util::future::join_all;
 use rustix::process::Signal;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
@@ -61,10 +60,10 @@ fn clusters() -> Vec<Remote> {
 }
 
 fn cluster_of(line: &Line) -> CliResult<Remote> {
-    let source = line.source.to_string_lossy();
-    let export: Export = source.trim_start_matches(TYPE_PREFIX).parse().map_err(ExitError::failed)?;
+    let export = line.export().map_err(ExitError::failed)?;
     let keys = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
-    let keys = client::load_keys(keys.map(Path::new))?;
+    let keys = keys.map(PathBuf::from).or_else(|| Local::keys_for(&export.nodes));
+    let keys = client::load_keys(keys.as_deref())?;
     Remote::to(client::look_up(&export.nodes)?, Uuid::nil(), keys, NOTICE_TIMEOUT)
 }
 

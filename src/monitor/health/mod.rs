@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `report` | what each node says about itself |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
-//! | `setup` | nodes that accept other keys than the rest, or hold the format back |
+//! | `setup` | nodes that accept other keys than the rest, have keys that expire, or hold the format back |
 //! | `snapshots` | the snapshots of the tree |
 //! | `losses` | changes that mounts with write-behind have lost |
 //! | `catching_up` | nodes that copy the data of the others |
@@ -29,8 +29,8 @@ mod work;
 
 pub use losses::LossReport;
 pub use problem::{Problem, Severity};
-pub use problems::{damage, of_losses, of_snapshots, problems, summary};
-pub use report::{KeysReport, NodeReport, gather, leader, with_lags};
+pub use problems::{damage, of_losses, of_nodes, of_snapshots, problems, summary};
+pub use report::{KeysReport, NodeReport, gather, gather_members, leader, with_lags};
 pub use setup::setup;
 pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, State, Storage, Watch};

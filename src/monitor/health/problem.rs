@@ -23,6 +23,16 @@ pub struct Problem {
     pub advice: String,
 }
 
+impl Problem {
+    /// As it is displayed, with this label for its node.
+    pub fn with_label(&self, label: impl Fn(NodeId) -> Option<String>) -> String {
+        match self.node.and_then(label) {
+            Some(label) => format!("{label}: {}; {}", self.what, self.advice),
+            None => self.to_string(),
+        }
+    }
+}
+
 impl fmt::Display for Problem {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Problem { node, what, advice, .. } = self;

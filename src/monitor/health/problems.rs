@@ -22,7 +22,7 @@ const REFUSING_BYTES: u64 = 64 << 20;
 pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     let mut problems: Vec<Problem> = of_cluster(reports, roster).into_iter().collect();
     problems.extend(reports.iter().flat_map(damage));
-    problems.extend(reports.iter().filter_map(of_node));
+    problems.extend(of_nodes(reports, roster));
     problems.extend(full(reports, roster));
     problems.extend(of_snapshots(reports));
     problems.extend(of_losses(reports));
@@ -137,7 +137,7 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     if up < majority {
         return critical(
             format!("only {up} of {all} nodes respond, and {majority} are needed to read and change files"),
-            "start the other nodes, or repair the network; if a majority is lost for good, use `keelfs recover`",
+            "start the other nodes, or repair the network; if a majority is lost for good, see `keelfs recover --help`",
         );
     }
     let reached = tolerance(reports, roster).map(|tolerance| tolerance.voters - tolerance.silent.len());
@@ -150,15 +150,26 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     None
 }
 
-fn of_node(report: &NodeReport) -> Option<Problem> {
+/// Nodes that are down, cut off, full or behind.
+pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
+    reports.iter().filter_map(|report| of_node(report, roster)).collect()
+}
+
+fn of_node(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     let problem =
         |severity, what: String, advice: String| Some(Problem { severity, node: Some(report.id), what, advice });
     if let Some(why) = &report.error {
+        // While a node is replaced, its successor has the same name.
+        let namesakes = roster.nodes.values().filter(|entry| entry.member.address == report.host).count();
+        let name = report.name().filter(|_| namesakes == 1).unwrap_or(report.id.to_string());
         let advice = format!(
-            "`journalctl -u keelfs` on its machine gives the reason; if the machine is lost, use `keelfs member replace {}`",
-            report.id
+            "`keelfs doctor` on its machine says what to do; if the machine is lost, run `keelfs member remove {name}`"
         );
         return problem(Severity::Warning, why.clone(), advice);
+    }
+    if roster.nodes.get(&report.id).is_some_and(|entry| entry.voter && entry.answers == Some(false)) {
+        let advice = "if this lasts, run `keelfs doctor` on the machine of the leader".into();
+        return problem(Severity::Warning, "it runs, but the leader does not reach it".into(), advice);
     }
     if report.storage_full == Some(true) {
         let advice = "delete files, or free space on its disk".into();
@@ -193,7 +204,7 @@ fn too_few(roster: &Roster) -> Option<Problem> {
         2 => "with two nodes, none may fail",
         _ => return None,
     };
-    let advice = "add machines with `keelfs join`: with three nodes, one may fail".into();
+    let advice = "add machines as `keelfs setup --help` shows: with three nodes, one may fail".into();
     Some(Problem { severity: Severity::Notice, node: None, what: what.into(), advice })
 }
 

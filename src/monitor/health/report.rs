@@ -4,13 +4,13 @@ use super::catching_up;
 use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
 use super::work::value;
-use crate::net::{NetError, NodeId};
-use crate::raft::{CatchUp, Comparison, ScrubStatus};
+use crate::net::{NetError, NodeAddress, NodeId};
+use crate::raft::{CatchUp, Comparison, Roster, ScrubStatus};
 use crate::volume::{Client, NodeStatus};
 use futures_util::future::join_all;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -23,6 +23,7 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NodeReport {
     pub id: NodeId,
+    /// 0.0.0.0:0 if the name of the machine does not resolve.
     pub address: SocketAddr,
     /// The same as the members know it: with the name of the machine, if it has joined with one.
     pub host: String,
@@ -73,15 +74,28 @@ pub struct NodeReport {
     pub format_supported: Option<u32>,
     /// Which keys the node accepts.
     pub keys: Option<KeysReport>,
+    /// When the keys of the node expire, and when the next invited ones in use do, since 1970.
+    pub keys_expiry_seconds: Option<u64>,
+    pub invited_expiry_seconds: Option<u64>,
     pub tree_snapshots: Option<SnapshotsReport>,
     /// Of mounts with write-behind, oldest first.
     pub losses: Vec<LossReport>,
 }
 
 impl NodeReport {
-    pub(crate) fn take_host(&mut self, roster: &crate::raft::Roster) {
-        if let Some(entry) = roster.nodes.get(&self.id) {
-            self.host.clone_from(&entry.member.address);
+    /// The name of the node's machine, if the node has joined with one.
+    pub fn name(&self) -> Option<String> {
+        match self.host.parse().ok()? {
+            NodeAddress::At(_) => None,
+            named => Some(named.short()),
+        }
+    }
+
+    /// `node 3 (keel3)`
+    pub fn label(&self) -> String {
+        match self.name() {
+            Some(name) => format!("node {} ({name})", self.id),
+            None => format!("node {}", self.id),
         }
     }
 
@@ -127,6 +141,8 @@ impl NodeReport {
             format: None,
             format_supported: None,
             keys: None,
+            keys_expiry_seconds: None,
+            invited_expiry_seconds: None,
             tree_snapshots: None,
             losses: Vec::new(),
         }
@@ -149,6 +165,8 @@ impl NodeReport {
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),
+            keys_expiry_seconds: number("keelfs_keys_expiry_timestamp_seconds"),
+            invited_expiry_seconds: number("keelfs_keys_invited_expiry_timestamp_seconds"),
             file_bytes: number("keelfs_file_bytes"),
             extents: number("keelfs_extents"),
             catch_up: catching_up::parse(metrics, self.id),
@@ -173,8 +191,28 @@ pub async fn gather(client: &Client, nodes: impl IntoIterator<Item = (NodeId, So
     gather_with_metrics(client, nodes).await.0
 }
 
-/// The same, and the metrics of the nodes that have some for this client.
-pub(super) async fn gather_with_metrics(
+/// A report for each member, and their metrics. A member without an address counts as down: the name of a dead machine
+/// often disappears with it.
+pub async fn gather_members(
+    client: &Client,
+    roster: &Roster,
+    addresses: BTreeMap<NodeId, SocketAddr>,
+) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
+    let (found, metrics) = gather_with_metrics(client, addresses).await;
+    let mut reports = Vec::new();
+    for (&id, entry) in &roster.nodes {
+        let host = entry.member.address.clone();
+        let report = found.iter().find(|report| report.id == id).cloned().unwrap_or_else(|| {
+            let why = format!("cannot look up {host} in DNS or /etc/hosts");
+            NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why))
+        });
+        reports.push(NodeReport { host, ..report });
+    }
+    (reports, metrics)
+}
+
+/// The reports, and the metrics of the nodes that have some for this client.
+async fn gather_with_metrics(
     client: &Client,
     nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
 ) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {

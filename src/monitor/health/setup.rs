@@ -3,7 +3,9 @@
 use super::problem::{Problem, Severity};
 use super::report::{KeysReport, NodeReport};
 use crate::net::NodeId;
+use crate::net::keys::EXPIRY_WARNING;
 use std::collections::BTreeMap;
+use std::time::UNIX_EPOCH;
 
 pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     let keys: Vec<(NodeId, KeysReport)> = reports.iter().filter_map(|report| Some((report.id, report.keys?))).collect();
@@ -14,13 +16,40 @@ pub fn setup(reports: &[NodeReport]) -> Vec<Problem> {
     });
     let lists = groups(&keys, |keys| (keys.revoked, keys.revoked_hash)).map(|groups| {
         let what = format!("the nodes know different revoked keys, so some of these keys still work: {groups}");
-        warning(None, what, "copy the authority's revoked.pem to all nodes, and run `systemctl reload keelfs` there")
+        warning(
+            None,
+            what,
+            "nodes learn them from each other within seconds. Before release 0.6.0 they do not: copy the \
+                      authority's revoked.pem to those nodes, and run `systemctl reload keelfs` there",
+        )
     });
     let refused = keys.iter().filter(|(_, keys)| keys.reload_failed).map(|(node, _)| {
         let what = "it has refused its new key files, and uses the previous ones".into();
         warning(Some(*node), what, "`systemctl status keelfs` on its machine gives the reason")
     });
-    authorities.into_iter().chain(lists).chain(refused).chain(held_back(reports)).collect()
+    authorities.into_iter().chain(lists).chain(refused).chain(expiring(reports)).chain(held_back(reports)).collect()
+}
+
+fn expiring(reports: &[NodeReport]) -> Vec<Problem> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let warning = |node, keys: &str, expiry: Option<u64>, advice: &str| {
+        let seconds = expiry?.saturating_sub(now);
+        (seconds < EXPIRY_WARNING.as_secs()).then(|| Problem {
+            severity: Severity::Warning,
+            node,
+            what: format!("{keys} expire within {} days", seconds.div_ceil(86_400)),
+            advice: advice.into(),
+        })
+    };
+    let mut problems = Vec::new();
+    for report in reports {
+        let advice = "see --new-keys in `keelfs setup --help`";
+        problems.extend(warning(Some(report.id), "its keys", report.keys_expiry_seconds, advice));
+    }
+    let invited = reports.iter().filter_map(|report| report.invited_expiry_seconds).min();
+    let advice = "`keelfs invite --list` shows which. Give their machines new keys, and revoke the old ones";
+    problems.extend(warning(None, "invited keys", invited, advice));
+    problems
 }
 
 /// The nodes with each list, if there are several lists. `list`: its length, and its hash.
@@ -41,8 +70,8 @@ fn held_back(reports: &[NodeReport]) -> Option<Problem> {
     let (format, newest) = (format(reports)?, reports.iter().filter_map(|report| report.format_supported).max()?);
     let behind = reports.iter().filter(|report| report.format_supported < Some(newest));
     let why = |report: &NodeReport| match &report.version {
-        Some(version) => format!("node {} (version {version})", report.id),
-        None => format!("node {} (down)", report.id),
+        Some(version) => format!("node {} (version {version})", report.name().unwrap_or(report.id.to_string())),
+        None => format!("node {} (down)", report.name().unwrap_or(report.id.to_string())),
     };
     let behind: Vec<String> = behind.map(why).collect();
     (format < newest && !behind.is_empty()).then(|| Problem {

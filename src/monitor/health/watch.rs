@@ -2,7 +2,7 @@
 
 use super::problem::{Problem, Severity};
 use super::problems::{free_bytes, problems, summary, tolerance};
-use super::report::{NodeReport, gather_with_metrics, leader, tree_snapshots};
+use super::report::{NodeReport, gather_members, leader, tree_snapshots};
 use super::snapshots::SnapshotsReport;
 use super::work::{Rates, Work, value};
 use crate::net::NodeId;
@@ -110,8 +110,7 @@ impl Watch {
             self.known = Some(members);
         }
         let Members { mut roster, addresses } = self.known.clone()?;
-        let nodes = addresses.iter().map(|(node, address)| (*node, *address));
-        let (mut reports, metrics) = gather_with_metrics(&self.client, nodes).await;
+        let (mut reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
         // Only the leader knows which nodes it reaches.
         let leader = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
         if let Some((leader, address)) = leader
@@ -126,8 +125,9 @@ impl Watch {
 
     async fn members(&self) -> Option<Members> {
         let deadline = Instant::now() + MEMBERS_TIMEOUT;
-        let (roster, addresses) = tokio::join!(self.client.roster(deadline), self.client.members(deadline));
-        Some(Members { roster: roster.ok()?, addresses: addresses.ok()? })
+        let roster = self.client.roster(deadline).await.ok()?;
+        let addresses = self.client.addresses(&roster, Instant::now() + MEMBERS_TIMEOUT).await;
+        Some(Members { roster, addresses })
     }
 
     /// A new leader does not know since when a node is down. Then the first look that has missed the node counts.
@@ -183,8 +183,7 @@ fn overview(
         total += rates;
         total
     });
-    let member = |mut report: NodeReport| {
-        report.take_host(roster);
+    let member = |report: NodeReport| {
         let entry = roster.nodes.get(&report.id);
         let name = entry.map(|entry| entry.member.name.clone()).unwrap_or_default();
         let (voter, rates) = (entry.is_some_and(|entry| entry.voter), rates.get(&report.id).copied());

@@ -10,7 +10,7 @@ use crate::volume::{NodeStatus, Traffic};
 use std::fmt::Result;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
 
 /// A node that has heard no leader for so long has none. This is longer than an election.
@@ -75,6 +75,7 @@ impl NodeMetrics {
                 u64::from(FORMAT),
             )?;
             keys(writer, node.keys.as_ref().map(Keys::summary))?;
+            key_expiry(writer, node.keys.as_ref())?;
             quotas(writer, &state)?;
             snapshots::write(writer, &node.replica, &node.snapshot_sizes)?;
             let Traffic { written, read } = &*node.traffic;
@@ -150,6 +151,20 @@ fn keys(writer: &mut Writer, summary: Option<Summary>) -> Result {
     gauge("keelfs_keys_revoked", "Revoked keys that this node knows", |keys| keys.revoked)?;
     gauge("keelfs_keys_revoked_hash", "A hash of them; the same on all nodes", |keys| keys.revoked_hash)?;
     gauge("keelfs_keys_reload_failed", "1 if the last reload has refused the files", |keys| keys.reload_failed.into())
+}
+
+fn key_expiry(writer: &mut Writer, keys: Option<&Keys>) -> Result {
+    let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    writer.gauge_if_known(
+        "keelfs_keys_expiry_timestamp_seconds",
+        "When the keys of this node expire",
+        keys.map(|keys| seconds(keys.expires())),
+    )?;
+    writer.gauge_if_known(
+        "keelfs_keys_invited_expiry_timestamp_seconds",
+        "When the next invited keys expire that were used, and are not revoked",
+        keys.and_then(|keys| keys.ledger().next_expiry(SystemTime::now())).map(seconds),
+    )
 }
 
 fn quotas(writer: &mut Writer, state: &State) -> Result {

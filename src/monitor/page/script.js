@@ -72,8 +72,13 @@ const voter = node => {
   return el('li', { class: state }, el('span', { class: 'hidden' }, 'Node '), String(node.id), el('small', {}, word));
 };
 
-const problem = ({ severity, node, what, advice }) =>
-  el('li', { class: severity }, el('strong', {}, withCode(sentence(node ? `node ${node}: ${what}` : what))), withCode(sentence(advice)));
+const nodeLabel = (nodes, id) => {
+  const named = nodes.find(node => node.id === id && node.host !== node.address);
+  return named ? `node ${id} (${named.host.replace(/:7700$/, '')})` : `node ${id}`;
+};
+
+const problem = ({ severity, node, what, advice }, nodes) =>
+  el('li', { class: severity }, el('strong', {}, withCode(sentence(node ? `${nodeLabel(nodes, node)}: ${what}` : what))), withCode(sentence(advice)));
 
 const curve = kind => {
   const values = curves.map(rates => rates[kind].per_second), top = Math.max(1, ...values);
@@ -162,7 +167,7 @@ const status = () => {
     el('section', { class: `hero ${overview.state}` },
       el('h2', { 'aria-live': 'polite' }, HEADLINES[overview.state]), el('p', {}, safety(overview) + leader),
       el('ul', { class: 'voters', 'aria-label': 'Nodes with a vote' }, overview.nodes.filter(node => node.voter).map(voter))),
-    el('ul', { class: 'problems', 'aria-label': 'What needs attention' }, overview.problems.map(problem)),
+    el('ul', { class: 'problems', 'aria-label': 'What needs attention' }, overview.problems.map(each => problem(each, overview.nodes))),
     el('div', { class: 'figures' }, storage(overview.storage), speed('Changes', 'changes'), speed('Reads', 'reads')),
     el('h2', { class: 'title', id: 'nodes' }, 'Nodes'), nodes(), ...users(),
   ];

@@ -253,14 +253,10 @@ pub fn noted(start: &Start) -> NodeStart {
 fn rejection(reason: RejectionReason) -> Rejection {
     let removed = matches!(reason, RejectionReason::Removed { .. });
     let advice = match reason {
-        RejectionReason::Removed { .. } => {
-            "join again as a new node, with an empty data directory and `keelfs join`".into()
+        RejectionReason::Removed { .. } => "its machine can join again as a new node",
+        RejectionReason::Wiped { .. } | RejectionReason::OldStart { .. } | RejectionReason::OldLog { .. } => {
+            "it must not vote again, and a new node must replace it"
         }
-        RejectionReason::Wiped { node }
-        | RejectionReason::OldStart { node, .. }
-        | RejectionReason::OldLog { node, .. } => format!(
-            "it must not vote again; replace it with a new node, with an empty data directory and `keelfs member replace {node}`"
-        ),
     };
     Rejection { removed, why: format!("{reason}; {advice}") }
 }
@@ -301,7 +297,7 @@ mod tests {
     #[test]
     fn a_rejection_contains_advice() {
         let reverted = rejection(RejectionReason::OldLog { node: 3, found: 5, known: 9 });
-        assert!(reverted.why.contains("keelfs member replace 3") && !reverted.removed, "{reverted:?}");
+        assert!(reverted.why.contains("must not vote again") && !reverted.removed, "{reverted:?}");
         assert!(rejection(RejectionReason::Wiped { node: 3 }).why.contains("member replace 3"));
         assert!(rejection(RejectionReason::Removed { node: 3 }).removed);
     }

@@ -121,7 +121,7 @@ impl Replica {
             let admitted = tokio::time::timeout(FOUNDING_TIME, self.parts.admission.admitted()).await;
             admitted.context(
                 "another node knows more members than this one, so the cluster exists, and this disk was lost or emptied; \
-                 replace this node with a new one, with an empty data directory and `keelfs member replace`",
+                 replace this node with a new one: see `keelfs member replace --help`",
             )?;
         }
         let nodes: BTreeMap<u64, Member> = members.into_iter().map(|(id, at)| (id, Member::at(at))).collect();

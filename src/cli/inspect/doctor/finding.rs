@@ -6,6 +6,7 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Check {
+    Service,
     Nodes,
     DiskSpace,
     Keys,
@@ -51,6 +52,7 @@ impl Check {
 
     pub fn name(self) -> &'static str {
         match self {
+            Check::Service => "service",
             Check::Nodes => "nodes",
             Check::DiskSpace => "disk space",
             Check::Keys => "keys",

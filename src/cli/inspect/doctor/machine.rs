@@ -1,10 +1,10 @@
 //! The checks of this machine. They may block.
 
 use super::finding::{Check, Finding};
-use crate::cli::mount::points::{Health, check_fuse, health};
-use crate::fuse::{kernel, table};
+use crate::cli::mount::points::check_fuse;
+use crate::fuse::kernel;
 use crate::net::Keys;
-use crate::net::keys::valid_for;
+use crate::net::keys::{EXPIRY_WARNING, valid_for};
 use crate::node::{OPEN_FILES_WANTED, memory};
 use crate::text::size;
 use rustix::fs::{Mode, OFlags, fdatasync, open, statvfs};
@@ -15,8 +15,6 @@ use std::time::{Duration, Instant};
 
 /// A node keeps 128 MiB in reserve and writes snapshots. With less than this it refuses changes soon.
 const SPACE_MIN_BYTES: u64 = 1 << 30;
-/// An expired certificate ends all connections. This leaves time to plan the replacement.
-const KEYS_VALID_MIN: Duration = Duration::from_secs(60 * 24 * 3600);
 /// Every change waits for a sync on a majority of the nodes. SSDs need 0.1 to 5 ms, hard disks about 10 ms.
 const SYNC_MAX: Duration = Duration::from_millis(20);
 /// The median of so many syncs counts, because other programs use the disk as well.
@@ -79,46 +77,14 @@ pub fn keys(directory: Option<&Path>) -> Finding {
         Ok(keys) => keys,
         Err(why) => return check.bad(why.to_string(), "without valid keys, this machine cannot connect to the nodes"),
     };
-    let (role, shown, days) = (keys.role(), directory.display(), KEYS_VALID_MIN.as_secs() / 86_400);
-    match valid_for(directory, KEYS_VALID_MIN) {
+    let (role, shown, days) = (keys.role(), directory.display(), EXPIRY_WARNING.as_secs() / 86_400);
+    match valid_for(directory, EXPIRY_WARNING) {
         Ok(()) => {
             check.good(format!("the keys of a {role} in {shown} are private, and valid for more than {days} days"))
         }
         Err(why) => check.bad(
             format!("the keys in {shown} expire within {days} days: {why}"),
             "replace them, and those of the other machines (docs/keys.md)",
-        ),
-    }
-}
-
-pub fn mounts() -> Vec<Finding> {
-    let check = Check::Mounts;
-    let ours: Vec<_> = table::mounts().into_iter().filter(|mount| mount.is_ours()).collect();
-    if ours.is_empty() {
-        return vec![check.good("none on this machine")];
-    }
-    // At the same time: each may take some seconds.
-    std::thread::scope(|scope| {
-        let judged: Vec<_> = ours.iter().map(|mount| scope.spawn(|| judge_mount(&mount.path))).collect();
-        judged.into_iter().filter_map(|judged| judged.join().ok()).collect()
-    })
-}
-
-fn judge_mount(path: &Path) -> Finding {
-    let (check, shown) = (Check::Mounts, path.display());
-    match health(path) {
-        Health::Responds => check.good(format!("{shown} responds")),
-        Health::Dead => check.bad(
-            format!("the process that served {shown} has ended"),
-            format!("run `keelfs umount {shown}`, and mount it again"),
-        ),
-        Health::Failed => check.bad(
-            format!("every call on {shown} fails"),
-            format!("its log says why; run `keelfs umount {shown}`, and mount it again"),
-        ),
-        Health::Silent => check.bad(
-            format!("{shown} does not respond"),
-            "programs there wait: see `keelfs status`, and the log of the mount",
         ),
     }
 }

@@ -8,18 +8,21 @@
 
 mod finding;
 mod machine;
+mod mounts;
 mod nodes;
+mod service;
 
 use crate::cli::args::{DoctorArgs, RemoteArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::cli::remote::Remote;
-use crate::cli::remote::local::Local;
+use crate::cli::remote::local::{Local, NODES};
 use crate::client;
 use crate::monitor::health::SnapshotsReport;
 use finding::{Check, Finding};
 use futures_util::future::join_all;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout;
 
@@ -29,14 +32,22 @@ const CHECK_TIME: Duration = Duration::from_secs(4);
 
 /// `keelfs doctor`
 pub async fn doctor(args: DoctorArgs, output: Output) -> CliResult {
-    let local = Local::of(&args.local)?;
+    let local = Arc::new(Local::of(&args.local)?);
     let data = Some(local.data.clone()).filter(|data| args.local.data.is_some() || data.exists());
     let keys = client::keys_directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
-    let (machine, connections) = tokio::join!(check_machine(data, keys), check_connections(args.remote, local));
+    let (machine, connections) =
+        tokio::join!(check_machine(local.clone(), data, keys), check_connections(args.remote, local));
     let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
+    // The files of revoked keys look good.
+    if findings.iter().any(|finding| finding.check == Check::Keys && finding.change.is_some()) {
+        findings.retain(|finding| finding.check != Check::Keys || finding.change.is_some());
+    }
     findings.sort_by_key(|finding| (finding.change.is_none(), finding.skipped, finding.check));
     output.show(&findings, || text(&findings))?;
     match findings.iter().filter(|finding| finding.change.is_some()).count() {
+        0 if findings.iter().any(|finding| finding.skipped) => {
+            output.print_text("\nof what was checked, nothing needs a change")
+        }
         0 => output.print_text("\nnothing needs a change"),
         1 => Err(ExitError::failed("one thing needs a change")),
         many => Err(ExitError::failed(format!("{many} things need a change"))),
@@ -46,18 +57,20 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> CliResult {
 type LocalCheck = (Check, Box<dyn FnOnce() -> Vec<Finding> + Send>);
 
 /// Each check gets a thread, because a disk or a mount may not respond.
-async fn check_machine(data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Finding> {
+async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Finding> {
     let with_data = |check: Check, run: fn(&Path) -> Finding| -> LocalCheck {
         let data = data.clone();
         let none = "no data directory of a node: name it with --data";
         (check, Box::new(move || vec![data.map_or_else(|| check.skipped(none), |data| run(&data))]))
     };
-    let checks: [LocalCheck; 7] = [
+    let for_mounts = local.clone();
+    let checks: [LocalCheck; 8] = [
+        (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::DiskSpace, machine::disk_space),
         with_data(Check::OpenFiles, |_| machine::open_files()),
         with_data(Check::DiskSync, machine::disk_sync),
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
-        (Check::Mounts, Box::new(machine::mounts)),
+        (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),
     ];
@@ -74,7 +87,12 @@ async fn check_machine(data: Option<PathBuf>, keys: Option<PathBuf>) -> Vec<Find
     join_all(results).await.concat()
 }
 
-async fn check_connections(args: RemoteArgs, local: Local) -> Vec<Finding> {
+async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> {
+    let is_own_cluster =
+        args.node.is_none() && args.dir.is_none() && matches!(client::nodes_of_environment(), Ok(None));
+    if is_own_cluster && args.tls.is_none() && local.needs_root() {
+        return vec![Check::Nodes.skipped("only root can read the keys of this machine")];
+    }
     // This may look up names.
     let remote =
         match timeout(CHECK_TIME, tokio::task::spawn_blocking(move || Remote::with_own_keys(&args, &local))).await {
@@ -92,8 +110,9 @@ async fn check_connections(args: RemoteArgs, local: Local) -> Vec<Finding> {
         timeout(CHECK_TIME, check_snapshot_access(&remote))
     );
     let snapshots = schedules.into_iter().chain(access.ok().flatten());
-    let findings =
-        [nodes::reached(&probes), nodes::keys(&probes), nodes::space(&probes), nodes::clocks(&probes)].concat();
+    let own_list = std::fs::read_to_string(NODES).ok().filter(|_| is_own_cluster).and_then(|list| list.parse().ok());
+    let members = nodes::reached(&remote, &probes, own_list).await;
+    let findings = [members, nodes::keys(&probes), nodes::space(&probes), nodes::clocks(&probes)].concat();
     findings.into_iter().chain(nodes::round_trips(&probes)).chain(nodes::versions(&probes)).chain(snapshots).collect()
 }
 
@@ -104,7 +123,8 @@ async fn check_schedules(remote: &Remote) -> Option<Finding> {
     let report = join_all(asked).await.into_iter().find_map(|metrics| SnapshotsReport::parse(&metrics?))?;
     Some(match (&report.schedules[..], report.failure()) {
         (_, Some(problem)) => Check::Snapshots.bad(problem.what, problem.advice),
-        ([], _) => Check::Snapshots.good("no schedule, so no undo; add one with `keelfs snapshot schedule`"),
+        ([], _) => Check::Snapshots
+            .good("no schedule, so no undo; add one with `keelfs snapshot schedule hourly --every 1h --keep 24`"),
         (all, _) => Check::Snapshots.good(format!("scheduled: {}", all.join(", "))),
     })
 }

@@ -1,10 +1,11 @@
 //! The checks of the connections to the nodes that the user has named.
 
 use super::finding::{Check, Finding};
-use crate::cli::remote::Remote;
+use crate::cli::remote::{Remote, is_revocation};
 use crate::client::Survey;
 use crate::monitor::health::{NodeReport, Problem, Severity, setup};
-use crate::net::NodeId;
+use crate::net::{NodeId, NodeList};
+use crate::raft::Roster;
 use crate::volume::NodeStatus;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,13 +19,15 @@ const CLOCK_MAX: Duration = Duration::from_millis(500);
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(10);
 /// The fastest of so many round trips counts: the others waited for something else.
 const ROUND_TRIPS: usize = 5;
+/// What is left of the ten seconds of the command.
+const LOOKUP_TIME: Duration = Duration::from_secs(2);
 
 /// What one node reported.
 pub struct Probe {
     address: SocketAddr,
     /// `Err`: why there was no response.
     status: Result<NodeStatus, String>,
-    members: BTreeSet<NodeId>,
+    roster: Option<Roster>,
     round_trip: Duration,
     clock: Option<Clock>,
     metrics: Option<String>,
@@ -46,12 +49,11 @@ pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
 
 async fn probe(remote: &Remote, address: SocketAddr, deadline: Instant) -> Probe {
     let status = remote.status_of(address, deadline).await;
-    let mut probe =
-        Probe { address, status, members: BTreeSet::new(), round_trip: Duration::MAX, clock: None, metrics: None };
+    let mut probe = Probe { address, status, roster: None, round_trip: Duration::MAX, clock: None, metrics: None };
     let Ok(status) = &probe.status else { return probe };
     // It is connected now.
     probe.metrics = remote.client().metrics_of(status.node, address, deadline).await;
-    probe.members = remote.members_at(address, deadline).await.into_keys().collect();
+    probe.roster = remote.client().roster_of(status.node, address, deadline).await;
     for _ in 0..ROUND_TRIPS {
         let (begun, sent) = (Instant::now(), SystemTime::now());
         let clock = remote.clock_of(address, deadline).await;
@@ -74,22 +76,38 @@ fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
     probes.iter().filter_map(|probe| Some((probe, probe.status.as_ref().ok()?)))
 }
 
-/// Whether all nodes respond, and whether all members were named.
-pub fn reached(probes: &[Probe]) -> Vec<Finding> {
+/// Whether all members respond, to this machine and to their leader. `own_list`: the nodes that a client mounts.
+pub async fn reached(remote: &Remote, probes: &[Probe], own_list: Option<NodeList>) -> Vec<Finding> {
     let check = Check::Nodes;
-    let silent = probes.iter().filter_map(|probe| {
-        let why = probe.status.as_ref().err()?;
+    if let Some(why) = probes.iter().filter_map(|probe| probe.status.as_ref().err()).find(|why| is_revocation(why)) {
+        let advice = "run `keelfs setup --invitation - --new-keys`, and paste a new invitation";
+        return vec![Check::Keys.bad(why, advice)];
+    }
+    // The roster of the leader is the newest, and says which members respond to the leader.
+    let rosters = probes.iter().filter_map(|probe| probe.roster.as_ref()).filter(|roster| !roster.nodes.is_empty());
+    let roster = rosters.max_by_key(|roster| (roster.failure_tolerance().is_some(), roster.leader.is_some()));
+    let mut findings = Vec::new();
+    let mut addresses = BTreeMap::new();
+    if let Some(roster) = roster {
+        addresses = remote.client().addresses(roster, Instant::now() + LOOKUP_TIME).await;
+        findings.extend(own_list.and_then(|list| outdated(&list, roster)));
+        findings.extend(of_members(roster, &addresses, probes));
+    }
+    for probe in probes {
+        let Err(why) = &probe.status else { continue };
+        let node = addresses.iter().find(|(_, address)| **address == probe.address);
+        let name = node.and_then(|(node, _)| Some(roster?.nodes.get(node)?.member.address.clone()));
         let advice = "start the node there, or correct its address, or open its port in the firewall";
-        Some(check.bad(format!("no connection to {}: {why}", probe.address), advice))
-    });
-    let mut findings: Vec<Finding> = silent.collect();
+        findings
+            .push(check.bad(format!("no connection to {}: {why}", name.unwrap_or(probe.address.to_string())), advice));
+    }
     let mut survey = Survey::default();
     responding(probes)
         .for_each(|(probe, status)| survey.clusters.entry(status.cluster).or_default().push(probe.address));
     let mixed = survey.choose().map_or_else(|error| Some(error.to_string()), |chosen| chosen?.1);
     findings.extend(mixed.map(|mixed| check.bad(mixed, "correct the list of nodes, on all machines")));
     let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
-    let members: BTreeSet<NodeId> = probes.iter().flat_map(|probe| probe.members.iter().copied()).collect();
+    let members: BTreeSet<NodeId> = addresses.into_keys().collect();
     if findings.is_empty() {
         findings.push(check.good(format!("{} respond", nodes(&reached))));
         let others: BTreeSet<NodeId> = members.difference(&reached).copied().collect();
@@ -98,6 +116,39 @@ pub fn reached(probes: &[Probe]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// What the probes alone do not show.
+fn of_members(roster: &Roster, addresses: &BTreeMap<NodeId, SocketAddr>, probes: &[Probe]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    let has_failed = |address| probes.iter().any(|probe| probe.address == address && probe.status.is_err());
+    for (node, entry) in &roster.nodes {
+        let name = &entry.member.address;
+        match addresses.get(node) {
+            None => findings.push(Check::Nodes.bad(
+                format!("cannot look up {name}, which is node {node}"),
+                format!("check DNS and /etc/hosts. If the machine is lost, run `keelfs member remove {node}`"),
+            )),
+            Some(address) if entry.answers == Some(false) && !has_failed(*address) => {
+                findings.push(Check::Nodes.bad(format!("the leader does not reach {name}"), "see `keelfs status`"));
+            }
+            Some(_) => {}
+        }
+    }
+    if roster.leader.is_none() {
+        findings.push(Check::Nodes.bad("the nodes have no leader", "see `keelfs status`"));
+    }
+    findings
+}
+
+/// A running mount follows the members, but the next one starts from the list.
+fn outdated(list: &NodeList, roster: &Roster) -> Option<Finding> {
+    let listed: BTreeSet<_> = list.0.iter().map(ToString::to_string).collect();
+    let members: BTreeSet<_> = roster.nodes.values().map(|entry| entry.member.address.clone()).collect();
+    (listed != members).then(|| {
+        let members = Vec::from_iter(members).join(",");
+        Check::Nodes.bad(format!("this client knows {list}, but the members are {members}"), "run `keelfs setup`")
+    })
 }
 
 /// Nodes that accept other keys than the rest.

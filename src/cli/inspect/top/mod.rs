@@ -102,7 +102,8 @@ fn report(overview: &Overview) -> Vec<Line> {
     if !overview.problems.is_empty() {
         lines.push(Line::plain(""));
     }
-    lines.extend(overview.problems.iter().map(|problem| Line::plain(problem.to_string())));
+    let label = |id| overview.nodes.iter().find(|node| node.report.id == id).map(|node| node.report.label());
+    lines.extend(overview.problems.iter().map(|problem| Line::plain(problem.with_label(label))));
     lines
 }
 

@@ -320,7 +320,7 @@ fn strangers_and_doubles_are_refused_and_harm_nobody() {
     let (one, two, three) = (at(1), at(2), at(3));
     let other = "00000000-0000-4000-8000-000000000001";
     let init = ["init", "--data", &strange, "--cluster", other, "--node", "3", "--member", &three];
-    refused(cluster.keelfs(&init), &["node 1 is missing among the members", "keelfs member replace 3"]);
+    refused(cluster.keelfs(&init), &["node 1 is missing among the members", "keelfs member replace"]);
     cluster.keelfs(&[&init[..], &["--member", &one, "--member", &two]].concat()).expect_success();
     let stranger = cluster.serve("strange", &[]);
     let log = || fs::read_to_string(cluster.directory().join("node-1.log")).expect("a log");

@@ -10,6 +10,9 @@ for command in status top; do says keel2:7700 ssh keel2 keelfs $command; no_matc
 says 'keelfs lock -- keelfs' ssh keel3 keelfs lock /lock -- keelfs sessions
 ssh keel2 keelfs doctor >said || true; grep -E '^nodes +good' said
 
+says keel3:7700 ssh keel2 keelfs status --node keel1
+refused 'use sudo' ssh keel2 setpriv --reuid 1000 keelfs status
+
 # Nothing is replaced.
 kept() { cat keel?/etc/keelfs/{keelfs.toml,keys/*} web/etc/fstab; grep instance keel?/lib/keelfs/identity.toml; }; kept >before
 ssh keel1 keelfs invite >invitation; join='keelfs setup --invitation -'
@@ -39,7 +42,7 @@ for lost in /var/lib/keelfs /etc/keelfs/authority; do ssh keel5 rm -r $lost; ref
 refused 'another cluster' ssh keel5 $join <invitation; ssh keel5 'rm -r /etc/keelfs/keys; mkdir /run/systemd/system'
 
 # As if a setup was interrupted after the cluster had added its node.
-ssh keel1 keelfs member add keel5; ssh keel5 mkdir -p /var/lib/keelfs/log
+ssh keel1 keelfs member add keel5; ssh keel5 mkdir -p /var/lib/keelfs/{log,lost+found}
 fold invitation | iconv -t UTF-16 | says 'node 4' ssh keel5 $join -o notify
 is hello ssh keel5 cat /srv/shared/www/page; grep '^options = \["notify"\]' keel5/etc/keelfs/keelfs.toml
 
@@ -57,3 +60,12 @@ ssh keel1 keelfs invite --list | is 12 grep -cE '^many-.* revoked'
 secrets() { grep -rl PRIVATE keel1/etc/keelfs/authority | wc -l; }
 ssh keel1 prlimit --core=0 --fsize=400 keelfs invite >said 2>&1 || true; is 2 secrets
 ssh keel1 keelfs invite >invitation; is 1 secrets
+
+# A dead member whose name has disappeared with it.
+ssh keel5 systemctl stop keelfs
+sed -i /keel5/d keel1/etc/hosts
+says 'needs attention' ssh keel1 keelfs status
+grep 'keelfs member remove keel5' said
+refused 'not compared: node 4' ssh keel1 keelfs check
+refused 'cannot look up keel5' ssh keel1 keelfs doctor
+says 'node 4 is removed' ssh keel1 keelfs member remove keel5

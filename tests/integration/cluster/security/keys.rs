@@ -319,12 +319,22 @@ fn nodes_that_accept_different_keys_are_reported() {
         reload() { echo "tls = \"$PWD/cluster/keys/node-$1\"" >node.toml; keelfs reload --config node.toml "$(cat cluster/node-$1.pid)"; }
         revoke() { cp cluster/keys/authority/revoked.pem cluster/keys/node-$1; reload $1; }
         keelfs keys client cluster/keys/authority stolen; mounted thief "$at1" --tls stolen; keelfs keys revoke cluster/keys/authority stolen
-        revoke 1; revoke 2
-        soon says '0 on node 3; 1 on node 1, 2' keelfs status; grep 'needs attention' said
+        revoke 1
+
+        # Only node 3 trusts this authority, so its list does not spread.
+        keelfs keys create other
+        keelfs keys client other stranger
+        keelfs keys revoke other stranger
+        cat other/ca.pem >>cluster/keys/node-3/ca.pem
+        cp other/revoked.pem cluster/keys/node-3
+        reload 3
+        soon says 'still work: 1 on node 1, 2; 2 on node 3' keelfs status
+        grep 'needs attention' said
         refused 'some of these keys still work' keelfs doctor
         soon grep "key was revoked" thief.log
         echo damaged >cluster/keys/node-3/revoked.pem; refused 'revoked.pem is damaged' reload 3
         soon says 'node 3: it has refused its new key files' keelfs status
+        cp cluster/keys/authority/ca.pem cluster/keys/node-3
         revoke 3; soon says healthy keelfs status
     "#,
     );

@@ -5,4 +5,5 @@ pub mod foreign_connections;
 pub mod keys;
 pub mod permissions;
 pub mod reload;
+mod revocations;
 pub mod tls;

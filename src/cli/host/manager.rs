@@ -1,11 +1,37 @@
 //! Questions and orders to systemd. No call waits for a job, and `systemctl` limits the time of each request.
 
 use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::remote::local::SERVICE;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-const NODE_UNIT: &str = "keelfs.service";
+pub const NODE_UNIT: &str = "keelfs.service";
 const SHUTDOWN_UNIT: &str = "keelfs-shutdown.service";
+
+pub fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+pub fn has_node_unit() -> bool {
+    has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
+}
+
+/// Have systemd read `/etc/fstab`, and run the generator.
+pub fn reload() -> CliResult {
+    run("systemctl", &["daemon-reload"]).map(drop)
+}
+
+/// For a node that has left its cluster: its start at the next boot would fail.
+pub fn disable_node() -> CliResult {
+    if !has_node_unit() {
+        return Ok(());
+    }
+    run("systemctl", &["--quiet", "disable", NODE_UNIT]).map(drop)
+}
+
+pub fn node_property(name: &str) -> CliResult<String> {
+    run("systemctl", &["show", "--value", &format!("--property={name}"), NODE_UNIT])
+}
 
 pub fn mount_unit(target: &Path) -> CliResult<String> {
     run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
@@ -30,7 +56,7 @@ pub fn is_stopping_others() -> CliResult<bool> {
 
 /// `None`: the node does not run.
 pub fn node_process() -> CliResult<Option<u32>> {
-    let pid = run("systemctl", &["show", "--value", "--property=MainPID", NODE_UNIT])?;
+    let pid = node_property("MainPID")?;
     Ok(pid.parse().ok().filter(|pid| *pid != 0))
 }
 

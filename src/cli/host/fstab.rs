@@ -1,9 +1,12 @@
 //! The lines of `/etc/fstab` that show the tree: mounts of keelfs, and bind mounts of their directories.
 
-use crate::cli::args::SETTINGS;
+use crate::cli::args::Export;
 use crate::cli::mount::helper::TYPE_PREFIX;
+use crate::cli::remote::settings;
 use crate::fuse::table::unescape;
 use std::path::PathBuf;
+
+pub const FSTAB: &str = "/etc/fstab";
 
 #[derive(Clone, Debug)]
 pub struct Line {
@@ -15,7 +18,7 @@ pub struct Line {
 }
 
 impl Line {
-    fn parse(text: &str) -> Option<Line> {
+    pub fn parse(text: &str) -> Option<Line> {
         if text.trim_start().starts_with('#') {
             return None;
         }
@@ -37,21 +40,20 @@ impl Line {
         self.has("bind") || self.has("rbind")
     }
 
-    fn is_keelfs(&self) -> bool {
+    /// What a line of keelfs mounts.
+    pub fn export(&self) -> Result<Export, String> {
+        self.source.to_string_lossy().trim_start_matches(TYPE_PREFIX).parse()
+    }
+
+    pub fn is_keelfs(&self) -> bool {
         matches!(&*self.fs_type, "keelfs" | "fuse.keelfs") || self.source.to_string_lossy().starts_with(TYPE_PREFIX)
     }
 }
 
 /// The mounts come before the bind mounts. No path is accessed, because a mount may be dead or wait for its cluster.
 pub fn lines() -> Vec<Line> {
-    let text = std::fs::read("/etc/fstab").unwrap_or_default();
-    select(&String::from_utf8_lossy(&text), mount_of_node())
-}
-
-/// Loading all settings would look up their host names, and a generator runs before the network is up.
-fn mount_of_node() -> Option<PathBuf> {
-    let settings: toml::Table = std::fs::read_to_string(SETTINGS).ok()?.parse().ok()?;
-    settings.get("mount")?.as_str().map(PathBuf::from)
+    let text = std::fs::read(FSTAB).unwrap_or_default();
+    select(&String::from_utf8_lossy(&text), settings::path_of_package("mount"))
 }
 
 fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<Line> {

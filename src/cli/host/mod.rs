@@ -1,0 +1,5 @@
+//! How this machine starts keelfs: its `/etc/fstab`, its service manager, and its container engines.
+
+pub mod containers;
+pub mod fstab;
+pub mod manager;

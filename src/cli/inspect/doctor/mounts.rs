@@ -1,0 +1,152 @@
+//! Compares the mounts that the settings and `/etc/fstab` ask for with those that exist.
+
+use super::finding::{Check, Finding};
+use crate::cli::args::{Export, SETTINGS, TLS_OPTION};
+use crate::cli::error::CliResult;
+use crate::cli::host::fstab::{self, FSTAB};
+use crate::cli::host::manager;
+use crate::cli::mount::mount_options;
+use crate::cli::mount::points::{self, Found, Health};
+use crate::cli::output::shell_word;
+use crate::cli::process::children::{Daemon, Service};
+use crate::cli::remote::local::{Local, NODES};
+use crate::fuse::{self, MountOptions, table};
+use crate::net::Keys;
+use crate::node::DataDirectory;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+const CHECK: Check = Check::Mounts;
+
+/// A mount as a file describes it.
+struct Wanted {
+    file: &'static str,
+    /// The directory of the tree. `None`: it cannot differ.
+    directory: Option<String>,
+    /// Separated by commas.
+    options: String,
+    /// The command that makes it.
+    command: String,
+}
+
+pub fn check(local: &Local) -> Vec<Finding> {
+    let existing = table::mounts().into_iter().filter(|mount| mount.is_ours());
+    let mut mounts: BTreeMap<PathBuf, Option<Wanted>> = existing.map(|mount| (mount.path, None)).collect();
+    for (path, wanted) in of_fstab().into_iter().chain(of_node(local)) {
+        mounts.insert(points::absolute(&path).unwrap_or(path), Some(wanted));
+    }
+    // At the same time: each may take some seconds.
+    let mut findings: Vec<Finding> = std::thread::scope(|scope| {
+        let judged: Vec<_> = mounts.iter().map(|(path, wanted)| scope.spawn(|| judge(path, wanted.as_ref()))).collect();
+        judged.into_iter().filter_map(|judged| judged.join().ok()).collect()
+    });
+    let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
+    if wants_mount && Path::new(NODES).exists() && fstab::lines().iter().all(fstab::Line::is_bind) {
+        findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
+    }
+    if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
+}
+
+fn of_node(local: &Local) -> Option<(PathBuf, Wanted)> {
+    let settings = local.settings_of_package()?;
+    DataDirectory::open(&settings.data).ok().filter(|own| !own.removed)?;
+    let command = if manager::has_node_unit() { "systemctl restart keelfs".into() } else { local.start_command() };
+    Some((
+        settings.mount.clone()?,
+        Wanted { file: SETTINGS, directory: None, options: settings.options.join(","), command },
+    ))
+}
+
+fn of_fstab() -> Vec<(PathBuf, Wanted)> {
+    let mut all = Vec::new();
+    for line in fstab::lines() {
+        let is_on_demand = line.has("noauto") || line.has("x-systemd.automount");
+        if is_on_demand && points::found(&line.target) != Found::Ours {
+            continue;
+        }
+        let mount = if manager::has_systemd() { "systemctl daemon-reload && systemctl restart" } else { "mount" };
+        let command = format!("{mount} {}", shell_word(&line.target));
+        let directory = line.export().ok().map(|export| export.path);
+        all.push((line.target, Wanted { file: FSTAB, directory, options: line.options, command }));
+    }
+    all
+}
+
+fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
+    let shown = shell_word(path);
+    if let Some(Wanted { file, options, command, .. }) = wanted {
+        if let Err(why) = check_options(options) {
+            return CHECK.bad(format!("the next mount of {shown} will fail: {why}"), format!("correct {file}"));
+        }
+        if points::found(path) != Found::Ours {
+            return CHECK.bad(format!("{file} asks for {shown}, which is not mounted"), format!("run `{command}`"));
+        }
+    }
+    let remount = match wanted {
+        Some(wanted) => format!("end the programs that use it, and run `keelfs umount {shown} && {}`", wanted.command),
+        None => format!("run `keelfs umount {shown}`, and mount it again"),
+    };
+    match points::health(path) {
+        Health::Responds => match difference(path, wanted) {
+            Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
+            None => CHECK.good(format!("{shown} responds")),
+        },
+        Health::Dead => CHECK.bad(format!("the process that served {shown} has ended"), remount),
+        Health::Failed => CHECK.bad(format!("every call on {shown} fails"), format!("its log says why; {remount}")),
+        Health::Silent => CHECK.bad(
+            format!("{shown} does not respond"),
+            "programs there wait: see `keelfs status`, and the log of the mount",
+        ),
+    }
+}
+
+fn check_options(options: &str) -> CliResult {
+    let mut others = Vec::new();
+    for option in fuse::split(options) {
+        match option.strip_prefix(TLS_OPTION) {
+            None if option == "bind" || option == "rbind" => return Ok(()),
+            None => others.push(option),
+            // Root makes these mounts, and other users cannot read its keys.
+            Some(keys) if rustix::process::geteuid().is_root() => drop(Keys::load(Path::new(keys))?),
+            Some(_) => {}
+        }
+    }
+    mount_options(&others).map(drop)
+}
+
+/// A mount keeps its program and its options through upgrades and restarts of the node.
+fn difference(path: &Path, wanted: Option<&Wanted>) -> Option<String> {
+    let mut processes = Daemon::all(&Service::AnyMount);
+    processes.retain(|process| process.mount_point().as_deref() == Some(path));
+    // After a lazy unmount, a former process may still run. So one process that fits is enough.
+    let differences: Option<Vec<_>> = processes.iter().map(|process| difference_of(process, path, wanted)).collect();
+    differences?.pop()
+}
+
+fn difference_of(process: &Daemon, path: &Path, wanted: Option<&Wanted>) -> Option<String> {
+    if process.is_outdated() {
+        return Some("is served by another release than the installed one".into());
+    }
+    let Wanted { file, directory, options, .. } = wanted?;
+    // The nodes and the directory follow this flag.
+    let export: Export = process.option("--own-session")?.to_str()?.parse().ok()?;
+    if let Some(directory) = directory.as_ref().filter(|directory| **directory != export.path) {
+        return Some(format!("shows {}, but {file} asks for {directory}", export.path));
+    }
+    // The keys of a client can be the reason, and those of a node cannot.
+    if *file == SETTINGS && table::mounted_at(path)?.has("ro") && !effect(options)?.read_only {
+        return Some(format!("is read-only, but {file} does not ask for that"));
+    }
+    let running = process.option("-o").unwrap_or_default();
+    (effect(&running.to_string_lossy())? != effect(options)?)
+        .then(|| format!("has the options {running:?}, but {file} asks for {options:?}"))
+}
+
+/// What these options mean for a running mount, without what mount(8) and systemd add by themselves.
+fn effect(options: &str) -> Option<MountOptions> {
+    let defaults = mount_options(&[]).ok()?;
+    let mut parsed = defaults.clone();
+    parsed.take_known(&fuse::split(options)).ok()?;
+    let MountOptions { retry, execute, labels, without_effect, .. } = defaults;
+    Some(MountOptions { retry, execute, labels, without_effect, ..parsed })
+}

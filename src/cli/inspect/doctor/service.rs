@@ -1,0 +1,89 @@
+//! Compares the node that the settings ask for with what systemd runs.
+
+use super::finding::{Check, Finding};
+use crate::cli::args::{SETTINGS, ServeArgs};
+use crate::cli::error::{CliResult, Exit};
+use crate::cli::host::manager;
+use crate::cli::process::children::{Daemon, Service};
+use crate::cli::remote::local::{Local, NODES};
+use crate::cli::remote::remedy;
+use crate::net::{Keys, Role};
+use crate::node::DataDirectory;
+use rustix::time::{ClockId, clock_gettime};
+use std::path::Path;
+use std::time::Duration;
+
+const CHECK: Check = Check::Service;
+const RESTART: &str = "run `systemctl restart keelfs`";
+
+/// `None`: this machine is not meant to run a node.
+pub fn check(local: &Local) -> Option<Finding> {
+    if local.needs_root() {
+        return Some(CHECK.bad("this user cannot check the node and its keys", "run `sudo keelfs doctor`"));
+    }
+    let settings = local.settings_of_package()?;
+    let data = &settings.data;
+    if !DataDirectory::exists(data) {
+        return without_data(settings);
+    }
+    Some(match DataDirectory::open(data) {
+        Err(why) => CHECK.bad(why.message, remedy::of_package(data)),
+        Ok(own) if own.removed => CHECK.good("the node has left its cluster"),
+        Ok(_) if manager::has_node_unit() => of_unit(data).unwrap_or_else(|why| CHECK.skipped(why.message)),
+        Ok(_) if Daemon::find(&Service::AnyNode).is_some() => CHECK.good("the node runs"),
+        Ok(_) => CHECK.bad("the node does not run", format!("run `keelfs serve --config {SETTINGS}`")),
+    })
+}
+
+fn without_data(settings: &ServeArgs) -> Option<Finding> {
+    let keys = settings.tls.as_deref().filter(|keys| keys.exists());
+    let Some(keys) = keys else {
+        let found = "this machine is not set up. To join a cluster, also after a reinstallation, run \
+                     `keelfs setup --invitation -`";
+        return Some(CHECK.skipped(found));
+    };
+    if Path::new(NODES).exists() || Keys::load(keys).ok()?.role() == Role::Client {
+        return None;
+    }
+    let found = format!("this machine has the keys of a node, but {} contains no node", settings.data.display());
+    let advice = format!(
+        "mount its disk. If the data is lost, {}. If the machine has left its cluster, delete {}",
+        remedy::WITH_INVITATION,
+        keys.display()
+    );
+    Some(CHECK.bad(found, advice))
+}
+
+fn of_unit(data: &Path) -> CliResult<Finding> {
+    let at_boot = manager::node_property("UnitFileState")?;
+    if at_boot.starts_with("masked") {
+        return Ok(CHECK.bad("the service is masked", "run `systemctl unmask keelfs && systemctl enable --now keelfs`"));
+    }
+    let Some(pid) = manager::node_process()? else {
+        let exit = manager::node_property("ExecMainStatus")?;
+        let advice = if exit.parse() == Ok(Exit::Damaged as i32) {
+            remedy::of_package(data)
+        } else {
+            "run `systemctl enable --now keelfs`".into()
+        };
+        return Ok(CHECK.bad("the node does not run; `journalctl -u keelfs` gives the reason", advice));
+    };
+    Ok(if manager::node_property("ActiveState")? == "activating" {
+        CHECK.bad(format!("the node is not ready: {}", manager::node_property("StatusText")?), "see `keelfs status`")
+    } else if at_boot != "enabled" {
+        CHECK.bad("the node runs, but will not start at the next boot", "run `systemctl enable keelfs`")
+    } else if Daemon::open(pid, &Service::AnyNode).is_some_and(|node| node.is_outdated()) {
+        CHECK.bad("the node runs another program than the installed one", RESTART)
+    } else if are_settings_newer(&manager::node_property("ExecMainStartTimestampMonotonic")?) {
+        CHECK.bad(format!("{SETTINGS} has changed since the node has started"), RESTART)
+    } else {
+        CHECK.good("the node runs, and starts at each boot")
+    })
+}
+
+fn are_settings_newer(started_microseconds: &str) -> bool {
+    let now = Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default();
+    let started = started_microseconds.parse().map_or(now, Duration::from_micros);
+    let changed = std::fs::metadata(SETTINGS).and_then(|file| file.modified());
+    changed.is_ok_and(|time| time.elapsed().is_ok_and(|age| age < now.saturating_sub(started)))
+}

@@ -1,0 +1,99 @@
+//! `keelfs invite --revoke`
+
+use super::authority::Authority;
+use super::registry::{Node, Registry};
+use crate::cli::args::RemoteArgs;
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::node::keys::how_to_install;
+use crate::cli::output::{Output, warn};
+use crate::cli::remote::Remote;
+use crate::net::NodeAddress;
+use crate::net::gossip::GossipError;
+use crate::net::keys::{Ledger, Serial, revoke_serials};
+use serde_json::json;
+
+pub async fn revoke(authority: &Authority<'_>, name: &str, remote: &RemoteArgs, output: Output) -> CliResult {
+    let remote = Remote::new(remote);
+    let of_cluster = match &remote {
+        Ok(remote) => Registry::of_cluster(remote, authority).await,
+        Err(error) => Err(error.clone()),
+    };
+    let (mut registry, unreached) = match of_cluster {
+        Ok(registry) => (registry, None),
+        // The authority may be kept on a machine that knows no cluster.
+        Err(error) if error.exit == Exit::Usage => (Registry::of_authority(authority).await?, None),
+        Err(error) if error.exit == Exit::NoMajority => (Registry::of_authority(authority).await?, Some(error)),
+        Err(error) => return Err(error),
+    };
+    if let Some(error) = &unreached {
+        warn(&error.message);
+    }
+    let serials = keys_named(&registry.ledger, name);
+    let own = remote.as_ref().ok().and_then(Remote::keys).map(|keys| keys.serial());
+    check(&registry, &serials, own).map_err(|why| ExitError::failed(format!("cannot revoke {name}: {why}")))?;
+    let (list, count) = revoke_serials(authority.0, &serials, &registry.ledger)?;
+    if unreached.is_some() {
+        let why = format!("no node has the revocation. {}; or repeat this when they run", how_to_install(&list, count));
+        return Err(ExitError::new(Exit::NoMajority, why));
+    }
+    registry.import(authority).await?;
+    check_delivery(&registry)?;
+
+    let refusing: Vec<_> = registry.nodes.iter().filter(|node| node.contact.is_ok()).map(|node| &*node.name).collect();
+    output.show(&json!({ "list": list.to_string_lossy(), "revoked": count, "nodes": refusing }), || {
+        if registry.nodes.is_empty() || registry.has_old_nodes() {
+            format!("Not all nodes refuse {name} yet. {}", how_to_install(&list, count))
+        } else {
+            format!("{name} is revoked. These nodes refuse its keys: {}", refusing.join(", "))
+        }
+    })
+}
+
+/// The keys that were invited under this name, and those with which a node on this host has run.
+fn keys_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
+    let invited = ledger.invited().filter(|key| key.invitation.name == name).map(|key| &key.holder.serial);
+    let is_called = |node: &str| node.parse().is_ok_and(|address: NodeAddress| address.is_called(name));
+    let of_node = ledger.keys_of_nodes().filter(|(_, node)| is_called(node)).map(|(serial, _)| serial);
+    invited.chain(of_node).cloned().collect()
+}
+
+/// Nothing undoes a revocation, so it must not lock the administrator out.
+fn check(registry: &Registry, serials: &[Serial], own: Option<Serial>) -> Result<(), &'static str> {
+    let stays = |node: &Node| runs(node) && !node.contact.as_ref().is_ok_and(|node| serials.contains(&node.serial));
+    if serials.is_empty() {
+        Err("no keys have this name; see `keelfs invite --list`, and for older nodes `keelfs member list`")
+    } else if own.is_some_and(|own| serials.contains(&own)) {
+        Err("this command uses those keys. Replace them first: see --new-keys in `keelfs setup --help`")
+    } else if registry.is_majority(runs) && !registry.is_majority(stays) {
+        Err("the majority depends on a node with those keys. Start the other nodes, or remove that node first")
+    } else {
+        Ok(())
+    }
+}
+
+fn runs(node: &Node) -> bool {
+    !matches!(node.contact, Err(GossipError::NoResponse(_)))
+}
+
+fn check_delivery(registry: &Registry) -> CliResult {
+    for Node { name, contact, .. } in &registry.nodes {
+        match contact {
+            Ok(_) => {}
+            Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
+            Err(GossipError::Unsupported) => {
+                warn(&format!("{name} runs an earlier release, and still accepts the keys"))
+            }
+            Err(GossipError::Failed(why)) => {
+                return Err(ExitError::failed(format!(
+                    "{name} has not stored the revocation: {why}. Solve that, and repeat the command"
+                )));
+            }
+        }
+    }
+    if !registry.nodes.is_empty() && !registry.is_majority(runs) {
+        let why = "only a minority of the nodes has the revocation. The others may run behind a broken link, and accept \
+                   the keys until they reach one of these";
+        return Err(ExitError::new(Exit::NoMajority, why));
+    }
+    Ok(())
+}

@@ -1,0 +1,79 @@
+//! The place of a new node among the members.
+
+use super::machine::Machine;
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::node::changes::{change_members, find_member};
+use crate::cli::node::join::{RESERVE_FIRST, check_address, init_reserved, new_node};
+use crate::cli::output::warn;
+use crate::cli::remote::Remote;
+use crate::net::{NodeAddress, NodeId};
+use crate::raft::{MemberChange, TargetRole};
+use std::time::Duration;
+
+/// Longer than an election.
+const MAJORITY_TIME: Duration = Duration::from_secs(10);
+
+pub enum Seat {
+    /// `member add`, or an interrupted setup, has added the node already.
+    Reserved(NodeId),
+    New {
+        address: NodeAddress,
+        replaces: Option<NodeId>,
+        /// A former node of this machine that has never become a voter.
+        abandoned: Option<NodeId>,
+    },
+}
+
+impl Seat {
+    /// Changes nothing. `replace`: the node that the user has named.
+    pub async fn find(remote: &Remote, address: NodeAddress, replace: Option<&str>) -> CliResult<Seat> {
+        let roster = remote.roster().await?;
+        let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
+        let mut abandoned = None;
+        for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {
+            match (entry.incarnation, entry.voter) {
+                (None, _) => return Ok(Seat::Reserved(node)),
+                (Some(_), true) => replaces = replaces.or(Some(node)),
+                (Some(_), false) => abandoned = Some(node),
+            }
+        }
+        // If the members reach this process at the address of a node, that node is gone. A second machine with the
+        // same name fails here.
+        check_address(remote, &address, replaces, RESERVE_FIRST).await.map_err(|error| {
+            let advice = "For setup, give --address, or add the name to /etc/hosts of each node";
+            ExitError::new(error.exit, format!("{}. {advice}. Port {} must be open", error.message, address.port()))
+        })?;
+        if let Some(old) = replaces
+            && remote.reports(&roster).await.iter().any(|report| report.id == old && report.responds())
+        {
+            return Err(ExitError::failed(format!(
+                "cannot replace node {old}: it runs. Join with another address and without --replace, and then let that \
+                 node leave"
+            )));
+        }
+        if !remote.has_majority(MAJORITY_TIME).await {
+            let why =
+                "a new node needs a majority of the members: start them. If they are lost, see `keelfs recover --help`";
+            return Err(ExitError::new(Exit::NoMajority, why));
+        }
+        Ok(Seat::New { address, replaces, abandoned })
+    }
+
+    /// Add the member, and create its data directory.
+    pub async fn take(self, remote: &Remote, machine: &Machine) -> CliResult {
+        let (address, replaces, abandoned) = match self {
+            Seat::Reserved(node) => return init_reserved(remote, &machine.data, node).await,
+            Seat::New { address, replaces, abandoned } => (address, replaces, abandoned),
+        };
+        if let Some(node) = abandoned {
+            change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await?;
+        }
+        let becomes = replaces.map_or(TargetRole::Voter, TargetRole::Instead);
+        let what = format!("join as {address}");
+        let node = new_node(remote, (&machine.data, machine.name_of_keys()), &address, becomes, &what).await?;
+        if let Some(old) = replaces {
+            warn(&format!("this machine is node {node}, and replaces node {old} when it has all data"));
+        }
+        Ok(())
+    }
+}
