@@ -2,13 +2,8 @@
 # and their output goes to the journal of their machine.
 # shellcheck shell=bash disable=SC2034,SC2154 # run.bash sources the files that share the variables
 
-# containers_example HEADING LANGUAGE [NUMBER]: prints that code block of the section.
 containers_example() {
-    awk -v heading="## $1" -v fence="\`\`\`$2" -v wanted="${3:-1}" '
-        /^## / { in_section = ($0 == heading) }
-        /^```/ { in_block = (in_section && $0 == fence && ++seen == wanted); next }
-        in_block { print }
-        END { exit seen < wanted }' "$here/../../docs/containers.md"
+    manual_example containers "$@"
 }
 
 # follow_on MACHINE HEADING LANGUAGE [NUMBER]: the page says that Docker takes the flags of Podman.

@@ -61,3 +61,12 @@ install_services() {
     fi
     on "$1" systemctl --quiet enable --now app-{logger,reader,database,saver}
 }
+
+# manual_example PAGE HEADING LANGUAGE [NUMBER]: prints that code block of the section.
+manual_example() {
+    awk -v heading="## $2" -v fence="\`\`\`$3" -v wanted="${4:-1}" '
+        /^## / { in_section = ($0 == heading) }
+        /^```/ { in_block = (in_section && $0 == fence && ++seen == wanted); next }
+        in_block { print }
+        END { exit seen < wanted }' "$here/../../docs/$1.md"
+}

@@ -20,6 +20,8 @@ source "$here/docker.bash"
 source "$here/swarm.bash"
 # shellcheck source=tests/machines/claims.bash
 source "$here/claims.bash"
+# shellcheck source=tests/machines/maintenance.bash
+source "$here/maintenance.bash"
 
 cd "$RECORDS"
 mapfile -t events <events
