@@ -71,7 +71,9 @@ fn header(bytes: &[u8]) -> [usize; 3] {
 fn atomic_bytes() -> usize {
     let options = std::env::var("KEELFS_MOUNT_OPTIONS").unwrap_or_default();
     let kib = options.split(',').find_map(|option| option.strip_prefix("max_write=")?.strip_suffix('K')?.parse().ok());
-    kib.unwrap_or(1020_usize) << 10
+    // SAFETY: the call takes no pointer.
+    let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) } as usize;
+    kib.map_or((1 << 20) - page_bytes, |kib: usize| kib << 10)
 }
 
 /// Holds [A1]. A local file system promises less: a reader may see only some pages of a write.
