@@ -86,7 +86,7 @@ mod tests {
         mark(data.path(), "it has diverged at entry 7");
         let refused = check(data.path()).unwrap_err();
         assert_eq!(refused.exit, Exit::Damaged);
-        assert!(refused.message.contains("entry 7") && refused.message.contains("member replace"), "{refused}");
+        assert!(refused.message.contains("entry 7") && refused.message.contains("for an analysis"), "{refused}");
     }
 
     #[test]

@@ -579,7 +579,7 @@ mod tests {
         assert!(error.exit == Exit::Setup && error.message.contains("format is 9"), "{error}");
         std::fs::write(&file, "node = ").unwrap();
         let error = DataDirectory::open(dir.path()).unwrap_err();
-        assert!(error.exit == Exit::Damaged && error.message.contains("member replace"), "{error}");
+        assert!(error.exit == Exit::Damaged && error.message.contains("undo that"), "{error}");
     }
 
     #[test]

@@ -109,7 +109,9 @@ fn a_leader_without_followers_is_not_enough() {
     let (mut reports, mut alone) = (reports(), roster(1..=5));
     (2..=4).for_each(|id| alone.nodes.get_mut(&id).unwrap().answers = Some(false));
     let expected = "no leader reaches a majority of the nodes, so reads and changes wait";
-    assert_eq!(whats(&reports, &alone), [(Severity::Critical, None, expected.into())]);
+    let mut all = vec![(Severity::Critical, None, expected.to_string())];
+    all.extend((2..=4).map(|id| (Severity::Warning, Some(id), "it runs, but the leader does not reach it".into())));
+    assert_eq!(whats(&reports, &alone), all);
     reports[0] = report(1, "Follower", 3);
     assert_eq!(whats(&reports, &roster(1..=5)), [(Severity::Critical, None, expected.into())]);
 }

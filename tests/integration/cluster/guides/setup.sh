@@ -68,4 +68,4 @@ says 'needs attention' ssh keel1 keelfs status
 grep 'keelfs member remove keel5' said
 refused 'not compared: node 4' ssh keel1 keelfs check
 refused 'cannot look up keel5' ssh keel1 keelfs doctor
-says 'node 4 is removed' ssh keel1 keelfs member remove keel5
+says 'keel5 is removed' ssh keel1 keelfs member remove keel5

@@ -20,7 +20,7 @@ listed() {
 
 # is_refused KEYS NODE
 is_refused() {
-    refused "caller's key was revoked" keelfs ls / --tls "$1" --node "$2"
+    refused 'revoked: for new keys' keelfs ls / --tls "$1" --node "$2"
 }
 
 for name in sold other third; do
@@ -59,7 +59,9 @@ is_refused sold "$at1"
 keelfs invite --revoke third --authority first-day
 
 # Keys that expire in a month.
-openssl x509 -in cluster/keys/node-1/cert.pem -CA $authority/ca.pem -CAkey $authority/ca-key.pem -days 30 -out short.pem
+openssl req -new -key cluster/keys/node-1/key.pem -subj '/CN=keelfs node' -out request
+echo 'subjectAltName = DNS:node.keelfs' >extensions
+openssl x509 -req -in request -extfile extensions -CA $authority/ca.pem -CAkey $authority/ca-key.pem -days 30 -out short.pem
 cp short.pem cluster/keys/node-1/cert.pem
 kill -HUP "$(keelfs status | awk '$1 == 1 { print $3 }')"
 soon says 'node 1: its keys expire within 30 days' keelfs status
