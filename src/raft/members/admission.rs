@@ -298,7 +298,7 @@ mod tests {
     fn a_rejection_contains_advice() {
         let reverted = rejection(RejectionReason::OldLog { node: 3, found: 5, known: 9 });
         assert!(reverted.why.contains("must not vote again") && !reverted.removed, "{reverted:?}");
-        assert!(rejection(RejectionReason::Wiped { node: 3 }).why.contains("member replace 3"));
+        assert!(rejection(RejectionReason::Wiped { node: 3 }).why.contains("a new node must replace it"));
         assert!(rejection(RejectionReason::Removed { node: 3 }).removed);
     }
 }
