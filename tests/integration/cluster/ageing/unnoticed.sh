@@ -21,7 +21,8 @@ describe() {
     keelfs snapshot diff "$worn"
 }
 describe >before
-has_metric extents -eq 900
+# The removed file counts until its mount has released it.
+soon has_metric extents -eq 900
 index=$(keelfs write /marker /dev/null)
 keelfs rm /marker
 
