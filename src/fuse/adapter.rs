@@ -35,7 +35,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 /// Absent on purpose:
 ///
 /// * WRITEBACK_CACHE: every mount must see a write when it returns.
-/// * DO_READDIRPLUS: the kernel caches no names, so it would look each of them up again.
+/// * DO_READDIRPLUS: the kernel caches no names of files, so it would look each of them up again.
 /// * CACHE_SYMLINKS: links could be stale.
 /// * ATOMIC_O_TRUNC: the kernel would not hold back the write-back of mapped pages during the truncation, as it does
 ///   when it sends a separate one, so truncated bytes could return.
@@ -138,6 +138,11 @@ impl Adapter {
 
     fn call(&self, request: &Request) -> Call {
         self.mounted.places.note_request(request.pid(), wire::node(request));
+        if let Some(names) = &self.mounted.cached_names
+            && !wire::may_be_asynchronous(request)
+        {
+            names.note_request(request.pid());
+        }
         let arrived = Instant::now();
         Call {
             mounted: self.mounted.clone(),

@@ -16,10 +16,10 @@
 //! | 8 | `running` `start` | a mount from its start to its end |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps
-//! answers in memory under a lease. The kernel caches no names, and only attributes that have stopped changing. Files
-//! are opened for direct IO, so a `read` is one request to this process, and atomic. With the mount option `pages`,
-//! files that are open only for reading use the kernel's page cache instead, and the kernel makes sure before each
-//! `read` that it has current attributes.
+//! answers in memory under a lease. The kernel caches only attributes that have stopped changing, and for a moment the
+//! names of busy directories. Files are opened for direct IO, so a `read` is one request to this process, and atomic.
+//! With the mount option `pages`, files that are open only for reading use the kernel's page cache instead, and the
+//! kernel makes sure before each `read` that it has current attributes.
 //!
 //! Mappings, executed programs, and on most kernels `sendfile`, use the page cache. They show changes of other mounts
 //! as of the last open or attribute request. The mount does not drop these pages when another mount writes, because the

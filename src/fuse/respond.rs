@@ -1,6 +1,7 @@
 //! One trait for all types of replies that fuser has.
 
 use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use super::kernel_cache::names::NAME_TIME;
 use super::kernel_cache::places::Route;
 use super::operations::call::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
@@ -146,7 +147,7 @@ impl Respond for EntryReply {
     type With = Entry;
     fn respond(self, outcome: Result<Entry, Errno>, mounted: &Mounted) {
         let EntryReply(reply, route) = self;
-        let Entry { attributes, query, lookup, caller } = match outcome {
+        let Entry { attributes, query, lookup, grant, caller } = match outcome {
             Ok(entry) => entry,
             Err(errno) => return reply.error(errno),
         };
@@ -158,11 +159,13 @@ impl Respond for EntryReply {
         } else if attributes.kind == FileKind::Directory {
             attr.ino = mounted.places.node_for_reply(attributes.ino, route, caller);
         }
-        let send = |time| reply.entry_with_ttls(&time, &Duration::ZERO, &attr, GENERATION);
+        let name_time = if grant.is_some() { NAME_TIME } else { Duration::ZERO };
+        let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);
         match query {
             Some(query) => mounted.send_with_time(&query, &Reported { attributes, caller }, send),
             None => send(Duration::ZERO),
         }
+        drop(grant);
     }
 }
 

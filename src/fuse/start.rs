@@ -4,6 +4,7 @@ use crate::abi::polling::Polling;
 use crate::adapter::Adapter;
 use crate::kernel_cache::attributes::CachedAttributes;
 use crate::kernel_cache::inodes::KernelInodes;
+use crate::kernel_cache::names::CachedNames;
 use crate::kernel_cache::notifier::Notifier;
 use crate::kernel_cache::places::Places;
 use crate::kernel_cache::refresher::Refresher;
@@ -113,7 +114,10 @@ impl Unserved {
         let cluster = volume.nodes().cluster().as_u128();
         let writes_behind = self.options.write_behind.is_some();
         let losses = Losses::new(cluster, &self.at.path, writes_behind, inodes.clone());
+        // The replay process of `notify` must get other answers than programs do.
+        let caches_names = self.options.freshness == Freshness::Linearizable && !self.options.notify;
         let mounted = Arc::new(Mounted {
+            cached_names: CachedNames::new().filter(|_| caches_names),
             cached_attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
             inodes,
             places,

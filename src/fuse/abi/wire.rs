@@ -37,6 +37,10 @@ struct LockArguments {
 }
 
 const HEADER_BYTES: usize = 40;
+const READ: u32 = 15;
+const WRITE: u32 = 16;
+const RELEASE: u32 = 18;
+const RELEASEDIR: u32 = 29;
 const SETLK: u32 = 32;
 const SETLKW: u32 = 33;
 const FUSE_LK_FLOCK: u32 = 1 << 0;
@@ -58,6 +62,11 @@ pub struct ParsedLock {
 /// The type of a request, as a number of linux/fuse.h.
 pub fn opcode(request: &Request) -> u32 {
     header(request).opcode
+}
+
+/// Whether the thread of a request may have gone on without its reply. A later request can then overtake this one.
+pub fn may_be_asynchronous(request: &Request) -> bool {
+    matches!(opcode(request), READ | WRITE | RELEASE | RELEASEDIR)
 }
 
 /// The node that a request is about.

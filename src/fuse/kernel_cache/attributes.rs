@@ -7,10 +7,6 @@
 //! * The kernel may cache only attributes on which it has [settled](super::inode::KernelInode::settle).
 //! * It is notified only of attributes that it may cache: once, and within the lease under which it got them.
 //!
-//! Absent on purpose: cached names. The kernel drops a name only under the lock of its directory, so two mounts that
-//! create files in one directory could wait for each other. So each step of a path is one request, whose reply also
-//! renews the attributes.
-//!
 //! An entry of the log may touch only a name, and still change the inode behind it: an unlink changes the number of
 //! links, and a `Put` the size. So the mount records for a short time which inode depends on which names.
 

@@ -4,12 +4,10 @@
 //! the size has risen by then, it returns the zeros after the former end. No lock keeps it out, and it sends no request
 //! afterwards. But it does not sleep in between. So a thread that has slept or run since has no dropped page.
 
+use super::threads::Awake;
 use super::times::{LATE_TIME, PROCESS_TIME};
-use crate::abi::caller;
 use std::time::{Duration, Instant};
 
-/// A reader needs nanoseconds from the page to the size. But the kernel counts processor time in ticks of up to 4 ms.
-const RUN_TIME: Duration = Duration::from_millis(5);
 const POLL_PAUSE: Duration = Duration::from_micros(100);
 
 /// Each counts for [`LATE_TIME`] after it was noted.
@@ -42,38 +40,16 @@ impl Readers {
     /// Block until none of them has a page that was dropped before, for [`LATE_TIME`] at most.
     pub fn wait(self) {
         let begun = Instant::now();
-        let mut awake = Vec::from_iter(self.threads.iter().filter_map(|(tid, _)| Some((*tid, Awake::of(*tid)?))));
+        let mut awake = Vec::from_iter(self.threads.iter().filter_map(|(tid, _)| Awake::of(*tid)));
         if self.unknown.is_some() {
             std::thread::sleep(PROCESS_TIME);
         }
         while !awake.is_empty() {
             std::thread::sleep(POLL_PAUSE);
-            awake.retain(|(tid, before)| {
-                let limit = if before.run_time.is_zero() { PROCESS_TIME } else { LATE_TIME };
-                let is_stuck = |now: Awake| now.sleeps == before.sleeps && now.run_time < before.run_time + RUN_TIME;
-                begun.elapsed() < limit && Awake::of(*tid).is_some_and(is_stuck)
+            awake.retain(|thread| {
+                let limit = if thread.run_time.is_zero() { PROCESS_TIME } else { LATE_TIME };
+                begun.elapsed() < limit && thread.is_stalled()
             });
         }
-    }
-}
-
-/// A thread that runs, or waits for a processor.
-struct Awake {
-    sleeps: u64,
-    /// Zero: the kernel does not count it.
-    run_time: Duration,
-}
-
-impl Awake {
-    fn of(tid: u32) -> Option<Awake> {
-        let status = caller::status(tid)?;
-        let field = |key| caller::field(&status, key);
-        field("State:").filter(|state| state.starts_with('R'))?;
-        let counts = std::fs::read_to_string(format!("/proc/{tid}/schedstat")).unwrap_or_default();
-        let nanoseconds = counts.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0);
-        Some(Awake {
-            sleeps: field("voluntary_ctxt_switches:")?.parse().ok()?,
-            run_time: Duration::from_nanos(nanoseconds),
-        })
     }
 }

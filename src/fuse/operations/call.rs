@@ -5,6 +5,7 @@ use crate::abi::errno::{Kind, of_failure};
 use crate::kernel_cache::attributes::CachedAttributes;
 use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
+use crate::kernel_cache::names::CachedNames;
 use crate::kernel_cache::notifier::Notifier;
 use crate::kernel_cache::places::{Places, inode_of};
 use crate::kernel_cache::refresher::Refresher;
@@ -39,6 +40,8 @@ pub struct Mounted {
     /// `None`: before Linux 5.9, or without `/proc`.
     pub refresher: Option<Refresher>,
     pub cached_attributes: CachedAttributes,
+    /// `None`: the kernel caches no names.
+    pub cached_names: Option<Arc<CachedNames>>,
     pub inodes: Arc<KernelInodes>,
     pub places: Arc<Places>,
     /// Directory, thread and user: the kernel may have checked this search with old permissions.

@@ -138,6 +138,7 @@ impl Call {
         if found.kind == FileKind::Directory && found.nlink == 0 && !self.mounted.handles.is_removed_here(ino) {
             Box::pin(self.mounted.replay.replayed(found.change)).await;
         }
+        self.before_search(&found).await;
         let attributes = self.for_kernel(found, purpose).await;
         self.note_recheck(&attributes);
         Ok(Reported { attributes, caller: self.caller() })

@@ -9,6 +9,7 @@ pub mod fencing;
 pub mod forget;
 pub mod locks;
 pub mod names;
+pub mod paths;
 pub mod permissions;
 pub mod snapshots;
 pub mod xattrs;

@@ -11,6 +11,7 @@ use super::permissions::{mode_permits_open, wanted_by_open};
 use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate::{self, CreateMode, RenameOptions};
 use crate::kernel_cache::inode::{Caller, Purpose};
+use crate::kernel_cache::names::UnsentGrant;
 use crate::kernel_cache::times::PROCESS_TIME;
 use crate::state::alias::{SNAPSHOTS, is_alias};
 use crate::state::handles::{LookupGuard, OpenGuard};
@@ -35,6 +36,8 @@ pub struct Entry {
     /// The question that it answers. `None`: it was just changed.
     pub query: Option<Query>,
     pub lookup: LookupGuard,
+    /// `Some`: the kernel may cache the name.
+    pub grant: Option<UnsentGrant>,
     pub caller: Caller,
 }
 
@@ -83,7 +86,11 @@ impl Call {
             }
         };
         self.mounted.locks.indexes.record(found.ino, name.as_encoded_bytes());
-        Ok(Entry { query, ..self.entry(found).await? })
+        let mut entry = self.entry(found).await?;
+        if let Some(Query::Lookup { parent, name }) = &query {
+            entry.grant = self.after_lookup(*parent, name, &found).await;
+        }
+        Ok(Entry { query, ..entry })
     }
 
     pub(super) async fn lookup_and_prefetch(&self, parent: Ino, query: &Query) -> Result<Answer, Errno> {
@@ -107,6 +114,7 @@ impl Call {
             attributes: self.for_kernel(attributes, Purpose::Unknown).await,
             query: None,
             lookup,
+            grant: None,
             caller: self.caller(),
         })
     }
@@ -201,8 +209,10 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
                 Ok(_) => {
+                    self.after_rename(&moved).await;
                     self.mounted.places.note_rename(moved.ino, from_node, to_node);
                     if let Some(other) = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange) {
+                        self.after_rename(&other).await;
                         self.mounted.places.note_rename(other.ino, to_node, from_node);
                     }
                     return Ok(());

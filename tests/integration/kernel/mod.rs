@@ -6,6 +6,7 @@
 //! | [`sequences`] | a local directory gets the same [changes](change) and [observations](observe), and is the oracle |
 //! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
 //! | [`moves`] | directories move between parents on two mounts, while a third program keeps the kernel's locks busy |
+//! | [`paths`] | a directory changes while the kernel caches its name, and the processors are overloaded |
 //! | `tests/models/kernel.rs` | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
 //! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.
@@ -23,6 +24,7 @@ mod findings;
 mod mounts;
 mod moves;
 mod observe;
+mod paths;
 mod races;
 mod sequences;
 
@@ -47,6 +49,8 @@ fn run_seeds() {
         sequences::run(&mounts, seed, size, &findings);
         println!("seed {seed}, after the sequences: {findings}");
         moves::run(&mounts, seed, size, &findings);
+        paths::run(&mounts, seed, size, &findings);
+        println!("seed {seed}, after the paths: {findings}");
         races::run(&mounts, seed, size, &findings);
         mounts.cluster.expect_agreement();
         println!("seed {seed}: {findings}");

@@ -1,4 +1,4 @@
-//! The kernel caches attributes, and still never shows what was there before a completed change.
+//! The kernel caches attributes and busy names, and still never shows what was there before a completed change.
 
 use super::{Mounted, open};
 use keelfs::fuse::Mount;
@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 /// Holds [V1].
 pub fn all(mounted: &Mounted) {
     cached_attributes_need_no_requests(&mounted.mounts[1]);
+    a_busy_directory_needs_no_lookups_until_it_moves(mounted);
     attributes_change_with_names(mounted);
     an_expired_name_is_gone(mounted);
     names_in_use_change_too(mounted);
@@ -37,6 +38,22 @@ fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
     while !is_done() {
         assert!(Instant::now() < end, "never happened: {what}");
         std::thread::sleep(Duration::from_millis(5));
+    }
+}
+
+fn a_busy_directory_needs_no_lookups_until_it_moves(mounted: &Mounted) {
+    let activity = mounted.mounts[1].activity();
+    let lookups = || activity.requests().find(|(name, _)| *name == "lookup").map(|(_, lookups)| lookups.count);
+    for round in 0..5 {
+        let (here, there) = directory(mounted, &format!("busy-{round}"));
+        wait_until("a path without a lookup", || {
+            (0..10).any(|_| {
+                let before = lookups();
+                inode(&there).is_some() && lookups() == before
+            })
+        });
+        fs::rename(&here, here.with_extension("moved")).expect("a rename");
+        assert_eq!(inode(there), None);
     }
 }
 

@@ -16,6 +16,8 @@ pub struct KernelInode {
     pub pages: Pages,
     pub caching: Caching,
     pub replies: Replies,
+    /// Only of a directory.
+    pub(super) name: Option<Box<NameUse>>,
     /// Held while the kernel is being updated, and while a link is being removed.
     pub lock: Arc<tokio::sync::Mutex<()>>,
     pub(super) now: Instant,
@@ -55,6 +57,17 @@ pub struct Caching {
     pub granted: Option<Instant>,
 }
 
+/// The lookups that have found a directory.
+#[derive(Default)]
+pub(super) struct NameUse {
+    /// Of the parent and the name in the last one.
+    pub(super) hash: u64,
+    pub(super) last_lookup: Option<Instant>,
+    /// How many have followed each other closely.
+    pub(super) lookups: u32,
+    pub(super) moved: Option<Instant>,
+}
+
 /// The attributes on which the kernel bases its own decisions.
 #[derive(Clone, Copy)]
 pub(super) struct Accepted {
@@ -90,7 +103,18 @@ impl KernelInode {
     pub fn new(found: &Attributes, now: Instant) -> KernelInode {
         let (accepted, (pages, caching, replies, lock)) = (Accepted::of(found), Default::default());
         let size = Size { least: accepted.size, most: accepted.size, ..Size::default() };
-        KernelInode { newest: *found, accepted, has_new_permissions: false, size, pages, caching, replies, lock, now }
+        KernelInode {
+            newest: *found,
+            accepted,
+            has_new_permissions: false,
+            size,
+            pages,
+            caching,
+            replies,
+            name: None,
+            lock,
+            now,
+        }
     }
 
     /// The following calls happen at this time.

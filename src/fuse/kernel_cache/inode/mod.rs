@@ -3,6 +3,7 @@
 
 mod attributes;
 mod known;
+mod name;
 mod pages;
 mod replies;
 mod size;

@@ -1,0 +1,136 @@
+//! The [grants](super::grants) of a mount, with the kernel's clock and its threads.
+
+use super::grants::{Grant, Grants, Stage};
+use crate::kernel_cache::threads::{self, Awake};
+use keelfs_fs::{Attributes, Ino, Name};
+use parking_lot::{Mutex, MutexGuard};
+use rustix::time::{ClockId, clock_getres, clock_gettime};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// How long the kernel may cache a name. It rounds this up to ticks, which usually take 4 ms.
+pub const NAME_TIME: Duration = Duration::from_micros(3900);
+/// After a wait, no name is cached for so long. So waits take about a hundredth of a program's time at most.
+const PAUSE_TIME: Duration = Duration::from_secs(1);
+/// How often the mount looks for threads that have ended or fallen asleep without another request.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_PAUSE: Duration = Duration::from_millis(1);
+
+pub struct CachedNames(Mutex<State>);
+
+struct State {
+    grants: Grants,
+    paused_until: Duration,
+    next_sweep: Duration,
+}
+
+/// Drop this only after the reply was sent. Until then its thread sleeps, which would pass for having processed it.
+pub struct UnsentGrant {
+    names: Arc<CachedNames>,
+    number: u64,
+}
+
+impl CachedNames {
+    /// `None`: this process cannot observe its callers.
+    pub fn new() -> Option<Arc<CachedNames>> {
+        let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
+        // A name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`).
+        let ticks = NAME_TIME.as_nanos().div_ceil(tick.as_nanos().max(1)) as u32 + 1;
+        let grants = Grants::new(tick * ticks);
+        let state = State { grants, paused_until: Duration::ZERO, next_sweep: Duration::ZERO };
+        threads::has_own_proc().then(|| Arc::new(CachedNames(Mutex::new(state))))
+    }
+
+    /// Record that this thread is about to get a name that the kernel may cache. `None`: the kernel may not.
+    pub fn grant(self: &Arc<Self>, parent: Attributes, name: &Name, directory: Ino, tid: u32) -> Option<UnsentGrant> {
+        let is_paused = now() < self.0.lock().paused_until;
+        if is_paused || !threads::is_visible(tid) {
+            return None;
+        }
+        self.sweep();
+        let number = self.current().grants.add(parent, name.clone(), directory, tid)?;
+        Some(UnsentGrant { names: self.clone(), number })
+    }
+
+    /// This thread waits for the reply to a new request.
+    pub fn note_request(&self, tid: u32) {
+        self.0.lock().grants.note_request(tid, now());
+    }
+
+    pub fn doubtful(&self, parent: &Attributes) -> Vec<Grant> {
+        self.current().grants.doubtful(parent)
+    }
+
+    /// Wait until the kernel uses no name of this directory without asking.
+    pub async fn directory_expired(&self, directory: Ino) {
+        let numbers = self.current().grants.of_directory(directory);
+        for number in numbers {
+            self.expired(number).await;
+        }
+    }
+
+    /// Wait until the name of this grant has expired.
+    pub async fn expired(&self, number: u64) {
+        self.0.lock().paused_until = now() + PAUSE_TIME;
+        let mut observed: Option<Awake> = None;
+        while let Some(stage) = self.stage(number) {
+            if let Stage::Sent { tid } = stage {
+                observed = match observed {
+                    None => Awake::of(tid),
+                    Some(thread) => Some(thread).filter(Awake::is_stalled),
+                };
+                if observed.is_none() {
+                    self.0.lock().grants.note_processed(number, now());
+                }
+            }
+            sleep(POLL_PAUSE).await;
+        }
+    }
+
+    fn stage(&self, number: u64) -> Option<Stage> {
+        self.current().grants.stage(number)
+    }
+
+    fn sweep(&self) {
+        let mut state = self.0.lock();
+        if now() < state.next_sweep {
+            return;
+        }
+        state.next_sweep = now() + SWEEP_INTERVAL;
+        let unprocessed = state.grants.unprocessed();
+        drop(state);
+        for (number, tid) in unprocessed {
+            if Awake::of(tid).is_none() {
+                self.0.lock().grants.note_processed(number, now());
+            }
+        }
+    }
+
+    /// The state without the names that have expired. Ticks can be late, and only the coarse clock follows them.
+    fn current(&self) -> MutexGuard<'_, State> {
+        let mut state = self.0.lock();
+        state.grants.expire(read_clock(ClockId::MonotonicCoarse));
+        state
+    }
+}
+
+impl UnsentGrant {
+    pub fn withdraw(self) {
+        self.names.0.lock().grants.withdraw(self.number);
+    }
+}
+
+impl Drop for UnsentGrant {
+    fn drop(&mut self) {
+        self.names.0.lock().grants.note_sent(self.number);
+    }
+}
+
+fn now() -> Duration {
+    read_clock(ClockId::Monotonic)
+}
+
+fn read_clock(clock: ClockId) -> Duration {
+    Duration::try_from(clock_gettime(clock)).unwrap_or_default()
+}

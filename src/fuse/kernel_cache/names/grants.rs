@@ -1,0 +1,121 @@
+//! The names that the kernel may have cached. Nothing here reads a clock, so a model can drive it.
+
+use keelfs_fs::{Attributes, Ino, Name};
+use std::time::Duration;
+
+/// Each request searches all grants. A busy program has about ten.
+const GRANTS_MAX: usize = 128;
+
+/// One reply that lets the kernel cache the name of a directory.
+#[derive(Clone)]
+pub struct Grant {
+    pub number: u64,
+    pub name: Name,
+    pub directory: Ino,
+    /// The name is right as long as the parent has these attributes.
+    pub parent: Attributes,
+    pub stage: Stage,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    Unsent { tid: u32 },
+    Sent { tid: u32 },
+    Processed { expires: Duration },
+}
+
+pub struct Grants {
+    grants: Vec<Grant>,
+    last_number: u64,
+    /// The longest time for which the kernel uses a name after the reply was processed.
+    lifetime: Duration,
+}
+
+impl Grants {
+    pub fn new(lifetime: Duration) -> Grants {
+        Grants { grants: Vec::new(), last_number: 0, lifetime }
+    }
+
+    /// Returns the number of the new grant. `None`: there are too many.
+    pub fn add(&mut self, parent: Attributes, name: Name, directory: Ino, tid: u32) -> Option<u64> {
+        if self.grants.len() >= GRANTS_MAX {
+            return None;
+        }
+        self.last_number += 1;
+        self.grants.push(Grant { number: self.last_number, name, directory, parent, stage: Stage::Unsent { tid } });
+        Some(self.last_number)
+    }
+
+    /// The reply does not let the kernel cache the name after all.
+    pub fn withdraw(&mut self, number: u64) {
+        self.grants.retain(|grant| grant.number != number);
+    }
+
+    pub fn note_sent(&mut self, number: u64) {
+        if let Some(grant) = self.find(number)
+            && let Stage::Unsent { tid } = grant.stage
+        {
+            grant.stage = Stage::Sent { tid };
+        }
+    }
+
+    pub fn note_processed(&mut self, number: u64, now: Duration) {
+        let expires = now + self.lifetime;
+        if let Some(grant) = self.find(number)
+            && let Stage::Sent { .. } = grant.stage
+        {
+            grant.stage = Stage::Processed { expires };
+        }
+    }
+
+    /// A thread that sends a request has processed its last reply, even if the sender has not recorded it as sent yet.
+    pub fn note_request(&mut self, tid: u32, now: Duration) {
+        for grant in &mut self.grants {
+            if [Stage::Unsent { tid }, Stage::Sent { tid }].contains(&grant.stage) {
+                grant.stage = Stage::Processed { expires: now + self.lifetime };
+            }
+        }
+    }
+
+    /// Forget the names that have expired by this tick of the kernel's clock.
+    pub fn expire(&mut self, last_tick: Duration) {
+        self.grants.retain(|grant| !matches!(grant.stage, Stage::Processed { expires } if expires <= last_tick));
+    }
+
+    /// `None`: the name has expired.
+    pub fn stage(&mut self, number: u64) -> Option<Stage> {
+        self.find(number).map(|grant| grant.stage)
+    }
+
+    /// The grants in this parent from before its last change.
+    pub fn doubtful(&self, parent: &Attributes) -> Vec<Grant> {
+        self.grants.iter().filter(|grant| grant.parent.ino == parent.ino && grant.parent != *parent).cloned().collect()
+    }
+
+    /// The numbers of the grants of any name of this directory.
+    pub fn of_directory(&self, directory: Ino) -> Vec<u64> {
+        self.grants.iter().filter(|grant| grant.directory == directory).map(|grant| grant.number).collect()
+    }
+
+    /// The number and the thread of each reply that was sent, but may be unprocessed.
+    pub fn unprocessed(&self) -> Vec<(u64, u32)> {
+        let sent = |grant: &Grant| match grant.stage {
+            Stage::Sent { tid } => Some((grant.number, tid)),
+            Stage::Unsent { .. } | Stage::Processed { .. } => None,
+        };
+        self.grants.iter().filter_map(sent).collect()
+    }
+
+    fn find(&mut self, number: u64) -> Option<&mut Grant> {
+        self.grants.iter_mut().find(|grant| grant.number == number)
+    }
+}
+
+impl Grant {
+    /// Whether the kernel may go on using the name after a change of the parent. `found`: what is known to be at the
+    /// name now. After a change of permissions, lookups must reach the mount, which checks them again.
+    pub fn survives(&self, parent: &Attributes, found: Option<Ino>) -> bool {
+        let permissions = |inode: &Attributes| (inode.mode, inode.uid, inode.gid);
+        found == Some(self.directory) && permissions(parent) == permissions(&self.parent)
+    }
+}
