@@ -190,6 +190,11 @@ impl Shadow {
             || items.saturating_mul(ITEM_BYTES).saturating_add(self.xattr_bytes) > BYTES_MAX
     }
 
+    /// The inodes that a command reads or changes, as far as the shadow knows its names.
+    pub fn uses(&self, command: &Command) -> Vec<Ino> {
+        self.state.uses(command)
+    }
+
     /// Whether the cluster would refuse this command until the delegation has ended, as far as the shadow can tell.
     pub fn is_used_by(&self, command: &Command) -> bool {
         self.state.uses(command).into_iter().any(|ino| self.holds(ino))
@@ -261,6 +266,9 @@ impl Shadow {
                 Some(found) => self.answer(&Query::Attributes { ino: found.ino }),
                 None => self.knows(*parent, name).then(|| self.state.answer(query)),
             },
+            Query::ReadDirectory { ino, .. } => self.complete.contains(ino).then(|| self.state.answer(query)),
+            // This fails unless both directories are held.
+            Query::Parent { .. } => self.state.answer(query).ok().map(Ok),
             Query::Xattr { name, .. } if syntax::virtual_name(name).is_some() => None,
             Query::Attributes { ino }
             | Query::ReadLink { ino }

@@ -9,6 +9,9 @@ use keelfs_fs::*;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 
+/// The entries in one page of a mount's listing. A cached page serves only a query of the same size.
+pub const PAGE_ENTRIES: u32 = 256;
+
 /// A query whose answer is a `T`.
 pub struct Ask<T> {
     pub query: Query,

@@ -136,7 +136,9 @@ impl Volume {
         };
         Box::pin(async move {
             let look_up = |query| self.query(query, deadline);
-            if let Some(reply) = behind.queue(within, credentials, (&command, &body), look_up, deadline).await? {
+            let prefetch = |query| self.prefetch(query, deadline);
+            let queued = behind.queue(within, credentials, (&command, &body), look_up, prefetch, deadline).await?;
+            if let Some(reply) = queued {
                 return Ok(reply);
             }
             let sent = Instant::now();

@@ -79,8 +79,7 @@ impl Holder {
 }
 
 fn without_indexes(answer: Result<Answer, Refusal>) -> Result<Answer, Refusal> {
-    let Ok(Answer::Attributes(found)) = answer else { return answer };
-    Ok(Answer::Attributes(Attributes { version: LogIndex(0), change: LogIndex(0), ..found }))
+    Ok(answer?.map_attributes(|found| Attributes { version: LogIndex(0), change: LogIndex(0), ..found }))
 }
 
 proptest! {

@@ -11,15 +11,13 @@ use crate::abi::translate::file_type;
 use crate::state::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino};
-use keelfs_volume::ask::{self, Ask, Page};
+use keelfs_volume::ask::{self, Ask, PAGE_ENTRIES, Page};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use tokio::sync::OwnedMutexGuard;
 
 const OFFSET_DOT: u64 = 1;
 const OFFSET_DOT_DOT: u64 = 2;
-/// Entries of one query. A reply buffer of 32 KiB holds some hundreds.
-const PAGE_ENTRIES: u32 = 256;
 
 /// The reply to a listing request, which is filled entry by entry.
 pub trait Listing {

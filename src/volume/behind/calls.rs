@@ -3,6 +3,8 @@
 use super::holder::Holder;
 use super::policy::Reason;
 use super::programs::Programs;
+use super::walk::Forecast;
+use crate::ask;
 use crate::client::caller;
 use crate::protocol::check_body;
 use crate::results::Failure;
@@ -21,6 +23,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
+
+/// The most directories that are listed ahead for one grant.
+const LISTINGS_AHEAD_MAX: usize = 64;
 
 /// How a volume writes behind.
 pub struct WriteBehind {
@@ -62,12 +67,22 @@ pub(crate) struct Behind {
 enum Next {
     Done(Result<Reply, Refusal>),
     LookUp(Location),
+    LookAhead(Forecast),
     Synchronous(Reason),
     /// Changes were lost since its caller was admitted.
     Admit,
 }
 
+/// What was found out for a command that the shadow cannot execute yet.
+#[derive(Default)]
+struct Preparation {
+    /// What lookups have found at the names of the command.
+    found: Vec<(Location, Option<Ino>)>,
+    has_looked_ahead: bool,
+}
+
 type Asked<'a> = BoxFuture<'a, Result<Answer, Failure>>;
+type Prefetched<'a> = BoxFuture<'a, Option<Answer>>;
 
 impl Behind {
     pub fn new(shared: Arc<Shared>, options: WriteBehind) -> Behind {
@@ -109,6 +124,7 @@ impl Behind {
         credentials: Credentials,
         (command, body): (&Command, &Bytes),
         look_up: impl Fn(Query) -> Asked<'a>,
+        prefetch: impl Fn(Query) -> Prefetched<'a>,
         deadline: Instant,
     ) -> Result<Option<Reply>, Failure> {
         check_body(command, body)?;
@@ -121,7 +137,7 @@ impl Behind {
         // Waiters exist only in the cluster.
         let mut at_once = command.clone();
         let would_wait = if let Command::Lock { wait, .. } = &mut at_once { std::mem::take(wait) } else { false };
-        let mut found = Vec::new();
+        let mut preparation = Preparation::default();
         // A program that has lost changes must still be able to unlock.
         let needs_admission = !is_about_locks(command);
         let mut admitted = if needs_admission { self.admit_caller().await? } else { 0 };
@@ -130,20 +146,24 @@ impl Behind {
                 if needs_admission && holder.lost != admitted {
                     return Some(Next::Admit);
                 }
-                self.try_queue(holder, within, credentials, (&at_once, body), &mut found)
+                self.try_queue(holder, within, credentials, (&at_once, body), &mut preparation)
             };
             match self.until(deadline, next).await? {
                 Next::Admit => admitted = self.admit_caller().await?,
                 Next::Done(Err(Refusal::LockConflict)) if would_wait => break Reason::Command,
                 Next::Done(outcome) => return Ok(Some(outcome?)),
                 Next::Synchronous(reason) => break reason,
+                Next::LookAhead(forecast) => {
+                    self.look_ahead(forecast, &prefetch).await;
+                    preparation.has_looked_ahead = true;
+                }
                 Next::LookUp(at) => match look_up(Query::Lookup { parent: at.parent, name: at.name.clone() }).await {
                     Ok(Answer::Attributes(it))
                         if it.kind != FileKind::Directory || !matches!(command, Command::Rename { .. }) =>
                     {
-                        found.push((at, Some(it.ino)));
+                        preparation.found.push((at, Some(it.ino)));
                     }
-                    Err(Failure::Refused(Refusal::NoSuchName)) => found.push((at, None)),
+                    Err(Failure::Refused(Refusal::NoSuchName)) => preparation.found.push((at, None)),
                     Ok(_) | Err(Failure::Refused(_)) => break Reason::Command,
                     Err(failure) => return Err(failure),
                 },
@@ -156,14 +176,40 @@ impl Behind {
         Ok(None)
     }
 
-    /// `found`: what lookups have found at the names of the command. `None`: the command must wait for the sender.
+    /// List the trees that a walk reaches next, so that the next grant has their inodes. The program finds these
+    /// listings in memory later. This stops at a directory that others use.
+    async fn look_ahead<'a>(&self, forecast: Forecast, prefetch: &impl Fn(Query) -> Prefetched<'a>) {
+        let Forecast { entered: mut predicted, mut trees, inodes_max } = forecast;
+        for _ in 0..LISTINGS_AHEAD_MAX {
+            let Some(directory) = trees.pop() else { break };
+            let listing = prefetch(ask::read_directory(directory, 0, ask::PAGE_ENTRIES).query).await;
+            let Some(Answer::Directory { entries, .. }) = listing else { break };
+            let mut inodes = vec![directory];
+            for DirectoryEntry { attributes, .. } in entries.iter().rev() {
+                match attributes.kind {
+                    FileKind::Directory => trees.push(attributes.ino),
+                    _ => inodes.push(attributes.ino),
+                }
+            }
+            let holder = self.holder.lock();
+            let is_shared = inodes.iter().any(|ino| holder.policy.is_paused(*ino, Instant::now()));
+            inodes.retain(|ino| !holder.holds(*ino));
+            if is_shared || predicted.len() + inodes.len() > inodes_max {
+                break;
+            }
+            predicted.extend(inodes);
+        }
+        self.holder.lock().predicted = predicted;
+    }
+
+    /// `None`: the command must wait for the sender.
     fn try_queue(
         &self,
         holder: &mut Holder,
         within: Option<SessionId>,
         credentials: Credentials,
         (command, body): (&Command, &Bytes),
-        found: &mut Vec<(Location, Option<Ino>)>,
+        Preparation { found, has_looked_ahead }: &mut Preparation,
     ) -> Option<Next> {
         let shadow = match &holder.delegation {
             _ if holder.is_closing || caller::is_gone() => return Some(Next::Synchronous(Reason::Command)),
@@ -179,7 +225,11 @@ impl Behind {
             Plan::Never => return Some(Next::Synchronous(Reason::Command)),
             _ if command.changed_content().is_some_and(is_mapped) => return Some(Next::Synchronous(Reason::Mapped)),
             Plan::Ready { file } => {
-                holder.policy.note_change(None, Instant::now());
+                let now = Instant::now();
+                holder.policy.note_change(None, now);
+                for ino in shadow.uses(command) {
+                    holder.walk.note_changed(ino, now);
+                }
                 return self.execute(holder, credentials, (command, body), file).map(Next::Done);
             }
             Plan::Lacks { inodes, names } => (inodes, names),
@@ -192,6 +242,9 @@ impl Behind {
         }
         if let Some(unknown) = names.into_iter().find(|name| found.iter().all(|(at, _)| at != name)) {
             return Some(Next::LookUp(unknown));
+        }
+        if !*has_looked_ahead && let Some(forecast) = holder.walk.forecast(&inodes) {
+            return Some(Next::LookAhead(forecast));
         }
         holder.wanted.get_or_insert_default().extend(inodes);
         None
@@ -357,7 +410,10 @@ impl Behind {
     }
 
     pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
-        self.holder.lock().policy.note_listed(directory, entries, Instant::now());
+        let now = Instant::now();
+        let mut holder = self.holder.lock();
+        holder.policy.note_listed(directory, entries, now);
+        holder.walk.note_listed(directory, entries, now);
     }
 
     pub fn status(&self) -> WriteBehindStatus {

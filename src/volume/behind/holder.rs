@@ -3,6 +3,7 @@
 use super::clock::LeaderClock;
 use super::policy::{Policy, Reason};
 use super::queue::{Load, Queue};
+use super::walk::Walk;
 use keelfs_base::limits::{DELEGATION_LIFETIMES_NS, QUEUED_ITEMS_MAX};
 use keelfs_fs::{
     CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Object, Queued, QueuedStep, Receipt, SessionId, Shadow,
@@ -24,6 +25,9 @@ pub struct Holder {
     pub delegation: Option<Delegation>,
     pub queue: Queue,
     pub policy: Policy,
+    pub walk: Walk,
+    /// What the next grant asks for too, because the walk will get there.
+    pub predicted: Vec<Ino>,
     /// What callers wait for, and what the grant on its way has of that.
     pub wanted: Option<BTreeSet<Ino>>,
     asked: Option<Vec<Ino>>,
@@ -104,16 +108,19 @@ impl Holder {
 
     fn ask(&mut self, lifetime: Duration, now: Instant) {
         let Some(wanted) = self.wanted.take() else { return };
+        let predicted = std::mem::take(&mut self.predicted);
         let is_new = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
         let asked: Vec<Ino> = wanted.into_iter().filter(is_new).take(QUEUED_ITEMS_MAX).collect();
         if asked.is_empty() && self.delegation.as_ref().is_none_or(|it| it.shadow.has_numbers()) {
             return;
         }
-        let ahead = asked
-            .iter()
-            .flat_map(|ino| self.policy.beside(*ino, now))
-            .filter(|ino| is_new(ino) && !asked.contains(ino));
-        let inodes = asked.iter().chain(ahead).copied().take(QUEUED_ITEMS_MAX).collect();
+        let beside = asked.iter().flat_map(|ino| self.policy.beside(*ino, now));
+        let mut inodes = asked.clone();
+        for ino in beside.chain(&predicted) {
+            if inodes.len() < QUEUED_ITEMS_MAX && is_new(ino) && !inodes.contains(ino) {
+                inodes.push(*ino);
+            }
+        }
         self.queue.push(QueuedStep::Grant(Grant {
             inodes,
             format: FORMAT,
@@ -181,6 +188,8 @@ impl Holder {
 
     fn forget(&mut self) {
         self.policy.note_return(self.delegation.take().is_some_and(|it| it.is_recalled), Instant::now());
-        (self.wanted, self.asked) = (None, None);
+        self.wanted = None;
+        self.asked = None;
+        self.predicted.clear();
     }
 }

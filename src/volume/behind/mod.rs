@@ -4,7 +4,7 @@
 //! | a call | waits for |
 //! |---|---|
 //! | a change or a query that the shadow can answer | nothing, unless the delegation is being returned |
-//! | a read of contents or of a listing | the queued changes of that inode |
+//! | a read of contents, or another listing | the queued changes of that inode |
 //! | `sync`, a synchronous command, a query for what only the cluster computes | all queued changes |
 //!
 //! So the cluster has a prefix of the completed changes. [`loss`] says what happens if the rest cannot be sent.
@@ -17,6 +17,7 @@ mod policy;
 mod programs;
 mod queue;
 mod sender;
+mod walk;
 
 pub(crate) use calls::Behind;
 pub use calls::{WriteBehind, WriteBehindStatus};

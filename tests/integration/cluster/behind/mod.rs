@@ -156,3 +156,8 @@ fn a_time_without_a_majority_loses_nothing() {
     "#,
     );
 }
+
+#[test]
+fn a_walk_borrows_ahead_only_within_its_tree() {
+    run(&Cluster::start(1, [1]), include_str!("walks.sh"));
+}
