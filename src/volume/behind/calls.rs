@@ -57,8 +57,11 @@ pub(crate) struct Behind {
     pub(crate) programs: OnceLock<Arc<dyn Programs>>,
     /// Tells what a command needs while there is no delegation.
     empty: Shadow,
-    /// To the sender: somebody waits. From it: the holder has changed.
+    /// To the sender: somebody waits.
     pub(super) urgent: Notify,
+    /// To the sender: the queue has enough data for a request.
+    pub(super) filled: Notify,
+    /// From the sender: the holder has changed.
     pub(super) progress: Notify,
     pub(super) warnings: Repeated,
 }
@@ -86,8 +89,17 @@ type Prefetched<'a> = BoxFuture<'a, Option<Answer>>;
 
 impl Behind {
     pub fn new(shared: Arc<Shared>, options: WriteBehind) -> Behind {
-        let (holder, programs, urgent, progress, warnings) = Default::default();
-        Behind { shared, options, holder, programs, empty: Shadow::new(SessionId(0)), urgent, progress, warnings }
+        Behind {
+            shared,
+            options,
+            holder: Mutex::default(),
+            programs: OnceLock::new(),
+            empty: Shadow::new(SessionId(0)),
+            urgent: Notify::new(),
+            filled: Notify::new(),
+            progress: Notify::new(),
+            warnings: Repeated::default(),
+        }
     }
 
     /// Wait until the sender has made `check` succeed.
@@ -270,6 +282,7 @@ impl Behind {
             holder.queue.push_change(change, body.clone(), file, touched);
             if holder.queue.bytes >= BODY_BYTES_MAX {
                 self.urgent.notify_one();
+                self.filled.notify_one();
             }
             reply
         }))

@@ -72,6 +72,11 @@ impl Delegation {
         self.phase == Phase::InUse && since_boot() < self.valid_until
     }
 
+    /// Whether it must be returned, however busy the client is.
+    fn is_due(&self, now: Instant) -> bool {
+        !self.is_usable() || self.shadow.is_full() || now > self.begun + HOLD_TIME
+    }
+
     pub fn end(&mut self) {
         self.phase = self.phase.max(Phase::Ending);
     }
@@ -94,9 +99,7 @@ impl Holder {
     pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> (Vec<Queued>, Load) {
         match &mut self.delegation {
             Some(it) if it.phase == Phase::ReturnQueued => {}
-            Some(it)
-                if !it.is_usable() || it.shadow.is_full() || self.policy.is_idle(now) || now > it.begun + HOLD_TIME =>
-            {
+            Some(it) if it.is_due(now) || self.policy.is_idle(now) => {
                 it.phase = Phase::ReturnQueued;
                 self.queue.push(QueuedStep::Return);
             }
@@ -104,6 +107,12 @@ impl Holder {
             _ => {}
         }
         self.queue.take()
+    }
+
+    /// The entries of a request that need not wait for those in flight. `None` also if a grant or the return is due.
+    pub fn further_request(&mut self, now: Instant) -> Option<(Vec<Queued>, Load)> {
+        let is_steady = !self.delegation.as_ref()?.is_due(now) && self.wanted.is_none();
+        if is_steady && self.queue.has_stream() { Some(self.queue.take()) } else { None }
     }
 
     fn ask(&mut self, lifetime: Duration, now: Instant) {

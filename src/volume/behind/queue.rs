@@ -14,6 +14,8 @@ const HEADER_BYTES_MAX: usize = COMMAND_BYTES_MAX / 4 * 3;
 const CHANGE_BYTES: usize = 64;
 /// The cluster is taken to accept at least so many bytes a second.
 const RATE_MIN: usize = 256 << 10;
+/// Below this rate the link is the limit, and requests in flight would only delay each other.
+const STREAM_RATE_MIN: usize = 4 << 20;
 /// A request that takes less says nothing against a higher rate, because it may just have been small.
 const SLOW_TIME: Duration = Duration::from_millis(200);
 
@@ -75,6 +77,13 @@ impl Queue {
     pub fn has_space(&self) -> bool {
         let bytes_max = self.rate.clamp(RATE_MIN, QUEUE_BYTES_MAX - BODY_BYTES_MAX - COMMAND_BYTES_MAX);
         self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_max
+    }
+
+    /// Whether the link is fast, and only changes are unsent, with enough data for a request.
+    pub fn has_stream(&self) -> bool {
+        self.rate >= STREAM_RATE_MIN
+            && self.unsent.iter().all(|(entry, _)| matches!(entry.step, QueuedStep::Changes(_)))
+            && self.unsent.iter().map(|(_, load)| load.body_bytes).sum::<usize>() >= BODY_BYTES_MAX
     }
 
     /// Whether more than locks and closes is unconfirmed.

@@ -1,16 +1,23 @@
-//! The task that sends the queue: one request at a time, until the cluster has it or the session has ended. It never
-//! waits for a synchronous command, so holders cannot deadlock.
+//! The task that sends the queue, until the cluster has it or the session has ended. It never waits for a synchronous
+//! command, so holders cannot deadlock.
+//!
+//! It sends one request at a time, except for the data of large files: with several requests in flight, the network and
+//! the disks work at the same time. The cluster refuses an entry that has overtaken an earlier one.
 
 use super::calls::Behind;
 use super::holder::Sent;
+use super::queue::Load;
 use crate::protocol::Flush;
 use crate::results::Failure;
 use crate::session::Session;
 use crate::session::current::State;
 use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
 use keelfs_base::limits::BODY_BYTES_MAX;
-use keelfs_fs::{Cause, Queued, Receipt, Refusal};
+use keelfs_fs::{Cause, Queued, QueuedStep, Receipt, Refusal};
 use keelfs_raft::since_boot;
+use std::collections::VecDeque;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -25,6 +32,27 @@ const TRY_TIME: Duration = Duration::from_secs(2);
 const TRY_TIME_MAX: Duration = Duration::from_secs(8);
 /// The slowest link that is waited for. A try ends earlier if its node falls silent, or loses the leader.
 const BYTES_PER_SECOND_MIN: usize = 16 << 10;
+/// The most requests in flight.
+const FLIGHTS_MAX: usize = 4;
+
+/// A request that the cluster has not confirmed yet.
+struct Flight {
+    flush: Flush,
+    body: Bytes,
+    load: Load,
+    sent: Sent,
+}
+
+impl Flight {
+    fn new(session: &Session, (entries, load): (Vec<Queued>, Load)) -> Flight {
+        let body = match &load.bodies[..] {
+            [only] => only.clone(),
+            several => several.concat().into(),
+        };
+        let sent = Sent { at: Instant::now(), since_boot: since_boot() };
+        Flight { flush: request(session, entries), body, load, sent }
+    }
+}
 
 pub async fn run(behind: Weak<Behind>) {
     let mut session = None;
@@ -74,16 +102,52 @@ impl Behind {
     }
 
     async fn send_next(&self, session: &Session) {
-        let (entries, load) = self.holder.lock().next_request(self.options.lifetime, Instant::now());
-        let Some(last) = entries.last().map(|entry| entry.number) else { return self.poll(session).await };
-        let flush = request(session, entries);
-        let sent = Sent { at: Instant::now(), since_boot: since_boot() };
-        let sending = Duration::from_secs((load.bytes() / BYTES_PER_SECOND_MIN) as u64);
-        let delivered = self.deliver(&flush, load.bodies.concat().into(), sending).await;
+        let next = self.holder.lock().next_request(self.options.lifetime, Instant::now());
+        let first = Flight::new(session, next);
+        if first.flush.entries.is_empty() {
+            return self.poll(session).await;
+        }
+        for flight in self.stream(session, first).await {
+            let delivered = self.repeat(&flight).await;
+            self.finish(session, flight, delivered);
+        }
+    }
+
+    /// Send this request, and further ones while the queue has enough data. This ends at the first request that must be
+    /// repeated. Returns that one, and those after it.
+    async fn stream(&self, session: &Session, first: Flight) -> VecDeque<Flight> {
+        // A receipt describes the state after all entries that have arrived. So a grant or a return travels alone.
+        let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
+        let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, TRY_TIME)]);
+        let mut flights = VecDeque::from([first]);
+        while !flights.is_empty() {
+            while has_only_changes && flights.len() < FLIGHTS_MAX {
+                let Some(next) = self.holder.lock().further_request(Instant::now()) else { break };
+                let flight = Flight::new(session, next);
+                tries.push_back(self.try_to_deliver(&flight, TRY_TIME));
+                flights.push_back(flight);
+            }
+            let tried = tokio::select! {
+                biased;
+                tried = tries.next() => tried.flatten(),
+                () = self.filled.notified() => continue,
+            };
+            let Some(delivered) = tried else { break };
+            if let Some(oldest) = flights.pop_front() {
+                self.finish(session, oldest, delivered);
+            }
+        }
+        flights
+    }
+
+    /// Take the result of the oldest request.
+    fn finish(&self, session: &Session, flight: Flight, delivered: Result<Receipt, Refusal>) {
+        let Flight { flush, load, sent, .. } = flight;
+        let last = flush.entries.last().map_or(0, |entry| entry.number);
         let received = Instant::now();
         let mut holder = self.holder.lock();
         match delivered {
-            // Closing may have given the queue up.
+            // The queue was given up: by closing, or after the refusal of an earlier request.
             _ if holder.queue.confirmed >= last => {}
             Ok(receipt) => {
                 holder.queue.confirm(last, &load, received - sent.at);
@@ -108,18 +172,36 @@ impl Behind {
         if holder.queue.bytes >= BODY_BYTES_MAX || holder.delegation.as_ref().is_some_and(|it| !it.is_usable()) {
             self.urgent.notify_one();
         }
+        self.progress.notify_waiters();
     }
 
-    async fn deliver(&self, flush: &Flush, body: Bytes, sending: Duration) -> Result<Receipt, Refusal> {
+    async fn repeat(&self, flight: &Flight) -> Result<Receipt, Refusal> {
         let mut time = TRY_TIME;
         loop {
-            match self.shared.client.flush(flush, &body, Instant::now() + time + sending).await {
-                Ok(receipt) => return Ok(receipt),
-                Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::Invalid))) => return Err(refusal),
-                Err(_) if self.is_closed() => return Err(Refusal::SessionEnded),
-                Err(_) => sleep(GATHER_TIME).await,
-            }
+            sleep(GATHER_TIME).await;
             time = TRY_TIME_MAX.min(time * 2);
+            if let Some(delivered) = self.try_to_deliver(flight, time).await {
+                return delivered;
+            }
+        }
+    }
+
+    /// `None`: the request must be repeated.
+    fn try_to_deliver(
+        &self,
+        flight: &Flight,
+        time: Duration,
+    ) -> impl Future<Output = Option<Result<Receipt, Refusal>>> + use<'_> {
+        let sending = Duration::from_secs((flight.load.bytes() / BYTES_PER_SECOND_MIN) as u64);
+        let flush = flight.flush.clone();
+        let body = flight.body.clone();
+        async move {
+            match self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await {
+                Ok(receipt) => Some(Ok(receipt)),
+                Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::Invalid))) => Some(Err(refusal)),
+                Err(_) if self.is_closed() => Some(Err(Refusal::SessionEnded)),
+                Err(_) => None,
+            }
         }
     }
 

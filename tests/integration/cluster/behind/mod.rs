@@ -161,3 +161,9 @@ fn a_time_without_a_majority_loses_nothing() {
 fn a_walk_borrows_ahead_only_within_its_tree() {
     run(&Cluster::start(1, [1]), include_str!("walks.sh"));
 }
+
+/// Holds [D7].
+#[test]
+fn a_large_file_arrives_whole_when_a_node_dies_with_requests_in_flight() {
+    run(&Cluster::start(3, []), include_str!("stream.sh"));
+}
