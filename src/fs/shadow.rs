@@ -5,6 +5,7 @@
 //! versions, change indexes and fencing tokens, which are lower.
 
 use crate::interface::description::Operand;
+use crate::interface::queueing::Exception;
 use crate::state::events::Events;
 use crate::state::inode::Inode;
 use crate::state::locks::InodeLocks;
@@ -214,14 +215,10 @@ impl Shadow {
     }
 
     pub fn plan(&self, command: &Command) -> Plan {
-        // These can need more of a quota than the queue has reserved.
-        let moves_data = match command {
-            Command::Rename { from, to, .. } => from.parent != to.parent,
-            _ => matches!(command, Command::Link { .. } | Command::LinkNameless { .. } | Command::Allocate { .. }),
-        };
-        // The node of a limited key must see a file without a name to let the client read it.
-        let is_hidden = self.is_limited && matches!(command, Command::MakeNameless { .. });
-        if !self.state.may_be_queued(command) || is_hidden || self.has_quotas && moves_data {
+        let Some(queueing) = command.queueing() else { return Plan::Never };
+        let is_hidden = self.is_limited && matches!(queueing.exception, Some(Exception::LimitedKey));
+        let may_exceed_quota = self.has_quotas && queueing.may_exceed_reserve;
+        if is_hidden || may_exceed_quota || !self.state.may_be_queued(command) {
             return Plan::Never;
         }
         let inodes: Vec<Ino> = self.state.uses(command).into_iter().filter(|ino| !self.holds(*ino)).collect();

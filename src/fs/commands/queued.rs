@@ -6,12 +6,13 @@
 
 use super::grants::NAMES_MAX;
 use crate::interface::description::Operand;
+use crate::interface::queueing::{Exception, Versions};
 use crate::state::delegations::{Queue, Share};
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{
     CLOCK_AHEAD_NS_MAX, COURTESY_FORMAT, COURTESY_NS, Cause, Change, Command, Defect, Ino, LossCause, NANOS_PER_SECOND,
-    NewNode, Outcome, Queued, QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
+    Outcome, Queued, QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
 };
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 
@@ -19,11 +20,15 @@ impl State {
     pub(super) fn apply_queued(&mut self, entry: &Entry, Queued { number, step }: &Queued) -> Outcome {
         let first = Queue { next: Some(*number), numbers: 0..0, clock: entry.clock };
         let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(first);
-        match queue.next.ok_or(Refusal::Invalid)? {
-            next if *number < next => return Ok(Reply::Done),
-            next if *number > next => return Err(Refusal::Raced),
-            _ => (queue.next, queue.clock) = (number.checked_add(1), queue.clock.max(entry.clock)),
+        let next = queue.next.ok_or(Refusal::Invalid)?;
+        if *number < next {
+            return Ok(Reply::Done);
         }
+        if *number > next {
+            return Err(Refusal::Raced);
+        }
+        queue.next = number.checked_add(1);
+        queue.clock = queue.clock.max(entry.clock);
         match step {
             QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
             QueuedStep::Return => self.put_delegation(entry.session, None),
@@ -135,26 +140,28 @@ impl State {
 
     /// Whether the inodes that a command uses are enough to predict its result.
     pub(crate) fn may_be_queued(&self, command: &Command) -> bool {
-        let needs_more = match command {
-            Command::Rename { from, .. } => {
-                self.dentry(from.parent, &from.name).is_some_and(|moved| self.directory(moved.ino).is_ok())
+        let Some(queueing) = command.queueing() else { return false };
+        match queueing.exception {
+            Some(Exception::Directory(at)) => {
+                self.dentry(at.parent, &at.name).is_none_or(|moved| self.directory(moved.ino).is_err())
             }
-            Command::Link { ino, .. } | Command::LinkNameless { ino, .. } => {
-                self.inode(*ino).is_ok_and(|inode| inode.nlink >= NAMES_MAX)
-            }
-            _ => false,
-        };
-        command.describe().may_be_queued && !needs_more
+            Some(Exception::ManyNames(ino)) => self.inodes.get(&ino).is_none_or(|inode| inode.nlink < NAMES_MAX),
+            // Only the client itself would suffer, so its shadow checks this.
+            Some(Exception::LimitedKey) | None => true,
+        }
     }
 
     /// The file that may get a new version from a queued command.
     pub(crate) fn versioned(&self, command: &Command, made: Option<Ino>) -> Option<Ino> {
-        match command {
-            Command::Make { node: NewNode::File, .. } | Command::MakeNameless { .. } => made,
-            Command::Rename { from, to, .. } => {
-                self.dentry(to.parent, &to.name).and(self.dentry(from.parent, &from.name)).map(|moved| moved.ino)
+        match command.queueing()?.versions {
+            Versions::Nothing => None,
+            Versions::NewFile => made,
+            Versions::Content(ino) => Some(ino),
+            Versions::Replacement { from, to } => {
+                let replaces = self.dentry(to.parent, &to.name).is_some();
+                let moved = self.dentry(from.parent, &from.name)?;
+                replaces.then_some(moved.ino)
             }
-            _ => command.changed_content(),
         }
     }
 
@@ -168,20 +175,5 @@ impl State {
         let is_progress = matches!(command, Command::Queued(queued) if Some(queued.number) == queue.next);
         let may_be_sending = self.format >= COURTESY_FORMAT && self.clock < queue.clock.after(COURTESY_NS);
         delegation.within.is_none() && (is_progress || may_be_sending)
-    }
-}
-
-impl Command {
-    /// The file whose content a command changes that may be queued.
-    pub fn changed_content(&self) -> Option<Ino> {
-        match self {
-            Command::Write { ino, .. } | Command::Append { ino, .. } | Command::Allocate { ino, .. } => Some(*ino),
-            Command::SetAttributes { ino, changes } => changes.size.map(|_| *ino),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn creates(&self) -> bool {
-        matches!(self, Command::Make { .. } | Command::MakeNameless { .. })
     }
 }

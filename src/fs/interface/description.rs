@@ -1,4 +1,5 @@
-//! All that is known of a command without executing it. A new command needs one arm in [`Command::describe`].
+//! All that is known of a command without executing it. No field has a default, so that a new command compiles only when
+//! it has answered every question. Those of write-behind are in `queueing.rs`.
 
 use super::command::{AllocateMode, Command, LockMode, Queued, QueuedStep, RenameMode, RestoreStep};
 use super::delegation::{Blocked, COURTESY_FORMAT, Cause, DELEGATIONS_FORMAT};
@@ -9,16 +10,19 @@ use super::types::{FORMAT_MIN, Ino, Location, Name};
 use Operand::{CheckedName, Granted, Mentioned, Read, Released, Tree, WithDirectories};
 
 pub(crate) struct Description<'a> {
+    /// The oldest format of the state that has the command.
     pub format: u32,
     pub senders: Senders,
+    /// These decide which cached answers it outdates, and which delegations it recalls.
     pub operands: Vec<Operand<'a>>,
     /// What it touches depends on the state.
     pub touches_more: bool,
+    /// The bytes of data that travel beside it.
     pub body_length: u64,
+    /// It can add data, inodes or attributes, so it is refused while the disks are full.
     pub grows: bool,
     pub effort: Effort<'a>,
     pub event: Follows,
-    pub may_be_queued: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -73,96 +77,388 @@ pub(crate) enum Follows {
 
 impl Command {
     pub(crate) fn describe(&self) -> Description<'_> {
-        use {Effort::*, Senders::*};
-        let (inode, name) = (|ino: &Ino| Operand::Inode(*ino), |parent: &Ino, name| Operand::Name(*parent, name));
-        let attribute = |ino: &Ino| on([inode(ino)]).event(Follows::Attributes(*ino));
-        let locks = |ino: &Ino| on([Read(*ino)]).effort(Locks(*ino)).by(Readers);
-        let data = |ino: &Ino, offset: &u64, length: &u32| {
-            on([inode(ino)]).body(*length).effort(Extents(*ino, *offset, (*length).into()))
-        };
         match self {
-            Command::OpenSession { .. } => on([]).by(Readers),
-            Command::KeepAlive { closed } if closed.is_empty() => on([]).by(Readers),
-            Command::KeepAlive { closed } => on(closed.iter().copied().map(Released)).by(Readers).effort(Anything),
-            Command::CloseSession => on([]).by(Readers).touches_more(),
-            Command::EndSession { .. } => on([]).by(Nodes).touches_more(),
-            Command::Expire { ino, .. } => on([WithDirectories(*ino)]).by(Nodes).touches_more(),
-            Command::Tick | Command::Node(_) => on([]).by(Nodes),
-            Command::Make { parent, name: new, .. } => on([name(parent, new)]).grows(true).queued(true),
-            Command::Link { ino, parent, name: new } => on([name(parent, new), inode(ino)]).grows(true).queued(true),
+            Command::OpenSession { .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Readers,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::KeepAlive { closed } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Readers,
+                operands: closed.iter().copied().map(Released).collect(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: if closed.is_empty() { Effort::Nothing } else { Effort::Anything },
+                event: Follows::Nothing,
+            },
+            Command::CloseSession => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Readers,
+                operands: Vec::new(),
+                touches_more: true,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
+            Command::EndSession { .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Nodes,
+                operands: Vec::new(),
+                touches_more: true,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
+            Command::Expire { ino, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Nodes,
+                operands: vec![WithDirectories(*ino)],
+                touches_more: true,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
+            Command::Tick | Command::Node(_) => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Nodes,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Make { parent, name, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Name(*parent, name)],
+                touches_more: false,
+                body_length: 0,
+                grows: true,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Link { ino, parent, name } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Name(*parent, name), Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: true,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
             // A file that loses its last name becomes an orphan, and keeps its extents for now.
-            Command::Unlink { parent, name: old, .. } | Command::RemoveDirectory { parent, name: old, .. } => {
-                on([name(parent, old)]).queued(true)
-            }
-            Command::Rename { from, to, mode, .. } => on([from, to].map(changed))
-                .grows(*mode == RenameMode::Whiteout)
-                .queued(matches!(mode, RenameMode::Replace | RenameMode::NoReplace)),
-            Command::Write { ino, offset, length } => data(ino, offset, length).queued(true),
-            Command::Append { ino, length } => on([inode(ino)]).body(*length).queued(true),
-            Command::Replace { ino, length, .. } => {
-                on([inode(ino)]).body(*length).effort(Extents(*ino, 0, u64::MAX)).event(Follows::Close)
-            }
-            Command::Put { parent, name: at, length, .. } => {
-                on([name(parent, at)]).body(*length).grows(true).effort(ExtentsAt(*parent, at)).event(Follows::Close)
-            }
-            Command::Allocate { ino, mode, .. } => on([inode(ino)])
-                .grows(!matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse))
-                .effort(Anything)
-                .queued(true),
-            Command::CopyRange { from, to, .. } => on([from, to].map(inode)).grows(true).effort(Anything),
-            Command::SetAttributes { ino, changes } => {
-                on([inode(ino)]).effort(changes.size.map_or(Nothing, |size| Extents(*ino, size, u64::MAX))).queued(true)
-            }
-            Command::SetXattr { ino, .. } => attribute(ino).grows(true).queued(true),
-            Command::RemoveXattr { ino, .. } => attribute(ino).queued(true),
-            Command::SetAcl { ino, acl, .. } => attribute(ino).grows(acl.is_some()).queued(true),
-            Command::SetReplaceIf { ino, .. } | Command::SetExpiry { ino, .. } | Command::SetDefaultTtl { ino, .. } => {
-                attribute(ino)
-            }
-            Command::SetEphemeral { ino, .. } => on([WithDirectories(*ino)]).event(Follows::Attributes(*ino)),
-            Command::Lock { ino, mode, wait, .. } => {
-                locks(ino).by(if *mode == LockMode::Exclusive { Writers } else { Readers }).queued(!wait)
-            }
-            Command::CancelLock { ino, .. } => locks(ino),
-            Command::ReleaseOwner { ino, .. } => locks(ino).queued(true),
-
-            Command::MakeNameless { parent, .. } => on([Read(*parent)]).since(3).grows(true).queued(true),
-            Command::LinkNameless { ino, parent, name: new } => {
-                on([name(parent, new), inode(ino)]).since(3).grows(true).queued(true)
-            }
-            Command::SetQuota { ino, .. } => {
-                on([Tree(*ino)]).since(5).effort(Anything).event(Follows::Attributes(*ino))
-            }
-            Command::ExchangeEntries { directory, .. } => on([Tree(*directory)]).since(5).touches_more(),
-            Command::Overwrite { ino, offset, length } => data(ino, offset, length).since(6),
-            Command::Restore(step) => step.describe().since(step.format()).effort(Anything),
-            Command::SetLifetime { .. } => on([]).since(7).by(Readers),
-            Command::Closed { inodes } => {
-                on(inodes.iter().copied().map(Mentioned)).since(7).effort(Items(inodes.len())).queued(true)
-            }
-            Command::Stage { length } => on([]).since(7).body(*length),
-            Command::Transaction(transaction) => transaction.describe().since(7).effort(Anything),
-            Command::PutFile { parent, source, name: at, .. } => {
-                on([name(parent, &source.0), name(parent, at)]).since(8).effort(Anything).event(Follows::Close)
-            }
-            Command::Barrier => on([]).since(8),
-            Command::Queued(queued) => queued.describe().since(DELEGATIONS_FORMAT),
-            Command::ReportLoss { .. } => on([]).since(COURTESY_FORMAT),
-            Command::Recall(Blocked { cause: Cause::Shutdown, .. }) => on([]).since(COURTESY_FORMAT).by(Nodes),
-            Command::Recall(_) => on([]).since(DELEGATIONS_FORMAT).by(Nodes),
+            Command::Unlink { parent, name, .. } | Command::RemoveDirectory { parent, name, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Name(*parent, name)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Rename { from, to, mode, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![changed(from), changed(to)],
+                touches_more: false,
+                body_length: 0,
+                grows: *mode == RenameMode::Whiteout,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Write { ino, offset, length } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: u64::from(*length),
+                grows: *length > 0,
+                effort: Effort::Extents(*ino, *offset, u64::from(*length)),
+                event: Follows::Nothing,
+            },
+            Command::Append { ino, length } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: u64::from(*length),
+                grows: *length > 0,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Replace { ino, length, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: u64::from(*length),
+                grows: *length > 0,
+                effort: Effort::Extents(*ino, 0, u64::MAX),
+                event: Follows::Close,
+            },
+            Command::Put { parent, name, length, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Name(*parent, name)],
+                touches_more: false,
+                body_length: u64::from(*length),
+                grows: true,
+                effort: Effort::ExtentsAt(*parent, name),
+                event: Follows::Close,
+            },
+            Command::Allocate { ino, mode, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: !matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse),
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
+            Command::CopyRange { from, to, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*from), Operand::Inode(*to)],
+                touches_more: false,
+                body_length: 0,
+                grows: true,
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
+            Command::SetAttributes { ino, changes } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: changes.size.map_or(Effort::Nothing, |size| Effort::Extents(*ino, size, u64::MAX)),
+                event: Follows::Nothing,
+            },
+            Command::SetXattr { ino, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: true,
+                effort: Effort::Nothing,
+                event: Follows::Attributes(*ino),
+            },
+            Command::SetAcl { ino, acl, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: acl.is_some(),
+                effort: Effort::Nothing,
+                event: Follows::Attributes(*ino),
+            },
+            Command::RemoveXattr { ino, .. }
+            | Command::SetReplaceIf { ino, .. }
+            | Command::SetExpiry { ino, .. }
+            | Command::SetDefaultTtl { ino, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Attributes(*ino),
+            },
+            Command::SetEphemeral { ino, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Writers,
+                operands: vec![WithDirectories(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Attributes(*ino),
+            },
+            Command::Lock { ino, mode, .. } => Description {
+                format: FORMAT_MIN,
+                senders: if *mode == LockMode::Exclusive { Senders::Writers } else { Senders::Readers },
+                operands: vec![Read(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Locks(*ino),
+                event: Follows::Nothing,
+            },
+            Command::CancelLock { ino, .. } | Command::ReleaseOwner { ino, .. } => Description {
+                format: FORMAT_MIN,
+                senders: Senders::Readers,
+                operands: vec![Read(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Locks(*ino),
+                event: Follows::Nothing,
+            },
+            Command::MakeNameless { parent, .. } => Description {
+                format: 3,
+                senders: Senders::Writers,
+                operands: vec![Read(*parent)],
+                touches_more: false,
+                body_length: 0,
+                grows: true,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::LinkNameless { ino, parent, name } => Description {
+                format: 3,
+                senders: Senders::Writers,
+                operands: vec![Operand::Name(*parent, name), Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: true,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::SetQuota { ino, .. } => Description {
+                format: 5,
+                senders: Senders::Writers,
+                operands: vec![Tree(*ino)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Attributes(*ino),
+            },
+            Command::ExchangeEntries { directory, .. } => Description {
+                format: 5,
+                senders: Senders::Writers,
+                operands: vec![Tree(*directory)],
+                touches_more: true,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
+            Command::Overwrite { ino, offset, length } => Description {
+                format: 6,
+                senders: Senders::Writers,
+                operands: vec![Operand::Inode(*ino)],
+                touches_more: false,
+                body_length: u64::from(*length),
+                grows: *length > 0,
+                effort: Effort::Extents(*ino, *offset, u64::from(*length)),
+                event: Follows::Nothing,
+            },
+            Command::Restore(step) => step.describe(),
+            Command::SetLifetime { .. } => Description {
+                format: 7,
+                senders: Senders::Readers,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Closed { inodes } => Description {
+                format: 7,
+                senders: Senders::Writers,
+                operands: inodes.iter().copied().map(Mentioned).collect(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Items(inodes.len()),
+                event: Follows::Nothing,
+            },
+            Command::Stage { length } => Description {
+                format: 7,
+                senders: Senders::Writers,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: u64::from(*length),
+                grows: *length > 0,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Transaction(transaction) => transaction.describe(),
+            Command::PutFile { parent, source, name, .. } => Description {
+                format: 8,
+                senders: Senders::Writers,
+                operands: vec![Operand::Name(*parent, &source.0), Operand::Name(*parent, name)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Close,
+            },
+            Command::Barrier => Description {
+                format: 8,
+                senders: Senders::Writers,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Queued(queued) => queued.describe(),
+            Command::ReportLoss { .. } => Description {
+                format: COURTESY_FORMAT,
+                senders: Senders::Writers,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::Recall(Blocked { cause, .. }) => Description {
+                format: if *cause == Cause::Shutdown { COURTESY_FORMAT } else { DELEGATIONS_FORMAT },
+                senders: Senders::Nodes,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
             // Without an operand, it recalls no delegation and outdates no answer. It may be what frees a full disk.
-            Command::Rewrite(rewrite) => {
-                on([]).since(REWRITES_FORMAT).by(Nodes).body(rewrite.length()).grows(false).effort(Anything)
-            }
-            Command::Snapshot(command) => {
-                let is_leaders =
-                    matches!(command, SnapshotCommand::RunSchedule { .. } | SnapshotCommand::GiveUp { .. });
-                on([inode(&Ino::SNAPSHOTS)]).since(SNAPSHOTS_FORMAT).effort(Anything).by(if is_leaders {
-                    Nodes
-                } else {
-                    Writers
-                })
-            }
+            Command::Rewrite(rewrite) => Description {
+                format: REWRITES_FORMAT,
+                senders: Senders::Nodes,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: u64::from(rewrite.length()),
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
+            Command::Snapshot(command) => Description {
+                format: SNAPSHOTS_FORMAT,
+                senders: match command {
+                    SnapshotCommand::RunSchedule { .. } | SnapshotCommand::GiveUp { .. } => Senders::Nodes,
+                    _ => Senders::Writers,
+                },
+                operands: vec![Operand::Inode(Ino::SNAPSHOTS)],
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Anything,
+                event: Follows::Nothing,
+            },
         }
     }
 
@@ -198,99 +494,93 @@ impl RestoreStep {
         match self {
             RestoreStep::Merge { .. } => 11,
             RestoreStep::Copy { .. } | RestoreStep::Replace { .. } => SNAPSHOTS_FORMAT,
-            _ => 6,
+            RestoreStep::Make { .. }
+            | RestoreStep::Write { .. }
+            | RestoreStep::Link { .. }
+            | RestoreStep::Rename { .. }
+            | RestoreStep::Exchange { .. } => 6,
         }
     }
 
     fn describe(&self) -> Description<'_> {
         use Operand::{Inode, Name};
-        match self {
-            RestoreStep::Make { parent, name, length, .. } => on([Name(*parent, name)]).body(*length).grows(true),
-            RestoreStep::Write { ino, length, .. } => on([Inode(*ino)]).body(*length).grows(true),
-            RestoreStep::Link { ino, parent, name } => on([Name(*parent, name), Inode(*ino)]).grows(true),
-            RestoreStep::Copy { from, to, .. } => on([Read(*from), Inode(*to)]).grows(true),
+        let (operands, length, grows) = match self {
+            RestoreStep::Make { parent, name, length, .. } => (vec![Name(*parent, name)], *length, true),
+            RestoreStep::Write { ino, length, .. } => (vec![Inode(*ino)], *length, true),
+            RestoreStep::Link { ino, parent, name } => (vec![Name(*parent, name), Inode(*ino)], 0, true),
+            RestoreStep::Copy { from, to, .. } => (vec![Read(*from), Inode(*to)], 0, true),
             RestoreStep::Rename { directory, name, to, .. } | RestoreStep::Replace { directory, name, to, .. } => {
-                on([Name(*directory, name), Name(*directory, to)])
+                (vec![Name(*directory, name), Name(*directory, to)], 0, false)
             }
             RestoreStep::Exchange { directory, .. } | RestoreStep::Merge { directory, .. } => {
-                on([Tree(*directory)]).touches_more()
+                (vec![Tree(*directory)], 0, false)
             }
+        };
+        let touches_more = operands.iter().any(|operand| matches!(operand, Tree(_)));
+        Description {
+            format: self.format(),
+            senders: Senders::Writers,
+            operands,
+            touches_more,
+            body_length: u64::from(length),
+            grows,
+            effort: Effort::Anything,
+            event: Follows::Nothing,
         }
     }
 }
 
 impl Transaction {
     fn describe(&self) -> Description<'_> {
-        let checked = self.checks.iter().map(|(Check::Version { at, .. } | Check::Token { at, .. })| at);
-        let names = self.steps.iter().flat_map(Step::locations).map(changed);
-        on(names.chain(self.pieces().map(Operand::Inode)).chain(checked.map(|at| CheckedName(at.parent, &at.name))))
-            .grows(self.steps.iter().any(|step| matches!(step, Step::Write { .. })))
+        let mut operands: Vec<Operand> = self.steps.iter().flat_map(Step::locations).map(changed).collect();
+        operands.extend(self.pieces().map(Operand::Inode));
+        for Check::Version { at, .. } | Check::Token { at, .. } in &self.checks {
+            operands.push(CheckedName(at.parent, &at.name));
+        }
+        Description {
+            format: 7,
+            senders: Senders::Writers,
+            operands,
+            touches_more: false,
+            body_length: 0,
+            grows: self.steps.iter().any(|step| matches!(step, Step::Write { .. })),
+            effort: Effort::Anything,
+            event: Follows::Nothing,
+        }
     }
 }
 
 impl Queued {
     /// It never counts as growing: programs have been told that its changes are made.
     fn describe(&self) -> Description<'_> {
+        let mut operands = Vec::new();
+        let mut body_length = 0_u64;
+        let mut effort = Effort::Anything;
         match &self.step {
-            QueuedStep::Grant(grant) => on(grant.inodes.iter().copied().map(Granted)).effort(Effort::Anything),
-            QueuedStep::Return => on([]).effort(Effort::Anything),
-            QueuedStep::Changes(changes) => changes.iter().fold(on([]), |mut all, change| {
-                let one = change.command.describe();
-                all.operands.extend(one.operands);
-                Description { body_length: all.body_length.saturating_add(one.body_length), ..all }
-            }),
+            QueuedStep::Grant(grant) => operands.extend(grant.inodes.iter().copied().map(Granted)),
+            QueuedStep::Return => {}
+            QueuedStep::Changes(changes) => {
+                effort = Effort::Nothing;
+                for change in changes {
+                    let description = change.command.describe();
+                    operands.extend(description.operands);
+                    body_length = body_length.saturating_add(description.body_length);
+                }
+            }
+        }
+        Description {
+            format: DELEGATIONS_FORMAT,
+            senders: Senders::Writers,
+            operands,
+            touches_more: false,
+            body_length,
+            grows: false,
+            effort,
+            event: Follows::Nothing,
         }
     }
 }
 
 fn changed(at: &Location) -> Operand<'_> {
     Operand::Name(at.parent, &at.name)
-}
-
-fn on<'a>(operands: impl IntoIterator<Item = Operand<'a>>) -> Description<'a> {
-    Description {
-        format: FORMAT_MIN,
-        senders: Senders::Writers,
-        operands: operands.into_iter().collect(),
-        touches_more: false,
-        body_length: 0,
-        grows: false,
-        effort: Effort::Nothing,
-        event: Follows::Nothing,
-        may_be_queued: false,
-    }
-}
-
-impl<'a> Description<'a> {
-    fn since(self, format: u32) -> Self {
-        Description { format, ..self }
-    }
-
-    fn by(self, senders: Senders) -> Self {
-        Description { senders, ..self }
-    }
-
-    fn touches_more(self) -> Self {
-        Description { touches_more: true, effort: Effort::Anything, ..self }
-    }
-
-    fn body(self, length: u32) -> Self {
-        Description { body_length: length.into(), grows: length > 0, ..self }
-    }
-
-    fn grows(self, grows: bool) -> Self {
-        Description { grows, ..self }
-    }
-
-    fn effort(self, effort: Effort<'a>) -> Self {
-        Description { effort, ..self }
-    }
-
-    fn event(self, event: Follows) -> Self {
-        Description { event, ..self }
-    }
-
-    fn queued(self, may_be_queued: bool) -> Self {
-        Description { may_be_queued, ..self }
-    }
 }
