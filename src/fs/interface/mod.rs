@@ -7,6 +7,7 @@ pub mod description;
 pub mod event;
 pub mod loss;
 pub mod query;
+pub mod query_description;
 pub mod queueing;
 pub mod reply;
 pub mod rewrite;

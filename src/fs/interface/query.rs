@@ -6,7 +6,6 @@ use super::loss::Loss;
 use super::snapshot::{Differences, SnapshotEntry, SnapshotSettings, SnapshotSize};
 use super::types::{Attributes, Ino, LogIndex, Name, SessionId};
 use bytes::Bytes;
-use keelfs_base::limits::PATH_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -14,6 +13,8 @@ use std::collections::BTreeMap;
 pub const HOLE_BLOCK_BYTES: u64 = 4096;
 
 /// `State::answer` reads a single state, so every answer is consistent in itself.
+///
+/// A query is encoded by its position, and so is an [`Answer`]. Add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Query {
     /// → [`Answer::Attributes`]
@@ -118,64 +119,10 @@ impl Query {
     /// The same query about another inode.
     pub fn about(&self, ino: Ino) -> Query {
         let mut query = self.clone();
-        query.inode_mut().into_iter().for_each(|it| *it = ino);
-        query
-    }
-
-    /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the
-    /// number of extents, sessions, locks or quotas.
-    pub fn may_take_long(&self) -> bool {
-        match self {
-            Query::Resolve { path } => path.len() > PATH_BYTES_MAX,
-            Query::Seek { hole, .. } => *hole,
-            // A snapshot may hide any number of entries.
-            Query::ReadDirectory { ino, .. } => ino.snapshot().is_some(),
-            Query::Content { .. }
-            | Query::Snapshots { .. }
-            | Query::SnapshotSizes
-            | Query::Differences { .. }
-            | Query::Sessions { .. }
-            | Query::Locks { .. }
-            | Query::Space { .. }
-            | Query::Quotas { .. }
-            | Query::Path { .. }
-            | Query::HiddenSnapshots
-            | Query::Losses
-            | Query::EmptyBlock { .. }
-            | Query::Delegations => true,
-            Query::Lookup { .. }
-            | Query::Attributes { .. }
-            | Query::Parent { .. }
-            | Query::ReadLink { .. }
-            | Query::SnapshotSettings
-            | Query::Xattr { .. }
-            | Query::ListXattrs { .. }
-            | Query::TestLock { .. }
-            | Query::LockStanding { .. }
-            | Query::Usage
-            | Query::Details { .. } => false,
+        if let Some(subject) = query.inode_mut() {
+            *subject = ino;
         }
-    }
-
-    /// Whether some supported builds cannot decode this query.
-    pub fn is_newer_than_some_builds(&self) -> bool {
-        matches!(
-            self,
-            Query::Sessions { .. }
-                | Query::Locks { .. }
-                | Query::Space { .. }
-                | Query::Quotas { .. }
-                | Query::Details { .. }
-                | Query::Path { .. }
-                | Query::HiddenSnapshots
-                | Query::Losses
-                | Query::Delegations
-                | Query::Snapshots { .. }
-                | Query::SnapshotSizes
-                | Query::SnapshotSettings
-                | Query::Differences { .. }
-                | Query::EmptyBlock { .. }
-        )
+        query
     }
 }
 

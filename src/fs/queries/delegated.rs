@@ -1,5 +1,6 @@
 //! Which queries must wait, because their answer may lack changes that a client has queued.
 
+use crate::interface::query_description::Needs;
 use crate::state::State;
 use crate::{
     Answer, Blocked, Cause, DelegationEntry, Ino, LockHolder, LogIndex, Loss, LossCause, Name, Query, SessionId,
@@ -35,21 +36,20 @@ impl State {
 
     /// The inodes whose queued changes the answer must contain.
     fn needed_by(&self, root: Ino, query: &Query) -> Vec<Ino> {
-        match query {
+        match query.describe().needs {
+            Needs::Nothing => Vec::new(),
+            Needs::WithParent(ino) if ino != root => [ino].into_iter().chain(self.parent_of(ino)).collect(),
+            Needs::Inode(ino) | Needs::WithParent(ino) => vec![ino],
             // A queued change of a name holds the inode at it.
-            Query::Lookup { parent, name } => vec![self.dentry(*parent, name).map_or(*parent, |found| found.ino)],
-            Query::Resolve { path } => self.deepest_on(root, path),
-            Query::Parent { ino } if *ino != root => [*ino].into_iter().chain(self.parent_of(*ino)).collect(),
-            Query::ReadDirectory { ino, .. } => {
-                let mut inodes = vec![*ino];
+            Needs::Name(parent, name) => vec![self.dentry(parent, name).map_or(parent, |found| found.ino)],
+            Needs::Path(path) => self.deepest_on(root, path),
+            Needs::Listing(ino) => {
+                let mut inodes = vec![ino];
                 if let Ok(Answer::Directory { entries, .. }) = self.answer(query) {
                     inodes.extend(entries.iter().map(|entry| entry.attributes.ino));
                 }
                 inodes
             }
-            // An operator needs these most while a holder hangs.
-            Query::Space { .. } | Query::Locks { .. } | Query::Quotas { .. } | Query::Snapshots { .. } => Vec::new(),
-            _ => Vec::from_iter(query.inode()),
         }
     }
 

@@ -10,12 +10,7 @@ use super::results::{Capacity, Failure};
 use super::status::NodeStatus;
 use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
-use keelfs_base::limits::{
-    BODY_BYTES_MAX, DIFFERENCES_ANSWER_PATH_BYTES_MAX, DIFFERENCES_ANSWER_STEPS_MAX, DIRECTORY_ANSWER_ENTRIES_MAX,
-    FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX, LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX,
-    LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX, SESSION_ANSWER_ENTRIES_MAX, SESSION_LABEL_BYTES_MAX,
-    SNAPSHOTS_MAX, XATTR_VALUE_BYTES_MAX, XATTRS_BYTES_MAX,
-};
+use keelfs_base::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PATH_BYTES_MAX};
 use keelfs_fs::{
     self as fs, Answer, ClusterTime, Command, Ino, LogIndex, Object, Outcome, Query, Queued, Receipt, Refusal,
     Sequence, SessionId,
@@ -42,12 +37,6 @@ const BORROWED: &[u8] = b"inode borrowed";
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The most bytes that one response to [`ReadFile`] contains.
 pub(super) const READ_BYTES_MAX: u32 = FRAME_BODY_BYTES_MAX as u32 / 2;
-/// One entry in the answer to `ReadDirectory`: a name of full length, and attributes.
-const DIRECTORY_ENTRY_BYTES: usize = 512;
-/// One entry in the answer to `Sessions` or `Locks`, without its texts.
-const LISTED_BYTES: usize = 100;
-/// One quota in the answer to `Quotas`: a path of full length, and numbers.
-const QUOTA_BYTES: usize = PATH_BYTES_MAX + 64;
 /// The rest of a response, beside the data that was asked for.
 const RESPONSE_HEAD_BYTES: usize = 256;
 
@@ -472,24 +461,9 @@ impl Request {
             Request::FetchBody(FetchBody { part }) => (part.length as usize).min(BODY_BYTES_MAX),
             Request::RunQuery(RunQuery { query, .. })
             | Request::LeasedQuery(LeasedQuery { query, .. })
-            | Request::QueryView(QueryView { query, .. }) => match query {
-                Query::ReadDirectory { limit, .. } => {
-                    (*limit as usize).min(DIRECTORY_ANSWER_ENTRIES_MAX) * DIRECTORY_ENTRY_BYTES
-                }
-                Query::Xattr { .. } => XATTR_VALUE_BYTES_MAX,
-                Query::ListXattrs { .. } | Query::Details { .. } => XATTRS_BYTES_MAX,
-                Query::Sessions { limit, .. } => {
-                    (*limit as usize).min(SESSION_ANSWER_ENTRIES_MAX) * (SESSION_LABEL_BYTES_MAX + LISTED_BYTES)
-                }
-                Query::Locks { .. } => {
-                    LOCK_ANSWER_PATH_BYTES_MAX + (LOCK_ANSWER_ENTRIES_MAX + LOCKS_PER_INODE_MAX) * LISTED_BYTES
-                }
-                Query::Quotas { limit, .. } => (*limit as usize).min(QUOTAS_ANSWER_MAX) * QUOTA_BYTES,
-                Query::Snapshots { .. } | Query::SnapshotSettings => SNAPSHOTS_MAX * 2 * DIRECTORY_ENTRY_BYTES,
-                Query::Differences { .. } => {
-                    DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES_ANSWER_STEPS_MAX * LISTED_BYTES
-                }
-                _ => return 0,
+            | Request::QueryView(QueryView { query, .. }) => match query.answer_bytes_max() {
+                Some(bytes) => bytes,
+                None => return 0,
             },
             _ => return 0,
         };

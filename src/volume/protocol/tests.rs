@@ -1,6 +1,7 @@
 //! The wire format. Nodes and clients of all releases use it: these bytes may never change their meaning.
 
 use super::*;
+use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 use keelfs_fs::{Allowance, Quota, QuotaUse, Space, Usage};
 use keelfs_raft::{Comparison, Finding, Member, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
 
@@ -256,7 +257,7 @@ fn requests_with_large_responses_are_known_and_endless_ones_are_refused() {
         [100, READ_BYTES_MAX as usize].map(|n| n + RESPONSE_HEAD_BYTES)
     );
     let directory = query(Query::ReadDirectory { ino: Ino::ROOT, after: 0, limit: u32::MAX });
-    assert_eq!(directory.response_bytes(), DIRECTORY_ANSWER_ENTRIES_MAX * DIRECTORY_ENTRY_BYTES + RESPONSE_HEAD_BYTES);
+    assert_eq!(directory.response_bytes(), DIRECTORY_ANSWER_ENTRIES_MAX * 512 + RESPONSE_HEAD_BYTES);
     let (none, some) = (Bytes::new(), Bytes::from_static(b"unexpected"));
     let content = query(Query::Content { ino: Ino(2), offset: 0, length: u64::MAX });
     let wait = AwaitChange { seen: LogIndex(0), wait_ms: 60_000 }.into();
