@@ -139,8 +139,9 @@ impl Shadow {
     }
 
     pub fn take(&mut self, receipt: Receipt) {
-        (self.state.format, self.state.applied, self.has_quotas) =
-            (receipt.format, receipt.applied, receipt.has_quotas);
+        self.state.format = receipt.format;
+        self.state.applied = receipt.applied;
+        self.has_quotas = receipt.has_quotas;
         self.state.wall = self.state.wall.max(receipt.wall);
         self.is_limited = receipt.is_limited;
         if receipt.numbers.end > self.numbers.end {
@@ -153,15 +154,25 @@ impl Shadow {
         if self.holds(ino) {
             return;
         }
-        self.complete.extend((inode.entries() == 0).then_some(ino));
+        if inode.entries() == 0 {
+            self.complete.insert(ino);
+        }
         self.xattr_bytes = self.xattr_bytes.saturating_add(inode.xattr_bytes as usize);
         let state = &mut self.state;
         state.put_inode(ino, inode);
-        names.into_iter().for_each(|(parent, name, dentry)| state.put_dentry(parent, &name, dentry));
-        xattrs.into_iter().for_each(|(name, value)| _ = state.xattrs.insert((ino, name), value));
-        data.into_iter()
-            .for_each(|(at, length)| state.put_extent(ino, at, Extent { length, index: LogIndex(0), offset: 0 }));
-        locks.into_iter().for_each(|locks| _ = state.locks.import(ino, locks));
+        for (parent, name, dentry) in names {
+            state.put_dentry(parent, &name, dentry);
+        }
+        for (name, value) in xattrs {
+            state.xattrs.insert((ino, name), value);
+        }
+        // The shadow reads no content, so its extents only tell data from holes.
+        for (at, length) in data {
+            state.put_extent(ino, at, Extent { length, index: LogIndex(0), offset: 0 });
+        }
+        if let Some(locks) = locks {
+            _ = state.locks.import(ino, locks);
+        }
     }
 
     pub fn session(&self) -> SessionId {
@@ -238,9 +249,18 @@ impl Shadow {
         time: Timestamp,
         command: &Command,
     ) -> Result<(Reply, Change), Refusal> {
-        let (time, made) = (time.max(self.state.wall.after(1)), command.creates().then_some(Ino(self.numbers.start)));
-        let (index, now, session) = (self.state.applied, self.state.cluster, self.session);
-        let entry = Entry { index, now, wall: time, clock: time, session, credentials, body_offset: 0, made };
+        let time = time.max(self.state.wall.after(1));
+        let made = command.creates().then_some(Ino(self.numbers.start));
+        let entry = Entry {
+            index: self.state.applied,
+            now: self.state.cluster,
+            wall: time,
+            clock: time,
+            session: self.session,
+            credentials,
+            body_offset: 0,
+            made,
+        };
         self.state.events = Events::default();
         self.state.events.is_incomplete = true;
         let reply = self.state.execute(&entry, command)?;

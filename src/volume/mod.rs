@@ -192,7 +192,9 @@ impl Volume {
 
     /// A program has listed these entries, and may change all of them.
     pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
-        self.behind.get().inspect(|behind| behind.note_listed(directory, entries));
+        if let Some(behind) = self.behind.get() {
+            behind.note_listed(directory, entries);
+        }
     }
 
     /// Keep answers in memory, at most about so many bytes, and give them again without asking a node, as long as

@@ -1,4 +1,7 @@
 //! A client's side of its delegation. Nothing here waits.
+//!
+//! A delegation begins with the receipt of a grant, and ends with the receipt of its return. At most one grant is on its
+//! way, and no change is queued after the return.
 
 use super::clock::LeaderClock;
 use super::policy::{Policy, Reason};
@@ -92,15 +95,25 @@ impl Holder {
     }
 
     pub fn holds(&self, ino: Ino) -> bool {
-        self.delegation.as_ref().is_some_and(|it| it.shadow.holds(ino))
+        self.delegation.as_ref().is_some_and(|delegation| delegation.shadow.holds(ino))
+    }
+
+    pub fn delegation_id(&self) -> Option<LogIndex> {
+        self.delegation.as_ref().map(|delegation| delegation.id)
+    }
+
+    /// The delegation in which this inode can be changed now.
+    pub fn usable_for(&self, ino: Ino) -> Option<LogIndex> {
+        let delegation = self.delegation.as_ref()?;
+        if delegation.shadow.holds(ino) && delegation.is_usable() { Some(delegation.id) } else { None }
     }
 
     /// The entries of the next request, with a grant or the return if one is due.
     pub fn next_request(&mut self, lifetime: Duration, now: Instant) -> (Vec<Queued>, Load) {
         match &mut self.delegation {
-            Some(it) if it.phase == Phase::ReturnQueued => {}
-            Some(it) if it.is_due(now) || self.policy.is_idle(now) => {
-                it.phase = Phase::ReturnQueued;
+            Some(delegation) if delegation.phase == Phase::ReturnQueued => {}
+            Some(delegation) if delegation.is_due(now) || self.policy.is_idle(now) => {
+                delegation.phase = Phase::ReturnQueued;
                 self.queue.push(QueuedStep::Return);
             }
             _ if self.asked.is_none() => self.ask(lifetime, now),
@@ -120,7 +133,7 @@ impl Holder {
         let predicted = std::mem::take(&mut self.predicted);
         let is_new = |ino: &Ino| !self.holds(*ino) && !self.policy.is_paused(*ino, now);
         let asked: Vec<Ino> = wanted.into_iter().filter(is_new).take(QUEUED_ITEMS_MAX).collect();
-        if asked.is_empty() && self.delegation.as_ref().is_none_or(|it| it.shadow.has_numbers()) {
+        if asked.is_empty() && self.delegation.as_ref().is_none_or(|delegation| delegation.shadow.has_numbers()) {
             return;
         }
         let beside = asked.iter().flat_map(|ino| self.policy.beside(*ino, now));
@@ -169,23 +182,30 @@ impl Holder {
             (None, None) => {}
         }
         let has_grant = entries.iter().any(|entry| matches!(entry.step, QueuedStep::Grant(_)));
-        for ino in self.asked.take_if(|_| has_grant).into_iter().flatten() {
-            if !self.holds(ino) && recalled.is_none() {
-                self.policy.pause(ino, now);
+        if has_grant {
+            for ino in self.asked.take().unwrap_or_default() {
+                // Another client uses what was refused.
+                if !self.holds(ino) && recalled.is_none() {
+                    self.policy.pause(ino, now);
+                }
             }
         }
-        recalled.inspect(|cause| self.recall(*cause, now));
+        if let Some(cause) = recalled {
+            self.recall(cause, now);
+        }
     }
 
     pub fn recall(&mut self, cause: Cause, now: Instant) {
         if let Some(delegation) = &mut self.delegation {
-            if std::mem::replace(&mut delegation.is_recalled, true) {
+            if delegation.is_recalled {
                 return;
             }
+            delegation.is_recalled = true;
             delegation.end();
             self.recalls += 1;
         }
-        self.policy.note_recall(cause, matches!(cause, Cause::Inode(ino) if !self.holds(ino)), now);
+        let is_above = matches!(cause, Cause::Inode(ino) if !self.holds(ino));
+        self.policy.note_recall(cause, is_above, now);
         self.wanted = None;
     }
 
@@ -196,7 +216,9 @@ impl Holder {
     }
 
     fn forget(&mut self) {
-        self.policy.note_return(self.delegation.take().is_some_and(|it| it.is_recalled), Instant::now());
+        let was_recalled = self.delegation.as_ref().is_some_and(|delegation| delegation.is_recalled);
+        self.policy.note_return(was_recalled, Instant::now());
+        self.delegation = None;
         self.wanted = None;
         self.asked = None;
         self.predicted.clear();

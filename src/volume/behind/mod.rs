@@ -10,12 +10,14 @@
 //! So the cluster has a prefix of the completed changes. [`loss`] says what happens if the rest cannot be sent.
 
 mod calls;
+mod changes;
 mod clock;
 mod holder;
 mod loss;
 mod policy;
 mod programs;
 mod queue;
+mod reads;
 mod sender;
 mod walk;
 

@@ -101,7 +101,9 @@ impl Policy {
 
     pub fn note_return(&mut self, was_recalled: bool, now: Instant) {
         // Whoever waits can go on only now.
-        self.stop.iter_mut().filter(|_| was_recalled).for_each(|(since, ..)| *since = now);
+        if was_recalled && let Some((since, ..)) = &mut self.stop {
+            *since = now;
+        }
         self.streak = 0;
     }
 

@@ -1,4 +1,7 @@
 //! The entries that the cluster has not confirmed yet.
+//!
+//! Entries have consecutive numbers, and are confirmed in that order. One that was sent never changes, because the
+//! cluster recognizes a repetition by the number alone.
 
 use bytes::Bytes;
 use keelfs_base::codec;
@@ -101,7 +104,8 @@ impl Queue {
     }
 
     pub fn push(&mut self, step: QueuedStep) {
-        (self.last, self.file) = (self.last + 1, None);
+        self.last += 1;
+        self.file = None;
         self.unsent.push_back((Queued { number: self.last, step }, Load::default()));
     }
 
@@ -119,12 +123,17 @@ impl Queue {
         }
         let inodes = more.touched.iter().map(|(Object::Inode(ino) | Object::Name(ino, _))| *ino);
         self.changed.extend(inodes.chain(file).chain(change.made).map(|ino| (ino, self.last)));
-        (self.last_change, self.file) = (self.last, self.file.or(file));
+        self.last_change = self.last;
+        self.file = self.file.or(file);
         self.changes += 1;
         self.bytes += more.bytes();
         if let Some((Queued { step: QueuedStep::Changes(changes), .. }, load)) = self.unsent.back_mut() {
             load.add(more);
-            if !changes.last_mut().is_some_and(|last| join(last, &change)) {
+            let is_joined = match changes.last_mut() {
+                Some(last) => join(last, &change),
+                None => false,
+            };
+            if !is_joined {
                 changes.push(change);
             }
         }

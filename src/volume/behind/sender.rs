@@ -168,8 +168,12 @@ impl Behind {
                 self.give_up(&mut holder, why);
             }
         }
-        self.shared.cache.get().inspect(|cache| cache.end_queued(load.touched));
-        if holder.queue.bytes >= BODY_BYTES_MAX || holder.delegation.as_ref().is_some_and(|it| !it.is_usable()) {
+        if let Some(cache) = self.shared.cache.get() {
+            cache.end_queued(load.touched);
+        }
+        if holder.queue.bytes >= BODY_BYTES_MAX
+            || holder.delegation.as_ref().is_some_and(|delegation| !delegation.is_usable())
+        {
             self.urgent.notify_one();
         }
         self.progress.notify_waiters();
@@ -213,7 +217,7 @@ impl Behind {
             receipt = self.ask_node(session) => {
                 let Ok(Receipt { delegation, recalled: Some(cause), .. }) = receipt else { return };
                 let mut holder = self.holder.lock();
-                if holder.delegation.as_ref().map(|it| it.id) != delegation {
+                if holder.delegation_id() != delegation {
                     return;
                 }
                 holder.recall(cause, Instant::now());
