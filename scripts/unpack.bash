@@ -36,3 +36,32 @@ unpack() {
     done
     rm -r "$directory/downloads"
 }
+
+# have_unpacked DIRECTORY PACKAGE…: unpacks those of these packages and their dependencies that this machine lacks. It replaces the
+# directory, unless an earlier call has filled it for the same packages and the same installed ones. Needs the network, but not root.
+have_unpacked() {
+    local directory=$1 installed=/var/lib/dpkg/status own stamp names
+    shift
+    command -v apt-get >/dev/null || die "needs Debian or Ubuntu to unpack these packages: $*"
+    stamp="$* $(cksum <$installed)"
+    [ "$(cat "$directory/stamp" 2>/dev/null)" != "$stamp" ] || return 0
+    [ "$may_install" = yes ] || die "missing packages: $* (without --no-install, they are unpacked in $directory)"
+    echo "${0##*/}: unpacking $* in $directory" >&2
+    own=$(dpkg --print-architecture)
+    update_lists "$own"
+    names=$(with_dependencies "$own" -o Dir::State::status=$installed --no-upgrade "$@") || die "cannot find the packages $*"
+    rm -rf "$directory"
+    mkdir -p "$directory/usr" "$directory/etc"
+    # shellcheck disable=SC2086 # the list is words
+    [ -z "$names" ] || unpack "$own" "$directory" $names
+    echo "$stamp" >"$directory/stamp"
+}
+
+# overlay_unpacked DIRECTORY: adds the files of have_unpacked to /usr and /etc, which become read-only. That hides the mounts below them.
+# Call it only in a new mount namespace.
+overlay_unpacked() {
+    local name
+    for name in usr etc; do
+        mount -t overlay -o "lowerdir=$1/$name:/$name" unpacked "/$name" || die "cannot lay $1/$name over /$name"
+    done
+}
