@@ -1,0 +1,58 @@
+"""Runs one part of scripts/measure, which explains the options. Without a part, it only checks them."""
+
+import argparse
+import os
+import sys
+
+import calls
+import large
+import machine
+import memory
+import places
+import programs
+from processes import Failure, show_logs
+
+PARTS = {"machine": machine, "programs": programs, "calls": calls, "large": large, "memory": memory}
+
+
+def choose(kind, names, known):
+    """The values of these comma-separated names, in the order of `known`. No name means all."""
+    chosen = names.split(",") if names else known
+    for name in chosen:
+        if name not in known:
+            sys.exit(f"measure: unknown {kind} {name}; choose from {', '.join(known)}")
+    return [value for name, value in known.items() if name in chosen]
+
+
+def parse_options():
+    parser = argparse.ArgumentParser()
+    for name in ("--program", "--against", "--jobs", "--places"):
+        parser.add_argument(name, required=True)
+    parser.add_argument("--runs", type=int, required=True)
+    parser.add_argument("part", nargs="?", choices=PARTS)
+    options = parser.parse_args()
+    options.jobs = choose("job", options.jobs, programs.JOBS)
+    options.places = choose("place", options.places, places.known(options.program, options.against))
+    return options
+
+
+def main():
+    options = parse_options()
+    if not options.part:
+        return
+    if os.getpid() != 1:
+        sys.exit("measure: the parts need their own namespaces; run scripts/measure")
+    # These would point the programs to the caller's cluster or repository.
+    for name in list(os.environ):
+        if name.startswith(("KEELFS_", "GIT_")):
+            del os.environ[name]
+    os.environ["LC_ALL"] = "C"
+    os.chdir(os.environ["TMPDIR"])
+    try:
+        PARTS[options.part].measure(options)
+    except (Failure, OSError) as failure:
+        show_logs()
+        sys.exit(f"measure: {failure}")
+
+
+main()

@@ -1,0 +1,81 @@
+"""A cluster of keelfs with one mount. `keelfs cluster` does not fit, because its nodes share one network namespace."""
+
+import itertools
+import json
+import shutil
+import uuid
+
+from network import LOOPBACK
+from processes import new_directory, run, start, wait_for
+
+PORTS = itertools.count(7701)
+
+
+class Cluster:
+    def __init__(self, program, hosts=(LOOPBACK,) * 5, has_keys=False):
+        self.program = program
+        self.has_keys = has_keys
+        self.directory = new_directory("keelfs")
+        self.hosts = dict(enumerate(hosts, start=1))
+        self.addresses = {node: f"{host.address}:{next(PORTS)}" for node, host in self.hosts.items()}
+        self.mount_process = None
+        if has_keys:
+            run(program, "keys", "create", self.directory / "authority")
+        self.client_keys = self.new_keys("client", "client")
+        cluster_id = uuid.uuid4()
+        self.processes = {node: self.start_node(cluster_id, node) for node in self.hosts}
+        wait_for("all nodes to follow a leader", self.is_ready)
+
+    def new_keys(self, kind, name):
+        """Returns the options that use the keys."""
+        if not self.has_keys:
+            return []
+        run(self.program, "keys", kind, self.directory / "authority", self.directory / name)
+        return ["--tls", self.directory / name]
+
+    def start_node(self, cluster_id, node):
+        data = self.directory / f"node-{node}"
+        keelfs = (*self.hosts[node].enter, self.program)
+        members = [f"--member={member}={address}" for member, address in self.addresses.items()]
+        keys = self.new_keys("node", f"keys-{node}") or ["--insecure-no-tls"]
+        # Empty settings, because this machine may have those of a real node.
+        run(*keelfs, "init", "--config=/dev/null", "--data", data, "--cluster", cluster_id, "--node", node, *members)
+        return start(f"{data}.log", *keelfs, "serve", "--data", data, *keys)
+
+    def command(self, *words):
+        return run(self.program, *words, "--node", ",".join(self.addresses.values()), *self.client_keys)
+
+    def status(self):
+        return json.loads(self.command("status", "--json"))
+
+    def is_ready(self):
+        """Whether all nodes vote, and have applied the whole log."""
+        nodes = self.status()
+        has_leader = any(node["role"] == "leader" for node in nodes)
+        return has_leader and all(node["role"] in ("leader", "follower") and node["lag"] == 0 for node in nodes)
+
+    def with_role(self, role):
+        nodes = wait_for(f"a {role}", lambda: [node["id"] for node in self.status() if node["role"] == role])
+        return nodes[0]
+
+    def mount(self, writes_behind):
+        """Mounts beside a follower, as most machines of a cluster do. Returns the mount point."""
+        node = self.with_role("follower")
+        point = self.directory / "mnt"
+        point.mkdir()
+        command = [*self.hosts[node].enter, self.program, "mount", self.addresses[node], point, *self.client_keys]
+        if writes_behind:
+            command += ["-o", "write-behind"]
+        self.mount_process = start(self.directory / "mount.log", *command)
+        wait_for("the mount of keelfs", point.is_mount)
+        return point
+
+    def destroy(self):
+        processes = list(self.processes.values())
+        if self.mount_process:
+            run(self.program, "umount", self.directory / "mnt")
+            processes.append(self.mount_process)
+        for process in processes:
+            process.kill()
+            process.wait()
+        shutil.rmtree(self.directory)

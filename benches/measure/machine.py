@@ -1,0 +1,53 @@
+"""Prints what the figures depend on: the machine, the kernel and the versions."""
+
+import hashlib
+import os
+import platform
+import re
+import shutil
+from pathlib import Path
+
+from processes import run
+
+# The program that knows each version.
+PROGRAMS = {
+    "MooseFS": "mfsmount",
+    "GlusterFS": "glusterfs",
+    "coreutils": "ls",
+    "tar": "tar",
+    "rsync": "rsync",
+    "git": "git",
+    "SQLite": "sqlite3",
+}
+
+
+def measure(options):
+    memory_gib = int(field("/proc/meminfo", "MemTotal").removesuffix("kB")) / 2**20
+    processor = field("/proc/cpuinfo", "model name") or platform.machine()
+    file_system = run("df", "--output=fstype", ".").split()[-1]
+    versions = [f"{name} {version(program)}" for name, program in PROGRAMS.items() if shutil.which(program)]
+    print("## Machine\n")
+    print(f"* Processors: {len(os.sched_getaffinity(0))}, {processor}; load at the start: {os.getloadavg()[0]:.1f}")
+    print(f"* Memory: {memory_gib:.0f} GiB")
+    print(f"* Kernel: Linux {platform.release()}, with the data on {file_system}")
+    print(f"* Measured: {build(options.program)}")
+    if options.against:
+        print(f"* Against: {build(options.against)}")
+    print(f"* Other programs: {', '.join(versions)}")
+    print(f"* Runs for each median: {options.runs}\n")
+
+
+def field(path, name):
+    """The value of a line `name: value`, or None."""
+    found = re.search(rf"^{name}\s*:\s*(.*)", Path(path).read_text(), re.MULTILINE)
+    return found[1] if found else None
+
+
+def version(program):
+    return re.search(r"\d+(\.\d+)+", run("sh", "-c", f"{program} --version 2>&1"))[0]
+
+
+def build(program):
+    """With a hash, because two builds can have the same version."""
+    digest = hashlib.sha256(Path(program).read_bytes()).hexdigest()
+    return f"{run(program, '--version').strip()}, SHA-256 {digest[:12]}"

@@ -1,0 +1,71 @@
+"""Runs commands and servers. All their files are below the working directory, which scripts/measure removes."""
+
+import os
+import subprocess
+import sys
+import tempfile
+import time
+from pathlib import Path
+
+COMMAND_LIMIT_S = 300
+START_LIMIT_S = 60
+
+
+class Failure(Exception):
+    """Ends the measurement: a table never has a figure of a command that has failed."""
+
+
+def new_directory(name):
+    return Path(tempfile.mkdtemp(prefix=f"{name}-", dir=Path.cwd()))
+
+
+def run(*command, directory=None):
+    """Returns what the command has printed."""
+    words = [str(word) for word in command]
+    what = f"`{' '.join(words)}` in {directory or Path.cwd()}"
+    try:
+        ended = subprocess.run(words, cwd=directory, capture_output=True, text=True, timeout=COMMAND_LIMIT_S)
+    except subprocess.TimeoutExpired:
+        raise Failure(f"{what} took over {COMMAND_LIMIT_S} s") from None
+    if ended.returncode != 0:
+        raise Failure(f"{what} failed with exit code {ended.returncode}: {ended.stderr or ended.stdout}")
+    return ended.stdout
+
+
+def shell(script, directory):
+    run("bash", "-euo", "pipefail", "-c", f"exec >/dev/null; {script}", directory=directory)
+
+
+def seconds_of(script, directory):
+    # A job must not pay for the unwritten data of the previous one.
+    os.sync()
+    started = time.perf_counter()
+    shell(script, directory)
+    return time.perf_counter() - started
+
+
+def start(log, *command):
+    """Starts a server. It ends with the namespace at the latest."""
+    with open(log, "a") as output:
+        return subprocess.Popen(command, stdout=output, stderr=output)
+
+
+def wait_for(what, attempt):
+    """Repeats the attempt until it returns a true value, and returns that."""
+    end = time.monotonic() + START_LIMIT_S
+    reason = ""
+    while time.monotonic() < end:
+        try:
+            result = attempt()
+            if result:
+                return result
+        except Failure as failure:
+            reason = f": {failure}"
+        time.sleep(0.2)
+    raise Failure(f"waited {START_LIMIT_S} s for {what}{reason}")
+
+
+def show_logs():
+    for log in sorted(Path().glob("*/*.log")):
+        for line in log.read_text(errors="replace").splitlines()[-3:]:
+            print(f"{log}: {line}", file=sys.stderr)
