@@ -12,12 +12,14 @@ impl Call {
         let Some(names) = self.mounted.cached_names.as_ref().filter(|_| parent.kind == FileKind::Directory) else {
             return;
         };
+        let mut outdated = Vec::new();
         for grant in names.doubtful(parent) {
             // Only from memory: a node would recall the directory from a mount that has borrowed it.
             if !grant.survives(parent, self.cached_ino(parent.ino, &grant.name)) {
-                Box::pin(names.expired(grant.number)).await;
+                outdated.push(grant.number);
             }
         }
+        names.all_expired(outdated).await;
     }
 
     /// Prepare the reply to a lookup. `Some`: the kernel may cache the name.
@@ -29,7 +31,7 @@ impl Call {
         })?;
         if has_moved {
             // The kernel is about to move the directory. A late reply would give its time to the new name.
-            Box::pin(names.directory_expired(found.ino)).await;
+            names.directory_expired(found.ino).await;
             return None;
         }
         let before = self.parent_of_cacheable(parent, name, found.ino)?;

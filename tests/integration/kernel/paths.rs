@@ -16,7 +16,7 @@ use std::thread::{scope, sleep};
 use std::time::Duration;
 use strum::VariantArray;
 
-/// A mount caches no names for this time after a path has waited for one.
+/// A mount may cache no names for this time after paths have waited for them.
 const PAUSE_TIME: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, VariantArray)]

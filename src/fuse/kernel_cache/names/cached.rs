@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 /// How long the kernel may cache a name. It rounds this up to ticks, which usually take 4 ms.
 pub const NAME_TIME: Duration = Duration::from_micros(3900);
-/// After a wait, no name is cached for so long. So waits take about a hundredth of a program's time at most.
+/// After two waits within this time, no name is cached for as long. So waits take a few percent of a program's time at most.
 const PAUSE_TIME: Duration = Duration::from_secs(1);
 /// How often the mount looks for threads that have ended or fallen asleep without another request.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
@@ -21,6 +21,7 @@ pub struct CachedNames(Mutex<State>);
 
 struct State {
     grants: Grants,
+    last_wait: Option<Duration>,
     paused_until: Duration,
     next_sweep: Duration,
 }
@@ -38,7 +39,7 @@ impl CachedNames {
         // A name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`).
         let ticks = NAME_TIME.as_nanos().div_ceil(tick.as_nanos().max(1)) as u32 + 1;
         let grants = Grants::new(tick * ticks);
-        let state = State { grants, paused_until: Duration::ZERO, next_sweep: Duration::ZERO };
+        let state = State { grants, last_wait: None, paused_until: Duration::ZERO, next_sweep: Duration::ZERO };
         threads::has_own_proc().then(|| Arc::new(CachedNames(Mutex::new(state))))
     }
 
@@ -65,14 +66,29 @@ impl CachedNames {
     /// Wait until the kernel uses no name of this directory without asking.
     pub async fn directory_expired(&self, directory: Ino) {
         let numbers = self.current().grants.of_directory(directory);
+        self.all_expired(numbers).await;
+    }
+
+    /// Wait until the names of these grants have expired.
+    pub async fn all_expired(&self, numbers: Vec<u64>) {
+        if !numbers.is_empty() {
+            self.note_wait();
+        }
         for number in numbers {
-            self.expired(number).await;
+            // Boxed: most requests do not need this future.
+            Box::pin(self.expired(number)).await;
         }
     }
 
-    /// Wait until the name of this grant has expired.
-    pub async fn expired(&self, number: u64) {
-        self.0.lock().paused_until = now() + PAUSE_TIME;
+    fn note_wait(&self) {
+        let mut state = self.0.lock();
+        if state.last_wait.is_some_and(|last| now() < last + PAUSE_TIME) {
+            state.paused_until = now() + PAUSE_TIME;
+        }
+        state.last_wait = Some(now());
+    }
+
+    async fn expired(&self, number: u64) {
         let mut observed: Option<Awake> = None;
         while let Some(stage) = self.stage(number) {
             if let Stage::Sent { tid } = stage {
