@@ -250,6 +250,7 @@ impl<H: Handler> Server<H> {
             if let Some(peer) = unrecorded_peer.take_if(|_| self.handler.is_use_of_key(&frame.message)) {
                 peer.record_use();
             }
+            let is_large = frame.message.body.len() > SMALL_FRAME_BYTES;
             let expected_bytes = self.handler.answer_bytes(&frame.message);
             // A node may have been rejected since its handshake.
             let response = match caller.node.map_or(Ok(()), |node| self.handler.admit(node, &caller.start)) {
@@ -261,6 +262,10 @@ impl<H: Handler> Server<H> {
                 // The requests of a peer are completed even if its connection ends; those of a client are not.
                 Some(_) => drop(self.tasks.spawn(respond)),
                 None => drop(self.tasks.spawn(disconnected.clone().run_until_cancelled_owned(respond))),
+            }
+            if is_large {
+                // tokio runs the newest task first. But the parts of a large file should begin in their order.
+                tokio::task::yield_now().await;
             }
         }
     }

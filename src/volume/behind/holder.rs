@@ -48,6 +48,8 @@ pub struct Delegation {
     pub shadow: Shadow,
     phase: Phase,
     is_recalled: bool,
+    /// No request had to be repeated. One that overtakes another costs the disks as much as one that is executed.
+    pub may_stream: bool,
     begun: Instant,
     /// Since the boot, so that sleep counts.
     valid_until: Duration,
@@ -124,7 +126,8 @@ impl Holder {
 
     /// The entries of a request that need not wait for those in flight. `None` also if a grant or the return is due.
     pub fn further_request(&mut self, now: Instant) -> Option<(Vec<Queued>, Load)> {
-        let is_steady = !self.delegation.as_ref()?.is_due(now) && self.wanted.is_none();
+        let delegation = self.delegation.as_ref()?;
+        let is_steady = delegation.may_stream && !delegation.is_due(now) && self.wanted.is_none();
         if is_steady && self.queue.has_stream() { Some(self.queue.take()) } else { None }
     }
 
@@ -166,6 +169,7 @@ impl Holder {
                     shadow: Shadow::new(session),
                     phase: Phase::InUse,
                     is_recalled: false,
+                    may_stream: true,
                     begun: now,
                     valid_until,
                     clock,

@@ -82,9 +82,10 @@ impl Queue {
         self.changes < QUEUE_CHANGES_MAX && self.bytes <= bytes_max
     }
 
-    /// Whether the link is fast, and only changes are unsent, with enough data for a request.
+    /// Whether the link is fast, and the next request has the data of a large file, but no grant or return.
     pub fn has_stream(&self) -> bool {
         self.rate >= STREAM_RATE_MIN
+            && self.unsent.front().is_some_and(|(_, load)| load.body_bytes >= BODY_BYTES_MAX / 2)
             && self.unsent.iter().all(|(entry, _)| matches!(entry.step, QueuedStep::Changes(_)))
             && self.unsent.iter().map(|(_, load)| load.body_bytes).sum::<usize>() >= BODY_BYTES_MAX
     }

@@ -180,6 +180,9 @@ impl Behind {
     }
 
     async fn repeat(&self, flight: &Flight) -> Result<Receipt, Refusal> {
+        if let Some(delegation) = &mut self.holder.lock().delegation {
+            delegation.may_stream = false;
+        }
         let mut time = TRY_TIME;
         loop {
             sleep(GATHER_TIME).await;
