@@ -36,6 +36,8 @@ use descriptors::{Descriptor, Pool};
 const SLICES_MAX: usize = 1024;
 /// Alignment of offsets, lengths and addresses of direct reads. It suffices for all disks.
 const DIRECT_ALIGN: usize = 4096;
+/// The largest page of an ARM kernel.
+const PAGE_BYTES_MAX: u64 = 64 << 10;
 /// So long after a change, the blocks of a file are final. ZFS counts them some seconds late.
 const SETTLED_AFTER: Duration = Duration::from_secs(60);
 
@@ -233,9 +235,11 @@ impl DiskFile for RealFile {
         before_disk();
         match self.read_directly(offset, buffer) {
             Err(error) if error.raw_os_error() != Some(libc::EIO) => {
-                let pages = whole_pages(offset, buffer.len());
-                let length = NonZeroU64::new(pages.end - pages.start);
-                let _ = rustix::fs::fadvise(self.descriptor.file()?, pages.start, length, rustix::fs::Advice::DontNeed);
+                // The kernel drops only the pages that lie wholly in the range.
+                let start = offset - offset % PAGE_BYTES_MAX;
+                let end = (offset + buffer.len() as u64).next_multiple_of(PAGE_BYTES_MAX);
+                let length = NonZeroU64::new(end - start);
+                let _ = rustix::fs::fadvise(self.descriptor.file()?, start, length, rustix::fs::Advice::DontNeed);
                 self.read_at(offset, buffer)
             }
             done => done,
