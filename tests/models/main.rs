@@ -1,5 +1,4 @@
 //! Models, and the state machine against one. These tests only compute: they need no cluster and no mount.
 
-mod kernel;
 mod leases;
 mod state_machine;

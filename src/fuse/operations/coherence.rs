@@ -3,7 +3,7 @@
 //! `stat` returns what the reply says. But permission checks, `SEEK_END`, `link`, page faults, `sendfile` and
 //! `copy_file_range` use the kernel's copy, and the kernel *discards* a reply if anything has updated that copy since
 //! the request began: a write, an unlink, a notification, or another reply, even an older one. docs/kernel.md has the
-//! facts with their sources, and `tests/models/kernel.rs` searches a model of them. So the mount does not
+//! facts with their sources, and `kernel_cache/inode/tests` searches a model of them. So the mount does not
 //! rely on replies alone:
 //!
 //! | what has changed | how the kernel learns it |

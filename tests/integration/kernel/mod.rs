@@ -7,7 +7,7 @@
 //! | [`races`] | programs run at the same time, and a witness that cannot go back says what each must see at least |
 //! | [`moves`] | directories move between parents on two mounts, while a third program keeps the kernel's locks busy |
 //! | [`paths`] | a directory changes while the kernel caches its name, and the processors are overloaded |
-//! | `tests/models/kernel.rs` | a search through a model of the kernel and of the mount's rules, without any mount |
+//! | `src/fuse/kernel_cache/inode/tests` | a search through a model of the kernel and of the mount's rules, without any mount |
 //!
 //! The observing mount is a default one, one with `pages`, one with `notify`, one of a subdirectory, or one with a limited key.
 //! `scripts/kernels` runs this test on older kernels, and on ARM with large pages. It needs root, to be another user.

@@ -6,6 +6,7 @@ use keelfs_fs::{Attributes, FileKind, LogIndex, Timestamp};
 use std::sync::Arc;
 use std::time::Instant;
 
+#[cfg_attr(test, derive(Clone))]
 pub struct KernelInode {
     /// The newest attributes that the mount has seen. It never replies with older ones.
     pub newest: Attributes,
@@ -24,6 +25,7 @@ pub struct KernelInode {
 }
 
 #[derive(Default)]
+#[cfg_attr(test, derive(Clone))]
 pub struct Size {
     /// The kernel's size is at least this. It is below the accepted one after a reply that may have been discarded.
     pub(super) least: u64,
@@ -38,6 +40,7 @@ pub struct Size {
 }
 
 #[derive(Default)]
+#[cfg_attr(test, derive(Clone))]
 pub struct Pages {
     /// No cached page is older. `None`: there are no pages.
     pub(super) version: Option<LogIndex>,
@@ -48,6 +51,7 @@ pub struct Pages {
 
 /// Whether the kernel may cache the newest attributes.
 #[derive(Default)]
+#[cfg_attr(test, derive(Clone))]
 pub struct Caching {
     /// When a reply with them was first sent that nothing can have invalidated.
     pub(super) sent: Option<Instant>,
@@ -59,6 +63,7 @@ pub struct Caching {
 
 /// The lookups that have found a directory.
 #[derive(Default)]
+#[cfg_attr(test, derive(Clone))]
 pub(super) struct NameUse {
     /// Of the parent and the name in the last one.
     pub(super) hash: u64,

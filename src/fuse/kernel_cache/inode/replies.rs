@@ -11,6 +11,7 @@ pub struct Caller {
 }
 
 #[derive(Default)]
+#[cfg_attr(test, derive(Clone))]
 pub struct Replies {
     /// All that update the kernel's copy, and those from before the newest attributes.
     pub(super) all: Unprocessed,

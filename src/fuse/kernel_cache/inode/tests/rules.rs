@@ -1,0 +1,94 @@
+//! The rules of the mount, by their names in docs/kernel.md, and the settings in which they must hold.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rule {
+    /// The kernel drops the attributes that it may cache before they change.
+    Notify,
+    /// The kernel is not notified of other attributes.
+    NotifyOnlyIfGranted,
+    /// The kernel is not notified after the lease has ended.
+    NotifyOnlyWithinLease,
+    /// The kernel may cache only attributes that it has had for some time.
+    GrantOnlyIfSettled,
+    /// That time counts from a reply that nothing can have overtaken.
+    SettleOnlyUndisturbed,
+    /// A notification raises the size.
+    Extend,
+    /// The pages are dropped before the size rises.
+    DropPagesFirst,
+    /// Threads that have found a page look at the size before it rises.
+    AwaitReaders,
+    /// A larger size waits until the reply to a change of attributes is processed.
+    AwaitUnconditional,
+    /// The refresher brings a smaller size before the reply.
+    Refresh,
+    /// The refresher asks again if the copy differs from its reply.
+    CompareCopy,
+    /// Replies to writes give way to replies with new permissions.
+    GiveWay,
+    /// The mount checks the permissions of an open again.
+    CheckAgain,
+}
+
+/// Each rule, with a setting that needs it.
+pub const RULES: [(Rule, Setting); 13] = [
+    (Rule::Notify, BY_HANDLE),
+    (Rule::NotifyOnlyIfGranted, BY_HANDLE),
+    (Rule::NotifyOnlyWithinLease, BY_HANDLE),
+    (Rule::GrantOnlyIfSettled, BY_HANDLE),
+    (Rule::SettleOnlyUndisturbed, BY_HANDLE),
+    (Rule::Extend, GROWING),
+    (Rule::DropPagesFirst, GROWING),
+    (Rule::AwaitReaders, GROWING),
+    (Rule::AwaitUnconditional, GROWING),
+    (Rule::Refresh, SHRINKING),
+    (Rule::CompareCopy, SHRINKING),
+    (Rule::GiveWay, BY_PATH_WITH_WRITER),
+    (Rule::CheckAgain, OPEN_WITH_WRITER),
+];
+
+/// A case in which the real type assumes that the kernel has taken a reply, although the kernel has discarded it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Gap {
+    /// The notification of [`Rule::Notify`] is not recorded, so the reply that it overtakes starts the time to settle.
+    UnrecordedNotification,
+    /// New permissions count as accepted although an older reply overtakes them, so writes no longer give way.
+    OvertakenPermissions,
+}
+
+/// What the threads do with the value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// `SEEK_END` in a file that grows.
+    SeekEnd,
+    /// `SEEK_END` in a file that shrinks.
+    SeekBack,
+    Open,
+    /// A check of permissions after one request, as of a working directory.
+    AccessByHandle,
+    /// A check of permissions after two requests: the lookup, and the attributes.
+    AccessByPath,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Setting {
+    pub call: Call,
+    /// A third thread on this mount writes to the file.
+    pub has_writer: bool,
+    /// A thread processes its reply in time, and before the next change completes.
+    pub is_prompt: bool,
+    /// The model corrects the real type in this case.
+    pub closes: Option<Gap>,
+}
+
+const GROWING: Setting = Setting { call: Call::SeekEnd, has_writer: false, is_prompt: false, closes: None };
+const GROWING_WITH_WRITER: Setting = Setting { has_writer: true, ..GROWING };
+const SHRINKING: Setting = Setting { call: Call::SeekBack, has_writer: false, is_prompt: false, closes: None };
+const OPEN_WITH_WRITER: Setting = Setting { call: Call::Open, has_writer: true, is_prompt: false, closes: None };
+const BY_HANDLE: Setting = Setting { call: Call::AccessByHandle, closes: Some(Gap::UnrecordedNotification), ..BY_PATH };
+const BY_PATH: Setting = Setting { call: Call::AccessByPath, has_writer: false, is_prompt: true, closes: None };
+const BY_PATH_WITH_WRITER: Setting = Setting { has_writer: true, closes: Some(Gap::OvertakenPermissions), ..BY_PATH };
+
+/// What is promised. V13 names the rest: the checks of the kernel alone, if a thread is late or a writer is busy.
+pub const SETTINGS: [Setting; 7] =
+    [GROWING, GROWING_WITH_WRITER, SHRINKING, OPEN_WITH_WRITER, BY_HANDLE, BY_PATH, BY_PATH_WITH_WRITER];
