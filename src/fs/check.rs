@@ -35,7 +35,8 @@ impl State {
 
     fn check_snapshots(&self) -> Result<(), Broken> {
         let records = || self.snapshots.records();
-        let are_unique = records().map(|it| &it.name).all_unique() && records().map(|it| it.number).all_unique();
+        let are_unique =
+            records().map(|record| &record.name).all_unique() && records().map(|record| record.number).all_unique();
         ensure("I22", are_unique, || "two snapshots have the same name or number".into())?;
         self.with_newer_trees().try_for_each(|(Snapshot { record, tree, .. }, newer)| {
             let with_hidden = State { is_snapshot: false, ..State::clone(tree) };
@@ -61,7 +62,8 @@ impl State {
         for ((parent, _), old, new) in dentries.diff(&newer.dentries, None) {
             changed.extend(old.into_iter().chain(new).map(|dentry| dentry.ino).chain([*parent]));
         }
-        let has_bodies = |ino: &Ino| self.extents_of(*ino).all(|(_, it)| derived.bodies.contains_key(&it.index));
+        let has_bodies =
+            |ino: &Ino| self.extents_of(*ino).all(|(_, extent)| derived.bodies.contains_key(&extent.index));
         let is_indexed =
             [derived.cookies.len(), derived.links.len()] == [dentries.len(); 2] && changed.iter().all(has_bodies);
         ensure("I10", is_indexed, || "the derived indexes do not match the data".into())?;

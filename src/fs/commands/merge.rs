@@ -82,7 +82,8 @@ impl State {
             return;
         }
         for pair @ Pair { live, restored } in plan.directories.iter().rev().copied() {
-            let rest = self.entries_of(restored).fold(Total::ZERO, |sum, (_, it)| sum.plus(self.weight(it.ino)));
+            let rest =
+                self.entries_of(restored).fold(Total::ZERO, |sum, (_, dentry)| sum.plus(self.weight(dentry.ino)));
             let both = before.derived.total(live).plus(before.derived.total(restored));
             if let Some(totals) = &mut self.derived.totals {
                 totals.set(restored, rest);
@@ -96,8 +97,9 @@ impl State {
     /// Check the quotas that stay, as if the hidden directory were deleted.
     fn check_merged_quotas(&self, merged: &State, plan: &MergePlan, top_keeps_quota: bool) -> Result<(), Refusal> {
         let holds = |directory: Ino, hidden: Option<Ino>| {
-            let used =
-                |state: &State| state.derived.total(directory).minus(hidden.map_or(Total::ZERO, |it| state.weight(it)));
+            let used = |state: &State| {
+                state.derived.total(directory).minus(hidden.map_or(Total::ZERO, |ino| state.weight(ino)))
+            };
             self.keeps_quota(directory, used(self), used(merged), used(self))
         };
         let mut above = self.derived.upwards(plan.top.live).skip(usize::from(!top_keeps_quota));

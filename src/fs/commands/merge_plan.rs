@@ -42,7 +42,8 @@ pub(crate) struct MergePlan {
 impl MergePlan {
     pub(crate) fn touched(&self) -> impl Iterator<Item = Object> + '_ {
         let directories = self.changed.iter().flat_map(|pair| [pair.live, pair.restored].map(Object::Inode));
-        let both = |(pair, name): &(Pair, Name)| [pair.live, pair.restored].map(|it| Object::Name(it, name.clone()));
+        let both =
+            |(pair, name): &(Pair, Name)| [pair.live, pair.restored].map(|parent| Object::Name(parent, name.clone()));
         let links = self.links.iter().flat_map(|(file, at)| {
             let inodes = [file.live, file.restored, at.parent].map(Object::Inode);
             inodes.into_iter().chain([Object::Name(at.parent, at.name.clone())])

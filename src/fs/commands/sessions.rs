@@ -125,6 +125,10 @@ impl State {
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         let session = self.derived.session_deadlines.get_min().map(|(deadline, _)| *deadline);
         let expiry = self.derived.deadlines.get_min().map(|(deadline, _)| *deadline);
-        session.into_iter().chain(expiry).chain(self.snapshots.schedules.iter().map(|(_, it)| it.next)).min()
+        session
+            .into_iter()
+            .chain(expiry)
+            .chain(self.snapshots.schedules.iter().map(|(_, schedule)| schedule.next))
+            .min()
     }
 }

@@ -12,6 +12,8 @@ use keelfs_base::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSH
 const RETRY_NS: u64 = 60_000_000_000;
 /// From this format on, a snapshot keeps no orphans.
 const NO_ORPHANS_FORMAT: u32 = 11;
+/// No place in the list, or no number, is left for another snapshot.
+const TOO_MANY: Refusal = Refusal::NoSnapshot(Shortage::Count);
 
 impl State {
     pub(super) fn apply_snapshot_command(&mut self, entry: &Entry, command: &SnapshotCommand) -> Outcome {
@@ -23,11 +25,15 @@ impl State {
                 self.take_snapshot(entry, name, None, *verdict)?;
                 return Ok(Reply::Committed { index: entry.index, versions: Vec::new() });
             }
-            SnapshotCommand::Delete { name } if !self.has_snapshot(name) => return Err(Refusal::NoSuchName),
-            SnapshotCommand::Delete { name } => self.snapshots.remove(|record| record.name == *name),
+            SnapshotCommand::Delete { name } => {
+                if !self.has_snapshot(name) {
+                    return Err(Refusal::NoSuchName);
+                }
+                self.snapshots.remove(|record| record.name == *name);
+            }
             SnapshotCommand::Schedule { name, every_ns, keep } => self.set_schedule(entry, name, *every_ns, *keep)?,
             SnapshotCommand::Unschedule { name } => {
-                _ = self.snapshots.schedules.remove(name).ok_or(Refusal::NoSuchName)?
+                self.snapshots.schedules.remove(name).ok_or(Refusal::NoSuchName)?;
             }
             SnapshotCommand::SetMemoryLimit { bytes } => self.snapshots.counters.memory_bytes_max = *bytes,
             SnapshotCommand::RunSchedule { schedule, name, verdict } => {
@@ -55,24 +61,38 @@ impl State {
         if self.has_snapshot(name) {
             return Err(Refusal::NameTaken);
         }
-        let (mut all, too_many) = (self.snapshots.clone(), || Refusal::NoSnapshot(Shortage::Count));
-        schedule.inspect(|schedule| all.rotate(schedule));
+        // A refusal must delete no snapshot. So all changes go to a clone, which replaces the original at the end.
+        let mut all = self.snapshots.clone();
+        if let Some(schedule) = schedule {
+            all.rotate(schedule);
+        }
         match verdict {
             Verdict::Fits => {}
             Verdict::FitsWithout(through) => all.give_up(through),
             Verdict::Lacks(shortage) => return Err(Refusal::NoSnapshot(shortage)),
         }
         if all.all().len() >= SNAPSHOTS_MAX {
-            let oldest = all.records().find(|record| record.schedule.is_some()).ok_or_else(too_many)?.index;
+            let oldest = all.records().find(|record| record.schedule.is_some()).ok_or(TOO_MANY)?.index;
             all.give_up(oldest);
         }
         let mut numbers = (0..=NUMBER_MASK).map(|more| all.counters.next_number.wrapping_add(more) & NUMBER_MASK);
-        let free = numbers.find(|number| all.records().all(|record| record.number != *number));
-        let number = free.filter(|_| self.next_ino <= INODE_MASK).ok_or_else(too_many)?;
+        let is_free = |number: &u32| all.records().all(|record| record.number != *number);
+        let number = numbers.find(is_free).ok_or(TOO_MANY)?;
+        // An inode number in a snapshot consists of the snapshot's number and the live number, so both must fit.
+        if self.next_ino > INODE_MASK {
+            return Err(TOO_MANY);
+        }
         let tree = self.tree_to_keep();
-        let (Entry { index, now: cluster, clock, .. }, hash) = (*entry, tree.tree_hash());
-        let (name, schedule, shared_extents) = (name.clone(), schedule.cloned(), all.counters.shared_extents);
-        let record = Record { name, schedule, number, index, cluster, clock, shared_extents, hash };
+        let record = Record {
+            name: name.clone(),
+            schedule: schedule.cloned(),
+            number,
+            index: entry.index,
+            cluster: entry.now,
+            clock: entry.clock,
+            shared_extents: all.counters.shared_extents,
+            hash: tree.tree_hash(),
+        };
         all.counters.next_number = number.wrapping_add(1);
         all.push(record.clone(), tree.frozen(&record));
         self.snapshots = all;
@@ -83,7 +103,9 @@ impl State {
     fn tree_to_keep(&self) -> State {
         let mut tree = self.clone();
         if self.format >= NO_ORPHANS_FORMAT {
-            self.orphans.iter().for_each(|(ino, _)| tree.delete_inode(*ino));
+            for (ino, _) in self.orphans.iter() {
+                tree.delete_inode(*ino);
+            }
         }
         tree
     }
@@ -95,9 +117,11 @@ impl State {
         }
         let all = &mut self.snapshots.schedules;
         let others = all.iter().filter(|(other, _)| *other != name);
-        if others.fold(keep, |sum, (_, other)| sum.saturating_add(other.keep)) as usize > SNAPSHOTS_MAX {
-            return Err(Refusal::NoSnapshot(Shortage::Count));
+        let kept_by_all = others.fold(keep, |sum, (_, other)| sum.saturating_add(other.keep));
+        if kept_by_all as usize > SNAPSHOTS_MAX {
+            return Err(TOO_MANY);
         }
+        // A new schedule is due at once. A change never postpones the next run.
         let next = all.get(name).map_or(entry.now, |old| old.next.min(entry.deadline_after(every_ns)));
         let failure = all.get(name).and_then(|old| old.failure);
         all.insert(name.clone(), Schedule { every_ns, keep, next, failure });
@@ -106,14 +130,21 @@ impl State {
 
     /// The schedules that a leader should run at this cluster time.
     pub fn due_schedules(&self, now: ClusterTime) -> Vec<Name> {
-        self.snapshots.schedules.iter().filter(|(_, it)| it.next <= now).map(|(name, _)| name.clone()).collect()
+        self.snapshots
+            .schedules
+            .iter()
+            .filter(|(_, schedule)| schedule.next <= now)
+            .map(|(name, _)| name.clone())
+            .collect()
     }
 
     fn run_schedule(&mut self, entry: &Entry, schedule: &Name, name: &Name, verdict: Verdict) -> Result<(), Refusal> {
-        let Some(due) = self.snapshots.schedules.get(schedule).filter(|it| it.next <= entry.now).cloned() else {
+        // The schedule may have been removed, or have run, since the leader proposed this command.
+        let Some(due) = self.snapshots.schedules.get(schedule).cloned() else { return Ok(()) };
+        if due.next > entry.now {
             return Ok(());
-        };
-        let last = self.snapshots.all().iter().rfind(|it| it.record.schedule.as_ref() == Some(schedule));
+        }
+        let last = self.snapshots.all().iter().rfind(|snapshot| snapshot.record.schedule.as_ref() == Some(schedule));
         let is_unchanged = last.is_some_and(|last| last.tree.visible_hash() == self.tree_to_keep().visible_hash());
         let taken = if is_unchanged { Ok(()) } else { self.take_snapshot(entry, name, Some(schedule), verdict) };
         // A late run does not delay the following ones.
@@ -130,12 +161,17 @@ impl State {
         Ok(())
     }
 
+    /// Delete the scheduled snapshots up to this one because the disks are full, and record that in their schedules.
     fn give_up(&mut self, through: LogIndex) {
         let before = self.snapshots.clone();
         self.snapshots.give_up(through);
-        for name in before.records().filter(|record| record.index <= through).filter_map(|it| it.schedule.as_ref()) {
-            let failed = before.schedules.get(name).map(|it| Schedule { failure: Some(Shortage::Disks), ..it.clone() });
-            self.snapshots.schedules.set(name.clone(), failed);
+        for record in before.records().filter(|record| record.index <= through) {
+            if let Some(name) = &record.schedule
+                && let Some(schedule) = before.schedules.get(name)
+            {
+                let failed = Schedule { failure: Some(Shortage::Disks), ..schedule.clone() };
+                self.snapshots.schedules.insert(name.clone(), failed);
+            }
         }
     }
 }

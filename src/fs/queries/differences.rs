@@ -9,19 +9,22 @@ use keelfs_base::limits::{DIFFERENCES_ANSWER_PATH_BYTES_MAX, DIFFERENCES_ANSWER_
 
 impl State {
     pub(super) fn differences(&self, old_top: Ino, new_top: Ino, from: (Ino, u32)) -> Result<Differences, Refusal> {
-        let (old, new) = (self.tree_of(old_top)?, self.tree_of(new_top)?);
+        let old = self.tree_of(old_top)?;
+        let new = self.tree_of(new_top)?;
         let changed = old.inodes.diff(&new.inodes, Some(from.0)).map(|(ino, ..)| *ino);
         // An exchange of entries moves inodes without changing them.
         let moved = old.derived.links.diff(&new.derived.links, Some((from.0, Ino(0), 0))).map(|(link, ..)| link.0);
-        let passes = |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|it| it.is_linked() && !it.is_lasting());
-        let inodes = changed.merge(moved).dedup().filter(|ino| !(passes(old, *ino) && passes(new, *ino)));
+        let is_transient =
+            |tree: &State, ino| tree.inodes.get(&ino).is_some_and(|inode| inode.is_linked() && !inode.is_lasting());
+        let inodes = changed.merge(moved).dedup().filter(|ino| !(is_transient(old, *ino) && is_transient(new, *ino)));
         let mut names = inodes.flat_map(|ino| {
             let is_in_both = old.linked_inode(ino).is_ok() && new.linked_inode(ino).is_ok();
             let names = |tree, top: Ino, is_new| State::names_within(tree, top.live(), ino, (is_new, is_in_both));
             let both = names(old, old_top, false).chain(names(new, new_top, true));
             (0..).map(move |position| (ino, position)).zip(both).filter(|(at, _)| *at >= from)
         });
-        let (mut found, mut bytes) = (Vec::new(), 0_usize);
+        let mut found = Vec::new();
+        let mut bytes = 0_usize;
         for name in names.by_ref().take(DIFFERENCES_ANSWER_STEPS_MAX).filter_map(|(_, name)| name) {
             bytes = bytes.saturating_add(name.path.len());
             found.push(name);
@@ -40,7 +43,8 @@ impl State {
         (is_new, is_in_both): (bool, bool),
     ) -> impl Iterator<Item = Option<DifferingName>> {
         self.inode(ino).into_iter().flat_map(move |inode| {
-            let (kind, fingerprint) = (inode.file_kind(), self.fingerprint(ino, inode, is_in_both));
+            let kind = inode.file_kind();
+            let fingerprint = self.fingerprint(ino, inode, is_in_both);
             let below =
                 self.links_of(ino).map(move |(parent, name)| Some((parent, self.path_below(top, parent, name)?)));
             let places = (ino == top).then(|| Some((top, b"/".to_vec()))).into_iter().chain(below);
@@ -58,7 +62,8 @@ impl State {
                 return self.is_ancestor_or_self(top, at).then(|| [format!("/<inode {}>", at.0).into(), path].concat());
             }
             let (parent, name) = self.links_of(at).next()?;
-            (at, path) = (parent, [b"/", name.as_bytes(), &path].concat());
+            path = [b"/", name.as_bytes(), &path].concat();
+            at = parent;
         }
         Some(path)
     }

@@ -8,8 +8,12 @@ impl State {
     /// Paths of at most `count` files with data in the body of this entry. A file with several names is listed once; a
     /// file without a name as `<inode N>`. A file that only snapshots have is named in the newest one. O(n) in extents.
     pub fn files_of_body(&self, index: LogIndex, count: usize) -> Vec<Vec<u8>> {
-        let snapshots =
-            self.snapshots.all().iter().rev().map(|it| (format!("/.snapshots/{}", it.record.name), &*it.tree));
+        let snapshots = self
+            .snapshots
+            .all()
+            .iter()
+            .rev()
+            .map(|snapshot| (format!("/.snapshots/{}", snapshot.record.name), &*snapshot.tree));
         let mut trees = [(String::new(), self)].into_iter().chain(snapshots);
         let Some((top, tree)) = trees.find(|(_, tree)| tree.derived.bodies.contains_key(&index)) else {
             return Vec::new();

@@ -70,7 +70,8 @@ impl State {
 
     /// The newest snapshot always stays. It is largest when it is needed most: after the whole tree was deleted.
     fn make_room(mut self) -> Verdict {
-        let (mut verdict, limit) = (Verdict::Fits, self.snapshots.counters.memory_bytes_max);
+        let mut verdict = Verdict::Fits;
+        let limit = self.snapshots.counters.memory_bytes_max;
         while self.charges().map(|(_, charge)| charge).fold(0, u64::saturating_add) > limit {
             let scheduled = self.snapshots.records().rev().skip(1).filter(|record| record.schedule.is_some());
             let Some(oldest) = scheduled.map(|record| record.index).min() else {
@@ -89,16 +90,21 @@ impl State {
     }
 
     pub fn relief_for_disks_with(&self, lengths: Lengths) -> Option<SnapshotCommand> {
-        let manual: Vec<&Snapshot> = self.snapshots.all().iter().filter(|it| it.record.schedule.is_none()).collect();
-        let stays = |body: &LogIndex| manual.iter().any(|it| it.tree.derived.bodies.contains_key(body));
+        let manual: Vec<&Snapshot> =
+            self.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none()).collect();
+        let stays = |body: &LogIndex| manual.iter().any(|snapshot| snapshot.tree.derived.bodies.contains_key(body));
         let mut freed: Vec<_> =
-            self.kept_bodies(lengths).into_iter().filter(|(body, _)| !stays(body)).map(|it| it.1).collect();
+            self.kept_bodies(lengths).into_iter().filter(|(body, _)| !stays(body)).map(|(_, kept)| kept).collect();
         freed.sort_unstable();
         let mut missing = BODY_BYTES_MAX as u64;
-        freed.into_iter().find_map(|(through, bytes)| {
-            missing = missing.saturating_sub(if bytes < SMALL_BODY_BYTES { bytes / 16 } else { bytes });
-            (missing == 0).then_some(SnapshotCommand::GiveUp { through })
-        })
+        for (through, bytes) in freed {
+            let gain = if bytes < SMALL_BODY_BYTES { bytes / 16 } else { bytes };
+            missing = missing.saturating_sub(gain);
+            if missing == 0 {
+                return Some(SnapshotCommand::GiveUp { through });
+            }
+        }
+        None
     }
 
     /// The bodies that only snapshots have: the newest of these, and the length of the body.
@@ -118,7 +124,9 @@ impl State {
     fn charges(&self) -> impl Iterator<Item = (LogIndex, u64)> {
         self.with_newer_trees().map(|(Snapshot { record, tree, charge }, newer)| {
             let count = || tree.charge_against(newer);
-            (record.index, if newer.is_snapshot { *charge.get_or_init(count) } else { count() })
+            // The live tree changes, so only a charge against another snapshot may be cached.
+            let bytes = if newer.is_snapshot { *charge.get_or_init(count) } else { count() };
+            (record.index, bytes)
         })
     }
 
@@ -150,7 +158,8 @@ fn charge<K: Ord + Clone + Serialize, V: Clone + Eq + Serialize>(
     new: &HashedMap<K, V>,
     beside: impl Fn(Difference<K, V>) -> u64,
 ) -> u64 {
-    let (mut total, mut after) = (0_u64, Unbounded);
+    let mut total = 0_u64;
+    let mut after = Unbounded;
     for difference @ (key, ..) in old.diff(new, None) {
         let items = old.range((after, Included(key))).take(RUN_ITEMS_MAX).count() as u64;
         total = total.saturating_add(items.saturating_mul(ITEM_BYTES)).saturating_add(beside(difference));

@@ -11,20 +11,28 @@ impl State {
         let entry = |Snapshot { record, tree, .. }: &Snapshot| {
             let Record { name, schedule, number, index, clock: time, .. } = record.clone();
             let directory = tree.directory(ino).ok()?.attributes(ino.in_snapshot(number));
-            tree.is_ancestor_or_self(within, ino).then_some(SnapshotEntry { name, index, time, schedule, directory })
+            if !tree.is_ancestor_or_self(within, ino) {
+                return None;
+            }
+            Some(SnapshotEntry { name, index, time, schedule, directory })
         };
         self.snapshots.all().iter().filter_map(entry).collect()
     }
 
+    /// The path of an empty real directory with the name `.snapshots`, if there are snapshots for it to hide.
     pub(super) fn hidden_snapshots(&self) -> Option<Vec<u8>> {
-        self.snapshots.all().first()?;
+        if self.snapshots.all().is_empty() {
+            return None;
+        }
         let named = self.dentries.iter().filter(|((_, name), _)| name.as_bytes() == SNAPSHOTS_NAME);
-        let mut empty = named.filter(|(_, dentry)| self.directory(dentry.ino).is_ok_and(|it| it.entries() == 0));
+        let mut empty =
+            named.filter(|(_, dentry)| self.directory(dentry.ino).is_ok_and(|directory| directory.entries() == 0));
         empty.find_map(|(_, dentry)| self.path_to(dentry.ino))
     }
 
     pub fn snapshot_settings(&self) -> SnapshotSettings {
-        let schedules = self.snapshots.schedules.iter().map(|(name, it)| (name.clone(), it.clone())).collect();
+        let schedules =
+            self.snapshots.schedules.iter().map(|(name, schedule)| (name.clone(), schedule.clone())).collect();
         SnapshotSettings { schedules, memory_bytes_max: self.snapshots.counters.memory_bytes_max }
     }
 
@@ -35,7 +43,8 @@ impl State {
         query: &Query,
         answer: impl FnOnce(&State, &Query) -> Result<Answer, Refusal>,
     ) -> Result<Answer, Refusal> {
-        let (tree, number) = (self.tree_of(ino)?, ino.snapshot().ok_or(Refusal::NoSuchInode)?);
+        let tree = self.tree_of(ino)?;
+        let number = ino.snapshot().ok_or(Refusal::NoSuchInode)?;
         tree.inode(ino.live())?;
         let found = answer(tree, &query.about(ino.live()))?;
         Ok(found.map_attributes(|found| Attributes { ino: found.ino.in_snapshot(number), ..found }))

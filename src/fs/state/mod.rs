@@ -304,7 +304,10 @@ impl State {
     }
 
     pub(super) fn dentry(&self, parent: Ino, name: &Name) -> Option<Dentry> {
-        self.dentries.get(&(parent, name.clone())).copied().filter(|it| !self.is_snapshot || self.inode(it.ino).is_ok())
+        self.dentries
+            .get(&(parent, name.clone()))
+            .copied()
+            .filter(|dentry| !self.is_snapshot || self.inode(dentry.ino).is_ok())
     }
 
     pub(super) fn attributes(&self, ino: Ino) -> Result<Attributes, Refusal> {

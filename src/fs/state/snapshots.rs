@@ -11,7 +11,7 @@ use std::sync::{Arc, OnceLock};
 pub(crate) struct Snapshots<Tree> {
     /// Oldest first.
     list: Arc<Vec<Snapshot<Tree>>>,
-    /// Of their records.
+    /// Always the sum of the hashes of the records in the list.
     hash: u128,
     pub schedules: HashedMap<Name, Schedule>,
     pub counters: Counters,
@@ -29,7 +29,8 @@ pub struct Counters {
 pub(crate) struct Snapshot<Tree> {
     pub record: Record,
     pub tree: Arc<Tree>,
-    /// Remembers its charge against the next newer snapshot.
+    /// Caches the charge against the next newer snapshot. Clones of the state share the cell, so a snapshot must get a
+    /// new cell whenever its successor changes.
     pub charge: Arc<OnceLock<u64>>,
 }
 
@@ -67,7 +68,9 @@ impl<Tree: Clone> Snapshots<Tree> {
         self.hash = self.hash.wrapping_add(hash_of(&record));
         let list = Arc::make_mut(&mut self.list);
         // In a clone of the state, another snapshot may follow it.
-        list.last_mut().into_iter().for_each(|older| older.charge = Arc::default());
+        if let Some(older) = list.last_mut() {
+            older.charge = Arc::default();
+        }
         list.push(Snapshot { record, tree: Arc::new(tree), charge: Arc::default() });
     }
 
@@ -76,7 +79,9 @@ impl<Tree: Clone> Snapshots<Tree> {
         for snapshot in self.list.iter() {
             if is_removed(&snapshot.record) {
                 self.hash = self.hash.wrapping_sub(hash_of(&snapshot.record));
-                kept.last_mut().into_iter().for_each(|older| older.charge = Arc::default());
+                if let Some(older) = kept.last_mut() {
+                    older.charge = Arc::default();
+                }
             } else {
                 kept.push(snapshot.clone());
             }
@@ -93,8 +98,11 @@ impl<Tree: Clone> Snapshots<Tree> {
     pub fn rotate(&mut self, schedule: &Name) {
         let keep = self.schedules.get(schedule).map_or(u32::MAX, |found| found.keep);
         let is_own = |record: &Record| record.schedule.as_ref() == Some(schedule);
-        let last = self.records().filter(|it| is_own(it)).nth_back(keep.saturating_sub(1) as usize).map(|it| it.index);
-        self.remove(|record| is_own(record) && Some(record.index) <= last);
+        let staying = keep.saturating_sub(1) as usize;
+        let newest_to_remove = self.records().filter(|record| is_own(record)).nth_back(staying);
+        if let Some(&Record { index: through, .. }) = newest_to_remove {
+            self.remove(|record| is_own(record) && record.index <= through);
+        }
     }
 
     pub fn note_shared(&mut self, extents: usize) {

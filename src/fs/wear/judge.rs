@@ -161,8 +161,8 @@ impl Judge<'_> {
             Room::NoMemory => !is_in_snapshot,
             Room::NoSpace => !is_in_snapshot && used == group.bytes,
         };
-        let mut manual = self.state.snapshots.all().iter().filter(|it| it.record.schedule.is_none());
-        let freed = if manual.any(|it| it.tree.derived.bodies.contains_key(&index)) { 0 } else { length };
+        let mut manual = self.state.snapshots.all().iter().filter(|snapshot| snapshot.record.schedule.is_none());
+        let freed = if manual.any(|snapshot| snapshot.tree.derived.bodies.contains_key(&index)) { 0 } else { length };
         let dead = freed.saturating_sub(used).saturating_mul(group.bytes).checked_div(used)?;
         has_room.then_some(Tally { largest: group.bytes, dead, is_in_snapshot, ..group })
     }
