@@ -12,21 +12,27 @@ const PAUSE: Duration = Duration::from_micros(250);
 
 /// The last name of the path that this thread is creating. `None`: it does something else, or cannot be seen. Blocks.
 pub fn created_name(tid: u32) -> Option<Vec<u8>> {
-    let read = || read_to_string(format!("/proc/{tid}/syscall")).ok();
-    let is_asleep = |line: &String| {
-        line.trim() != "running" || {
-            std::thread::sleep(PAUSE);
-            false
-        }
-    };
-    let line = std::iter::from_fn(read).take(TRIES).find(is_asleep)?;
+    let line = system_call(tid)?;
     let mut words = line.split(' ');
     let call = words.next()?.parse().ok()?;
     let arguments: Vec<u64> = words.map_while(|word| u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()).collect();
-    let (address, mut path) = (new_path(call, *arguments.first_chunk()?)?, [0; PATH_BYTES_MAX]);
+    let address = new_path(call, *arguments.first_chunk()?)?;
+    let mut path = [0; PATH_BYTES_MAX];
     let length = File::open(format!("/proc/{tid}/mem")).ok()?.read_at(&mut path, address).ok()?;
     let path = path[..length].split(|byte| *byte == 0).next()?;
     path.rsplit(|byte| *byte == b'/').find(|name| !name.is_empty()).map(<[u8]>::to_vec)
+}
+
+/// The number and the arguments of the thread's system call, as one line. Waits until the thread sleeps.
+fn system_call(tid: u32) -> Option<String> {
+    for _ in 0..TRIES {
+        let line = read_to_string(format!("/proc/{tid}/syscall")).ok()?;
+        if line.trim() != "running" {
+            return Some(line);
+        }
+        std::thread::sleep(PAUSE);
+    }
+    None
 }
 
 /// The argument of a system call that is a path to be created.

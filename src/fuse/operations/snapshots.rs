@@ -23,17 +23,22 @@ use std::collections::HashSet;
 impl Call {
     /// `.snapshots` in a live directory that has no such entry.
     pub(super) async fn lookup_list(&self, directory: Ino) -> Result<Entry, Errno> {
-        let (tid, uid, access) = (self.tid, self.credentials.uid, self.mounted.snapshots);
-        if access == SnapshotAccess::Off
-            || (access == SnapshotAccess::Root && uid != 0)
-            || self.mounted.replay.is_replay(tid)
-            || self.snapshots(directory).await?.is_empty()
-        {
+        let tid = self.tid;
+        let uid = self.credentials.uid;
+        let access = self.mounted.snapshots;
+        let is_denied = access == SnapshotAccess::Off || (access == SnapshotAccess::Root && uid != 0);
+        if is_denied || self.mounted.replay.is_replay(tid) {
+            return Err(Errno::ENOENT);
+        }
+        let snapshots = self.snapshots(directory).await?;
+        if snapshots.is_empty() {
             return Err(Errno::ENOENT);
         }
         let live = self.volume_attributes(directory).await?;
-        // Such a user may want to create the name, and has no use for the snapshots.
-        let is_in_the_way = access == SnapshotAccess::Owner && ![0, live.uid].contains(&uid) && live.mode & 0o022 != 0;
+        let is_owner_or_root = uid == live.uid || uid == 0;
+        let others_may_write = live.mode & 0o022 != 0;
+        // Another user may want to create the name, and has no use for the snapshots.
+        let is_in_the_way = access == SnapshotAccess::Owner && !is_owner_or_root && others_may_write;
         let created = tokio::task::spawn_blocking(move || intent::created_name(tid)).await.ok().flatten();
         if is_in_the_way || created.is_some_and(|name| name == SNAPSHOTS) {
             return Err(Errno::ENOENT);
@@ -44,14 +49,17 @@ impl Call {
     pub(super) async fn lookup_in_alias(&self, parent: Alias, name: Name) -> Result<Entry, Errno> {
         let query = Query::Lookup { parent: parent.ino, name: name.clone() };
         let found: Attributes = if parent.is_list() {
-            let snapshot = self.snapshots(parent.ino).await?.into_iter().find(|it| it.name == name);
+            let snapshot = self.snapshots(parent.ino).await?.into_iter().find(|snapshot| snapshot.name == name);
             let directory = snapshot.ok_or(Errno::ENOENT)?.directory;
             self.check_former_parents(directory.ino).await?;
             directory
         } else {
             typed(self.lookup_and_prefetch(parent.ino, &query).await?)?
         };
-        let shown = Some(shown(parent, found)).filter(|shown| !is_hidden(shown)).ok_or(Errno::ENOENT)?;
+        let shown = shown(parent, found);
+        if is_hidden(&shown) {
+            return Err(Errno::ENOENT);
+        }
         Ok(Entry { query: Some(query), ..self.alias_entry(Alias { ino: found.ino, ..parent }, shown).await? })
     }
 
@@ -75,7 +83,9 @@ impl Call {
         while ![self.mounted.root.ino(), Ino::ROOT].contains(&directory.live()) {
             let parent = self.ask(ask::parent(directory)).await?;
             match self.check_access(&parent, EXECUTE).await {
-                Err(Errno::EACCES) => _ = closed.insert(parent.ino.live()),
+                Err(Errno::EACCES) => {
+                    closed.insert(parent.ino.live());
+                }
                 checked => checked?,
             }
             directory = parent.ino;
@@ -97,8 +107,9 @@ impl Call {
             Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
             query @ Query::ListXattrs { .. } => {
                 let names: Bytes = typed(self.query_volume(query).await?)?;
-                let kept =
-                    names.split_inclusive(|byte| *byte == 0).filter(|it| it.strip_suffix(b"\0") != Some(CAPABILITIES));
+                let kept = names
+                    .split_inclusive(|byte| *byte == 0)
+                    .filter(|name| name.strip_suffix(b"\0") != Some(CAPABILITIES));
                 Ok(Answer::Bytes(kept.flatten().copied().collect()))
             }
             query => Ok(self.query_volume(query).await?.map_attributes(|found| shown(alias, found))),
@@ -110,12 +121,12 @@ impl Call {
             Query::Attributes { ino } => Answer::Attributes(self.as_list(self.volume_attributes(ino).await?)),
             Query::Parent { ino } => Answer::Attributes(self.volume_attributes(ino).await?),
             Query::ReadDirectory { ino, after, .. } => {
-                let entry = |it: SnapshotEntry| DirectoryEntry {
-                    name: it.name,
-                    cookie: it.index.0,
-                    attributes: shown(list, it.directory),
+                let entry = |snapshot: SnapshotEntry| DirectoryEntry {
+                    name: snapshot.name,
+                    cookie: snapshot.index.0,
+                    attributes: shown(list, snapshot.directory),
                 };
-                let later = self.snapshots(ino).await?.into_iter().filter(|it| it.index.0 > after);
+                let later = self.snapshots(ino).await?.into_iter().filter(|snapshot| snapshot.index.0 > after);
                 Answer::Directory { entries: later.map(entry).collect(), end: u64::MAX }
             }
             Query::ListXattrs { .. } => Answer::Bytes(Bytes::new()),
@@ -127,7 +138,10 @@ impl Call {
     /// As [`Call::cached`], with the numbers that the kernel knows.
     pub(super) fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
         let Some(alias) = self.mounted.handles.alias(query.inode()?) else { return self.cached(query) };
-        let answer = self.cached(&query.about(alias.ino)).filter(|_| !alias.is_list())?;
+        let answer = self.cached(&query.about(alias.ino))?;
+        if alias.is_list() {
+            return None;
+        }
         Some(answer.map(|answer| answer.map_attributes(|found| shown(alias, found))))
     }
 
@@ -165,13 +179,17 @@ impl Call {
             answer => typed(answer?)?,
         };
         let is_own = real.kind == FileKind::Directory && [0, real.uid].contains(&self.credentials.uid);
-        let may_use = is_own && self.check_access(&real, WRITE | EXECUTE).await.is_ok();
-        may_use.then_some(Some(real.ino)).ok_or(Errno::ESTALE)
+        if !is_own {
+            return Err(Errno::ESTALE);
+        }
+        self.check_access(&real, WRITE | EXECUTE).await.map_err(|_| Errno::ESTALE)?;
+        Ok(Some(real.ino))
     }
 
     /// It gets the mode and the owner that were shown: a program does not set what is right already.
     async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
-        let (above, name) = (self.volume_attributes(parent).await?, Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?);
+        let above = self.volume_attributes(parent).await?;
+        let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
         self.check_access(&above, WRITE | EXECUTE).await?;
         let Attributes { mode, uid, gid, .. } = self.as_list(above);
         let real: Attributes =

@@ -237,7 +237,9 @@ impl RaftStateMachine<Types> for Machine {
 /// A deleted snapshot may have millions of items of its own. This reference outlives those of readers, so that they are
 /// not freed on the thread that sends heartbeats.
 async fn free_later(state: State) -> io::Result<()> {
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    /// A reader that keeps the state for longer frees the items itself. That costs time, and changes no result.
+    const READERS_TIME: Duration = Duration::from_secs(1);
+    tokio::time::sleep(READERS_TIME).await;
     blocking(move || {
         drop(state);
         Ok(())
