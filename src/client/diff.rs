@@ -54,7 +54,8 @@ impl Snapshot {
 }
 
 async fn differing(client: Client, new: Ino) -> Result<Vec<DifferingName>> {
-    let (mut names, mut next) = (Vec::new(), Some((Ino(0), 0)));
+    let mut names = Vec::new();
+    let mut next = Some((Ino(0), 0));
     while let Some(from) = next {
         let page = client.ask(ask::differences(client.root, new, from)).await.map_err(of_view)?;
         names.extend(page.names);
@@ -63,6 +64,7 @@ async fn differing(client: Client, new: Ino) -> Result<Vec<DifferingName>> {
     Ok(names)
 }
 
+/// Each name joins at most one pair, so the order of the passes matters: the closest match comes first.
 fn paired(mut names: Vec<DifferingName>) -> Vec<Difference> {
     let path = |name: &DifferingName| PathBuf::from(OsStr::from_bytes(&name.path));
     let difference = |name: &DifferingName, kind| Difference { path: path(name), kind, file: name.kind };
@@ -89,8 +91,11 @@ fn take_pairs<K: Ord>(
     names: &mut Vec<DifferingName>,
     key: impl Fn(&DifferingName) -> K,
 ) -> Vec<(DifferingName, DifferingName)> {
-    let (mut old, mut pairs) = (BTreeMap::<K, Vec<DifferingName>>::new(), Vec::new());
-    names.extract_if(.., |name| !name.is_new).for_each(|name| old.entry(key(&name)).or_default().push(name));
+    let mut old = BTreeMap::<K, Vec<DifferingName>>::new();
+    let mut pairs = Vec::new();
+    for name in names.extract_if(.., |name| !name.is_new) {
+        old.entry(key(&name)).or_default().push(name);
+    }
     for new in std::mem::take(names) {
         match old.get_mut(&key(&new)).and_then(Vec::pop) {
             Some(old) => pairs.push((old, new)),

@@ -26,16 +26,7 @@ impl Client {
     /// Add a schedule, or change the one with this name. A new one takes its first snapshot at once. Only for root, with
     /// a key that is not limited.
     pub async fn set_schedule(&self, name: &str, every: Duration, keep: u32) -> Result {
-        let invalid = |why: String| Err(Error::new(ErrorKind::InvalidInput, why));
-        let command = match u64::try_from(every.as_nanos()).ok().filter(|ns| SCHEDULE_INTERVALS_NS.contains(ns)) {
-            None => invalid("choose an interval from a second to ten years".into()),
-            _ if keep == 0 || keep as usize > SNAPSHOTS_MAX => invalid(format!("keep 1 to {SNAPSHOTS_MAX} snapshots")),
-            Some(every_ns) => checked_name(name, SCHEDULE_NAME_BYTES_MAX).map(|name| SnapshotCommand::Schedule {
-                name,
-                every_ns,
-                keep,
-            }),
-        };
+        let command = schedule_command(name, every, keep);
         self.manage(command).await.map(drop).map_err(|error| error.during("set the schedule", &quoted(name)))
     }
 
@@ -56,4 +47,16 @@ impl Client {
         });
         Ok(shown.collect())
     }
+}
+
+fn schedule_command(name: &str, every: Duration, keep: u32) -> Result<SnapshotCommand> {
+    let every_ns = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX);
+    if !SCHEDULE_INTERVALS_NS.contains(&every_ns) {
+        return Err(Error::new(ErrorKind::InvalidInput, "choose an interval from a second to ten years"));
+    }
+    if keep == 0 || keep as usize > SNAPSHOTS_MAX {
+        return Err(Error::new(ErrorKind::InvalidInput, format!("keep 1 to {SNAPSHOTS_MAX} snapshots")));
+    }
+    let name = checked_name(name, SCHEDULE_NAME_BYTES_MAX)?;
+    Ok(SnapshotCommand::Schedule { name, every_ns, keep })
 }

@@ -140,8 +140,8 @@ impl Client {
 
     /// All snapshots with what they keep, oldest first. Not for a key that is limited to a directory.
     pub async fn snapshot_usage(&self) -> Result<Vec<SnapshotUsage>> {
-        let (all, sizes) =
-            (self.snapshots().await?, self.about_snapshots(self.ask(ask::snapshot_sizes()).await).await?);
+        let all = self.snapshots().await?;
+        let sizes = self.about_snapshots(self.ask(ask::snapshot_sizes()).await).await?;
         let usage = |snapshot: Snapshot| {
             let SnapshotSize { disk_bytes, memory_bytes } = *sizes.get(&snapshot.entry.index)?;
             Some(SnapshotUsage { snapshot, disk_bytes, memory_bytes })
@@ -168,30 +168,29 @@ impl Client {
     pub(crate) async fn versions(&self, path: &Path, follows_links: bool) -> Result<Vec<FileVersion>> {
         TreePath::with(path, "list the versions of", |path| async move {
             let snapshots = self.snapshots().await?;
-            let mut trees: Vec<_> = snapshots.iter().map(|it| it.client.version_at(&path, follows_links)).collect();
+            let mut trees: Vec<_> =
+                snapshots.iter().map(|snapshot| snapshot.client.version_at(&path, follows_links)).collect();
             trees.push(self.version_at(&path, follows_links));
-            let (found, mut versions) = (try_join_all(trees).await?, Vec::<FileVersion>::new());
-            for (at, metadata) in found.iter().cloned().enumerate().filter_map(|(at, found)| Some((at, found?))) {
-                let same =
-                    versions.pop_if(|last| found[at - 1].is_some() && last.metadata.version() == metadata.version());
-                let with_it = same.into_iter().flat_map(|same| same.snapshots).chain(snapshots.get(at).cloned());
-                versions.push(FileVersion {
-                    metadata,
-                    snapshots: with_it.collect(),
-                    is_current: at == snapshots.len(),
-                });
+            let versions = group_versions(try_join_all(trees).await?, &snapshots);
+            if versions.is_empty() {
+                return Err(Error::new(ErrorKind::NotFound, "neither the tree nor a snapshot has this path"));
             }
-            let nowhere = || Error::new(ErrorKind::NotFound, "neither the tree nor a snapshot has this path");
-            if versions.is_empty() { Err(nowhere()) } else { Ok(versions) }
+            Ok(versions)
         })
         .await
     }
 
     async fn version_at(&self, path: &TreePath, follows_links: bool) -> Result<Option<Metadata>> {
-        let real = if follows_links { self.target_or_link(path).await } else { Ok(path.clone()) };
-        let real =
-            real.or_else(|error| if error.kind() == ErrorKind::Unavailable { Err(error) } else { Ok(path.clone()) });
-        match self.resolve(&real?).await {
+        let mut real = path.clone();
+        if follows_links {
+            match self.target_or_link(path).await {
+                Ok(target) => real = target,
+                Err(error) if error.kind() == ErrorKind::Unavailable => return Err(error),
+                // The links lead nowhere in this tree, so the path counts as it is.
+                Err(_) => {}
+            }
+        }
+        match self.resolve(&real).await {
             Err(Failure::Refused(_)) => Ok(None),
             found => Ok(Some(Metadata(found?))),
         }
@@ -207,9 +206,14 @@ impl Client {
     /// For the message that the disks are full: the snapshots that keep data, and that the cluster never gives up.
     pub(crate) async fn space_in_snapshots(&self) -> Option<String> {
         let all = self.snapshot_usage().await.ok()?;
-        let keeping = &all[..=all.iter().rposition(|usage| usage.disk_bytes > 0)?];
-        let manual = keeping.iter().map(|usage| &usage.snapshot).filter(|it| it.schedule().is_none());
-        let names = Some(manual.map(Snapshot::name).collect::<Vec<_>>().join(", ")).filter(|it| !it.is_empty())?;
+        // Data counts for the newest snapshot that has it, but all older snapshots may have it too.
+        let newest = all.iter().rposition(|usage| usage.disk_bytes > 0)?;
+        let keeping = &all[..=newest];
+        let manual = keeping.iter().map(|usage| &usage.snapshot).filter(|snapshot| snapshot.schedule().is_none());
+        let names = manual.map(Snapshot::name).collect::<Vec<_>>().join(", ");
+        if names.is_empty() {
+            return None;
+        }
         let bytes = size(keeping.iter().map(|usage| usage.disk_bytes).sum());
         Some(format!("snapshots keep {bytes} of deleted data: `keelfs snapshot delete` frees that of {names}"))
     }
@@ -295,14 +299,38 @@ impl Snapshot {
     }
 }
 
+/// Group consecutive trees that have the same version. `found` has an item for each snapshot, and then one for the live
+/// tree. A tree without the file ends a group.
+fn group_versions(found: Vec<Option<Metadata>>, snapshots: &[Snapshot]) -> Vec<FileVersion> {
+    let mut versions: Vec<FileVersion> = Vec::new();
+    let mut previous_version = None;
+    for (position, metadata) in found.into_iter().enumerate() {
+        let Some(metadata) = metadata else {
+            previous_version = None;
+            continue;
+        };
+        let version = Some(metadata.version());
+        let group = if version == previous_version { versions.pop() } else { None };
+        let mut holders = group.map(|group| group.snapshots).unwrap_or_default();
+        holders.extend(snapshots.get(position).cloned());
+        versions.push(FileVersion { metadata, snapshots: holders, is_current: position == snapshots.len() });
+        previous_version = version;
+    }
+    versions
+}
+
 pub(super) fn checked_name(name: &str, bytes_max: usize) -> Result<Name> {
-    Name::new(name.as_bytes()).ok().filter(|valid| name.len() <= bytes_max && is_snapshot_name(valid)).ok_or_else(|| {
-        let why = format!(
-            "choose a file name of 1 to {bytes_max} bytes, without / \\ \" and control characters, without a - at its \
-             start, and without spaces at its ends"
-        );
-        Error::new(ErrorKind::InvalidInput, why)
-    })
+    if let Ok(valid) = Name::new(name.as_bytes())
+        && name.len() <= bytes_max
+        && is_snapshot_name(&valid)
+    {
+        return Ok(valid);
+    }
+    let why = format!(
+        "choose a file name of 1 to {bytes_max} bytes, without / \\ \" and control characters, without a - at its \
+         start, and without spaces at its ends"
+    );
+    Err(Error::new(ErrorKind::InvalidInput, why))
 }
 
 /// The cluster accepts only names in UTF-8.

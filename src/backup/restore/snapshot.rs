@@ -38,9 +38,10 @@ impl Snapshot {
     /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be left.
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
         let parsed = |path: &Path| {
-            TreePath::new(path.as_os_str().as_bytes()).map_err(|it| it.during("restore", &path.display()))
+            TreePath::new(path.as_os_str().as_bytes()).map_err(|error| error.during("restore", &path.display()))
         };
-        let (from, to) = (parsed(path.as_ref())?, parsed(options.to.as_deref().unwrap_or(path.as_ref()))?);
+        let from = parsed(path.as_ref())?;
+        let to = parsed(options.to.as_deref().unwrap_or(path.as_ref()))?;
         self.restore_for(&mut Unattended, (&from, &to), Existing::of(options.replace, options.missing), |_| ()).await
     }
 
@@ -63,25 +64,29 @@ impl Snapshot {
             return Err(Error::new(ErrorKind::NotFound, why).during("restore", to));
         }
         let found = live.find(to).await.map_err(|failure| Error::call("restore", to, &failure))?;
-        let kept = found.filter(|_| existing == Existing::Keep);
+        let kept = if existing == Existing::Keep { found } else { None };
         if kept.is_some_and(|kept| !are_directories(&kept, &source)) {
             return Ok(0);
         }
         if source.kind != FileKind::Directory {
             let replace = existing == Existing::Replace;
             if replace && source.kind == FileKind::Symlink && found.is_some_and(|old| old.kind == FileKind::File) {
-                check_link_over_file(&live, source, (from, to)).await.map_err(|it| it.during("restore", to))?;
+                check_link_over_file(&live, source, (from, to)).await.map_err(|error| error.during("restore", to))?;
             }
             let steps = Steps { client: live, is_known: true };
-            return restore_file(&steps, source, to, replace).await.map(|()| 1).map_err(|it| it.during("restore", to));
+            restore_file(&steps, source, to, replace).await.map_err(|error| error.during("restore", to))?;
+            return Ok(1);
         }
         let plan = Plan::new(&live, to, true).await?;
-        if from != to && from.as_ref().starts_with(to) && !plan.old_names.is_empty() && kept.is_none() {
+        let is_above_source = from != to && from.as_ref().starts_with(to);
+        if is_above_source && !plan.old_names.is_empty() && kept.is_none() {
             let why =
                 format!("everything beside {from} would be deleted; --to names the copy itself, not its directory");
             return Err(Error::new(ErrorKind::AlreadyExists, why).during("restore", to));
         }
-        if let Some(first) = plan.old_names.first().filter(|_| existing == Existing::Refuse) {
+        if existing == Existing::Refuse
+            && let Some(first) = plan.old_names.first()
+        {
             return Err(
                 taken(&format!("it is not empty, it contains {}", printable(first.as_bytes()))).during("restore", to)
             );
@@ -90,7 +95,7 @@ impl Snapshot {
         let load = async {
             load(&live, (source, kept), staging.upload(kept.is_none()), progress)
                 .await
-                .map_err(|it| it.in_archive(&origin))
+                .map_err(|error| error.in_archive(&origin))
         };
         Box::pin(staging.complete(load, observer)).await
     }
@@ -132,7 +137,8 @@ async fn load(
             let reads: Vec<_> = page.iter().map(|entry| in_task(describe(client.clone(), entry.attributes))).collect();
             let mut ahead = stream::iter(reads).buffered(INODES_AHEAD).zip(stream::iter(page));
             while let Some((described, entry)) = ahead.next().await {
-                let (path, source) = (join(&directory, &entry), entry.attributes);
+                let path = join(&directory, &entry);
+                let source = entry.attributes;
                 let (node, metadata) = described.map_err(|failure| failed(&path, failure))?;
                 match first_names.get(&source.ino) {
                     Some(first) => upload.link(&path, first).await?,
@@ -143,7 +149,9 @@ async fn load(
                 } else if source.nlink > 1 {
                     first_names.entry(source.ino).or_insert(path);
                 }
-                names += u64::from(!present.contains_key(&entry.name));
+                if !present.contains_key(&entry.name) {
+                    names += 1;
+                }
                 progress(names);
             }
         }
@@ -221,7 +229,13 @@ async fn describe(client: Client, source: Attributes) -> Result<(NewNode, Metada
         FileKind::CharDevice => NewNode::CharDevice { rdev },
         FileKind::BlockDevice => NewNode::BlockDevice { rdev },
     };
-    let ([mode, uid, gid], [atime, mtime]) = ([mode, uid, gid].map(Some), [atime, mtime].map(TimeChange::To).map(Some));
-    let changes = AttributeChanges { mode, uid, gid, size: (kind == FileKind::File).then_some(size), atime, mtime };
+    let changes = AttributeChanges {
+        mode: Some(mode),
+        uid: Some(uid),
+        gid: Some(gid),
+        size: if kind == FileKind::File { Some(size) } else { None },
+        atime: Some(TimeChange::To(atime)),
+        mtime: Some(TimeChange::To(mtime)),
+    };
     Ok((node, Metadata { changes, xattrs: client.ask(ask::details(ino)).await?.xattrs }))
 }

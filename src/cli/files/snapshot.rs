@@ -69,21 +69,23 @@ async fn list(tree: &Client, output: Output) -> CliResult {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             tree.snapshots().await?.into_iter().map(|snapshot| (snapshot, [None; 2])).collect()
         }
-        all => all?.into_iter().map(|it| (it.snapshot, [it.disk_bytes, it.memory_bytes].map(Some))).collect(),
+        all => {
+            all?.into_iter().map(|usage| (usage.snapshot, [usage.disk_bytes, usage.memory_bytes].map(Some))).collect()
+        }
     };
-    let objects = all.iter().map(|(it, [disk, memory])| {
+    let objects = all.iter().map(|(snapshot, [disk, memory])| {
         json!({
-            "name": it.name(), "index": it.index(), "time": rfc3339(it.entry.time), "schedule": it.schedule(),
+            "name": snapshot.name(), "index": snapshot.index(), "time": rfc3339(snapshot.entry.time), "schedule": snapshot.schedule(),
             "disk_bytes": disk, "memory_bytes": memory,
         })
     });
-    let rows = all.iter().map(|(it, bytes)| {
+    let rows = all.iter().map(|(snapshot, bytes)| {
         let [disk, memory] = bytes.map(|bytes| bytes.map_or("-".into(), size));
         [
-            it.name().into(),
-            rfc3339(it.entry.time),
-            it.index().to_string(),
-            it.schedule().unwrap_or("-").into(),
+            snapshot.name().into(),
+            rfc3339(snapshot.entry.time),
+            snapshot.index().to_string(),
+            snapshot.schedule().unwrap_or("-").into(),
             disk,
             memory,
         ]
@@ -98,11 +100,11 @@ async fn diff(tree: &Client, args: &DiffArgs, output: Output) -> CliResult {
     if output.json {
         let object = |difference: &Difference| {
             let (change, paths) = parts(difference);
-            let object = json!({ "change": change, "kind": kind(difference.file) });
-            ["path", "from"]
-                .into_iter()
-                .zip(paths)
-                .fold(object, |object, (key, path)| output::with_bytes(key, path, object))
+            let mut object = json!({ "change": change, "kind": kind(difference.file) });
+            for (key, path) in ["path", "from"].into_iter().zip(paths) {
+                object = output::with_bytes(key, path, object);
+            }
+            object
         };
         return output.show(&all.iter().map(object).collect::<Value>(), String::new);
     }
@@ -132,13 +134,12 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
         paths::check_file(&snapshot.client, &args.path).await?;
         paths::check_file(tree, args.to.as_ref().unwrap_or(&args.path)).await?;
     }
-    let (mut signals, mut progress) = (Signals::listen()?, Progress::new());
+    let mut signals = Signals::listen()?;
+    let mut progress = Progress::new();
     let show = move |names| progress.count("restoring", names, 0);
-    let names =
-        match snapshot.restore_for(&mut signals, (from, to), Existing::of(args.replace, args.missing), show).await {
-            Ok(names) => names,
-            Err(error) => return Err(with_hint(&args.path, error)),
-        };
+    let existing = Existing::of(args.replace, args.missing);
+    let restored = snapshot.restore_for(&mut signals, (from, to), existing, show).await;
+    let names = restored.map_err(|error| with_hint(&args.path, error))?;
     if source == Some(FileKind::Symlink) {
         output::warn(&format!("{from} is a symbolic link; what it leads to is not restored"));
     } else if args.replace {
@@ -146,7 +147,8 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
     }
     let object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
     output.show(&with_path(to, object), || {
-        let (to, name) = (for_stdout(to.as_bytes()), snapshot.name());
+        let to = for_stdout(to.as_bytes());
+        let name = snapshot.name();
         if args.missing {
             format!("{to}: missing names restored from {name}: {names}")
         } else {
@@ -174,11 +176,13 @@ async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs)
 
 /// Nobody should think that a file is gone, because its path was given through a mount.
 fn with_hint(path: &TreePath, error: Error) -> ExitError {
-    let meant = paths::in_mount(path.as_ref()).filter(|_| error.kind() == ErrorKind::NotFound);
-    match meant.filter(|meant| meant != path) {
-        Some(meant) => error.and(&format!("did you mean {meant}?")).into(),
-        None => error.into(),
+    if error.kind() == ErrorKind::NotFound
+        && let Some(meant) = paths::in_mount(path.as_ref())
+        && meant != *path
+    {
+        return error.and(&format!("did you mean {meant}?")).into();
     }
+    error.into()
 }
 
 async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> CliResult {
