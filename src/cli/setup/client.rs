@@ -21,7 +21,10 @@ pub async fn refresh_nodes(machine: &Machine) -> CliResult {
     let remote = Remote::of_machine(&Local::of_package()?, Some(&machine.keys), ANSWER_TIME)?;
     let Ok(roster) = remote.roster().await else { return Ok(()) };
     let nodes: Vec<_> = roster.nodes.values().filter_map(|entry| entry.member.address.parse().ok()).collect();
-    if nodes.is_empty() { Ok(()) } else { remember_nodes(&NodeList(nodes)) }
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    remember_nodes(&NodeList(nodes))
 }
 
 /// Lines of fstab that begin with the former list get the new one too.

@@ -30,26 +30,28 @@ impl<'a> Credentials<'a> {
                  those keys away"
             ))
         };
-        // Keys that have expired do not load, and can be replaced.
-        match Keys::load(&machine.keys) {
-            Ok(own) if !replace && !own.ledger().shares_authority(&invited.ledger()) => {
-                Err(mismatch("another cluster"))
-            }
-            Ok(own) if own.role() != invited.role() || own.limit() != invited.limit() => {
-                Err(mismatch("another role or limit"))
-            }
-            _ if replace => Ok(Credentials { keys: invited, invitation }),
-            Err(why) => Err(why.into()),
-            Ok(own) if invited.ledger().is_revoked(&own.serial()) => {
-                Err(ExitError::failed(format!("the keys in {directory} are revoked: repeat this with --new-keys")))
-            }
-            Ok(own) => {
-                if own.serial() != invited.serial() {
-                    warn("this machine keeps its keys: those of the invitation are not used");
-                }
-                Ok(Credentials { keys: own, invitation: None })
-            }
+        let own = match Keys::load(&machine.keys) {
+            Ok(own) => own,
+            // Keys that have expired do not load, and can be replaced.
+            Err(_) if replace => return Ok(Credentials { keys: invited, invitation }),
+            Err(why) => return Err(why.into()),
+        };
+        if !replace && !own.ledger().shares_authority(&invited.ledger()) {
+            return Err(mismatch("another cluster"));
         }
+        if own.role() != invited.role() || own.limit() != invited.limit() {
+            return Err(mismatch("another role or limit"));
+        }
+        if replace {
+            return Ok(Credentials { keys: invited, invitation });
+        }
+        if invited.ledger().is_revoked(&own.serial()) {
+            return Err(ExitError::failed(format!("the keys in {directory} are revoked: repeat this with --new-keys")));
+        }
+        if own.serial() != invited.serial() {
+            warn("this machine keeps its keys: those of the invitation are not used");
+        }
+        Ok(Credentials { keys: own, invitation: None })
     }
 
     pub fn are_new(&self) -> bool {

@@ -52,6 +52,7 @@ pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> CliResult
     let address = own_address(address)?;
     let what = || format!("give another --address: no node can listen at {address}");
     address.looked_up().await.context(what)?;
+    // Only a check: the port must be free again when the node starts.
     drop(answer_at(&address, Uuid::nil()).await.context(what)?);
     if !has_authority {
         let draft = Draft::of(authority.0)?;
@@ -78,7 +79,9 @@ pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> CliResult
 /// Join the cluster of an invitation, unless this machine has done so.
 pub async fn accept(machine: &Machine, invitation: &Invitation, args: &SetupArgs) -> CliResult {
     let node = machine.node()?;
-    if let Some(own) = node.as_ref().filter(|own| own.cluster != invitation.cluster) {
+    if let Some(own) = &node
+        && own.cluster != invitation.cluster
+    {
         check_lineage(own, invitation.cluster)?;
         return Err(ExitError::failed(
             "the invitation's cluster has replaced that of this node: repeat this with --rejoin",
@@ -86,17 +89,16 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, args: &SetupArgs
     }
     let credentials = Credentials::choose(machine, Some(invitation), args.new_keys)?;
     let nodes = NodeList(invitation.nodes.clone());
-    let remote = connect(&nodes, invitation.cluster, &credentials.keys);
     if node.is_some() {
         check_keys(Some(&credentials.keys))?;
         if credentials.are_new() && machine.has_keys()? {
             // The node must not give up its keys for some that the cluster refuses.
-            remote.await?;
+            connect(&nodes, invitation.cluster, &credentials.keys).await?;
         }
         credentials.install(machine)?;
         return machine.save();
     }
-    let remote = remote.await?;
+    let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
     if credentials.keys.role() == Role::Client {
         if args.data.is_some() || args.replace.is_some() {
             return Err(ExitError::usage("--data and --replace are for nodes, and this invitation is for a client"));
@@ -122,7 +124,8 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, args: &S
     let old = DataDirectory::read_identity(&machine.data).ok();
     let has_data = DataDirectory::exists(&machine.data) || machine.data.join("incarnation").exists();
     // The lock keeps the old node from starting.
-    let _lock = match has_data.then(|| DirectoryLock::acquire(&machine.data)).transpose() {
+    let lock = if has_data { DirectoryLock::acquire(&machine.data).map(Some) } else { Ok(None) };
+    let _lock = match lock {
         Err(StorageError::InUse { .. }) => {
             warn("this machine's node runs, and stays. To replace it, first run `systemctl stop keelfs`");
             return match invitation {
@@ -153,7 +156,8 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, args: &S
     }
     // A mount serves only the cluster with which it has started.
     if old.is_some_and(|old| old.cluster != cluster)
-        && let Some(mount) = machine.mount.as_deref().filter(|mount| points::found(mount) == Found::Ours)
+        && let Some(mount) = &machine.mount
+        && points::found(mount) == Found::Ours
     {
         points::detach(mount, Unmount::Lazy)?;
     }
@@ -190,10 +194,14 @@ async fn connect(nodes: &NodeList, cluster: Uuid, keys: &Keys) -> CliResult<Remo
                 format!("no node responds at {nodes}: they must run, and their ports must be open to this machine");
             Err(ExitError::new(error.exit, why))
         }
-        other => other.map(|_| remote),
+        Err(error) => Err(error),
+        Ok(_) => Ok(remote),
     }
 }
 
 fn own_address(given: Option<NodeAddress>) -> CliResult<NodeAddress> {
-    given.map_or_else(|| Local::of_package()?.address(), Ok)
+    match given {
+        Some(address) => Ok(address),
+        None => Local::of_package()?.address(),
+    }
 }

@@ -22,6 +22,10 @@ const BYTES_MAX: u64 = 8 << 20;
 pub const NAME: &str = "name";
 const FILES: [&str; 5] = ["key.pem", "cert.pem", "ca.pem", "revoked.pem", NAME];
 
+/// Why an input is no invitation.
+const ABSENT: &str = "the input contains none; pass on the output of `keelfs invite`";
+const DAMAGED: &str = "it is truncated or changed; copy all of it, or create a new one with `keelfs invite`";
+
 #[derive(Serialize, Deserialize)]
 pub struct Invitation {
     pub cluster: Uuid,
@@ -34,9 +38,14 @@ pub struct Invitation {
 
 impl Invitation {
     pub fn new(cluster: Uuid, nodes: Vec<NodeAddress>, keys: &Path) -> CliResult<Invitation> {
-        let names = FILES.into_iter().filter(|name| keys.join(name).exists());
-        let files = names.map(|name| fs::read_to_string(keys.join(name)).map(|text| (name.into(), text)));
-        let files = files.collect::<Result<_, _>>().context(|| "cannot read the new keys".into())?;
+        let mut files = BTreeMap::new();
+        for name in FILES {
+            let file = keys.join(name);
+            if file.exists() {
+                let text = fs::read_to_string(file).context(|| "cannot read the new keys".into())?;
+                files.insert(name.into(), text);
+            }
+        }
         Ok(Invitation { cluster, nodes, containers: containers::are_chosen(), files })
     }
 
@@ -70,16 +79,24 @@ impl Invitation {
     /// Terminals and editors break the line, add text around it, and save it as UTF-16.
     fn decode(bytes: &[u8]) -> Result<Invitation, &'static str> {
         let all: String = bytes.iter().copied().filter(u8::is_ascii_graphic).map(char::from).collect();
-        let (_, rest) = all.split_once(MARK).ok_or("the input contains none; pass on the output of `keelfs invite`")?;
-        let text = rest.split_once(':').filter(|(text, end)| end.starts_with(&checksum(text)));
-        let invitation = text.and_then(|(text, _)| serde_json::from_slice(&URL_SAFE_NO_PAD.decode(text).ok()?).ok());
-        invitation.ok_or("it is truncated or changed; copy all of it, or create a new one with `keelfs invite`")
+        let (_, rest) = all.split_once(MARK).ok_or(ABSENT)?;
+        let (text, end) = rest.split_once(':').ok_or(DAMAGED)?;
+        if !end.starts_with(&checksum(text)) {
+            return Err(DAMAGED);
+        }
+        let json = URL_SAFE_NO_PAD.decode(text).map_err(|_| DAMAGED)?;
+        serde_json::from_slice(&json).map_err(|_| DAMAGED)
     }
 
     pub fn write_keys(&self, directory: &Path) -> CliResult {
-        let mut files = FILES.into_iter().filter_map(|name| Some((directory.join(name), self.files.get(name)?)));
-        let written = files.try_for_each(|(file, text)| durable::replace(&file, text.as_bytes(), 0o600));
-        written.context(|| format!("cannot write keys to {}", directory.display()))
+        let what = || format!("cannot write keys to {}", directory.display());
+        // Only the known names: an invitation must not choose the paths that root writes.
+        for name in FILES {
+            if let Some(text) = self.files.get(name) {
+                durable::replace(&directory.join(name), text.as_bytes(), 0o600).context(what)?;
+            }
+        }
+        Ok(())
     }
 }
 

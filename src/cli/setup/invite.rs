@@ -110,7 +110,7 @@ impl Row {
             revoked: ledger.is_revoked(&holder.serial),
             invited: time(*expires - CERTIFICATE_TIME),
             expires: time(*expires),
-            used: (is_used || invitation.is_tracked).then_some(is_used),
+            used: if is_used || invitation.is_tracked { Some(is_used) } else { None },
             nodes: nodes.filter_map(|(_, node)| node.parse().ok()).map(|node: NodeAddress| node.short()).collect(),
         }
     }

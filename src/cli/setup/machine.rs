@@ -34,10 +34,11 @@ impl Machine {
     pub fn open(args: &SetupArgs, invitation: Option<&Invitation>) -> CliResult<Machine> {
         let file = Path::new(SETTINGS);
         let what = || format!("cannot use {SETTINGS}");
-        let lock = fs::create_dir_all(file.with_file_name(""))
-            .and_then(|()| durable::try_lock(&file.with_file_name("")))
-            .context(what)?
-            .ok_or_else(|| ExitError::failed("another `keelfs setup` runs on this machine: wait for its end"))?;
+        let directory = file.with_file_name("");
+        fs::create_dir_all(&directory).context(what)?;
+        let Some(lock) = durable::try_lock(&directory).context(what)? else {
+            return Err(ExitError::failed("another `keelfs setup` runs on this machine: wait for its end"));
+        };
         if !file.exists() {
             durable::replace(file, settings::template().as_bytes(), 0o644).context(what)?;
         }
@@ -62,15 +63,16 @@ impl Machine {
 
     /// A flag replaces only a default, and only before the first start. `--containers` can also come later.
     fn take_flags(&mut self, args: &SetupArgs, is_new: bool) -> CliResult {
-        if let Some(data) = absolute("--data", &args.data)?.filter(|data| *data != self.data) {
-            self.change(
-                "data",
-                data.to_string_lossy().as_ref().into(),
-                is_new && self.data == Path::new(DATA_DIRECTORY),
-            )?;
+        if let Some(data) = absolute("--data", &args.data)?
+            && data != self.data
+        {
+            let is_default = self.data == Path::new(DATA_DIRECTORY);
+            self.change("data", data.to_string_lossy().as_ref().into(), is_new && is_default)?;
             self.data = data;
         }
-        if let Some(mount) = absolute("--mount", &args.mount)?.filter(|mount| self.mount.as_ref() != Some(mount)) {
+        if let Some(mount) = absolute("--mount", &args.mount)?
+            && self.mount.as_ref() != Some(&mount)
+        {
             let is_default = self.mount.as_deref() == Some(Path::new(MOUNT_POINT));
             self.change("mount", mount.to_string_lossy().as_ref().into(), is_new && is_default)?;
             self.mount = Some(mount);
@@ -129,7 +131,9 @@ impl Machine {
 
     /// Only after all checks, so that the next try can have other flags.
     pub fn save(&self) -> CliResult {
-        if let Some(mount) = self.mount.as_ref().filter(|mount| points::found(mount) == Found::Nothing) {
+        if let Some(mount) = &self.mount
+            && points::found(mount) == Found::Nothing
+        {
             fs::create_dir_all(mount).context(|| format!("cannot create {}", mount.display()))?;
         }
         if self.containers {
@@ -137,7 +141,10 @@ impl Machine {
         }
         let what = || format!("cannot write {SETTINGS}");
         let old = fs::read_to_string(SETTINGS).context(what)?;
-        let new = self.changes.iter().fold(old.clone(), |text, (key, value)| settings::with_value(&text, key, value));
+        let mut new = old.clone();
+        for (key, value) in &self.changes {
+            new = settings::with_value(&new, key, value);
+        }
         if new == old {
             return Ok(());
         }

@@ -41,13 +41,14 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
     }
     let invitation = args.invitation.as_deref().map(Invitation::read).transpose()?;
     let machine = Machine::open(&args, invitation.as_ref())?;
-    if !args.rejoin {
+    if args.rejoin {
+        Box::pin(enroll::rejoin(&machine, invitation.as_ref(), &args)).await?;
+    } else {
         check_address(&machine, &args)?;
-    }
-    match &invitation {
-        _ if args.rejoin => Box::pin(enroll::rejoin(&machine, invitation.as_ref(), &args)).await?,
-        Some(invitation) => Box::pin(enroll::accept(&machine, invitation, &args)).await?,
-        None => Box::pin(enroll::found(&machine, args.address)).await?,
+        match &invitation {
+            Some(invitation) => Box::pin(enroll::accept(&machine, invitation, &args)).await?,
+            None => Box::pin(enroll::found(&machine, args.address)).await?,
+        }
     }
     let node = machine.node()?.map(|own| own.node);
     if machine.has_new_options() && machine.mount.as_deref().is_some_and(is_usable) {
@@ -59,11 +60,13 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
         started = Box::pin(bring_up(&machine, node, deadline)) => started,
         never = Box::pin(progress::show(&machine, node)) => match never {},
     };
-    if let (Err(ExitError { exit: Exit::NoMajority, .. }), Some(node)) = (&started, node)
-        && let Some(progress) = Box::pin(progress::of_node(&machine, node)).await
-    {
-        let why = format!("the node is still {progress}. It continues by itself: see `keelfs status`");
-        return Err(ExitError::new(Exit::NoMajority, why));
+    let has_timed_out = matches!(started, Err(ExitError { exit: Exit::NoMajority, .. }));
+    if has_timed_out && let Some(node) = node {
+        let progress = Box::pin(progress::of_node(&machine, node)).await;
+        if let Some(progress) = progress {
+            let why = format!("the node is still {progress}. It continues by itself: see `keelfs status`");
+            return Err(ExitError::new(Exit::NoMajority, why));
+        }
     }
     report(&machine, node, started?, output)
 }
@@ -80,11 +83,16 @@ fn check_address(machine: &Machine, args: &SetupArgs) -> CliResult {
 
 /// `None`: this machine has no service that starts the node.
 async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> CliResult<Option<FailureTolerance>> {
-    let runs = match node {
-        Some(_) => start::service(machine, deadline).await? || machine.mount.as_deref().is_some_and(is_usable),
-        None => start::client(machine, deadline).await.map(|()| true)?,
-    };
-    if runs { await_usable(machine, node, deadline).await.map(Some) } else { Ok(None) }
+    if node.is_some() {
+        let has_service = start::service(machine, deadline).await?;
+        // Without a service, a usable mount shows that the administrator has started the node.
+        if !has_service && !machine.mount.as_deref().is_some_and(is_usable) {
+            return Ok(None);
+        }
+    } else {
+        start::client(machine, deadline).await?;
+    }
+    Ok(Some(await_usable(machine, node, deadline).await?))
 }
 
 /// A new node counts only when it votes.
@@ -95,7 +103,10 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
         let own = node.and_then(|node| roster.nodes.get(&node));
         let is_ready = own
             .is_none_or(|own| own.answers != Some(false) && (own.voter || own.member.becomes == TargetRole::Learner));
-        if let Some(tolerance) = roster.failure_tolerance().filter(|_| is_ready && !roster.changing) {
+        if is_ready
+            && !roster.changing
+            && let Some(tolerance) = roster.failure_tolerance()
+        {
             break tolerance;
         }
         if Instant::now() + start::POLL_INTERVAL >= deadline {
@@ -104,26 +115,32 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
         }
         tokio::time::sleep(start::POLL_INTERVAL).await;
     };
-    match machine.mount.as_deref().filter(|mount| !is_usable(mount)).map(shell_word) {
-        Some(mount) => {
-            let next = if node.is_some() { "`systemctl restart keelfs`" } else { "repeat `keelfs setup`" };
-            Err(ExitError::failed(format!("no mount responds at {mount}: run `keelfs umount {mount}`, and {next}")))
-        }
-        None => Ok(tolerance),
+    if let Some(mount) = &machine.mount
+        && !is_usable(mount)
+    {
+        let mount = shell_word(mount);
+        let next = if node.is_some() { "`systemctl restart keelfs`" } else { "repeat `keelfs setup`" };
+        return Err(ExitError::failed(format!(
+            "no mount responds at {mount}: run `keelfs umount {mount}`, and {next}"
+        )));
     }
+    Ok(tolerance)
 }
 
 fn report(machine: &Machine, node: Option<NodeId>, tolerance: Option<FailureTolerance>, output: Output) -> CliResult {
-    let (name, authority) = (machine.name_of_keys(), Path::new(AUTHORITY).exists().then_some(AUTHORITY));
+    let name = machine.name_of_keys();
+    let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
     let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
     let role = node.map_or("a client".into(), |node| format!("node {node}"));
     let keys = name.as_ref().map(|name| format!(", with the keys named {name}")).unwrap_or_default();
     let mut lines = vec![format!("This machine is {role}{keys}.")];
-    lines.extend(
-        start.as_ref().map(|start| format!("No service of systemd starts it. Run, now and at each boot: {start}")),
-    );
+    if let Some(start) = &start {
+        lines.push(format!("No service of systemd starts it. Run, now and at each boot: {start}"));
+    }
     if let Some(FailureTolerance { voters, may_fail, .. }) = &tolerance {
-        lines.extend(machine.mount.as_ref().map(|mount| format!("{} is ready.", mount.display())));
+        if let Some(mount) = &machine.mount {
+            lines.push(format!("{} is ready.", mount.display()));
+        }
         lines.push(format!("Nodes: {voters}. Failures that the cluster survives: {may_fail}."));
         let next = match voters {
             1 | 2 | 4 | 6 => {
@@ -131,15 +148,18 @@ fn report(machine: &Machine, node: Option<NodeId>, tolerance: Option<FailureTole
             }
             _ => "turn on undo: keelfs snapshot schedule hourly --every 1h --keep 24",
         };
-        lines.extend(node.map(|_| format!("Next, {next}")));
+        if node.is_some() {
+            lines.push(format!("Next, {next}"));
+        }
     }
-    lines.extend(authority.map(|authority| {
-        format!(
+    if let Some(authority) = authority {
+        lines.push(format!(
             "The authority is in {authority}, for root alone. Whoever has it can create keys. Copy it to a safe place \
              (scp -rp). If you move it there, give `invite` its place with --authority."
-        )
-    }));
-    let (voters, may_fail) = tolerance.map(|tolerance| (tolerance.voters, tolerance.may_fail)).unzip();
+        ));
+    }
+    let voters = tolerance.as_ref().map(|tolerance| tolerance.voters);
+    let may_fail = tolerance.as_ref().map(|tolerance| tolerance.may_fail);
     let object = json!({
         "node": node, "name": name, "mount": machine.mount.as_deref().map(Path::to_string_lossy), "voters": voters,
         "may_fail": may_fail, "authority": authority, "start": start,

@@ -22,7 +22,8 @@ pub fn read(bytes_max: u64, is_complete: impl Fn(&[u8]) -> bool) -> Result<Vec<u
     let mut bytes = Vec::new();
     let mut pauses = 0;
     while (bytes.len() as u64) < bytes_max {
-        if poll(&mut [PollFd::new(&stdin(), PollFlags::IN)], Some(&PAUSE))? == 0 {
+        let ready = poll(&mut [PollFd::new(&stdin(), PollFlags::IN)], Some(&PAUSE))?;
+        if ready == 0 {
             pauses += 1;
             match pauses {
                 1 if is_complete(&bytes) => break,

@@ -18,7 +18,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(5);
 /// Runs until it is dropped.
 pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
     let Some(node) = node else { return std::future::pending().await };
-    let (mut terminal, mut next_line) = (Progress::new(), Instant::now());
+    let mut terminal = Progress::new();
+    let mut next_line = Instant::now();
     loop {
         tokio::time::sleep(INTERVAL).await;
         let Some(line) = of_node(machine, node).await else {

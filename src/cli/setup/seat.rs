@@ -43,15 +43,17 @@ impl Seat {
             let advice = "For setup, give --address, or add the name to /etc/hosts of each node";
             ExitError::new(error.exit, format!("{}. {advice}. Port {} must be open", error.message, address.port()))
         })?;
-        if let Some(old) = replaces
-            && remote.reports(&roster).await.iter().any(|report| report.id == old && report.responds())
-        {
-            return Err(ExitError::failed(format!(
-                "cannot replace node {old}: it runs. Join with another address and without --replace, and then let that \
-                 node leave"
-            )));
+        if let Some(old) = replaces {
+            let reports = remote.reports(&roster).await;
+            if reports.iter().any(|report| report.id == old && report.responds()) {
+                return Err(ExitError::failed(format!(
+                    "cannot replace node {old}: it runs. Join with another address and without --replace, and then let \
+                     that node leave"
+                )));
+            }
         }
-        if !remote.has_majority(MAJORITY_TIME).await {
+        let has_majority = remote.has_majority(MAJORITY_TIME).await;
+        if !has_majority {
             let why =
                 "a new node needs a majority of the members: start them. If they are lost, see `keelfs recover --help`";
             return Err(ExitError::new(Exit::NoMajority, why));

@@ -19,7 +19,8 @@ pub async fn service(machine: &Machine, deadline: Instant) -> CliResult<bool> {
     let started = run(&["systemctl", "--quiet", "enable", "--now", "keelfs"], deadline).await;
     // A node that was down learns of its removal only now.
     machine.node()?;
-    started.map(|()| true)
+    started?;
+    Ok(true)
 }
 
 /// Mount through `/etc/fstab`.
@@ -30,16 +31,20 @@ pub async fn client(machine: &Machine, deadline: Instant) -> CliResult {
     if manager::has_systemd() {
         manager::reload()?;
     }
-    match points::found(&mount) {
-        Found::Ours => Ok(()),
+    if points::found(&mount) == Found::Ours {
+        return Ok(());
+    }
+    if manager::has_systemd() {
         // As a unit, the mount does not end with the session of its administrator.
-        _ if manager::has_systemd() => run(&["systemctl", "start", &mount.to_string_lossy()], deadline).await,
-        _ => run(&["mount", &mount.to_string_lossy()], deadline).await,
+        run(&["systemctl", "start", &mount.to_string_lossy()], deadline).await
+    } else {
+        run(&["mount", &mount.to_string_lossy()], deadline).await
     }
 }
 
 async fn run(words: &[&str], deadline: Instant) -> CliResult {
-    let (line, advice) = (words.join(" "), "see `journalctl -t keelfs`, and repeat `keelfs setup`");
+    let line = words.join(" ");
+    let advice = "see `journalctl -t keelfs`, and repeat `keelfs setup`";
     let what = || format!("cannot run `{line}`");
     let mut child =
         Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).stdout(Stdio::null()).spawn().context(what)?;
