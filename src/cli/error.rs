@@ -55,7 +55,7 @@ mod tests {
         let unknown = ExitError::call("write", "/a", &Failure::Unknown);
         assert_eq!((not_sent.exit, unknown.exit), (Exit::NoMajority, Exit::NoMajority));
         assert!(not_sent.message.contains("not sent"), "{not_sent}");
-        assert!(unknown.message.contains("unknown"), "{unknown}");
+        assert_eq!(unknown.message.matches("unknown").count(), 1, "{unknown}");
     }
 
     #[test]

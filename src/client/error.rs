@@ -125,9 +125,7 @@ impl From<Failure> for Error {
             Failure::Refused(refusal) => (kind_of(refusal), ""),
             Failure::NoMajority => (ErrorKind::Unavailable, "; not sent. See `keelfs status`, then try again"),
             Failure::Borrowed => (ErrorKind::Unavailable, ". See `keelfs sessions`, then try again"),
-            Failure::Unknown => {
-                (ErrorKind::Unknown, "; outcome unknown. Check with `keelfs stat` before you try again")
-            }
+            Failure::Unknown => (ErrorKind::Unknown, ". Check with `keelfs stat` before you try again"),
             Failure::Damaged(_) => (ErrorKind::Damaged, ""),
             Failure::Stopped(_) => (ErrorKind::Other, ""),
         };
