@@ -72,6 +72,13 @@ pub enum Existing {
     Keep,
 }
 
+/// What the errors of a restore call its options, so that the caller can follow their advice.
+pub struct OptionNames {
+    pub to: &'static str,
+    pub missing: &'static str,
+    pub replace: &'static str,
+}
+
 impl Existing {
     pub fn of(replace: bool, missing: bool) -> Existing {
         match (replace, missing) {

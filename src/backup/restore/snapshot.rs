@@ -7,7 +7,9 @@ use super::steps::Steps;
 use super::tasks::{Failed, shortened};
 use super::upload::{Metadata, Top, Upload};
 use crate::backup::save::{in_task, join};
-use crate::client::{Client, Error, ErrorKind, Existing, Pages, RestoreOptions, Result, Snapshot, TreePath};
+use crate::client::{
+    Client, Error, ErrorKind, Existing, OptionNames, Pages, RestoreOptions, Result, Snapshot, TreePath,
+};
 use crate::fs::*;
 use crate::text::printable;
 use crate::volume::{Failure, ask};
@@ -19,6 +21,9 @@ use std::path::Path;
 
 /// Inodes whose attributes are read ahead.
 const INODES_AHEAD: usize = 64;
+
+const METHODS: OptionNames =
+    OptionNames { to: "RestoreOptions::to", missing: "RestoreOptions::missing", replace: "RestoreOptions::replace" };
 
 /// A program that uses the library.
 struct Unattended;
@@ -42,7 +47,8 @@ impl Snapshot {
         };
         let from = parsed(path.as_ref())?;
         let to = parsed(options.to.as_deref().unwrap_or(path.as_ref()))?;
-        self.restore_for(&mut Unattended, (&from, &to), Existing::of(options.replace, options.missing), |_| ()).await
+        let existing = Existing::of(options.replace, options.missing);
+        self.restore_for(&mut Unattended, (&from, &to), existing, &METHODS, |_| ()).await
     }
 
     /// `progress` gets the number of names so far.
@@ -51,6 +57,7 @@ impl Snapshot {
         observer: &mut O,
         (from, to): (&TreePath, &TreePath),
         existing: Existing,
+        options: &OptionNames,
         progress: impl FnMut(u64),
     ) -> Result<u64> {
         let mut live = self.client.as_root();
@@ -74,22 +81,23 @@ impl Snapshot {
                 check_link_over_file(&live, source, (from, to)).await.map_err(|error| error.during("restore", to))?;
             }
             let steps = Steps { client: live, is_known: true };
-            restore_file(&steps, source, to, replace).await.map_err(|error| error.during("restore", to))?;
+            restore_file(&steps, source, to, replace, options).await.map_err(|error| error.during("restore", to))?;
             return Ok(1);
         }
         let plan = Plan::new(&live, to, true).await?;
         let is_above_source = from != to && from.as_ref().starts_with(to);
         if is_above_source && !plan.old_names.is_empty() && kept.is_none() {
-            let why =
-                format!("everything beside {from} would be deleted; --to names the copy itself, not its directory");
+            let why = format!(
+                "everything beside {from} would be deleted; {} names the copy itself, not its directory",
+                options.to
+            );
             return Err(Error::new(ErrorKind::AlreadyExists, why).during("restore", to));
         }
         if existing == Existing::Refuse
             && let Some(first) = plan.old_names.first()
         {
-            return Err(
-                taken(&format!("it is not empty, it contains {}", printable(first.as_bytes()))).during("restore", to)
-            );
+            return Err(taken(&format!("it is not empty, it contains {}", printable(first.as_bytes())), options)
+                .during("restore", to));
         }
         let staging = Staging::create(&live, plan, existing, O::warn).await?;
         let load = async {
@@ -101,10 +109,10 @@ impl Snapshot {
     }
 }
 
-fn taken(why: &str) -> Error {
+fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error {
     Error::new(
         ErrorKind::AlreadyExists,
-        format!("{why}; name a new path with --to, keep what is there with --missing, or delete it with --replace"),
+        format!("{why}; name a new path with {to}, keep what is there with {missing}, or delete it with {replace}"),
     )
 }
 
@@ -183,13 +191,22 @@ async fn check_link_over_file(live: &Client, link: Attributes, (from, to): (&Tre
 }
 
 /// Anything but a directory is built beside its place and renamed, as an editor does it.
-async fn restore_file(steps: &Steps, source: Attributes, path: &TreePath, replace: bool) -> Result {
+async fn restore_file(
+    steps: &Steps,
+    source: Attributes,
+    path: &TreePath,
+    replace: bool,
+    options: &OptionNames,
+) -> Result {
     match steps.client.find(path).await? {
         Some(old) if old.kind == FileKind::Directory => {
-            let why = "it is a directory, and that of the snapshot is none; give the new path of the file with --to";
+            let why = format!(
+                "it is a directory, and that of the snapshot is none; give the new path of the file with {}",
+                options.to
+            );
             return Err(Error::new(ErrorKind::IsADirectory, why));
         }
-        Some(_) if !replace => return Err(taken("it exists")),
+        Some(_) if !replace => return Err(taken("it exists", options)),
         Some(old) if old.ino == source.ino.live() && old.change == source.change => return Ok(()),
         _ => {}
     }

@@ -7,8 +7,8 @@ use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, Progress, columns, for_stdout, with_path};
 use crate::cli::remote::{Remote, paths};
 use crate::client::{
-    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, SNAPSHOTS_RISK, Schedule, Snapshot,
-    TreePath,
+    Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, SNAPSHOTS_RISK, Schedule,
+    Snapshot, TreePath,
 };
 use crate::fs::FileKind;
 use crate::node::signals::Signals;
@@ -16,6 +16,8 @@ use crate::text::{printable, size};
 use serde_json::{Value, json};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
 pub async fn run(subcommand: SnapshotCommand, output: Output) -> CliResult {
     use SnapshotCommand::*;
@@ -138,7 +140,7 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
     let mut progress = Progress::new();
     let show = move |names| progress.count("restoring", names, 0);
     let existing = Existing::of(args.replace, args.missing);
-    let restored = snapshot.restore_for(&mut signals, (from, to), existing, show).await;
+    let restored = snapshot.restore_for(&mut signals, (from, to), existing, &FLAGS, show).await;
     let names = restored.map_err(|error| with_hint(&args.path, error))?;
     if source == Some(FileKind::Symlink) {
         output::warn(&format!("{from} is a symbolic link; what it leads to is not restored"));

@@ -177,7 +177,9 @@ fn the_library_reads_compares_and_restores() {
         let (second, snapshot) = (client.write("/f", "new").await?, client.snapshot("s").await?);
         assert_eq!(snapshot.diff(None).await?[0].kind, DifferenceKind::Modified);
         assert!(client.history("/f").await?.iter().map(|version| version.metadata.version()).eq([first, second]));
-        assert_eq!(snapshot.restore("/f", RestoreOptions::new()).await.unwrap_err().kind(), ErrorKind::AlreadyExists);
+        let taken = snapshot.restore("/f", RestoreOptions::new()).await.unwrap_err();
+        assert_eq!(taken.kind(), ErrorKind::AlreadyExists);
+        assert!(taken.to_string().ends_with("delete it with RestoreOptions::replace"), "{taken}");
         snapshot.restore("/", RestoreOptions::new().replace(true)).await?;
         client.delete_snapshot("s").await?;
         assert_eq!(snapshot.read("/f").await.unwrap_err().kind(), ErrorKind::NotFound);
