@@ -123,6 +123,19 @@ impl Client {
     /// Lock a file, as `flock` on a mount does. The file is created if it is missing. Waiters get the lock in order.
     ///
     /// Watch [`Lock::lost`] while you hold it. If the future is dropped, the request is withdrawn.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// use keelfs::client::{LockOptions, Transaction};
+    ///
+    /// let lock = client.lock("/job.lock", LockOptions::new()).await?;
+    /// // The cluster refuses this write if the lock was lost meanwhile.
+    /// let fenced = Transaction::new().if_token("/job.lock", lock.token()).write("/result", "done");
+    /// client.commit(&fenced).await?;
+    /// lock.unlock().await;
+    /// # Ok(()) }) }
+    /// ```
     pub async fn lock(&self, path: impl AsRef<Path>, options: LockOptions) -> Result<Lock> {
         TreePath::with(path.as_ref(), "lock", |path| async move {
             match Box::pin(self.lock_path(&path, options)).await {

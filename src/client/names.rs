@@ -20,6 +20,17 @@ impl Client {
 
     /// The entries of a directory, sorted by name. If there are more than 1000, they are listed in several steps: then
     /// an entry that is added or removed meanwhile may or may not be among them.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// client.create_dir_all("/site/images").await?;
+    /// client.write("/site/index.html", "hello").await?;
+    /// let entries = client.read_dir("/site").await?;
+    /// assert_eq!(entries[0].name(), "images");
+    /// assert_eq!(entries[1].metadata().size(), 5);
+    /// # Ok(()) }) }
+    /// ```
     pub async fn read_dir(&self, path: impl AsRef<Path>) -> Result<Vec<DirEntry>> {
         TreePath::with(path.as_ref(), "list", |path| async move { self.list(&path).await }).await
     }

@@ -45,6 +45,16 @@ pub struct Reader {
 
 impl Client {
     /// Read a whole file into memory. Files above 1 GiB are refused: [open](Client::open) them instead.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// let version = client.write("/greeting", "hello").await?;
+    /// let contents = client.read("/greeting").await?;
+    /// assert_eq!(contents.bytes, b"hello");
+    /// assert_eq!(contents.version, version);
+    /// # Ok(()) }) }
+    /// ```
     pub async fn read(&self, path: impl AsRef<Path>) -> Result<Contents> {
         self.read_whole(path.as_ref()).await
     }
@@ -66,6 +76,17 @@ impl Client {
     }
 
     /// Begin to read a file of any size.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// client.write("/report", "many bytes").await?;
+    /// let mut reader = client.open("/report").await?;
+    /// let mut destination = Vec::new();
+    /// reader.copy_to(&mut destination).await?;
+    /// assert_eq!(destination, b"many bytes");
+    /// # Ok(()) }) }
+    /// ```
     pub async fn open(&self, path: impl AsRef<Path>) -> Result<Reader> {
         TreePath::with(path.as_ref(), "read", |path| async move { self.open_path(&path).await }).await
     }

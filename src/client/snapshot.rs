@@ -114,6 +114,22 @@ impl RestoreOptions {
 impl Client {
     /// Take a snapshot of the whole tree, and return its [index](Snapshot::index). It has all changes that have completed
     /// on any mount. Only for root, with a key that is not limited.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// # if !rustix::process::geteuid().is_root() { return Ok(()); }
+    /// use keelfs::client::RestoreOptions;
+    ///
+    /// client.write("/notes", "important").await?;
+    /// client.create_snapshot("monday").await?;
+    /// client.remove_file("/notes").await?;
+    ///
+    /// let monday = client.snapshot("monday").await?;
+    /// monday.restore("/notes", RestoreOptions::new()).await?;
+    /// assert_eq!(client.read("/notes").await?.bytes, b"important");
+    /// # Ok(()) }) }
+    /// ```
     pub async fn create_snapshot(&self, name: &str) -> Result<u64> {
         let create = |name| SnapshotCommand::Create { name, verdict: Verdict::default() };
         let reply = self.manage(checked_name(name, NAME_BYTES_MAX).map(create)).await;

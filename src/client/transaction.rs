@@ -186,6 +186,18 @@ impl Client {
     /// Make all changes of a transaction in one step, or none. It may have 128 checks and 128 changes, and write 1 GiB.
     ///
     /// A check that fails is [`ErrorKind::VersionMismatch`] or [`ErrorKind::LockLost`]. The error names the file.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// use keelfs::client::Transaction;
+    ///
+    /// let version = client.write("/stock", "10").await?;
+    /// let sale = Transaction::new().if_version("/stock", version).write("/stock", "9").write("/sold", "1");
+    /// client.commit(&sale).await?;
+    /// assert_eq!(client.read("/sold").await?.bytes, b"1");
+    /// # Ok(()) }) }
+    /// ```
     pub async fn commit(&self, transaction: &Transaction) -> Result<Committed> {
         transaction.validate()?;
         let sender = self.sender().await.map_err(|failure| Error::call("commit", &"the transaction", &failure))?;

@@ -95,6 +95,19 @@ pub struct Watcher {
 
 impl Client {
     /// Watch a path, which need not exist. Every change that begins after this call has returned is reported.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// use keelfs::client::{EventKind, WatchOptions};
+    ///
+    /// let mut watcher = client.watch("/", WatchOptions::new()).await?;
+    /// client.create_dir("/inbox").await?;
+    /// let events = watcher.next().await?;
+    /// assert_eq!(events[0].kind, EventKind::Create);
+    /// assert_eq!(events[0].path.to_str(), Some("/inbox"));
+    /// # Ok(()) }) }
+    /// ```
     pub async fn watch(&self, path: impl AsRef<Path>, options: WatchOptions) -> Result<Watcher> {
         TreePath::with(path.as_ref(), "watch", |path| self.begin_watch(path, options.start)).await
     }

@@ -86,6 +86,15 @@ impl Client {
     /// Create a file or replace its contents, in one step: nobody sees a part of them. Returns the new version.
     ///
     /// An existing file keeps its owner, permissions, attributes, locks and other names, but no longer expires.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// let first = client.write("/greeting", "hello").await?;
+    /// let second = client.write("/greeting", "goodbye").await?;
+    /// assert!(second > first);
+    /// # Ok(()) }) }
+    /// ```
     pub async fn write(&self, path: impl AsRef<Path>, contents: impl AsRef<[u8]>) -> Result<u64> {
         Ok(self.write_from(path.as_ref(), contents.as_ref(), WriteOptions::new()).await?.version())
     }
@@ -95,6 +104,18 @@ impl Client {
     ///
     /// Of several writers that expect the same version, one succeeds. The others get [`ErrorKind::VersionMismatch`], or
     /// [`ErrorKind::NotFound`] if the file no longer exists.
+    ///
+    /// ```
+    /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
+    /// # fn main() { run(async |client| {
+    /// use keelfs::client::ErrorKind;
+    ///
+    /// let old = client.write("/counter", "1").await?;
+    /// let current = client.compare_and_swap("/counter", old, "2").await?;
+    /// let refused = client.compare_and_swap("/counter", old, "3").await.unwrap_err();
+    /// assert_eq!(refused.kind(), ErrorKind::VersionMismatch { current });
+    /// # Ok(()) }) }
+    /// ```
     pub async fn compare_and_swap(
         &self,
         path: impl AsRef<Path>,

@@ -1,0 +1,33 @@
+// The examples in `src/client` include this file. Each example gets a cluster of one node in its own process.
+
+/// Run an example with a client of an empty tree.
+fn run(example: impl AsyncFnOnce(keelfs::client::Client) -> keelfs::client::Result) {
+    use keelfs::client::Client;
+    use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
+
+    // SAFETY: an example is a process of its own, which has no other thread yet.
+    unsafe { std::env::remove_var("KEELFS_TLS") };
+    let directory = tempfile::tempdir().unwrap();
+    let data = directory.path().join("node");
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let members = [(1, address.into())].into();
+    let cluster = uuid::Uuid::new_v4();
+    DataDirectory::init(InitOptions { data: data.clone(), cluster, node: 1, members, joins: false }).unwrap();
+    let options = NodeOptions {
+        data,
+        listen: None,
+        cs733_listen: None,
+        mounts: Vec::new(),
+        timing: Default::default(),
+        keys: None,
+        insecure_no_tls: false,
+        scrub_bytes_per_second: 0,
+        metrics: None,
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let mut node = runtime.block_on(Node::start(options)).unwrap();
+    let client = runtime.block_on(Client::connect(&address.to_string())).unwrap();
+    runtime.block_on(example(client.clone())).unwrap();
+    runtime.block_on(client.close());
+    runtime.block_on(node.stop());
+}
