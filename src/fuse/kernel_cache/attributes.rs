@@ -56,7 +56,7 @@ impl CachedAttributes {
         let dependents = self.dependents.lock().take(objects);
         let end = Instant::now() + SCHEDULING_TIME;
         for ino in dependents {
-            let lease_end = self.inodes.with(ino, |inode| inode.caching.granted.take()).flatten();
+            let lease_end = self.inodes.with(ino, |inode| inode.revoke_grant()).flatten();
             if lease_end.is_some_and(|lease_end| objects.is_some() || lease_end > Instant::now()) {
                 // The kernel may have evicted the inode just before the reply, and not have created it again yet.
                 let is_known = || self.inodes.with(ino, |_| ()).is_some();

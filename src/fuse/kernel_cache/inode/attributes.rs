@@ -41,9 +41,8 @@ impl KernelInode {
         if *replied != self.newest {
             return false;
         }
-        if self.replies.outdated.until(caller).or(self.replies.invalidating.until(caller)).is_none()
-            && !self.needs_reply()
-        {
+        let disturbances = [self.replies.outdated, self.replies.invalidating, self.replies.revoking];
+        if disturbances.iter().all(|replies| replies.until(caller).is_none()) && !self.needs_reply() {
             let sent = *self.caching.sent.get_or_insert(self.now);
             self.caching.is_settled |= drops_acls && caller.arrived >= sent + SETTLE_TIME;
         }
@@ -57,6 +56,13 @@ impl KernelInode {
     pub fn note_grant(&mut self, lease_end: Instant) {
         self.caching.granted = Some(lease_end);
         self.pages.readers.note(0, self.now);
+    }
+
+    /// The kernel is about to be notified, if it may cache the attributes. Returns the end of the lease of that grant.
+    pub fn revoke_grant(&mut self) -> Option<Instant> {
+        let lease_end = self.caching.granted.take()?;
+        self.replies.revoking.add(0, self.now, PROCESS_TIME);
+        Some(lease_end)
     }
 
     /// Whether the kernel may still have older permissions than the newest ones.

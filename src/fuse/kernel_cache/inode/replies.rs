@@ -18,6 +18,8 @@ pub struct Replies {
     pub(super) outdated: Unprocessed,
     /// Replies and notifications that make the kernel discard the replies in flight.
     pub(super) invalidating: Unprocessed,
+    /// The notification that ends the caching of attributes. It discards the replies in flight too, but none waits for it.
+    pub(super) revoking: Unprocessed,
     /// Those that the kernel must not discard.
     pub protected: Unprocessed,
     /// The last one that the kernel takes even after newer ones. The kernel locks the inode for such a request.

@@ -50,8 +50,6 @@ pub const RULES: [(Rule, Setting); 13] = [
 /// A case in which the real type assumes that the kernel has taken a reply, although the kernel has discarded it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gap {
-    /// The notification of [`Rule::Notify`] is not recorded, so the reply that it overtakes starts the time to settle.
-    UnrecordedNotification,
     /// New permissions count as accepted although an older reply overtakes them, so writes no longer give way.
     OvertakenPermissions,
 }
@@ -85,7 +83,7 @@ const GROWING: Setting = Setting { call: Call::SeekEnd, has_writer: false, is_pr
 const GROWING_WITH_WRITER: Setting = Setting { has_writer: true, ..GROWING };
 const SHRINKING: Setting = Setting { call: Call::SeekBack, has_writer: false, is_prompt: false, closes: None };
 const OPEN_WITH_WRITER: Setting = Setting { call: Call::Open, has_writer: true, is_prompt: false, closes: None };
-const BY_HANDLE: Setting = Setting { call: Call::AccessByHandle, closes: Some(Gap::UnrecordedNotification), ..BY_PATH };
+const BY_HANDLE: Setting = Setting { call: Call::AccessByHandle, ..BY_PATH };
 const BY_PATH: Setting = Setting { call: Call::AccessByPath, has_writer: false, is_prompt: true, closes: None };
 const BY_PATH_WITH_WRITER: Setting = Setting { has_writer: true, closes: Some(Gap::OvertakenPermissions), ..BY_PATH };
 

@@ -56,7 +56,7 @@ fn fingerprint(world: &World) -> u64 {
     (size.least, size.most, pages.version, caching.is_settled, caching.granted.is_some()).hash(&mut hasher);
     caching.sent.map(|sent| *now >= sent + SETTLE_TIME).hash(&mut hasher);
     (replies.protected.until > Some(*now + PROCESS_TIME)).hash(&mut hasher);
-    let records = [replies.all, replies.outdated, replies.invalidating, replies.protected];
+    let records = [replies.all, replies.outdated, replies.invalidating, replies.revoking, replies.protected];
     for record in records {
         (record.until > Some(*now), record.until(world.new_caller(WRITER_TID)).is_some()).hash(&mut hasher);
     }

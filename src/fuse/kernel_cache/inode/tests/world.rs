@@ -242,19 +242,16 @@ impl World {
     /// As `CachedAttributes::invalidate` for one object.
     fn hear_of_change(&mut self) {
         self.cluster.is_announced = true;
-        let grant = self.inode.caching.granted.take();
+        let grant = self.inode.revoke_grant();
         if self.has(Rule::Notify) && (grant.is_some() || !self.has(Rule::NotifyOnlyIfGranted)) {
             self.kernel.invalidate();
-            if self.setting.closes == Some(Gap::UnrecordedNotification) {
-                self.inode.replies.invalidating.add(0, self.inode.now, PROCESS_TIME);
-            }
         }
     }
 
     /// As `CachedAttributes::invalidate` for all objects.
     fn begin_lease(&mut self) {
         self.cluster.has_lease = true;
-        let expired_grant = self.inode.caching.granted.take();
+        let expired_grant = self.inode.revoke_grant();
         if expired_grant.is_some() && !self.has(Rule::NotifyOnlyWithinLease) {
             self.kernel.invalidate();
         }
