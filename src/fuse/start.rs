@@ -154,6 +154,9 @@ impl Unserved {
             let _context = mounted.runtime.enter();
             mounted.volume.enable_cache(self.options.memory_bytes, invalidate_kernel(&mounted));
         }
+        if let Some(names) = mounted.cached_names.clone() {
+            mounted.volume.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
+        }
         if let Some((lifetime, losses)) = self.options.write_behind.zip(mounted.losses.clone()) {
             let (inodes, overlay, _context) =
                 (mounted.inodes.clone(), mounted.overlay.clone(), mounted.runtime.enter());
@@ -196,6 +199,9 @@ fn invalidate_kernel(mounted: &Arc<Mounted>) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {
         if let Some(mounted) = mounted.upgrade() {
+            if let Some(names) = &mounted.cached_names {
+                names.touch(objects);
+            }
             mounted.cached_attributes.invalidate(objects);
         }
     })

@@ -34,7 +34,7 @@ mod status;
 mod transaction;
 
 pub use behind::{Programs, WriteBehind, WriteBehindStatus};
-pub use client::cache::{Held, OnDrop, Validity};
+pub use client::cache::{Delay, Held, OnDrop, Validity};
 pub use client::caller::Caller;
 pub use client::view::View;
 pub use client::{Client, NoAddress};
@@ -204,6 +204,19 @@ impl Volume {
         let cache = self.shared.cache.get_or_init(|| Arc::new(Cache::new(bytes_max, on_drop)));
         let client = self.shared.client.clone();
         tokio::spawn(client::lease::maintain(client, Arc::downgrade(cache), cache.wanted.clone()));
+    }
+
+    /// Let the changes of other clients wait for this too, after `on_drop`. It must take much less time than a lease. Call
+    /// this right after [`Volume::enable_cache`].
+    pub fn delay_changes(&self, delay: Delay) {
+        if let Some(cache) = self.shared.cache.get() {
+            cache.delay.get_or_init(|| delay);
+        }
+    }
+
+    /// Whether `on_drop` of [`Volume::enable_cache`] has been called for all changes that are visible now.
+    pub fn has_lease(&self) -> bool {
+        self.shared.cache.get().is_some_and(|cache| cache.has_lease())
     }
 
     /// From now on, a command returns only when [`Volume::peek`] shows it.

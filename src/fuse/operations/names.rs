@@ -165,7 +165,9 @@ impl Call {
         loop {
             let seen = self.find(&location, freshness).await?;
             self.check_remove(parent, &seen).await?;
-            match self.unlinking(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await {
+            let removed = self.unlinking(&seen, self.try_submit(remove_command(&location, seen.ino, removal))).await;
+            self.after_name_change(&seen).await;
+            match removed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
@@ -203,16 +205,17 @@ impl Call {
                 Some(replaced) => self.unlinking(&replaced, self.try_submit(command)).await,
                 None => self.try_submit(command).await,
             };
+            for changed in [Some(moved), replaced.flatten()].into_iter().flatten() {
+                self.after_name_change(&changed).await;
+            }
             match renamed {
                 Err(Failure::Refused(Refusal::Raced)) if !self.is_past_deadline() => {
                     freshness = Freshness::Linearizable;
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
                 Ok(_) => {
-                    self.after_rename(&moved).await;
                     self.mounted.places.note_rename(moved.ino, from_node, to_node);
                     if let Some(other) = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange) {
-                        self.after_rename(&other).await;
                         self.mounted.places.note_rename(other.ino, to_node, from_node);
                     }
                     return Ok(());

@@ -9,17 +9,11 @@ impl Call {
     ///
     /// The reply to a lookup need not wait: the kernel may cache new attributes only after it has asked for them alone.
     pub async fn before_search(&self, parent: &Attributes) {
-        let Some(names) = self.mounted.cached_names.as_ref().filter(|_| parent.kind == FileKind::Directory) else {
-            return;
-        };
-        let mut outdated = Vec::new();
-        for grant in names.doubtful(parent) {
-            // Only from memory: a node would recall the directory from a mount that has borrowed it.
-            if !grant.survives(parent, self.cached_ino(parent.ino, &grant.name)) {
-                outdated.push(grant.number);
-            }
+        if parent.kind == FileKind::Directory
+            && let Some(names) = &self.mounted.cached_names
+        {
+            names.outdated_expired(parent, self.volume().has_lease()).await;
         }
-        names.all_expired(outdated).await;
     }
 
     /// Prepare the reply to a lookup. `Some`: the kernel may cache the name.
@@ -44,9 +38,11 @@ impl Call {
         Some(grant)
     }
 
-    /// Prepare the reply to a rename. The kernel keeps the time of the old name for the new one.
-    pub async fn after_rename(&self, moved: &Attributes) {
-        if let Some(names) = self.mounted.cached_names.as_ref().filter(|_| moved.kind == FileKind::Directory) {
+    /// Prepare the reply to a rename or a removal. The kernel keeps the time of the old name for a new one.
+    pub async fn after_name_change(&self, moved: &Attributes) {
+        if moved.kind == FileKind::Directory
+            && let Some(names) = &self.mounted.cached_names
+        {
             self.mounted.inodes.with(moved.ino, |inode| inode.note_rename());
             names.directory_expired(moved.ino).await;
         }
@@ -56,6 +52,7 @@ impl Call {
     fn parent_of_cacheable(&self, parent: Ino, name: &Name, directory: Ino) -> Option<Attributes> {
         let mounted = &self.mounted;
         let is_suitable = mounted.inodes.with(directory, |inode| inode.has_busy_stable_name())?
+            && mounted.volume.has_lease()
             && mounted.places.is_at_rest(directory)
             // Another directory can become the root without any change of this one.
             && !mounted.root.is_followed(parent);

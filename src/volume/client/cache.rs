@@ -10,6 +10,7 @@
 use super::ahead::ReadAhead;
 use crate::protocol::{FileRange, Head, LeasedAnswer, Renewal};
 use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::syntax;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, Request, Sequence, SessionId};
@@ -19,8 +20,8 @@ use quick_cache::{OptionsBuilder, Weighter};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
@@ -44,12 +45,16 @@ const MARGIN: f64 = 0.1;
 /// Called before the client confirms that it has dropped what was touched; `None`: everything.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 
+/// Awaited between [`OnDrop`] and that confirmation. Meanwhile, other answers can be used.
+pub type Delay = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
+
 pub struct Cache {
     lease: RwLock<Lease>,
     kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
     touched_max: usize,
     awake: Awake,
     on_drop: OnDrop,
+    pub(crate) delay: OnceLock<Delay>,
     /// An answer was asked for since the last call of [`Cache::was_used`].
     is_used: AtomicBool,
     pub(crate) wanted: Arc<Notify>,
@@ -158,6 +163,11 @@ impl Lease {
 impl OwnChange<'_> {
     /// The command was executed, or certainly will not be.
     pub(crate) fn settled(mut self) {
+        if !self.objects.is_empty() {
+            // Again, because the shadow of a delegation may have answered for these objects meanwhile.
+            let _lease = self.cache.lease.write();
+            (self.cache.on_drop)(Some(&self.objects));
+        }
         self.is_settled = true;
     }
 }
@@ -226,6 +236,7 @@ impl Cache {
             touched_max,
             awake,
             on_drop,
+            delay: OnceLock::new(),
             is_used: AtomicBool::new(false),
             wanted,
             ahead: ReadAhead::new(bytes_max),
@@ -331,6 +342,10 @@ impl Cache {
             }
             _ => None,
         }
+    }
+
+    pub(crate) fn has_lease(&self) -> bool {
+        self.valid_lease().is_some()
     }
 
     /// The lease, if answers may be used now.

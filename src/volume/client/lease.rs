@@ -50,6 +50,9 @@ async fn hold(client: &Client, cache: &Cache, node: SocketAddr, number: u64) -> 
         if !cache.take(node, &renewal, sent, is_new) {
             return Duration::ZERO;
         }
+        if let Some(delay) = cache.delay.get() {
+            delay().await;
+        }
         (dropped, is_new) = (renewal.invalidation.through, false);
         if cache.was_used() {
             last_used = sent;

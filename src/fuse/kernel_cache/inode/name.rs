@@ -27,7 +27,7 @@ impl KernelInode {
         used.last_lookup = Some(now);
     }
 
-    /// This mount has renamed the directory.
+    /// This mount has tried to rename or remove the directory.
     pub fn note_rename(&mut self) {
         self.name.get_or_insert_default().moved = Some(self.now);
     }

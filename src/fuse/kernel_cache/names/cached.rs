@@ -1,18 +1,20 @@
 //! The [grants](super::grants) of a mount, with the kernel's clock and its threads.
 
-use super::grants::{Grant, Grants, Stage};
+use super::grants::{Grants, Stage};
 use crate::kernel_cache::threads::{self, Awake};
-use keelfs_fs::{Attributes, Ino, Name};
+use keelfs_fs::{Attributes, Ino, Name, Object};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_getres, clock_gettime};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 /// How long the kernel may cache a name. It rounds this up to ticks, which usually take 4 ms.
 pub const NAME_TIME: Duration = Duration::from_micros(3900);
 /// After two waits within this time, no name is cached for as long. So waits take a few percent of a program's time at most.
 const PAUSE_TIME: Duration = Duration::from_secs(1);
+/// How long a change waits for a stalled thread. This delays the renewal of the lease too.
+const CHANGE_WAIT_TIME: Duration = Duration::from_millis(50);
 /// How often the mount looks for threads that have ended or fallen asleep without another request.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
@@ -21,6 +23,8 @@ pub struct CachedNames(Mutex<State>);
 
 struct State {
     grants: Grants,
+    /// The grants for which the next confirmation of changes must wait.
+    touched: Vec<u64>,
     last_wait: Option<Duration>,
     paused_until: Duration,
     next_sweep: Duration,
@@ -39,7 +43,13 @@ impl CachedNames {
         // A name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`).
         let ticks = NAME_TIME.as_nanos().div_ceil(tick.as_nanos().max(1)) as u32 + 1;
         let grants = Grants::new(tick * ticks);
-        let state = State { grants, last_wait: None, paused_until: Duration::ZERO, next_sweep: Duration::ZERO };
+        let state = State {
+            grants,
+            touched: Vec::new(),
+            last_wait: None,
+            paused_until: Duration::ZERO,
+            next_sweep: Duration::ZERO,
+        };
         threads::has_own_proc().then(|| Arc::new(CachedNames(Mutex::new(state))))
     }
 
@@ -59,8 +69,25 @@ impl CachedNames {
         self.0.lock().grants.note_request(tid, now());
     }
 
-    pub fn doubtful(&self, parent: &Attributes) -> Vec<Grant> {
-        self.current().grants.doubtful(parent)
+    /// These objects are about to change. `None`: any, and the lease may have ended.
+    pub fn touch(&self, objects: Option<&[Object]>) {
+        let State { grants, touched, .. } = &mut *self.current();
+        touched.retain(|number| grants.stage(*number).is_some());
+        touched.extend(grants.touch(objects));
+    }
+
+    /// Wait until the names that were touched since the last call have expired, unless a thread stalls.
+    pub async fn touched_expired(self: Arc<Self>) {
+        let mut numbers = std::mem::take(&mut self.0.lock().touched);
+        numbers.retain(|number| self.stage(*number).is_some());
+        // After a timeout, the paths through these names wait instead.
+        let _ = timeout(CHANGE_WAIT_TIME, self.all_expired(numbers)).await;
+    }
+
+    /// Wait until the kernel uses no outdated name in this parent.
+    pub async fn outdated_expired(&self, parent: &Attributes, has_lease: bool) {
+        let numbers = self.current().grants.outdated(parent, has_lease);
+        self.all_expired(numbers).await;
     }
 
     /// Wait until the kernel uses no name of this directory without asking.
@@ -70,7 +97,7 @@ impl CachedNames {
     }
 
     /// Wait until the names of these grants have expired.
-    pub async fn all_expired(&self, numbers: Vec<u64>) {
+    async fn all_expired(&self, numbers: Vec<u64>) {
         if !numbers.is_empty() {
             self.note_wait();
         }

@@ -1,20 +1,22 @@
 //! The names that the kernel may have cached. Nothing here reads a clock, so a model can drive it.
 
-use keelfs_fs::{Attributes, Ino, Name};
+use keelfs_fs::{Attributes, Ino, Name, Object};
 use std::time::Duration;
 
 /// Each request searches all grants. A busy program has about ten.
 const GRANTS_MAX: usize = 128;
 
 /// One reply that lets the kernel cache the name of a directory.
-#[derive(Clone)]
-pub struct Grant {
-    pub number: u64,
-    pub name: Name,
-    pub directory: Ino,
-    /// The name is right as long as the parent has these attributes.
-    pub parent: Attributes,
-    pub stage: Stage,
+struct Grant {
+    number: u64,
+    /// An [`Object::Name`].
+    name: Object,
+    directory: Ino,
+    /// The name is right at least as long as the parent has these attributes.
+    parent: Attributes,
+    /// The lease has reported a change of the name, or has ended.
+    is_touched: bool,
+    stage: Stage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +44,14 @@ impl Grants {
             return None;
         }
         self.last_number += 1;
-        self.grants.push(Grant { number: self.last_number, name, directory, parent, stage: Stage::Unsent { tid } });
+        self.grants.push(Grant {
+            number: self.last_number,
+            name: Object::Name(parent.ino, name),
+            directory,
+            parent,
+            is_touched: false,
+            stage: Stage::Unsent { tid },
+        });
         Some(self.last_number)
     }
 
@@ -87,9 +96,28 @@ impl Grants {
         self.find(number).map(|grant| grant.stage)
     }
 
-    /// The grants in this parent from before its last change.
-    pub fn doubtful(&self, parent: &Attributes) -> Vec<Grant> {
-        self.grants.iter().filter(|grant| grant.parent.ino == parent.ino && grant.parent != *parent).cloned().collect()
+    /// These objects are about to change; `None`: any. Returns the grants that this affects for the first time.
+    pub fn touch(&mut self, objects: Option<&[Object]>) -> Vec<u64> {
+        let mut touched = Vec::new();
+        for grant in &mut self.grants {
+            if !grant.is_touched && objects.is_none_or(|objects| objects.contains(&grant.name)) {
+                grant.is_touched = true;
+                touched.push(grant.number);
+            }
+        }
+        touched
+    }
+
+    /// The grants that a path through this parent must not use. Without a lease, no change of a name is reported. After a
+    /// change of permissions, lookups must reach the mount, which checks them again.
+    pub fn outdated(&self, parent: &Attributes, has_lease: bool) -> Vec<u64> {
+        let permissions = |inode: &Attributes| (inode.mode, inode.uid, inode.gid);
+        self.grants
+            .iter()
+            .filter(|grant| grant.parent.ino == parent.ino && grant.parent != *parent)
+            .filter(|grant| grant.is_touched || !has_lease || permissions(&grant.parent) != permissions(parent))
+            .map(|grant| grant.number)
+            .collect()
     }
 
     /// The numbers of the grants of any name of this directory.
@@ -108,14 +136,5 @@ impl Grants {
 
     fn find(&mut self, number: u64) -> Option<&mut Grant> {
         self.grants.iter_mut().find(|grant| grant.number == number)
-    }
-}
-
-impl Grant {
-    /// Whether the kernel may go on using the name after a change of the parent. `found`: what is known to be at the
-    /// name now. After a change of permissions, lookups must reach the mount, which checks them again.
-    pub fn survives(&self, parent: &Attributes, found: Option<Ino>) -> bool {
-        let permissions = |inode: &Attributes| (inode.mode, inode.uid, inode.gid);
-        found == Some(self.directory) && permissions(parent) == permissions(&self.parent)
     }
 }

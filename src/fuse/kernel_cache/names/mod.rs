@@ -1,11 +1,13 @@
 //! The kernel may cache the name of a busy directory for a tick of its clock. That saves most requests of a long path.
 //!
-//! No notification for names is safe, so a cached name can only expire. Its time counts from when the thread processes
-//! the reply, which can be after the end of any lease. So a change cannot wait for that. Instead, a path waits.
+//! No notification for names is safe, so a cached name can only expire. A change of the name waits for that: the mount
+//! confirms it to its node only then.
 //!
-//! Before the kernel uses a name, it checks the permission to search the parent. A change of the name also changes the
-//! parent, so the kernel then asks for the parent's attributes. That reply waits until the old name has expired.
-//! [`paths`](crate::operations::paths) applies the rules, and docs/kernel.md lists them.
+//! But the time of a name counts from when the thread processes the reply, and a stalled thread can outlast any lease. So
+//! safety does not depend on that wait. Before the kernel uses a name, it checks the permission to search the parent. A
+//! change of the name also changes the parent, so the kernel then asks for the parent's attributes. That reply waits if
+//! the old name has still not expired. [`paths`](crate::operations::paths) applies the rules, and docs/kernel.md lists
+//! them.
 
 mod cached;
 mod grants;

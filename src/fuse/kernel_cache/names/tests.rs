@@ -1,9 +1,10 @@
 //! A model of the kernel's cache of names drives the real [`Grants`], in random orders.
 //!
-//! One directory moves between two parents. Three threads walk to it, and can stall before each step for any time.
+//! One directory moves between two parents. Three threads walk to it, and can stall before each step for any time. So
+//! a change does not wait here: that wait has a limit, and only spares the paths theirs.
 
 use super::grants::Grants;
-use keelfs_fs::{Attributes, Ino, LogIndex, Name};
+use keelfs_fs::{Attributes, Ino, LogIndex, Name, Object};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
@@ -16,6 +17,8 @@ enum Rule {
     WaitInParent,
     /// So it does after a change of its permissions.
     WaitAfterChmod,
+    /// Without a lease, all names in a changed parent count as changed.
+    DoubtWithoutLease,
     /// The time of a name counts from when its reply is known to be processed.
     CountFromProof,
     /// The mount records a grant first, and then checks that the name is still right.
@@ -64,12 +67,17 @@ struct World {
     place: usize,
     /// The mount.
     grants: Grants,
+    has_lease: bool,
     has_moved: bool,
     modes_at_grant: Vec<u32>,
     /// The kernel: where it has the directory, and the last tick and the grant of that name.
     kernel_place: usize,
     cached: Option<(Duration, u64)>,
     threads: [Thread; 3],
+}
+
+fn name() -> Name {
+    Name::new(b"d").unwrap()
 }
 
 impl World {
@@ -80,6 +88,7 @@ impl World {
             parents: [2, 3].map(|ino| Attributes { ino: Ino(ino), ..crate::tests::attributes() }),
             place: 0,
             grants: Grants::new(2 * TICK),
+            has_lease: true,
             has_moved: false,
             modes_at_grant: vec![0],
             kernel_place: 0,
@@ -103,12 +112,21 @@ impl World {
             2..=3 => self.move_in_cluster(),
             4 => self.parents[parent].mode += 1,
             5 => self.rename(at),
+            6 if self.has_lease => self.has_lease = false,
+            6 => {
+                self.grants.touch(None);
+                self.has_lease = true;
+            }
             _ => return self.advance(at, parent),
         }
         true
     }
 
     fn move_in_cluster(&mut self) {
+        if self.has_lease {
+            let names = self.parents.map(|parent| Object::Name(parent.ino, name()));
+            self.grants.touch(Some(&names));
+        }
         self.place = 1 - self.place;
         for parent in &mut self.parents {
             parent.change = LogIndex(parent.change.0 + 1);
@@ -176,13 +194,9 @@ impl World {
         self.grants.note_request(at as u32, self.now);
         let attributes = self.parents[parent];
         let may_find = self.place == parent;
-        let mut awaited = Vec::new();
-        for grant in self.grants.doubtful(&attributes) {
-            let rule = if may_find { Rule::WaitAfterChmod } else { Rule::WaitInParent };
-            if self.has(rule) && !grant.survives(&attributes, may_find.then_some(DIRECTORY)) {
-                awaited.push(grant.number);
-            }
-        }
+        let trusts_lease = self.has_lease || !self.has(Rule::DoubtWithoutLease);
+        let rule = if may_find { Rule::WaitAfterChmod } else { Rule::WaitInParent };
+        let awaited = if self.has(rule) { self.grants.outdated(&attributes, trusts_lease) } else { Vec::new() };
         self.threads[at] = Thread { awaited, parent, least_mode: attributes.mode, may_find, ..Thread::default() };
         Step::UseName
     }
@@ -191,7 +205,7 @@ impl World {
         if self.has_moved && self.has(Rule::OnlyStableNames) {
             return None;
         }
-        let number = self.grants.add(self.parents[parent], Name::new(b"d").unwrap(), DIRECTORY, at as u32)?;
+        let number = self.grants.add(self.parents[parent], name(), DIRECTORY, at as u32)?;
         self.modes_at_grant.push(self.parents[parent].mode);
         if self.place != parent && self.has(Rule::CheckAfterRecording) {
             self.grants.withdraw(number);
@@ -221,6 +235,7 @@ fn no_path_uses_an_old_name_and_every_rule_is_needed() {
     let rules = [
         WaitInParent,
         WaitAfterChmod,
+        DoubtWithoutLease,
         CountFromProof,
         CheckAfterRecording,
         WaitBeforeRename,
