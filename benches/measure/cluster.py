@@ -42,6 +42,13 @@ class Cluster:
         run(*keelfs, "init", "--config=/dev/null", "--data", data, "--cluster", cluster_id, "--node", node, *members)
         return start(f"{data}.log", *keelfs, "serve", "--data", data, *keys)
 
+    def restart(self, node):
+        old = self.processes[node]
+        old.terminate()
+        old.wait()
+        self.processes[node] = start(self.directory / f"restarted-{node}.log", *old.args)
+        wait_for("all nodes to follow a leader", self.is_ready)
+
     def command(self, *words):
         return run(self.program, *words, "--node", ",".join(self.addresses.values()), *self.client_keys)
 

@@ -44,10 +44,12 @@ def create_archive():
 
 
 def bytes_per_file(program, archive):
-    """The growth of a running node, which includes its recent entries."""
+    """The growth of a node. A restart drops its recent entries, whose memory has a fixed limit."""
     cluster = Cluster(program, [LOOPBACK])
     before = anonymous_bytes(cluster.processes[1])
     cluster.command("restore", archive, "/files")
+    cluster.restart(1)
+    cluster.command("stat", "/files")
     after = anonymous_bytes(cluster.processes[1])
     cluster.destroy()
     return (after - before) / FILES
