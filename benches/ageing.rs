@@ -1,4 +1,4 @@
-//! What worn files cost a node, as docs/performance.md gives it. Each measurement has a new cluster of one node.
+//! What worn files cost a node, as docs/scale.md gives it. Each measurement has a new cluster of one node.
 //!
 //! `cargo bench --bench ageing -- [JOB…]` runs `logs`, `pages`, `trimmed` and `restless`, or those that are named.
 //! `long-logs` has ten times the lines. `KEELFS_MOUNT_OPTIONS` has the options of the mount.

@@ -1,4 +1,4 @@
-//! The time from the start of a write to its event, as docs/performance.md gives it.
+//! The time from the start of a write to its event.
 //!
 //! `KEELFS_NODES=… cargo bench --profile dist --bench events` needs a cluster without keys, and uses its file
 //! `/bench-events`.

@@ -1,4 +1,4 @@
-//! The figures of snapshots in docs/performance.md.
+//! The figures of snapshots in docs/scale.md.
 //!
 //! `cargo bench --profile dist --bench snapshots` needs root and about 8 GiB of disk. It starts three nodes in a
 //! temporary directory, on ports from 7901 and 8901 on, and fills them with a million files.
