@@ -118,7 +118,10 @@ impl Client {
     /// ```
     /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
     /// # fn main() { run(async |client| {
-    /// # if !rustix::process::geteuid().is_root() { return Ok(()); }
+    /// # if !rustix::process::geteuid().is_root() {
+    /// #     eprintln!("SKIPPED: only root can take snapshots");
+    /// #     return Ok(());
+    /// # }
     /// use keelfs::client::RestoreOptions;
     ///
     /// client.write("/notes", "important").await?;
