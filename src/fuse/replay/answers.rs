@@ -1,7 +1,7 @@
 //! The answers to the replay process. None of them sends a command, and the adapter refuses all its other requests.
 //!
-//! Only names are of the past, and the kernel caches no names. An inode of the tree always has its present attributes,
-//! which reach the kernel as those of any other reply do ([`coherence`](crate::operations::coherence)).
+//! Only names are of the past, and with `notify` the kernel caches no names. An inode of the tree always has its present
+//! attributes, which reach the kernel as those of any other reply do ([`coherence`](crate::operations::coherence)).
 
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::abi::translate;

@@ -1,7 +1,7 @@
 //! The way from a front end into the cluster.
 //!
 //! A client sends each request to one node at a time: the node of its own process, through memory, or one of several
-//! nodes, through a connection. [`Client::call`] is the only place that retries. A repeated command keeps its session
+//! nodes, through a connection. [`Client::call`] repeats it until its deadline. A repeated command keeps its session
 //! and sequence number, so it is executed once, however often it arrives. When time runs out, the client knows whether
 //! a try may have been executed: only then is the outcome unknown.
 //!

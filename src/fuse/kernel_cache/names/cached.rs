@@ -11,7 +11,8 @@ use tokio::time::{sleep, timeout};
 
 /// How long the kernel may cache a name. It rounds this up to ticks, which usually take 4 ms.
 pub const NAME_TIME: Duration = Duration::from_micros(3900);
-/// After two waits within this time, no name is cached for as long. So waits take a few percent of a program's time at most.
+/// If two waits fall within this time, the mount caches no names for this time. So waits take at most a few percent of
+/// a program's time.
 const PAUSE_TIME: Duration = Duration::from_secs(1);
 /// How long a change waits for a stalled thread. This delays the renewal of the lease too.
 const CHANGE_WAIT_TIME: Duration = Duration::from_millis(50);
