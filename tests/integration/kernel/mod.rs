@@ -27,11 +27,13 @@ mod observe;
 mod paths;
 mod races;
 mod sequences;
+mod tracepoint;
 
 use crate::common::{machine, rounds, skip};
 use findings::Findings;
 use mounts::Mounts;
 use std::time::{Duration, Instant};
+use tracepoint::Tracepoint;
 
 #[test]
 fn the_kernel_shows_every_completed_change() {
@@ -44,6 +46,7 @@ fn the_kernel_shows_every_completed_change() {
 fn run_seeds() {
     let end = Instant::now() + Duration::from_secs(60 * rounds("KEELFS_KERNEL_MINUTES", 0) as u64);
     let (findings, size) = (Findings::default(), rounds("KEELFS_KERNEL_SIZE", 48) as u64);
+    let tracepoint = Tracepoint::enable();
     for seed in rounds("KEELFS_SEED", 1) as u64.. {
         let mounts = Mounts::start();
         sequences::run(&mounts, seed, size, &findings);
@@ -51,7 +54,7 @@ fn run_seeds() {
         moves::run(&mounts, seed, size, &findings);
         paths::run(&mounts, seed, size, &findings);
         println!("seed {seed}, after the paths: {findings}");
-        races::run(&mounts, seed, size, &findings);
+        races::run(&mounts, seed, size, &findings, &tracepoint);
         mounts.cluster.expect_agreement();
         println!("seed {seed}: {findings}");
         if Instant::now() >= end {

@@ -6,15 +6,13 @@ use super::findings::Findings;
 use super::mounts::{Mounts, Observer};
 use super::observe::{Mapping, Seen, View, Way};
 use super::sequences::{beside, exception, with_own_directory};
+use super::tracepoint::Tracepoint;
 use crate::common::random::{Choose, Rng};
 use rustix::fs::FallocateFlags;
-use rustix::io::Errno;
-use rustix::mount::{MountFlags, MountPropagationFlags, mount, mount_change};
 use rustix::process::{Signal, kill_process};
-use rustix::thread::{CpuSet, UnshareFlags, sched_getcpu, sched_setaffinity};
+use rustix::thread::{CpuSet, sched_getcpu, sched_setaffinity};
 use std::fs::{self, File};
-use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
-use std::os::fd::{FromRawFd, OwnedFd};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Barrier;
@@ -32,6 +30,7 @@ struct Race<'a> {
     mounts: &'a Mounts,
     findings: &'a Findings,
     observer: &'a Observer,
+    tracepoint: &'a Result<Tracepoint, String>,
     rng: Rng,
     /// About how many changes it makes.
     changes: u64,
@@ -42,7 +41,7 @@ struct Race<'a> {
     there: PathBuf,
 }
 
-pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
+pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings, tracepoint: &Result<Tracepoint, String>) {
     let races: [fn(&mut Race); 18] = [
         |race| race.a_file_grows(false),
         |race| race.a_file_grows(true),
@@ -73,6 +72,7 @@ pub fn run(mounts: &Mounts, seed: u64, size: u64, findings: &Findings) {
                 mounts,
                 findings,
                 observer,
+                tracepoint,
                 rng: Rng::with_seed(rng.u64(..)),
                 changes: 3 * size,
                 checks: AtomicU64::new(0),
@@ -144,46 +144,6 @@ fn with_a_late_thread<T: Send>(
     })
 }
 
-/// The id of the tracepoint where the kernel has found cached pages, or why this test cannot use it.
-fn tracepoint() -> Result<u64, String> {
-    let read = || {
-        // Few machines have mounted tracefs. This mount ends with the thread.
-        // SAFETY: the thread keeps sharing its descriptors.
-        unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNS) }
-            .and_then(|()| mount_change("/", MountPropagationFlags::PRIVATE | MountPropagationFlags::REC))
-            .and_then(|()| mount("tracefs", "/sys", "tracefs", MountFlags::empty(), None))
-            .map_err(|error| match error {
-                Errno::NODEV => "kernel: it has no tracefs".to_owned(),
-                error => format!("cannot mount tracefs: {error}"),
-            })?;
-        fs::read_to_string("/sys/events/filemap/mm_filemap_get_pages/id").map_err(|error| match error.kind() {
-            ErrorKind::NotFound => "kernel: it lacks the tracepoint mm_filemap_get_pages of Linux 6.12".to_owned(),
-            _ => format!("cannot read tracefs: {error}"),
-        })
-    };
-    let id = std::thread::spawn(read).join().expect("a thread")?.trim().parse().expect("a number");
-    match linger_at(id) {
-        Ok(_) => Ok(id),
-        Err(error) if error.kind() == ErrorKind::Unsupported => Err("kernel: it has no perf events".into()),
-        Err(error) => Err(format!("cannot open a perf event: {error}")),
-    }
-}
-
-/// While the result exists, this thread records its stack many times at a tracepoint. That turns nanoseconds into a
-/// tenth of a millisecond.
-fn linger_at(id: u64) -> std::io::Result<Vec<OwnedFd>> {
-    // `struct perf_event_attr`: a tracepoint, 64 bytes; its id, each time, with the stack.
-    let event =
-        [[2, 64].map(u32::to_ne_bytes).concat(), [id, 1, 32, 0, 0, 0, 0].map(u64::to_ne_bytes).concat()].concat();
-    const CLOSE_ON_EXEC: libc::c_ulong = 8;
-    // SAFETY: the kernel reads these 64 bytes, and returns a descriptor that nobody else has.
-    let open = |_| unsafe {
-        let descriptor = libc::syscall(libc::SYS_perf_event_open, event.as_ptr(), 0, -1, -1, CLOSE_ON_EXEC);
-        (descriptor >= 0).then(|| OwnedFd::from_raw_fd(descriptor as i32)).ok_or_else(std::io::Error::last_os_error)
-    };
-    (0..30).map(open).collect()
-}
-
 /// Use the processor for this time at most.
 fn spin(time: Duration, is_done: impl Fn() -> bool) {
     let start = Instant::now();
@@ -246,15 +206,15 @@ impl Race<'_> {
     fn a_reader_holds_the_last_page(&mut self, sends: bool) {
         let (size, calls) = (AtomicU64::new(first_size()), AtomicU64::new(0));
         let here = File::open(self.here.join("d/f")).expect("d/f");
-        let tracepoint = match tracepoint() {
-            Ok(id) => id,
-            Err(why) => return self.skip(&why),
+        let tracepoint = match self.tracepoint {
+            Ok(tracepoint) => tracepoint,
+            Err(why) => return self.skip(why),
         };
         let reader = || {
             let ((mut output, input), mut bytes) = (std::io::pipe().expect("a pipe"), [0; 4096]);
             let (race, here, mut delay) = (&*self, &here, None);
             move || {
-                delay.get_or_insert_with(|| linger_at(tracepoint).expect("perf events"));
+                delay.get_or_insert_with(|| tracepoint.linger());
                 let last = here.metadata().expect("its size").len() - 1;
                 let has_zeros = (0..if sends { 500 } else { 10 }).any(|_| {
                     let length = if sends {
