@@ -113,7 +113,7 @@ pub enum Subcommand {
         Examples:\n  keelfs recover --data /var/lib/keelfs --dry-run\n  keelfs recover --data /var/lib/keelfs"
     )]
     Recover(RecoverArgs),
-    /// Manage the nodes of a cluster: list, add, remove, promote, replace
+    /// Manage the nodes of a cluster: list, add, remove, promote, replace, move
     #[command(subcommand)]
     Member(MemberCommand),
     /// Mount the tree of a running cluster
