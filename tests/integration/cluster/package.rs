@@ -15,40 +15,45 @@ const BUILD_LIMIT: Duration = Duration::from_secs(3000);
 #[test]
 fn the_package_is_installed_upgraded_and_purged() {
     let Some(machines) = Machines::start(1) else { return };
-    let run = |script: &str| machines.run(1, script).expect_success().stdout;
-    run("dpkg -i keelfs.deb && dpkg --verify keelfs && bash -n /usr/share/bash-completion/completions/keelfs");
-    run("systemd-analyze verify --man=no /usr/lib/systemd/system/keelfs*.service");
-    let unstarted = machines.run(1, "[ ! -e /var/lib/keelfs.pid ] && keelfs serve --config /etc/keelfs/keelfs.toml");
+    let run = |script: &str| machines.run(1, script).expect_success();
+    run(include_str!("package/install.sh"));
+    let unstarted = machines.run(1, "keelfs serve --config /etc/keelfs/keelfs.toml");
     assert_eq!(unstarted.status.and_then(|status| status.code()), Some(78), "{}", unstarted.stderr);
     assert!(unstarted.stderr.contains("keelfs init"), "{}", unstarted.stderr);
 
-    run("keelfs keys create authority && keelfs keys node authority /etc/keelfs/keys");
-    assert!(run("keelfs init").contains("systemctl enable --now keelfs"));
-    run("systemctl enable --now keelfs && echo hello >/srv/shared/greeting && echo '# mine' >>/etc/keelfs/keelfs.toml");
-    let upgrade = "exec 9</srv/shared/greeting; cp /var/lib/keelfs.pid old; dpkg -i keelfs.deb >&2 9<&-
-        ! cmp -s /var/lib/keelfs.pid old && grep -q mine /etc/keelfs/keelfs.toml && cat <&9";
-    assert_eq!(run(upgrade), "hello\n", "the mount and its open files survive");
+    run(include_str!("package/start.sh"));
+    assert_eq!(run(include_str!("package/upgrade.sh")).stdout, "hello\n", "the mount and its open files survive");
+    let purged = run(include_str!("package/purge.sh"));
+    assert!(purged.stderr.contains("/var/lib/keelfs is kept"), "{}", purged.stderr);
+}
 
-    run(
-        "dpkg --remove keelfs && ls /srv/shared && ! findmnt /srv/shared && [ ! -e /proc/$(cat /var/lib/keelfs.pid)/exe ]",
-    );
-    assert!(machines.run(1, "dpkg --purge keelfs").stderr.contains("/var/lib/keelfs is kept"));
-    run("[ ! -e /etc/keelfs/keelfs.toml ] && [ -e /etc/keelfs/keys/key.pem ] && [ -e /var/lib/keelfs/identity.toml ]");
+#[test]
+fn the_package_contains_the_manual_and_the_targets_of_its_links() {
+    let Some(machines) = Machines::start(1) else { return };
+    machines.run(1, include_str!("package/manual.sh")).expect_success();
+}
+
+#[test]
+fn the_package_contains_the_notices_of_the_dependencies() {
+    let Some(machines) = Machines::start(1) else { return };
+    machines.run(1, include_str!("package/notices.sh")).expect_success();
+}
+
+#[test]
+fn a_dependency_without_a_notice_is_an_error() {
+    let directory = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
+    let mut shell = Command::new("sh");
+    shell.args(["-euc", include_str!("package/unlicensed.sh")]);
+    shell.current_dir(directory.path()).env("SOURCE", env!("CARGO_MANIFEST_DIR"));
+    let finished = process::run(&mut shell, None, PATIENCE);
+    assert!(!finished.succeeded());
+    assert!(finished.stderr.contains("bare 1.0.0 has no license file"), "{}", finished.stderr);
 }
 
 #[test]
 fn the_generator_needs_no_names_and_keeps_a_wait_that_was_chosen() {
     let Some(machines) = Machines::start(1) else { return };
-    let script = r#"dpkg -i keelfs.deb
-        echo 'listen = "unknown-at-boot:7700"' >>/etc/keelfs/keelfs.toml
-        echo '/srv/shared/www /www none bind,_netdev' >>/etc/fstab
-        echo 'keel1:/ /patient fuse.keelfs _netdev,nofail' >>/etc/fstab
-        echo 'keel1:/ /chosen fuse.keelfs _netdev,nofail,retry=1' >>/etc/fstab
-        echo 'keel1:/ /required fuse.keelfs _netdev' >>/etc/fstab
-        /usr/lib/systemd/system-generators/keelfs-generator units
-        grep -x After=keelfs.service units/www.mount.d/keelfs.conf
-        [ "$(grep -rl TimeoutSec units)" = units/patient.mount.d/keelfs.conf ]"#;
-    machines.run(1, script).expect_success();
+    machines.run(1, include_str!("package/generator.sh")).expect_success();
 }
 
 /// The program of `scripts/package --static`, or `None` if something is missing that the script would have to install.
@@ -69,19 +74,7 @@ fn static_program() -> Option<String> {
 fn the_static_program_runs_without_libraries_and_beside_an_ordinary_node() {
     let Some(program) = static_program() else { return };
     let Some(machines) = Machines::start(2) else { return };
-    let script = format!(
-        "mkdir empty && cp {program} empty/keelfs && chroot empty /keelfs --version
-        dpkg -i keelfs.deb && keelfs keys create authority
-        for n in 1 2; do
-            scp keelfs.deb root@keel$n: && ssh root@keel$n dpkg -i keelfs.deb
-            keelfs keys node authority node-$n && scp -rp node-$n root@keel$n:/etc/keelfs/keys
-        done
-        scp {program} root@keel2:/usr/bin/keelfs
-        ssh root@keel1 'keelfs init && systemctl enable --now keelfs && echo hello >/srv/shared/greeting'
-        ssh root@keel2 'keelfs join --node keel1 --tls /etc/keelfs/keys && systemctl enable --now keelfs'
-        ssh root@keel2 'cat /srv/shared/greeting && echo goodbye >/srv/shared/greeting'
-        ssh root@keel1 'cat /srv/shared/greeting'"
-    );
+    let script = format!("PROGRAM='{program}'\n{}", include_str!("package/static.sh"));
     let printed = machines.run(0, &script).expect_success().stdout;
     assert!(printed.ends_with("hello\ngoodbye\n"), "{printed}");
 }
