@@ -1,0 +1,83 @@
+# Runs the gate for changes, and builds the Debian packages.
+#
+# Both jobs run as root in a container with Debian 12. scripts/machines needs Debian, and a package needs a C library at least as new as
+# that of the system on which it was built. The version of Rust is `rust-version` of Cargo.toml.
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    container:
+      image: rust:1.95-bookworm
+      # The tests mount file systems, and create namespaces and control groups. They also wait for the end of orphaned processes,
+      # which an init process must reap.
+      options: --privileged --init
+      volumes:
+        # The container's own /dev would lack the loop devices that are created after its start.
+        - /dev:/dev
+        # The tests compare keelfs with a local file system, which should not be the container's overlay.
+        - scratch:/tmp
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - name: Let root use the runner's checkout
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Install what the scripts do not install themselves
+        run: |
+          rustup component add clippy rustfmt
+          apt-get update
+          apt-get install -y --no-install-recommends procps python3-venv
+      - name: Run the gate
+        run: .ci/run
+
+  package:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.95-bookworm
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          - arch: amd64
+            command: scripts/package
+          - arch: arm64
+            command: scripts/package --arch arm64
+    name: package (${{ matrix.arch }})
+    env:
+      DEBFULLNAME: ${{ github.repository_owner }}
+      DEBEMAIL: ${{ github.repository_owner }}@users.noreply.github.com
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      # The versions of the program and of the package come from git.
+      - name: Let root use the runner's checkout
+        run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - name: Build the package
+        run: ${{ matrix.command }}
+      - uses: actions/upload-artifact@v6
+        with:
+          name: keelfs-${{ matrix.arch }}
+          path: target/keelfs*.deb
+          if-no-files-found: error
