@@ -1,4 +1,4 @@
-# The procedures of docs/maintenance.md, with the commands of that page and those that keelfs itself recommends.
+# Upgrades, lost machines and lost keys, with the commands of the manual and those that keelfs itself recommends.
 # shellcheck shell=bash disable=SC2016,SC2034,SC2154 # run.bash sources the files that share the variables
 
 ssh() {
@@ -14,11 +14,6 @@ follow_page() {
     local commands
     commands=$(manual_example "$@")
     eval "$commands" >>installation
-}
-
-# maintain HEADING [NUMBER]
-maintain() {
-    follow_page maintenance "$1" bash "${2:-1}"
 }
 
 # prints TEXT MACHINE COMMAND…: whatever its exit code.
@@ -103,7 +98,7 @@ upgrade() {
     local machine
     ln -s "$PACKAGE" keelfs.deb
     start_writer
-    maintain Upgrading
+    follow_page upgrades Upgrading sh
     stop_writer
     for machine in "${machines[@]}"; do
         follow_doctor "$machine" 'served by another release'
@@ -138,17 +133,17 @@ break_and_follow_doctor() {
 
 reinstall_node() {
     reinstall keel3
-    maintain 'Replacing a node'
+    follow_page membership 'Replacing a node' bash
     check_cluster "${machines[@]}"
     prints '^key-3 .* revoked .* by keel3' keel3 keelfs invite --list
 }
 
 revoke_client() {
     cp -a /run/web/disk/etc/keelfs/keys /run/web/disk/stolen
-    maintain 'Revoking a machine'
+    follow_page keys 'Revoking a machine' bash
     check_revoked
     prints 'run `keelfs setup --invitation - --new-keys`' web keelfs doctor
-    maintain 'New keys for a machine'
+    follow_page keys 'New keys for a machine' bash
     check_cluster web
 }
 
@@ -160,14 +155,14 @@ check_revoked() {
 }
 
 lose_first_machine() {
-    reinstall_with_package keel1
-    maintain 'The first machine is lost'
+    reinstall keel1
+    follow_page membership 'The first machine is lost' bash
     check_cluster "${machines[@]}"
     check_revoked
 }
 
 leave_and_reboot() {
-    maintain 'Removing a node'
+    follow_page membership 'Removing a node' bash
     check_clean_boot keel3
     follow_doctor web 'but the members are'
     prints '^keel2:7700,keel1:7700:/ ' web cat /etc/fstab
@@ -206,7 +201,7 @@ damage_node() {
     on keel3 rm -r '/new disk/log'
     prints failed keel3 systemctl start keelfs
     await "the journal has the remedy" prints 'run `keelfs setup --rejoin`' keel3 journalctl --unit keelfs
-    maintain 'A damaged node'
+    follow_page membership 'A damaged node' bash
     check_cluster keel3
 }
 
@@ -215,7 +210,7 @@ lose_authority() {
     cp -a /run/keel1/disk/etc/keelfs/keys /run/web/disk/stolen
     reinstall_with_package keel1
     for step in 1 2 3; do
-        maintain 'The authority is lost' $step
+        follow_page keys 'The authority is lost' bash $step
     done
     check_cluster "${machines[@]}"
     cp ca.pem /run/web/disk/
@@ -227,7 +222,7 @@ lose_authority() {
 lose_majority() {
     lose keel1
     lose keel3
-    maintain 'A majority is lost'
+    follow_page recovery 'A majority is lost for good' bash
     power_on keel3
     await "keel3 learns of the new cluster" on keel3 systemctl is-failed keelfs
     follow_doctor keel3 'the node does not run'

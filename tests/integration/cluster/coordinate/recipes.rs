@@ -7,8 +7,8 @@ use std::os::unix::fs::PermissionsExt;
 
 /// The programs of the user. They report to files that all machines share.
 const PROGRAMS: [(&str, &str); 4] = [
-    ("make-report", "hostname >>$MACHINES/reports; sleep 1"),
-    ("scheduler", "trap '' TERM; while sleep 0.1; do echo $KEELFS_LOCK_TOKEN >>$MACHINES/tokens; done"),
+    ("make-report", include_str!("recipes/make-report.sh")),
+    ("scheduler", include_str!("recipes/scheduler.sh")),
     ("check-server", "true"),
     ("reload-server", "cat /etc/site/site.pem /etc/site/site.key >$MACHINES/loaded-$(hostname)"),
 ];
@@ -16,10 +16,7 @@ const PROGRAMS: [(&str, &str); 4] = [
 #[test]
 fn the_recipes_work_while_the_leader_is_killed_and_a_machine_is_cut_off() {
     let Some(mut machines) = Machines::start(5) else { return };
-    for example in examples(&page("docs/machines.md"), "sh").iter().take_while(|it| it.heading != "Settings") {
-        machines.enter(ADMIN, &example.text);
-    }
-    machines.wait_for_voters(&[1, 2, 3, 4, 5]);
+    machines.set_up(5);
     for (machine, (name, script)) in (1..=5).flat_map(|machine| PROGRAMS.map(|program| (machine, program))) {
         let path = machines.files(machine).join("bin").join(name);
         fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("a script");
@@ -33,7 +30,7 @@ fn the_recipes_work_while_the_leader_is_killed_and_a_machine_is_cut_off() {
     let shared = |name: &str| text(&machines.files(ADMIN).with_file_name(name));
     let rotate_on = |machine, number: u8| {
         machines
-            .run(machine, &format!("echo pem {number} >new.pem; echo key {number} >new.key\n{rotate}"))
+            .run(machine, &format!("echo pem {number} >new.pem\necho key {number} >new.key\n{rotate}"))
             .expect_success();
     };
     let expect_state = |on: &[u8], number: u8| {

@@ -1,6 +1,8 @@
 //! The commands in README.md and docs/. The `console` examples run here, and must print what the page shows.
 //! [`super::machines`] runs the `sh` examples of docs/, and `tests/integration/scripts.rs` those of README.md.
 
+mod links;
+
 use crate::common::keelfs;
 use crate::common::process::run;
 use std::fs;
@@ -11,6 +13,7 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(300);
 /// Printed after each command.
 const SEPARATOR: &str = "--- next command\n";
+const AS_AFTER_SETUP: &str = include_str!("cluster.sh");
 
 /// A code block of a page.
 pub struct Example {
@@ -31,6 +34,11 @@ pub fn pages() -> impl Iterator<Item = String> {
     let entries = fs::read_dir(root().join("docs")).expect("docs/").map(|entry| entry.expect("a page"));
     let names = entries.map(|entry| format!("docs/{}", entry.file_name().to_str().expect("a name")));
     names.filter(|name| name.ends_with(".md"))
+}
+
+/// [`pages`], and the pages at the top of the repository.
+fn all_pages() -> impl Iterator<Item = String> {
+    pages().chain(["README.md", "SEMANTICS.md", "CONTRIBUTING.md"].map(str::to_owned))
 }
 
 /// The code blocks in this language, in order.
@@ -71,27 +79,32 @@ fn shape(output: &str) -> Vec<String> {
 
 #[test]
 fn the_first_five_minutes_print_what_the_readme_shows() {
-    expect_the_shown_output("README.md");
+    expect_the_shown_output("README.md", "");
 }
 
 #[test]
 fn the_tour_prints_what_its_page_shows() {
-    expect_the_shown_output("docs/tour.md");
+    expect_the_shown_output("docs/tour.md", "");
 }
 
 #[test]
 fn the_cs733_protocol_responds_as_its_page_shows() {
-    expect_the_shown_output("docs/cs733.md");
+    expect_the_shown_output("docs/cs733.md", "");
 }
 
 #[test]
 fn snapshots_work_as_their_page_shows() {
-    expect_the_shown_output("docs/snapshots.md");
+    expect_the_shown_output("docs/snapshots.md", AS_AFTER_SETUP);
+}
+
+#[test]
+fn locks_events_and_transactions_work_as_their_page_shows() {
+    expect_the_shown_output("docs/coordination.md", AS_AFTER_SETUP);
 }
 
 /// Runs the `console` examples in namespaces of their own, where the ports of the page are free and nothing survives
-/// the shell.
-fn expect_the_shown_output(name: &str) {
+/// the shell. The `preparation` runs first, and must print nothing.
+fn expect_the_shown_output(name: &str, preparation: &str) {
     if !rustix::process::geteuid().is_root() {
         crate::common::skip("only root can create namespaces");
         return;
@@ -99,7 +112,8 @@ fn expect_the_shown_output(name: &str) {
     let home = tempfile::Builder::new().prefix("keelfs-test-").tempdir().expect("a temporary directory");
     let examples = examples(&page(name), "console");
     let commands: Vec<(&str, &str)> = examples.iter().flat_map(commands).collect();
-    let mut script = "exec 2>&1; ip link set lo up; cd\n".to_owned();
+    assert!(!commands.is_empty(), "{name} has no console example");
+    let mut script = [include_str!("terminal.sh"), preparation].concat();
     script.extend(commands.iter().map(|(command, _)| format!("{command}\nprintf '%s' '{SEPARATOR}'\n")));
 
     let programs = Path::new(env!("CARGO_BIN_EXE_keelfs")).parent().expect("a directory");
@@ -128,7 +142,7 @@ fn expect_the_shown_output(name: &str) {
 /// options.
 #[test]
 fn commands_in_the_text_are_valid() {
-    for name in pages().chain(["README.md".to_owned(), "SEMANTICS.md".to_owned()]) {
+    for name in all_pages() {
         for command in page(&name).split('`').skip(1).step_by(2).filter(|code| !code.contains('\n')) {
             let words: Vec<&str> = command.split(' ').collect();
             if words[0] == "keelfs" {

@@ -1,0 +1,65 @@
+#!/bin/sh
+# systemctl [OPTION…] VERB [UNIT]: starts and stops the node with the commands of its unit. scripts/machines has the real systemd.
+
+setting() {
+    sed -n "s/^$1=//p" /usr/lib/systemd/system/keelfs.service
+}
+
+is_running() {
+    [ -e "/proc/$MAINPID/exe" ]
+}
+
+stop() {
+    if is_running; then
+        kill "$MAINPID"
+    fi
+    while is_running; do
+        sleep 0.1
+    done
+}
+
+# As systemd does for Type=notify, this waits until the node reports that it is ready.
+start() {
+    if [ ! -e /run/notify ]; then
+        setsid nc -lkuU /run/notify >>/run/notified 2>&1 </dev/null &
+    fi
+    until [ -e /run/notify ]; do
+        sleep 0.1
+    done
+    : >/run/notified
+
+    # shellcheck disable=SC2046 # the setting is a command with its arguments
+    NOTIFY_SOCKET=/run/notify setsid $(setting ExecStart) >>/var/lib/keelfs.log 2>&1 </dev/null &
+    MAINPID=$!
+    echo $MAINPID >/var/lib/keelfs.pid
+    until grep -q READY=1 /run/notified; do
+        is_running || exit 1
+        sleep 0.1
+    done
+}
+
+MAINPID=$(cat /var/lib/keelfs.pid 2>/dev/null)
+while [ "${1#-}" != "$1" ]; do
+    shift
+done
+# The other units of the package do nothing here.
+case $2 in
+    keelfs-*) exit 0 ;;
+esac
+case $1 in
+    daemon-reload) ;;
+    reload) eval "$(setting ExecReload)" ;;
+    try-restart)
+        if is_running; then
+            stop
+            start
+        fi
+        ;;
+    enable | restart)
+        stop
+        start
+        ;;
+    start) mount "$2" ;;
+    disable | stop) stop ;;
+    *) exit 1 ;;
+esac

@@ -1,0 +1,71 @@
+//! The links of the manual lead somewhere, and its lists of pages and commands are complete.
+
+use super::{LIMIT, all_pages, page, pages, root};
+use crate::common::keelfs;
+use crate::common::process::run;
+use std::fs;
+
+/// The lines outside of code blocks.
+fn prose(page: &str) -> impl Iterator<Item = &str> {
+    page.split("\n```").step_by(2).flat_map(str::lines)
+}
+
+/// The targets of the links within the repository.
+fn links(page: &str) -> impl Iterator<Item = &str> {
+    let after_labels = prose(page).flat_map(|line| line.split("](").skip(1));
+    let targets = after_labels.filter_map(|text| text.split(')').next());
+    targets.filter(|target| !target.contains("://"))
+}
+
+/// The anchor that GitHub gives a heading.
+fn anchor_of(heading: &str) -> String {
+    let mut title = heading.trim_start_matches('#').trim().to_lowercase();
+    title.retain(|letter| letter.is_alphanumeric() || " -_".contains(letter));
+    title.replace(' ', "-")
+}
+
+fn leads_somewhere(from: &str, link: &str) -> bool {
+    let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+    let mut target = root().join(from);
+    if !file.is_empty() {
+        target.set_file_name(file);
+    }
+    if anchor.is_empty() {
+        return target.exists();
+    }
+    let text = fs::read_to_string(target).unwrap_or_default();
+    prose(&text).filter(|line| line.starts_with('#')).any(|heading| anchor_of(heading) == anchor)
+}
+
+#[test]
+fn each_link_leads_to_a_file_and_a_heading() {
+    let mut broken = Vec::new();
+    for name in all_pages() {
+        for link in links(&page(&name)) {
+            if !leads_somewhere(&name, link) {
+                broken.push(format!("{name}: {link}"));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn the_index_lists_each_page() {
+    const INDEX: &str = "docs/README.md";
+    let listed: Vec<String> = links(&page(INDEX)).map(|link| format!("docs/{link}")).collect();
+    for name in pages().filter(|name| name != INDEX) {
+        assert!(listed.contains(&name), "{INDEX} lacks {name}");
+    }
+}
+
+#[test]
+fn the_reference_lists_each_command() {
+    let reference = page("docs/commands.md");
+    let help = run(keelfs().arg("--help"), None, LIMIT).stdout;
+    let (groups, _) = help.split_once("Options:").expect("the commands, and then the options");
+    let commands = groups.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    for command in commands.filter(|command| !command.is_empty()) {
+        assert!(reference.contains(&format!("`keelfs {command}`")), "docs/commands.md lacks {command}");
+    }
+}
