@@ -37,6 +37,8 @@ fn the_readme_starts_a_cluster_and_runs_all_tests() {
     let script: String = examples.map(|(example, _)| example).collect();
     let stand_ins = StandIns::new(&[
         ("apt-get", "true"),
+        ("prometheus", "true"),
+        ("promtool", "true"),
         ("sudo", "exec \"$@\""),
         ("cargo", "echo cargo \"$@\""),
         ("release/keelfs", "echo keelfs \"$@\""),
@@ -50,13 +52,38 @@ fn the_readme_starts_a_cluster_and_runs_all_tests() {
     assert!(commands.len() == 2 && commands[1].starts_with("cargo test --locked"), "{printed}");
 }
 
+#[test]
+fn without_root_the_tests_end_with_the_number_of_skipped_checks() {
+    let stand_ins = StandIns::new(&[
+        ("id", "echo 1000"),
+        ("sudo", "true"),
+        ("prometheus", "true"),
+        ("promtool", "true"),
+        ("cargo", include_str!("scripts/skipping-cargo.sh")),
+    ]);
+    for exit_code in [0, 101] {
+        let mut command = stand_ins.command("scripts/test");
+        command.args(["--test", "posix"]).env("EXIT_CODE", exit_code.to_string());
+        let output = command.output().expect("the script runs");
+        let stdout = String::from_utf8_lossy(&output.stdout);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(exit_code), "{stderr}");
+        assert_eq!(stdout, "test nodes::devices ... ignored (needs root)\ntest long ... ignored, needs Podman\n");
+        // scripts/check counts these lines, so each must appear once.
+        assert_eq!(stderr.matches("SKIPPED: ").count(), 2, "{stderr}");
+        let summary = stderr.lines().last().expect("a summary");
+        assert!(summary.contains("skipped checks: 3 "), "{summary}");
+        assert!(summary.ends_with("sudo -E scripts/test --test posix"), "{summary}");
+    }
+}
+
 /// Without a terminal, cargo shows no progress, so the script prints a line each minute. Here, a minute is short, and
 /// cargo waits for that line.
 #[test]
 fn a_long_build_reports_progress_without_a_terminal() {
     let stand_ins = StandIns::new(&[
-        ("sleep", "[ $1 = 60 ] && exec /bin/sleep 0.1"),
-        ("cargo", "timeout 60 sh -c 'until grep -q building $0; do /bin/sleep 0.1; done' \"$LOG\""),
+        ("sleep", include_str!("scripts/short-sleep.sh")),
+        ("cargo", include_str!("scripts/slow-cargo.sh")),
         ("release/keelfs", "echo \"$@\""),
     ]);
     let log = stand_ins.0.path().join("log");

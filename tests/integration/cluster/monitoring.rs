@@ -115,7 +115,7 @@ fn prometheus_watches_a_cluster_as_the_manual_says() {
     counters_rise_with_operations(&monitored);
     strangers_are_refused(&monitored);
     if Command::new("promtool").arg("--version").output().is_err() {
-        crate::common::skip("promtool is missing; scripts/test installs it (Debian package: prometheus)");
+        crate::common::skip("promtool is missing; scripts/test unpacks it (Debian package: prometheus)");
     } else {
         promtool_accepts_everything(&monitored, &manual);
         let prometheus = Prometheus::start(&monitored, &manual);
