@@ -1,36 +1,40 @@
 //! The pages that begin with `keelfs setup`, on simulated machines. Each has a script here, which runs its examples and
-//! checks what the text says.
+//! checks what the text says. `functions.sh` has their common functions, and `files` the programs that they start.
 
 use crate::cluster::machines::{ADMIN, GUIDES, Machines};
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::FUNCTIONS;
+use crate::common::process::run;
 use std::fs;
+use std::process::Command;
+use std::time::Duration;
 
-const MORE_FUNCTIONS: &str = r#"
-# The end of the machines ends what still runs.
-trap - EXIT
-# example N: prints that example of the page.
-example() { cat $MACHINES/example-$1 && touch $MACHINES/used-$1; }
-# nodes N FLAG…: a cluster on the first machines.
-nodes() {
-    for n in $(seq $1); do ssh keel$n dpkg -i $PWD/keelfs.deb; done
-    ssh keel1 keelfs setup "${@:2}"
-    for n in $(seq 2 $1); do ssh keel1 keelfs invite | ssh keel$n keelfs setup --invitation - "${@:2}"; done
-}
-"#;
+const SOURCE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/cluster/guides");
 
+/// Run the script of a guide with this number of machines. The script must use every `sh` example of the page.
 fn follow(guide: &str, count: u8) {
     let name = format!("docs/{guide}.md");
     assert!(GUIDES.contains(&name.as_str()));
     let Some(machines) = Machines::start(count) else { return };
-    let (examples, file) = (examples(&page(&name), "sh"), |name: String| machines.files(ADMIN).with_file_name(name));
+    // A file in the directory that the scripts know as $MACHINES.
+    let shared = |name: &str| machines.files(ADMIN).with_file_name(name);
+
+    // The mounts of a machine may hide the source, so the machines get a copy.
+    run(Command::new("cp").args(["-r", SOURCE]).arg(shared("guides")), None, Duration::from_secs(60)).expect_success();
+    let examples = examples(&page(&name), "sh");
     for (number, example) in (1..).zip(&examples) {
-        fs::write(file(format!("example-{number}")), &example.text).expect("an example");
+        fs::write(shared(&format!("example-{number}")), &example.text).expect("an example");
     }
-    let script = page(&format!("tests/integration/cluster/guides/{guide}.sh"));
-    fs::write(file("script".into()), [FUNCTIONS, MORE_FUNCTIONS, &script].concat()).expect("a script");
-    machines.run(ADMIN, "bash script >log 2>&1 || { tail -n 60 log >&2; false; }").expect_success();
-    assert_eq!((1..=examples.len()).find(|number| !file(format!("used-{number}")).exists()), None, "it has not run");
+    let script = format!("{FUNCTIONS}\nsource guides/functions.sh\nsource guides/{guide}.sh\n");
+    fs::write(shared("script"), script).expect("a script");
+
+    // The output goes to a file, because the servers that a script leaves running would keep a pipe open.
+    let mut finished = machines.run(ADMIN, "bash script >log 2>&1");
+    finished.stderr += &machines.run(ADMIN, "tail -n 60 log").stdout;
+    finished.expect_success();
+    for number in 1..=examples.len() {
+        assert!(shared(&format!("used-{number}")).exists(), "example {number} of {name} has not run");
+    }
 }
 
 #[test]
