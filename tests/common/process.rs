@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{Read, Seek, Write};
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 pub struct Finished {
@@ -33,6 +34,7 @@ impl Finished {
 /// Run a command until it ends or the limit is over. Its output goes to files, so that surviving children do not block
 /// us.
 pub fn run(command: &mut Command, input: Option<&str>, limit: Duration) -> Finished {
+    stop_passing_on_ignored_signals();
     let what = format!("{command:?}");
     let (mut stdout, mut stderr) = (file(), file());
     command.stdin(input.map_or_else(Stdio::null, |text| with(text).into()));
@@ -43,6 +45,29 @@ pub fn run(command: &mut Command, input: Option<&str>, limit: Duration) -> Finis
         kill_group(&mut child);
     }
     Finished { what, status, stdout: text(&mut stdout), stderr: text(&mut stderr) }
+}
+
+/// Let all later children of this process begin with the default action for SIGHUP, SIGINT and SIGQUIT. Each cluster is
+/// started by [`run`], so this also covers the programs that a test spawns by itself afterwards.
+///
+/// `nohup` ignores SIGHUP, and `&` in a script ignores the other two. Children inherit that, so the signal of a test
+/// would have no effect. An empty handler still protects this process, and `exec` resets it to the default action.
+fn stop_passing_on_ignored_signals() {
+    extern "C" fn do_nothing(_signal: libc::c_int) {}
+
+    static ONCE: Once = Once::new();
+    ONCE.call_once(|| {
+        for signal in [libc::SIGHUP, libc::SIGINT, libc::SIGQUIT] {
+            // SAFETY: all zeros are a valid `sigaction`, and an empty handler may run at any time.
+            unsafe {
+                let mut action: libc::sigaction = std::mem::zeroed();
+                libc::sigaction(signal, std::ptr::null(), &mut action);
+                if action.sa_sigaction == libc::SIG_IGN {
+                    libc::signal(signal, do_nothing as *const () as libc::sighandler_t);
+                }
+            }
+        }
+    });
 }
 
 /// Run a shell script that stops at the first command that fails. Standard error shows each command.
