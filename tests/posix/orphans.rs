@@ -82,10 +82,9 @@ pub fn nothing_can_be_created_in_a_removed_directory(fixture: &Fixture) {
 pub fn a_process_can_use_a_removed_working_directory(fixture: &Fixture) {
     let (here, there) = fixture.both("directory");
     fs::create_dir(&here).expect("a directory");
-    let script = "echo ready; read -r removed; [ -z \"$(ls)\" ] || exit 3; (: > file) 2> /dev/null && exit 4; \
-                  [ -z \"$alone\" ] || ! /bin/pwd -P 2> /dev/null || exit 5; exit 0";
+    let script = include_str!("removed-directory.sh");
     let mut shell = Command::new("sh");
-    shell.env("alone", if fixture.is_alone() { "yes" } else { "" });
+    shell.env("SAME_MOUNT", if fixture.is_alone() { "yes" } else { "" });
     shell.args(["-c", script]).current_dir(&there).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut shell = shell.spawn().expect("a shell");
     let mut ready = [0; 6];

@@ -9,9 +9,7 @@ use crate::final_tree::FinalTree;
 use crate::history::{Answer, Call, History};
 
 const SHARED: &str = "holder/tokens";
-const COMMAND: &str = r#"trap '' TERM
-    write() { for i in $(seq $1); do echo $KEELFS_LOCK_TOKEN >>"$2" || break; sleep 0.1; done; }
-    write $1 "$2" 2>/dev/null & write $1 "$0"; wait"#;
+const COMMAND: &str = include_str!("holder.sh");
 
 pub fn run(worker: &mut Worker) {
     let (tokens, shared) = (worker.local("tokens"), worker.own().join(SHARED));
@@ -19,9 +17,8 @@ pub fn run(worker: &mut Worker) {
         let tenths = if worker.rng.percent(20) { "40" } else { "3" };
         let mut command = worker.keelfs("lock");
         command
-            .args(["/holder/lock", "--ttl=2s", "--wait=1s", "--", "sh", "-c", COMMAND])
+            .args(["/holder/lock", "--ttl=2s", "--wait=1s", "--", "sh", "-c", COMMAND, "sh", tenths])
             .arg(&tokens)
-            .arg(tenths)
             .arg(&shared);
         worker.call(Call::Do { what: "hold".into() }, || {
             let output = command.output()?;

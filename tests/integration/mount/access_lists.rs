@@ -68,12 +68,8 @@ fn a_list_is_the_same_on_every_mount_and_in_every_copy(mounted: &Mounted) {
     let (copied, packed) = (mounted.b.join("copied"), mounted.a.join("packed"));
     fs::create_dir(&packed).expect("a directory");
     run(Command::new("cp").arg("-a").args([&there, &copied]));
-    let tar = format!(
-        "tar --acls --numeric-owner -C '{}' -cf - report | tar --acls --numeric-owner -C '{}' -xpf -",
-        mounted.b.display(),
-        packed.display()
-    );
-    run(Command::new("sh").args(["-c", &tar]));
+    let script = include_str!("access_lists/copy-with-tar.sh");
+    run(Command::new("bash").args(["-c", script, "bash"]).arg(&mounted.b).arg(&packed));
     assert_eq!(entries(&copied), list);
     assert_eq!(entries(&packed.join("report")), list);
 
@@ -105,8 +101,8 @@ fn chmod_changes_the_mask(mounted: &Mounted) {
 fn an_inherited_default_list_replaces_the_umask(mounted: &Mounted) {
     let (here, there) = mounted.both("team");
     fs::create_dir(&here).expect("a directory");
-    let make = "umask 077 && cd \"$1\" && : > f && mkdir d && mkfifo p && ln -s f l && : > d/f";
-    let make = |at: &Path| run(Command::new("sh").args(["-c", make, "sh"]).arg(at));
+    let script = include_str!("access_lists/create.sh");
+    let make = |at: &Path| run(Command::new("sh").args(["-c", script, "sh"]).arg(at));
     make(&here);
     assert_eq!(["f", "d", "p", "d/f"].map(|name| mode(&there.join(name))), [0o600, 0o700, 0o600, 0o600]);
 

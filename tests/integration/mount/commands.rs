@@ -277,8 +277,8 @@ fn a_mount_can_be_made_in_another_mount_namespace() {
     cluster.start();
     let (point, source) = (cluster.point("m"), format!("{}:/", cluster.address));
     let ready = cluster.directory.path().join("ready");
-    let inside =
-        cluster.spawn(Command::new("unshare").args(["-m", "sh", "-c", "touch \"$0\"; exec sleep 600"]).arg(&ready));
+    let script = include_str!("commands/keep-namespace.sh");
+    let inside = cluster.spawn(Command::new("unshare").args(["-m", "sh", "-c", script, "sh"]).arg(&ready));
     let inside = inside.id().to_string();
     wait_for("the namespace", || ready.exists().then_some(()));
     assert_eq!(helper(&cluster, &[&source, text(&point), "-N", &inside]).0, Some(0));
@@ -309,15 +309,7 @@ fn a_mount_in_the_background_appears_when_the_cluster_starts() {
 }
 
 /// The host name of the node becomes known after the first attempt to mount, as if the name server started last.
-const MOUNT_BY_NAME: &str = r#"
-    mount --bind "$DIR/hosts" /etc/hosts
-    mount --bind "$DIR/nsswitch.conf" /etc/nsswitch.conf
-    "$KEELFS" "keel-one:$PORT:/" "$DIR/m" -o bg
-    if mountpoint "$DIR/m"; then exit 9; fi
-    echo "127.0.0.1 keel-one" >> /etc/hosts
-    until mountpoint "$DIR/m"; do sleep 0.1; done
-    umount "$DIR/m"
-"#;
+const MOUNT_BY_NAME: &str = include_str!("commands/late-host-name.sh");
 
 #[test]
 fn host_names_are_resolved_at_each_attempt() {

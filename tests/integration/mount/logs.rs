@@ -10,23 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-/// Replaces the log directories of the machine, mounts with an option that causes a warning, and unmounts.
-const MOUNT: &str = r#"
-    mount --bind "$DIR/run" /run
-    mount --bind "$DIR/log" /var/log
-    mount --bind "$DIR/dev" /dev
-    "$KEELFS" mount "$NODE" "$DIR/m" -o strictatime --background
-    "$KEELFS" umount "$DIR/m"
-"#;
-/// Shortens a file through one mount, and prints its end on another, which may not look at the caller.
-const WITHOUT_PTRACE: &str = r#"
-    trap '"$KEELFS" umount "$DIR/m"; "$KEELFS" umount "$DIR/other"' EXIT
-    "$KEELFS" mount "$NODE" "$DIR/other" --background --log "$DIR/log/other"
-    setpriv --bounding-set=-sys_ptrace "$KEELFS" mount "$NODE" "$DIR/m" --background --log "$DIR/log/m"
-    cd "$DIR"
-    echo "longer content" >other/file
-    perl -e 'open F, "m/file" or die; truncate "other/file", 7 or die; print "end: ", sysseek(F, 0, 2), ".\n"'
-"#;
+const MOUNT: &str = include_str!("logs/warning.sh");
+const WITHOUT_PTRACE: &str = include_str!("logs/without-ptrace.sh");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Machine {

@@ -75,15 +75,22 @@ impl Pair {
         Pair::start("/", "--tls=cluster/keys/client -onotify")
     }
 
-    fn change(&self, script: &str) {
-        shell(&format!("cd $AT; {script}"), &[("AT", self.cluster.at(1))], PATIENCE).expect_success();
+    /// Run a command at the top of the mount that makes changes.
+    fn change(&self, command: &str) {
+        self.changes(&[command]);
+    }
+
+    /// The same for several commands, which one shell runs without a pause.
+    fn changes(&self, commands: &[&str]) {
+        let script = format!("cd \"$AT\"\n{}", commands.join("\n"));
+        shell(&script, &[("AT", self.cluster.at(1))], PATIENCE).expect_success();
     }
 
     /// Wait until all earlier changes are replayed.
     fn settle(&self) {
         static MARKS: AtomicU32 = AtomicU32::new(0);
         let (mut root, mark) = (Watches::of(&self.point, &["."]), format!("mark{}", MARKS.fetch_add(1, Relaxed)));
-        self.change(&format!("mkdir {mark}; rmdir {mark}"));
+        self.changes(&[&format!("mkdir {mark}"), &format!("rmdir {mark}")]);
         root.until(&format!(". DELETE {mark}"));
     }
 
@@ -100,7 +107,10 @@ impl Pair {
         self.settle();
         let process = self.replay_process();
         kill_process(process, Signal::STOP).expect("a signal");
-        self.change("rmdir first 2>/dev/null || mkdir first");
+        let first = self.cluster.at(1).join("first");
+        if fs::remove_dir(&first).is_err() {
+            fs::create_dir(&first).expect("a directory");
+        }
         work();
         kill_process(process, Signal::CONT).expect("a signal");
     }
@@ -131,32 +141,40 @@ impl Drop for Covered {
 /// Holds [V17].
 #[test]
 fn events_are_those_of_a_local_disk() {
-    const SETUP: &str = "mkdir d e; echo old >f";
-    const STEPS: [&str; 12] = [
+    const STEPS: [&str; 15] = [
         "echo one >a",
         "echo two >>f",
         "chmod 600 a",
         "mv a d/b",
         "ln -s b d/link",
-        "ln -s a d/new; mv -T d/new d/link",
+        "ln -s a d/new",
+        "mv -T d/new d/link",
         "mv f g",
-        "echo new >d/f; mv d/f g",
+        "echo new >d/f",
+        "mv d/f g",
         "mv d e/d",
         "echo three >e/d/b",
-        "rm e/d/b e/d/link; rmdir e/d",
+        "rm e/d/b e/d/link",
+        "rmdir e/d",
         "rmdir e",
     ];
     let mounts = [("/team", "--tls=cluster/keys/client -onotify"), ("/", "--tls=key -onotify")];
     for (export, options) in mounts {
         let Some(pair) = Pair::start(export, options) else { return };
-        pair.change(&format!("mkdir ../local; (cd ../local; {SETUP}); cd team; {SETUP}"));
+        let change_both = |command: &str| {
+            pair.changes(&["cd ../local", command]);
+            pair.changes(&["cd team", command]);
+        };
+        pair.change("mkdir ../local");
+        change_both("mkdir d e");
+        change_both("echo old >f");
         let mut root = Watches::of(&pair.point, &["."]);
         pair.change("touch team");
         root.until(". ATTRIB");
         let [mut local, mut remote] =
             [&pair.cluster.outside("local"), &pair.point].map(|root| Watches::of(root, &[".", "d", "e", "f"]));
-        for step in STEPS.iter().flat_map(|step| step.split("; ")) {
-            pair.change(&format!("(cd ../local; {step}); cd team; {step}"));
+        for step in STEPS {
+            change_both(step);
             let (mut expected, mut seen) = (local.read().to_vec(), Vec::new());
             local.seen.clear();
             for _ in 0..400 {
@@ -180,7 +198,7 @@ fn events_are_those_of_a_local_disk() {
 #[test]
 fn the_replay_process_ends_with_a_killed_mount_and_lost_events_are_made_up_for() {
     let Some(pair) = Pair::plain() else { return };
-    pair.change("mkdir d; : >d/f");
+    pair.changes(&["mkdir d", ": >d/f"]);
     pair.settle();
     let mut watches = Watches::of(&pair.point, &["d", "d/f"]);
     let process = pair.replay_process();
@@ -193,7 +211,7 @@ fn the_replay_process_ends_with_a_killed_mount_and_lost_events_are_made_up_for()
     let deep = format!("d/{}", vec!["n".repeat(250); 12].join("/"));
     pair.change(&format!("mkdir -p {deep}"));
     finished(&pair.cluster, "backup /d --to d.tar").expect_success();
-    pair.change(&format!("echo changed >d/f; cd {deep}; touch $(seq 400)"));
+    pair.changes(&["echo changed >d/f", &format!("cd {deep}"), "touch $(seq 400)"]);
     finished(&pair.cluster, "restore d.tar /d --replace").expect_success();
     assert!(watches.until("d/f DELETE_SELF").contains(&"d ATTRIB".into()));
 
@@ -218,7 +236,17 @@ fn a_replay_process_that_hangs_is_replaced() {
 fn a_replay_changes_nothing_in_the_tree() {
     let Some(pair) = Pair::plain() else { return };
     pair.delayed(|| {
-        pair.change("echo old >f; mv f g; rm g; mkdir d; rmdir d; echo new >f; echo new >g; mkdir d; touch -d @5 f")
+        pair.changes(&[
+            "echo old >f",
+            "mv f g",
+            "rm g",
+            "mkdir d",
+            "rmdir d",
+            "echo new >f",
+            "echo new >g",
+            "mkdir d",
+            "touch -d @5 f",
+        ])
     });
     pair.settle();
     assert_eq!([text(&pair.point.join("f")), text(&pair.point.join("g"))], ["new\n"; 2]);
@@ -228,14 +256,14 @@ fn a_replay_changes_nothing_in_the_tree() {
 #[test]
 fn a_replay_changes_no_other_file_system() {
     let Some(pair) = Pair::plain() else { return };
-    pair.change("mkdir d; : >d/f; : >f");
+    pair.changes(&["mkdir d", ": >d/f", ": >f"]);
     for name in ["d", ""] {
         let (_watches, mut covered) = (Watches::of(&pair.point, &["d"]), None);
         let directory = pair.point.join(name);
         pair.delayed(|| {
             covered = Some(pair.cover(name));
             fs::write(directory.join("f"), "precious").expect("a file");
-            pair.change(&format!("cd ./{name}; rm f; : >new"));
+            pair.changes(&[&format!("cd ./{name}"), "rm f", ": >new"]);
         });
         match name {
             "d" => pair.settle(),
@@ -279,16 +307,16 @@ fn a_file_keeps_its_watches_until_it_has_no_name() {
     pair.change(": >a");
     pair.settle();
     let mut watches = Watches::of(&pair.point, &["a"]);
-    pair.delayed(|| pair.change("ln a b; rm a; ln b c; : >new; mv new c"));
+    pair.delayed(|| pair.changes(&["ln a b", "rm a", "ln b c", ": >new", "mv new c"]));
     pair.settle();
     pair.change("echo more >>b");
     let seen = watches.until("a CLOSE_WRITE");
     assert!(!seen.iter().any(|event| event.contains("SELF")), "{seen:?}");
     // Its directory disappears between the plan of the removal and its execution.
-    pair.change("mkdir d; mv b d");
+    pair.changes(&["mkdir d", "mv b d"]);
     pair.settle();
     kill_process(pair.replay_process(), Signal::STOP).expect("a signal");
-    pair.change("rm d/b; sleep 0.3; rmdir d");
+    pair.changes(&["rm d/b", "sleep 0.3", "rmdir d"]);
     kill_process(pair.replay_process(), Signal::CONT).expect("a signal");
     watches.until("a DELETE_SELF");
 }
@@ -317,7 +345,7 @@ fn a_name_that_is_in_use_is_left_alone() {
 fn each_file_of_a_drop_folder_is_announced_once() {
     let Some(pair) = Pair::plain() else { return };
     let mut watches = Watches::of(&pair.point, &["team"]);
-    pair.change("cd team; for n in $(seq 60); do echo >$n.part; mv $n.part $n.pdf; cp /bin/true $n.exe; done; : >last");
+    pair.change(include_str!("notify/drop-folder.sh"));
     let seen = watches.until("team CLOSE_WRITE last");
     for n in 1..=60 {
         let events = [format!("MOVED_TO {n}.pdf"), format!("CLOSE_WRITE {n}.pdf"), format!("CLOSE_WRITE {n}.exe")];
@@ -328,12 +356,12 @@ fn each_file_of_a_drop_folder_is_announced_once() {
 #[test]
 fn late_events_are_raised_for_names_that_were_only_looked_at() {
     let Some(pair) = Pair::plain() else { return };
-    pair.change("mkdir -p old/sub; : >old/sub/f");
+    pair.changes(&["mkdir -p old/sub", ": >old/sub/f"]);
     pair.settle();
     let mut watches = Watches::of(&pair.point, &["team", "old", "old/sub"]);
     let removed = File::open(pair.point.join("old/sub")).expect("a directory");
     pair.delayed(|| {
-        pair.change("rm -r old; mkdir team/d; : >team/f; ls -lR ../point; ! ls ../point/old");
+        pair.changes(&["rm -r old", "mkdir team/d", ": >team/f", "ls -lR ../point", "! ls ../point/old"]);
         std::thread::sleep(Duration::from_secs(3));
         std::thread::spawn(move || removed.metadata());
         std::thread::sleep(Duration::from_millis(100));
@@ -347,7 +375,7 @@ fn late_events_are_raised_for_names_that_were_only_looked_at() {
 #[test]
 fn a_restore_deletes_the_old_entries_and_creates_the_new_ones() {
     let Some(pair) = Pair::plain() else { return };
-    pair.change("mkdir team/d; tar -cf ../team.tar -C team .; mv team/d team/old");
+    pair.changes(&["mkdir team/d", "tar -cf ../team.tar -C team .", "mv team/d team/old"]);
     pair.settle();
     let mut watches = Watches::of(&pair.point, &["team"]);
     finished(&pair.cluster, "restore team.tar /team --replace").expect_success();

@@ -84,7 +84,7 @@ async fn no_event_is_lost_or_repeated_when_nodes_fail_and_history_that_is_gone_i
     let deep = format!("/{}", "x".repeat(250)).repeat(16);
     writer.create_dir_all(&deep).await.expect("directories");
     let exec =
-        Running::start(&cluster, "exec", command(&cluster, "watch /file --exec").arg("cut -f2 | uniq; echo end"));
+        Running::start(&cluster, "exec", command(&cluster, "watch /file --exec").arg(include_str!("watch/kinds.sh")));
     exec.lines_until("end");
     exec.signal(Signal::STOP);
     // Its request in progress ends with this event.
@@ -117,8 +117,7 @@ fn an_initial_listing_has_a_limit() {
 #[test]
 fn a_command_runs_after_changes_but_never_twice_at_a_time() {
     let cluster = Cluster::start(1, [1]);
-    let script =
-        "mkdir running || echo twice; cat; until [ -e go ]; do sleep 0.05; done; rmdir running; echo end; false";
+    let script = include_str!("watch/slow.sh");
     let mut watcher = Running::start(&cluster, "runs", command(&cluster, "watch / --exec").arg(script));
     watcher.lines_until("rescan");
     let names = ["a", "b", "$(touch injected)"];

@@ -95,9 +95,8 @@ impl Drop for Machines {
 /// Start a program with its working directory on the mount, which writes to an open file and to new files without a
 /// pause. It ends at the first error, or when there is a file `stop`.
 fn write_continuously(at: &Path) -> Child {
-    let script = "cd \"$0\"; exec 3>>log; i=0; while [ ! -e stop ]; do \
-                  echo $i >&3; echo $i >new; mv new last; [ \"$(cat last)\" = $i ]; i=$((i+1)); done";
-    Command::new("sh").args(["-eu", "-c", script]).arg(at).spawn().expect("a shell")
+    let script = include_str!("remount/writer.sh");
+    Command::new("sh").args(["-c", script, "sh"]).arg(at).spawn().expect("a shell")
 }
 
 /// Holds [Q5].

@@ -104,13 +104,17 @@ fn count_once(file: &File) {
     flock(file, FlockOperation::Unlock).expect("an unlock");
 }
 
-/// Start a process that holds a lock until it is killed: `flock(1)` takes the lock, and `sleep` inherits the
-/// descriptor.
+/// Start a process that holds a lock until it is killed.
 fn holder(path: &Path) -> Child {
-    let script = r#"exec 9<> "$0"; flock -x 9; echo held; exec sleep 1000"#;
+    let script = include_str!("holder.sh");
     let mut command = Command::new("sh");
-    let mut child =
-        command.args(["-c", script]).arg(path).stdout(Stdio::piped()).process_group(0).spawn().expect("a process");
+    let mut child = command
+        .args(["-c", script, "sh"])
+        .arg(path)
+        .stdout(Stdio::piped())
+        .process_group(0)
+        .spawn()
+        .expect("a process");
     let mut line = String::new();
     BufReader::new(child.stdout.take().expect("its output")).read_line(&mut line).expect("a line");
     assert_eq!(line, "held\n");

@@ -174,8 +174,8 @@ fn top(cluster: &Cluster) {
     let directory = cluster.directory();
     let shell = |script: &str, input| -> Finished {
         let program = keelfs().get_program().to_owned();
-        let mut command = Command::new("sh");
-        command.args(["-c", script]).env("TERM", "xterm").env("TOP", program).env("DIR", &directory);
+        let mut command = Command::new("bash");
+        command.args(["-c", script]).env("TERM", "xterm").env("KEELFS", program).env("DIR", &directory);
         run(&mut command, input, LIMIT).expect_success()
     };
     let report = cluster.keelfs(&["top", "--dir", directory.to_str().expect("a path")]).expect_success().stdout;
@@ -187,18 +187,13 @@ fn top(cluster: &Cluster) {
     );
     assert!(!report.contains('\x1b'), "{report:?}");
 
-    let lines = shell("\"$TOP\" top --json --interval 300ms --dir \"$DIR\" | head -n 2", None).stdout;
+    let lines = shell(include_str!("top-json.sh"), None).stdout;
     let lines: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).expect("an object")).collect();
     assert_eq!(lines.iter().filter(|line| line["state"] == "healthy").count(), 2, "{lines:?}");
 
     // In a terminal, both keys end it, and the terminal is as before.
-    for key in ["q", "\\003"] {
-        let script = format!(
-            "(until grep -qs healthy \"$DIR/screen\"; do sleep 0.1; done; printf '{key}') | \
-             script -qefc 'trap : INT; stty -a; \"$TOP\" top --dir \"$DIR\"; code=$?; echo; echo ended $code; stty -a' \
-             \"$DIR/screen\"; rm \"$DIR/screen\""
-        );
-        let screen = shell(&script, None).stdout;
+    for key in ["q", "\x03"] {
+        let screen = shell(include_str!("top-in-terminal.sh"), Some(key)).stdout;
         let (before, rest) = screen.split_once("\x1b[?1049h").expect("the beginning");
         let (shown, after) = rest.rsplit_once("\x1b[?1049l").expect("the end");
         assert!(shown.contains("1 more node may fail") && shown.contains("follower"), "{shown}");

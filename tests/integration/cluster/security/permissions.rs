@@ -2,7 +2,7 @@
 //! may have.
 
 use crate::cluster::locks::agent::Agent;
-use crate::common::process::{Finished, run, shell, wait};
+use crate::common::process::{Finished, run, wait};
 use crate::common::{Cluster, PATIENCE, wait_for, xattr};
 use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};
 use rustix::io::Errno;
@@ -39,17 +39,10 @@ fn rights_are_those_of_a_local_disk() {
 
 /// overlayfs checks the permissions of a layer as the user who mounted it, but repeats lookups there as the caller.
 fn an_overlay_shows_a_layer_that_another_mount_has_closed(cluster: &Cluster) {
-    let script = r#"
-        mkdir "$THERE/lower" "$THERE/empty" "$HERE/overlay"
-        echo content > "$THERE/lower/file"
-        ls -lR "$HERE/lower"
-        chmod 700 "$THERE/lower"
-        unshare -m sh -eux -c '
-            mount -t overlay overlay -o "lowerdir=$HERE/empty:$HERE/lower" "$HERE/overlay"
-            cd "$HERE/overlay"
-            setpriv --reuid 1002 --regid 1002 --clear-groups cat file file file'
-    "#;
-    let read = shell(script, &[("HERE", cluster.at(1)), ("THERE", cluster.at(2))], SHORT).expect_success();
+    let script = include_str!("permissions/overlay.sh");
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-c", script]).env("HERE", cluster.at(1)).env("THERE", cluster.at(2));
+    let read = run(&mut command, None, SHORT).expect_success();
     assert!(read.stdout.ends_with(&"content\n".repeat(3)), "{}", read.stdout);
 }
 
@@ -105,19 +98,7 @@ fn root_of_a_container_controls_its_users(cluster: &Cluster) {
     chown(directory.join("ours"), Some(5), Some(5)).expect("a chown");
 
     let container = Container::start();
-    let script = r#"
-        chmod 640 file
-        touch -d @1 file
-        chown 8:9 file
-        test "$(stat -c '%a %u %g %Y' file)" = "640 8 9 1"
-        rm tmp/left
-        chmod 600 mixed
-        touch -d @1 mixed
-        if chown 8 mixed; then exit 1; fi
-        for refused in "chmod 777" "chown 5" "touch -d @1"; do
-            if $refused ours; then exit 1; fi
-        done
-    "#;
+    let script = include_str!("permissions/container.sh");
     container.run(&directory, script).expect_success();
     println!("root of a user namespace can change the files of its users, and no others");
 }

@@ -28,11 +28,7 @@ pub const GNU_TAR: [&str; 7] = [
     "--xattrs-include=*",
     "--warning=no-timestamp",
 ];
-const PYTHON: &str = "
-import sys, tarfile
-with tarfile.open(sys.argv[2]) as archive:
-    archive.extraction_filter = lambda member, path: member
-    archive.extractall('.', numeric_owner=True)";
+const PYTHON: &str = include_str!("extract.py");
 
 /// The tree of a cluster, without a mount.
 pub struct Tree {
