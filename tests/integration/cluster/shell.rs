@@ -7,30 +7,18 @@ use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(600);
 
-pub const FUNCTIONS: &str = r#"
-# says TEXT COMMAND…: it succeeds, and prints the text.
-says() { local text=$1; shift; "$@" >said 2>&1 || { cat said; return 1; }; grep -F -- "$text" said || { cat said; return 1; }; }
-# refused TEXT COMMAND…: it fails, and prints the text.
-refused() { local text=$1; shift; if "$@" >said 2>&1; then cat said; return 1; fi; grep -F -- "$text" said || { cat said; return 1; }; }
-# soon COMMAND…: it succeeds within two minutes.
-soon() { local end=$((SECONDS + 120)); until "$@"; do [ $SECONDS -lt $end ] || return 1; sleep 0.2; done; }
-# is TEXT COMMAND…: it succeeds, and prints exactly the text.
-is() { local text=$1 printed; shift; printed=$("$@") && [ "$printed" = "$text" ]; }
-# no_match ARGUMENT…: grep reads all its input, and finds nothing.
-no_match() { local code=0; grep "$@" || code=$?; [ $code = 1 ]; }
-attribute() { getfattr --absolute-names --only-values -n "user.keelfs.$1" "$2"; }
-set_attribute() { setfattr -n "user.keelfs.$1" -v "$2" "$3"; }
-# mounted NAME SOURCE OPTION…: a further mount, with the log NAME.log.
-mounted() { local name=$1 source=$2; shift 2; mkdir "$name"; mounts+=("$PWD/$name"); keelfs mount "$source" "$name" --background --log "$name.log" "$@"; }
-# served NAME OPTION…: a further node, with the log NAME.log.
-served() { local name=$1; shift; keelfs serve "$@" >"$name.log" 2>&1 & pids+=($!); }
-mounts=() pids=()
-trap 'set +ex; for mount in "${mounts[@]}"; do keelfs umount --lazy "$mount"; done; kill "${pids[@]}" 2>/dev/null; wait' EXIT
-set -euxo pipefail
-"#;
+/// The checks and other functions that every script can use.
+pub const FUNCTIONS: &str = include_str!("functions.sh");
 
-/// Run a script of bash in the directory of the test, beside `cluster` and its mounts `mnt1` and so on. `$at1` to
-/// `$at5` are the addresses of nodes, and `KEELFS_NODES` is the first of them. Only root runs it.
+/// The directory of this file. Scripts find their helper programs below it.
+pub const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/cluster");
+
+/// Run a bash script after [`FUNCTIONS`]. The test is skipped unless root runs it.
+///
+/// * The working directory is that of the test. It contains `cluster`, and the mounts `mnt1` and so on.
+/// * `$NODE1` to `$NODE5` are addresses for nodes. Those that the cluster does not use are free for the script.
+/// * `keelfs` is the program under test, and connects to `$NODE1` by default.
+/// * `$SOURCES` is [`SOURCES`].
 pub fn script(cluster: &Cluster, text: &str) {
     if !rustix::process::geteuid().is_root() {
         return crate::common::skip("only root can set quotas and owners");
@@ -42,10 +30,12 @@ pub fn script(cluster: &Cluster, text: &str) {
     bash.args(["-c", &format!("{FUNCTIONS}{text}")]).current_dir(cluster.outside(""));
     bash.env("PATH", format!("{}:{}", programs.display(), std::env::var("PATH").expect("PATH"))).env("LC_ALL", "C");
     bash.env("KEELFS_NODES", cluster.address(1)).env_remove("KEELFS_TLS");
-    bash.envs((1..=5).map(|node| (format!("at{node}"), cluster.address(node))));
+    bash.envs((1..=5).map(|node| (format!("NODE{node}"), cluster.address(node))));
+    bash.env("SOURCES", SOURCES);
     let mut finished = run(&mut bash, None, LIMIT);
     // The last commands show what has failed.
     let lines: Vec<&str> = finished.stderr.lines().collect();
-    (finished.what, finished.stderr) = (String::new(), lines[lines.len().saturating_sub(40)..].join("\n"));
+    finished.stderr = lines[lines.len().saturating_sub(40)..].join("\n");
+    finished.what = String::new();
     finished.expect_success();
 }

@@ -1,11 +1,14 @@
 use super::*;
+use crate::cluster::shell::SOURCES;
 
-/// Prints its token again and again from a child process, and ignores SIGTERM.
-const STUBBORN: &str =
-    "trap '' TERM; (for i in $(seq 3000); do echo $KEELFS_LOCK_TOKEN | tee -a tokens; sleep 0.05; done) & wait";
+const STUBBORN: &str = include_str!("lock/stubborn.sh");
 
 fn hold(cluster: &Cluster, name: &str, options: &str, script: &str) -> Running {
-    Running::start(cluster, name, command(cluster, &format!("lock {options} -- sh -c")).arg(script))
+    Running::start(
+        cluster,
+        name,
+        command(cluster, &format!("lock {options} -- sh -c")).arg(script).env("SOURCES", SOURCES),
+    )
 }
 
 fn shell(cluster: &Cluster, options: &str, script: &str) -> Finished {
@@ -29,12 +32,12 @@ fn a_lock_excludes_mounts_and_other_holders() {
     let (shared, next) = (token("/l --shared"), token("/l --wait 0"));
     assert!(first <= shared && shared < next, "{first} {shared} {next}");
 
-    let inside = shell(&cluster, "/l", "cat; flock -sn mnt1/l true || exit 42");
+    let inside = shell(&cluster, "/l", include_str!("lock/exclusive.sh"));
     expect_exit(&inside, 42, "");
     assert_eq!(inside.stdout, "input");
-    shell(&cluster, "/l --shared", "flock -sn mnt1/l true && ! flock -n mnt1/l true").expect_success();
+    expect_exit(&shell(&cluster, "/l --shared", include_str!("lock/shared.sh")), 42, "");
     expect_exit(&shell(&cluster, "/l", "kill -USR1 $$"), 128 + libc::SIGUSR1, "");
-    shell(&cluster, "/l", "(sleep 0.5; flock -n mnt1/l true || touch held) & exit").expect_success();
+    shell(&cluster, "/l", include_str!("lock/orphan.sh")).expect_success();
     assert!(cluster.outside("held").exists(), "the lock lasts as long as any process of the command");
     expect_exit(&finished(&cluster, "lock /l -- ./missing"), 127, "cannot run ./missing");
     expect_exit(&finished(&cluster, "lock / -- true"), 1, "is a directory");
@@ -48,7 +51,7 @@ fn a_lock_excludes_mounts_and_other_holders() {
     for wait in ["0", "300ms"] {
         expect_exit(&finished(&cluster, &format!("lock /l --wait {wait} -- true")), 6, "somebody else holds it");
     }
-    let mut waiters = ["first", "second"].map(|name| hold(&cluster, name, "/l", "flock -n mnt1/l true || echo held"));
+    let mut waiters = ["first", "second"].map(|name| hold(&cluster, name, "/l", include_str!("lock/is-held.sh")));
     let waiting = || finished(&cluster, "locks").stdout.matches("wait").count();
     wait_for("two waiters", || (waiting() == 2).then_some(()));
     waiters[0].signal(Signal::INT);
@@ -73,15 +76,12 @@ fn the_command_ends_before_the_next_one_begins() {
     killed.signal(Signal::KILL);
     let mut stopped = begin("stopped", STUBBORN);
     stopped.signal(Signal::STOP);
-    // `timeout` makes a process group of its own.
-    let in_other_group = format!("timeout 600 sh -c \"{}\"; true", STUBBORN.replace('$', "\\$"));
-    let mut cut_off = begin("cut-off", &in_other_group);
+    let mut cut_off = begin("cut-off", include_str!("lock/in-other-group.sh"));
     assert_eq!(stopped.exit_code(), None);
     (1..=3).for_each(|node| cluster.signal(node, "STOP"));
     assert_eq!(cut_off.exit_code(), Some(5));
     (1..=3).for_each(|node| cluster.signal(node, "CONT"));
-    let last = "for i in 1 2 3 4 5; do echo $KEELFS_LOCK_TOKEN >>tokens; sleep 0.1; done";
-    shell(&cluster, "/l", last).expect_success();
+    shell(&cluster, "/l", include_str!("lock/five-tokens.sh")).expect_success();
     expect_exit(&finished(&cluster, "read /leader"), 4, "");
     let mut tokens: Vec<u64> =
         text(&cluster.outside("tokens")).lines().map(|line| line.parse().expect("a token")).collect();
@@ -93,7 +93,7 @@ fn the_command_ends_before_the_next_one_begins() {
 fn a_new_leader_ends_nothing_and_signals_reach_the_command() {
     let cluster = Cluster::start(3, []);
     let options = format!("/l --publish /leader=me --node {}", cluster.address(cluster.wait_for_leader(None)));
-    let mut holder = hold(&cluster, "holder", &options, "trap 'exit 9' TERM; echo begun; sleep 600 & wait");
+    let mut holder = hold(&cluster, "holder", &options, include_str!("lock/until-terminated.sh"));
     holder.lines_until("begun");
     cluster.kill_leader();
     // Longer than the lock lasts without a renewal.
@@ -109,11 +109,9 @@ fn a_new_leader_ends_nothing_and_signals_reach_the_command() {
 fn a_command_can_use_the_terminal() {
     let cluster = Cluster::start(1, []);
     let lock = command(&cluster, "lock /l -- head -n1");
-    let words: Vec<_> =
-        [lock.get_program()].into_iter().chain(lock.get_args()).map(|word| word.to_string_lossy()).collect();
-    let script = format!("{} | sed s/^/first:/; sed 's/^/second:/;q'", words.join(" "));
     let mut terminal = Command::new("python3");
-    terminal.args(["-c", "import pty, sys; pty.spawn(['sh', '-c', sys.argv[1]])", &script]);
+    terminal.args(["-c", include_str!("in_terminal.py"), "sh", "-c", include_str!("lock/two-readers.sh"), "sh"]);
+    terminal.arg(lock.get_program()).args(lock.get_args());
     let shown = run(&mut terminal, Some("one\ntwo\n"), PATIENCE).expect_success().stdout;
     assert!(shown.contains("first:one") && shown.contains("second:two"), "{shown}");
 }

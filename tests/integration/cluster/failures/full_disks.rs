@@ -291,36 +291,14 @@ fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
 #[test]
 fn a_disk_that_fills_up_below_write_behind_loses_nothing() {
     let Some(setup) = SmallDisks::begin(1, [1], 2000) else { return };
-    crate::cluster::behind::run(
-        &setup.cluster,
-        r#"
-        mounted behind $at1 -o write-behind; holding behind/d
-        fallocate -l 2G disk-1/ballast || true
-        refused 'No space' dd if=/dev/zero of=behind/d/large bs=64k count=5000
-        touch stop; wait $writer || true; sync behind
-        is $(grep -oP '^\d+(?= bytes)' said) stat -c %s mnt1/d/large; cmp completed mnt1/d/log
-        rm behind/d/large
-    "#,
-    );
+    crate::cluster::behind::run(&setup.cluster, include_str!("full_disks/write-behind.sh"));
 }
 
 /// Holds [S4].
 #[test]
 fn full_disks_give_up_scheduled_snapshots_and_name_the_others() {
     let Some(setup) = SmallDisks::begin(1, [1], DISK_MIB) else { return };
-    crate::cluster::shell::script(
-        &setup.cluster,
-        r#"
-        fill() { head -c $2 /dev/zero >mnt1/$1; }
-        fill manual 60M; keelfs snapshot create precious; rm mnt1/manual
-        fill scheduled 60M; keelfs snapshot schedule daily --every 1d --keep 1; soon says daily- keelfs snapshot list; rm mnt1/scheduled
-        refused 'No space' fill first 1G; refused 'the disks are full' keelfs snapshot create more
-        soon says 'schedule of snapshots fails: daily' keelfs status; is precious ls mnt1/.snapshots; soon fill second 20M
-        is_full() { fill "rest-$RANDOM" 1G || says 'never given up: precious' keelfs status; }; soon is_full
-        soon refused 'frees that of precious' keelfs write /more mnt1/second
-        cmp -n 60M mnt1/.snapshots/precious/manual /dev/zero; keelfs snapshot delete precious; soon fill third 20M
-    "#,
-    );
+    crate::cluster::shell::script(&setup.cluster, include_str!("full_disks/snapshots.sh"));
 }
 
 #[test]

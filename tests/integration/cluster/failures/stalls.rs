@@ -152,25 +152,11 @@ fn a_peer_that_vanishes_is_noticed_by_who_sends_and_by_who_only_waits() {
 
 #[test]
 fn a_log_that_nobody_reads_stops_no_node() {
-    crate::cluster::shell::script(
-        &crate::common::Cluster::start(1, []),
-        r#"
-        keelfs cluster stop; mkfifo log; exec 3<>log; dd if=/dev/zero of=log bs=1 oflag=nonblock || true
-        keelfs serve --data cluster/node-1 >/dev/null 2>log 3>&- & node=$!; trap 'kill -9 $node' EXIT
-        echo x | keelfs write /f; says keelfs_longest_stall_seconds keelfs metrics; kill $node; wait $node; trap - EXIT
-    "#,
-    );
+    crate::cluster::shell::script(&crate::common::Cluster::start(1, []), include_str!("stalls/unread-log.sh"));
 }
 
 /// The cluster searches its logs for stalls when it ends.
 #[test]
 fn a_read_of_many_extents_does_not_hold_the_thread() {
-    crate::cluster::shell::script(
-        &crate::common::Cluster::start(1, [1]),
-        r#"
-        python3 -c 'import os; f = os.open("mnt1/f", os.O_RDWR | os.O_CREAT); os.write(f, b"x"); os.write(f, b"y"); end = lambda: os.fstat(f).st_size
-while end() < 1 << 19: os.copy_file_range(f, f, end(), 0, end())'
-        keelfs read /f >content; is "" sed s/xy//g content; cmp content mnt1/f
-    "#,
-    );
+    crate::cluster::shell::script(&crate::common::Cluster::start(1, [1]), include_str!("stalls/many-extents.sh"));
 }

@@ -1,17 +1,29 @@
-# shellcheck shell=bash disable=SC2154
-mounted away "$at1" -o write-behind=10s,timeout=5min
-mount=$(process away)
-holding away/d
-in_two_steps 'exec 3>away/lock; flock 3' 'echo still locked >&3'
+# A silent mount keeps its queued changes and its locks until another client needs them.
 
+take_lock() {
+    exec 3>away/lock
+    flock 3
+}
+
+write_under_lock() {
+    echo still locked >&3
+}
+
+mounted away "$NODE1" -o write-behind=10s,timeout=5min
+mount=$(mount_process away)
+start_writer away/d
+in_two_steps take_lock write_under_lock
+
+# The mount is stopped for more than its 10 seconds. Another client changes only an unrelated file.
 with_queue STOP "$mount"
 soon says 'is silent, and may have unsent changes in /d' keelfs status
 says 'needs attention' keelfs status
 echo unrelated >mnt1/other
 sleep 3
+
+# The mount continues, and has lost nothing.
 kill -CONT "$mount"
-touch stop
-wait "$writer"
+stop_writer
 sync away
 cmp completed mnt1/d/log
 says healthy keelfs status
@@ -19,8 +31,8 @@ second_step
 
 # A request for a lock needs the mount, even if it does not wait, and the file is not borrowed.
 rm completed
-holding away/e
-in_two_steps 'exec 3>away/lock; flock 3' true
+start_writer away/e
+in_two_steps take_lock true
 with_queue STOP "$mount"
 soon says 'is silent' keelfs status
 flock --nonblock mnt1/lock touch locked || true

@@ -1,12 +1,26 @@
-# shellcheck shell=bash disable=SC2154
+# A killed mount loses its queued changes. The next mount at that place refuses the programs that made those changes.
+
+# mount_again [OPTIONS]: waits for the end of the process $mount, and starts its successor.
 mount_again() {
     soon test ! -e "/proc/$mount/fd/0"
-    keelfs mount "$at1" away --background --log away.log -o "${1-write-behind=10s}"
-    mount=$(process away)
+    keelfs mount "$NODE1" away --background --log away.log -o "${1-write-behind=10s}"
+    mount=$(mount_process away)
 }
 
-mounted away "$at1" -o write-behind=10s
-mount=$(process away)
+write_and_sync() {
+    echo new >away/new
+    sync away
+}
+
+write_until_error() {
+    mkdir away/e
+    while echo line >>away/e/log; do
+        echo >>completed
+    done
+}
+
+mounted away "$NODE1" -o write-behind=10s
+mount=$(mount_process away)
 
 # Nothing is queued, so nothing is lost.
 seq 99 | dd bs=1 of=away/synced conv=fsync
@@ -14,16 +28,16 @@ kill -KILL "$mount"
 mount_again
 sync away
 
-holding away/d
+# Changes of this shell are lost. The shell is refused, but a new service is not.
+start_writer away/d
 with_queue KILL "$mount"
 mount_again
 refused Input/output sync away
 refused Input/output rm away/synced
-as_new_service '
-    echo new >away/new
-    sync away'
+as_new_service write_and_sync
 says 'was killed' cat away.log
 
+# The loss is remembered after another kill.
 kill -KILL "$mount"
 mount_again
 refused Input/output sync away
@@ -33,20 +47,25 @@ kill -TERM "$mount"
 mount_again rw
 refused Input/output sync away
 refused Input/output rm away/synced
+
+# `keelfs umount` ends the refusals.
 keelfs umount away
 mount_again
 sync away
 
 # The writer runs under su, and its mount still exists when the next one begins.
 rm completed
-su -c 'mkdir away/e; while echo line >>away/e/log; do echo >>completed; done' &
+export -f write_until_error
+su --shell "$BASH" -c write_until_error &
 pids+=($!)
 soon test -s completed
-earlier=$mount
+earlier="$mount"
 with_queue STOP "$earlier"
 umount --lazy --no-canonicalize "$PWD/away"
-keelfs mount "$at1" away --background --log away.log -o write-behind,timeout=3s
-sync away && touch synced-too-early
+keelfs mount "$NODE1" away --background --log away.log -o write-behind,timeout=3s
+if sync away; then
+    touch synced-too-early
+fi
 kill -KILL "$earlier"
 test ! -e synced-too-early
 soon refused Input/output sync away

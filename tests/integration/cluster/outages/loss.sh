@@ -1,25 +1,52 @@
-# shellcheck shell=bash disable=SC2154
-mounted away "$at1" -o write-behind=10s,timeout=5min
-mount=$(process away)
-echo hello >away/static
-mkfifo go
-as_new_service '
+# A mount that has lost queued changes refuses the programs that made them, and continues for all other programs.
+
+# This service loses nothing itself. It can sync its own file, but neither the damaged file nor the whole mount.
+save_state_later() {
     read -r _ <go
     echo saved >away/state
     sync away/state
-    if sync away/d/log || sync away; then exit 1; fi' &
+    for path in away/d/log away; do
+        if sync "$path"; then
+            exit 1
+        fi
+    done
+}
+
+append_and_sync() {
+    seq 99 | dd bs=1 >>away/d/log
+    sync away
+}
+
+open_files() {
+    exec 3<away/static 4<away/d/log
+}
+
+read_open_files() {
+    grep hello <&3
+    cmp - kept <&4
+}
+
+# A service, a writer and a reader use the mount.
+mounted away "$NODE1" -o write-behind=10s,timeout=5min
+mount=$(mount_process away)
+echo hello >away/static
+mkfifo go
+as_new_service save_state_later &
 bystander=$!
 pids+=("$bystander")
-holding away/d
-in_two_steps 'exec 3<away/static 4<away/d/log' 'grep hello <&3; cmp - kept <&4'
+start_writer away/d
+in_two_steps open_files read_open_files
 
+# The mount is stopped, and loses its queue because another client needs the file.
 with_queue STOP "$mount"
 soon refused 'has borrowed it' keelfs read /d/log --timeout 2s
 says 'clients wait for /d/log' keelfs status
 keelfs read /d/log --timeout 2min >kept
 says 'may have lost its last changes in /d' keelfs status
+
+# The writer gets an error. The cluster has its first lines without a gap, and lacks its last lines.
 kill -CONT "$mount"
-if wait "$writer"; then
+if wait "$WRITER"; then
     exit 1
 fi
 seq "$(wc -l <kept)" | cmp - kept
@@ -34,21 +61,16 @@ refused Input/output sync away
 refused Input/output sync away/static
 refused Input/output mkdir away/new
 refused Input/output su -c 'sync away'
-refused Input/output python3 -c '
-import os
-if os.fork() == 0:
-    os.setsid()
-    os.mkdir("away/new")
-os._exit(os.wait()[1] != 0)'
+refused Input/output python3 "$SOURCES/outages/mkdir_in_new_session.py"
 
+# The service that was running and a new service can write.
 echo >go
-wait $bystander
+wait "$bystander"
 is saved cat mnt1/state
-as_new_service '
-    seq 99 | dd bs=1 >>away/d/log
-    sync away'
+as_new_service append_and_sync
 seq 99 | cat kept - | cmp - mnt1/d/log
 
+# The status and the logs report the loss.
 soon says "mount $PWD/away) has lost up to" keelfs status
 says "($(uname -n), process $mount," keelfs status
 soon grep -r 'has lost up to .* changes in /d' --include '*.log' cluster
@@ -57,5 +79,5 @@ says 'changes are lost' cat away.log
 # Whoever unmounts is told, and the next mount refuses nobody.
 refused 'had lost' unshare --net keelfs umount away
 soon test ! -e "/proc/$mount/fd/0"
-keelfs mount "$at1" away --background --log away.log -o write-behind
+keelfs mount "$NODE1" away --background --log away.log -o write-behind
 sync away

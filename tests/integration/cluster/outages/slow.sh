@@ -1,23 +1,16 @@
-# shellcheck shell=bash disable=SC2154
-# In a network of its own, one entry travels for longer than its mount may be silent.
-unshare --net sleep 300 &
-network=$!
-pids+=("$network")
-soon grep -q sleep /proc/$network/comm
-inside=(nsenter --net --target "$network")
-"${inside[@]}" ip link set lo up mtu 1500
-"${inside[@]}" keelfs init --data data --address "$at1"
-"${inside[@]}" keelfs serve --data data 2>node.log &
+# A mount on a slow link loses nothing while another client waits for its file.
+
+# A node and a mount run in a network of their own.
+private_network
+"${IN_NETWORK[@]}" keelfs init --data data --address "$NODE1"
+"${IN_NETWORK[@]}" keelfs serve --data data 2>node.log &
 pids+=($!)
 mkdir away
 mounts+=("$PWD/away")
-"${inside[@]}" keelfs mount "$at1" away --background --log away.log -o write-behind=10s,timeout=2min
+"${IN_NETWORK[@]}" keelfs mount "$NODE1" away --background --log away.log -o write-behind=10s,timeout=2min
 
-"${inside[@]}" tc qdisc add dev lo root tbf rate 512kbit burst 16k latency 100ms
-python3 - <<'END'
-with open("away/large", "wb", buffering=0) as file:
-    for size in [1] * 100 + [1_000_000]:
-        file.write(bytes(size))
-END
-says 1000100 "${inside[@]}" keelfs stat /large --timeout 2min
+# At this rate, one entry travels for longer than the mount may be silent.
+"${IN_NETWORK[@]}" tc qdisc add dev lo root tbf rate 512kbit burst 16k latency 100ms
+python3 "$SOURCES/outages/queue_large_write.py"
+says 1000100 "${IN_NETWORK[@]}" keelfs stat /large --timeout 2min
 sync away

@@ -1,20 +1,20 @@
-# shellcheck shell=bash disable=SC2154
-mounted away "$at1,$at2,$at3" -o write-behind
-mount=$(process away)
-mapfile -t nodes < <(node_process)
-holding away/d
+# Nodes that stop at the same time first take the changes that mounts have queued.
 
+mounted away "$NODE1,$NODE2,$NODE3" -o write-behind
+mount=$(mount_process away)
+mapfile -t nodes < <(node_process)
+start_writer away/d
+
+# All nodes stop in order. The mount is then killed, so it cannot send anything later.
 kill -TERM "${nodes[@]}"
 for node in "${nodes[@]}"; do
     soon test ! -e "/proc/$node/fd/0"
 done
 kill -KILL "$mount"
-wait "$writer" || true
+wait "$WRITER" || true
 
+# The cluster has every write that had returned.
 keelfs cluster start
-keelfs sessions >listed
-if grep BORROWED listed; then
-    exit 1
-fi
+keelfs sessions | no_match BORROWED
 keelfs read /d/log >kept
 cmp --bytes "$(wc -c <completed)" completed kept

@@ -258,107 +258,26 @@ fn a_read_only_key_reads_everything_and_changes_nothing() {
 
 #[test]
 fn every_command_works_with_a_limited_key() {
-    script(
-        &Cluster::start_with(3, [1], &["--tls"]),
-        r#"
-        keelfs keys client cluster/keys/authority team --path /teams/a; export KEELFS_TLS=$PWD/team
-        says 'healthy; 1 more node may fail' keelfs status; says 'healthy; 1 more node may fail' keelfs top
-        mkdir -p mnt1/teams/a/logs mnt1/other/a; echo other >mnt1/other/a/file; set_attribute quota 4M mnt1/teams/a
-        head -c 3M /dev/urandom >data; keelfs cp data :/data; keelfs stat /data; keelfs ttl /data 1h; keelfs mv /data /logs
-        refused 'limited to a directory' keelfs check
-        is / sh -c "keelfs quota | awk 'NR == 2 { print \$1 }'"
-
-        keelfs backup --to team.tar; is './ ./logs/ ./logs/data' sh -c 'tar -tf team.tar | xargs'
-        keelfs restore team.tar --replace; cmp data mnt1/teams/a/logs/data
-        refused 'more than a quota' keelfs restore team.tar /second
-        refused 'only /teams/a' keelfs restore team.tar --replace --tls cluster/keys/client
-
-        mounted own "$at1"; echo first >mnt1/teams/a/logs/log; exec 3<own/logs/log; read -r line <&3
-        echo last >>mnt1/teams/a/logs/log; rm -r mnt1/teams/a/logs; sleep 3; is last cat <&3
-        echo first >mnt1/teams/a/file; exec 3<own/file; mv mnt1/teams/a/file mnt1/out; echo secret >>mnt1/out; rm mnt1/out
-        refused 'Stale file handle' cat <&3; exec 3<&-
-
-        mv mnt1/teams mnt1/former; mv mnt1/other mnt1/teams
-        keelfs backup --since team.tar --to more.tar; keelfs restore team.tar /copy --then more.tar; is other keelfs read /copy/file
-    "#,
-    );
+    script(&Cluster::start_with(3, [1], &["--tls"]), include_str!("keys/limited.sh"));
 }
 
 /// Holds [K1].
 #[test]
 fn connections_end_with_their_authority_and_with_their_key() {
-    script(
-        &Cluster::start_with(1, [], &["--tls"]),
-        r#"
-        keys=cluster/keys/node-1; node=$(cat cluster/node-1.pid); echo "tls = \"$PWD/$keys\"" >node.toml
-        reload() { keelfs reload --config node.toml $node; }
-        keelfs keys client cluster/keys/authority laptop; keelfs keys create next; keelfs keys node next new
-        cat cluster/keys/authority/ca.pem next/ca.pem | tee laptop/ca.pem >$keys/ca.pem
-        mounted old "$at1" --tls laptop -o timeout=1s; cp new/cert.pem new/key.pem $keys; reload; echo x >old/file
-        cp next/ca.pem $keys; reload
-        soon grep 'does not trust the authority' old.log; refused '' cat old/file
-
-        mkdir brief; cp next/ca.pem brief; touch index; echo 01 >serial
-        printf '[ca]\ndefault_ca=own\n[own]\ndatabase=index\nserial=serial\nnew_certs_dir=.\npolicy=any\ndefault_md=sha256\n[any]\n' >ca.conf
-        printf 'commonName=optional\n[client]\nsubjectAltName=DNS:client.keelfs\nextendedKeyUsage=clientAuth\n' >>ca.conf
-        openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=brief -keyout brief/key.pem -out request
-        openssl ca -batch -notext -config ca.conf -cert next/ca.pem -keyfile next/ca-key.pem -extensions client -in request \
-            -out brief/cert.pem -enddate "$(date -u -d '+20 seconds' +%Y%m%d%H%M%SZ)"
-        mounted expiring "$at1" --tls brief -o timeout=1s
-        soon grep 'our certificate has expired' expiring.log; refused '' cat expiring/file
-    "#,
-    );
+    script(&Cluster::start_with(1, [], &["--tls"]), include_str!("keys/connections.sh"));
 }
 
 #[test]
 fn nodes_that_accept_different_keys_are_reported() {
-    script(
-        &Cluster::start_with(3, [], &["--tls"]),
-        r#"
-        export KEELFS_TLS=$PWD/cluster/keys/client KEELFS_NODES=$at1,$at2,$at3
-        reload() { echo "tls = \"$PWD/cluster/keys/node-$1\"" >node.toml; keelfs reload --config node.toml "$(cat cluster/node-$1.pid)"; }
-        revoke() { cp cluster/keys/authority/revoked.pem cluster/keys/node-$1; reload $1; }
-        keelfs keys client cluster/keys/authority stolen; mounted thief "$at1" --tls stolen; keelfs keys revoke cluster/keys/authority stolen
-        revoke 1
-
-        # Only node 3 trusts this authority, so its list does not spread.
-        keelfs keys create other
-        keelfs keys client other stranger
-        keelfs keys revoke other stranger
-        cat other/ca.pem >>cluster/keys/node-3/ca.pem
-        cp other/revoked.pem cluster/keys/node-3
-        reload 3
-        soon says 'still work: 1 on node 1, 2; 2 on node 3' keelfs status
-        grep 'needs attention' said
-        refused 'some of these keys still work' keelfs doctor
-        soon grep "key was revoked" thief.log
-        echo damaged >cluster/keys/node-3/revoked.pem; refused 'revoked.pem is damaged' reload 3
-        soon says 'node 3: it has refused its new key files' keelfs status
-        cp cluster/keys/authority/ca.pem cluster/keys/node-3
-        revoke 3; soon says healthy keelfs status
-    "#,
-    );
+    script(&Cluster::start_with(3, [], &["--tls"]), include_str!("keys/differing.sh"));
 }
 
 #[test]
 fn all_keys_of_a_file_are_revoked_or_none() {
-    script(
-        &Cluster::start(1, []),
-        r#"
-        keelfs keys create ours; keelfs keys client ours a; keelfs keys client ours b --read-only; keelfs keys node ours c
-        cat a/cert.pem ours/ca.pem b/cert.pem >both.pem; keelfs keys revoke ours both.pem
-        serials() { openssl crl -in ours/revoked.pem -text | grep -c 'Serial Number'; }; is 2 serials
-        keelfs keys create theirs; keelfs keys client theirs d
-        cat c/cert.pem d/cert.pem >mixed.pem; refused 'not valid' keelfs keys revoke ours mixed.pem; is 2 serials
-    "#,
-    );
+    script(&Cluster::start(1, []), include_str!("keys/revoke-several.sh"));
 }
 
 #[test]
 fn a_revocation_does_not_wait_for_ever_for_the_authority() {
-    script(
-        &Cluster::start(1, []),
-        "keelfs keys create ours; keelfs keys client ours a
-        refused 'another process has locked it' flock ours timeout 120 keelfs keys revoke ours a; [ ! -e ours/revoked.pem ]",
-    );
+    script(&Cluster::start(1, []), include_str!("keys/locked-authority.sh"));
 }

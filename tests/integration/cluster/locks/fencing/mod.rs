@@ -3,36 +3,31 @@
 use crate::cluster::shell::script;
 use crate::common::Cluster;
 
-fn run(cluster: &Cluster, story: &str) {
-    std::fs::write(cluster.outside("program.py"), include_str!("program.py")).expect("a file");
-    script(cluster, story);
-}
-
 /// Holds [L7], [L10].
 #[test]
 fn the_programs_that_have_lost_locks_with_a_session_change_nothing() {
-    run(&Cluster::start(1, [1]), include_str!("session.sh"));
+    script(&Cluster::start(1, [1]), include_str!("session.sh"));
 }
 
 /// Holds [L12].
 #[test]
 fn the_dirty_pages_of_a_killed_command_do_not_reach_the_next_holder() {
-    run(&Cluster::start(1, []), include_str!("pages.sh"));
+    script(&Cluster::start(1, []), include_str!("pages.sh"));
 }
 
 /// Holds [L12].
 #[test]
 fn the_command_ends_if_its_stopped_holder_is_process_1() {
-    run(&Cluster::start(1, []), include_str!("process-1.sh"));
+    script(&Cluster::start(1, []), include_str!("process-1.sh"));
 }
 
 /// Holds [L2].
 #[test]
 fn a_lock_ends_whatever_its_file_is_called_by_then() {
-    run(&Cluster::start(1, [1]), include_str!("renamed.sh"));
+    script(&Cluster::start(1, [1]), include_str!("renamed.sh"));
 }
 
 #[test]
 fn barriers_do_not_starve_a_slow_client() {
-    run(&Cluster::start(1, []), include_str!("slow.sh"));
+    script(&Cluster::start(1, []), include_str!("slow.sh"));
 }

@@ -1,18 +1,4 @@
-# shellcheck shell=bash disable=SC2154
-mounted other "$at1"
-timeout 100 python3 - <<'END'
-import fcntl
-import os
+# A lock can be released after its file was renamed or removed. Names that end in -shm matter, because their locks are special.
 
-for before, after in [("a", "a-shm"), ("b-shm", "b"), ("c-shm", None), ("d", None)]:
-    holder = open(f"mnt1/{before}", "w")
-    successor = open(f"other/{before}", "w")
-    fcntl.lockf(holder, fcntl.LOCK_EX)
-    if after:
-        os.rename(f"mnt1/{before}", f"mnt1/{after}")
-        os.stat(f"mnt1/{after}")
-    else:
-        os.unlink(f"mnt1/{before}")
-    fcntl.lockf(holder, fcntl.LOCK_UN)
-    fcntl.lockf(successor, fcntl.LOCK_EX)
-END
+mounted other "$NODE1"
+timeout 100 python3 "$SOURCES/locks/fencing/renamed.py"

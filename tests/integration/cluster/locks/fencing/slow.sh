@@ -1,23 +1,21 @@
-# shellcheck shell=bash
-# In a network of its own, a body travels for two seconds, while a failing command raises barriers all the time.
-unshare --net sleep 300 &
-network=$!
-pids+=("$network")
-soon grep -q sleep /proc/$network/comm
-inside=(nsenter --net --target "$network")
-"${inside[@]}" ip link set lo up mtu 1500
-"${inside[@]}" keelfs init --data data --address "$KEELFS_NODES"
-"${inside[@]}" keelfs serve --data data 2>node.log &
-pids+=($!)
-soon "${inside[@]}" keelfs lock /l -- true
+# A write over a slow link completes, although a failing command of `keelfs lock` raises barriers all the time.
 
-"${inside[@]}" tc qdisc add dev lo root tbf rate 2mbit burst 16k latency 10ms
-while [ $SECONDS -lt 300 ]; do
-    "${inside[@]}" keelfs lock /l -- false || sleep 0.2
+# A node runs in a network of its own.
+private_network
+"${IN_NETWORK[@]}" keelfs init --data data --address "$KEELFS_NODES"
+"${IN_NETWORK[@]}" keelfs serve --data data 2>node.log &
+pids+=($!)
+soon "${IN_NETWORK[@]}" keelfs lock /l -- true
+
+# The link becomes slow, and the barriers begin.
+"${IN_NETWORK[@]}" tc qdisc add dev lo root tbf rate 2mbit burst 16k latency 10ms
+while [ "$SECONDS" -lt 300 ]; do
+    "${IN_NETWORK[@]}" keelfs lock /l -- false || sleep 0.2
 done &
 pids+=($!)
 
+# This write travels for two seconds.
 head -c 512K /dev/urandom >large
-"${inside[@]}" keelfs write /large large
-"${inside[@]}" tc qdisc delete dev lo root
-"${inside[@]}" keelfs read /large | cmp large
+"${IN_NETWORK[@]}" keelfs write /large large
+"${IN_NETWORK[@]}" tc qdisc delete dev lo root
+"${IN_NETWORK[@]}" keelfs read /large | cmp large

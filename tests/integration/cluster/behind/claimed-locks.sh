@@ -1,0 +1,8 @@
+# SQLite in WAL mode takes several locks for each statement. These locks add no entries to the log.
+
+sqlite3 mnt1/db 'pragma journal_mode=wal; create table t(n)'
+seq -f 'insert into t values(%g); select count(*) from t;' 100 >sql
+
+before=$(log_index)
+says 100 sqlite3 mnt1/db <sql
+entries_since "$before" -lt 400

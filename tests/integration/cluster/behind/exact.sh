@@ -1,0 +1,44 @@
+# Quotas, versions, locks and expiry are exact, although mnt1 has `write-behind`.
+
+# queue_writes FILE: writes often enough that the mount begins to queue.
+queue_writes() {
+    for n in {1..9}; do
+        echo "$n" >>"$1"
+    done
+}
+
+mounted other "$NODE1"
+mkdir mnt1/{limited,d}
+
+# A file ends exactly at the quota.
+set_attribute quota 40M mnt1/limited
+refused quota dd if=/dev/zero of=mnt1/limited/f bs=64k count=1000
+is $((40 << 20)) stat -c %s other/limited/f
+
+# A version covers the queued writes.
+queue_writes mnt1/d/a
+version=$(attribute version mnt1/d/a)
+is "$version" attribute version other/d/a
+queue_writes mnt1/d/a
+refused version keelfs cas /d/a "$version" /dev/null
+
+# A lock excludes the other mount until it is released.
+queue_writes mnt1/d/b
+exits_with 42 flock mnt1/d/b flock --nonblock --conflict-exit-code 42 other/d/b true
+flock other/d/b true
+
+# A new file expires.
+set_attribute default-ttl 1 mnt1/d
+queue_writes mnt1/d/c
+soon test ! -e mnt1/d/c
+
+# Some options conflict with `write-behind`, and a remount cannot add it.
+refused dirsync keelfs mount "$NODE1" mnt1 -o remount,sync
+says 'mount again' keelfs mount "$NODE1" other -o remount,write-behind
+refused 'consistency=strict' keelfs mount "$NODE1" other -o write-behind,consistency=local
+
+# The log shows that the mount did queue writes.
+keelfs umount other
+keelfs cluster stop
+keelfs log cluster/node-1 --json >entries
+grep -q '"Changes".*"Append"' entries

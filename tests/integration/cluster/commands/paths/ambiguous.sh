@@ -1,0 +1,39 @@
+# A subcommand refuses a path that may mean something else, and changes nothing.
+
+mkdir mnt1/app
+touch mnt1/config mnt1/app/config
+ln -s app mnt1/link
+
+# In a subdirectory of a mount, a relative path may mean either file.
+refused 'may mean' env -C mnt1/app keelfs txn --rm ./config
+refused 'may mean' env -C mnt1/app keelfs lock /l --publish config=x -- true
+
+# A slash after a name demands a directory. A final dot is refused as by rm.
+refused 'not a directory' keelfs rm /config/
+refused 'not a directory' keelfs rm --recursive /link/
+refused 'not a directory' keelfs txn --rm /config/
+refused 'not a directory' keelfs mv /config/ /new
+refused 'not a directory' keelfs write /new/ /dev/null
+refused 'no directory' keelfs txn --mv /config=/new/
+refused 'not a directory' keelfs read /config/
+refused 'not a directory' keelfs stat /config/
+refused 'not a directory' keelfs cp :/config/ x
+refused 'not a directory' keelfs txn --if /link/config=0 --rm /config
+refused dot keelfs rm --recursive /app/.
+
+# A link does not replace its own target, and a file does not replace a link to a directory.
+ln -s config mnt1/own
+refused 'same file' keelfs mv /own /config
+refused 'same file' keelfs cp -r :/own :/config
+refused 'link to a directory' keelfs mv /config /link
+rm mnt1/own
+
+# A link can be moved, even if its target is too long for a name.
+ln -s "$(printf 'x%.0s' {1..300})" mnt1/odd
+keelfs mv /odd /moved
+rm mnt1/moved
+is 'app config link' on_one_line ls mnt1
+
+# At the top of a mount and outside of mounts, a relative path has one meaning.
+env -C mnt1 keelfs txn --rm app/config
+keelfs txn --rm config

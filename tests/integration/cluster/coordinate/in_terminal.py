@@ -1,0 +1,6 @@
+"""in_terminal.py COMMAND…: runs the command in a new terminal, types standard input there, and prints what the terminal shows."""
+
+import pty
+import sys
+
+pty.spawn(sys.argv[1:])

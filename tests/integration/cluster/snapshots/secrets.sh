@@ -1,0 +1,97 @@
+# A snapshot reveals no expiring file, no file of another user, and nothing outside the directory of a limited key.
+
+# as_user ID COMMAND…
+as_user() {
+    setpriv --reuid "$1" --regid "$1" --clear-groups "${@:2}"
+}
+
+# The snapshot is taken of three directories, an expiring secret, a privileged program and a device.
+export KEELFS_TLS=$PWD/cluster/keys/client
+chmod 755 .
+mkdir mnt1/{home,team,outside}
+chown 1 mnt1/home
+for directory in home team outside; do
+    echo "$directory" >"mnt1/$directory/f"
+done
+echo secret | keelfs write /team/token --ttl 1h
+install -m 6755 /bin/true mnt1/program
+setfattr -n security.capability -v 0x0100000200200000000000000000000000000000 mnt1/program
+mknod mnt1/device c 1 3
+keelfs snapshot create s
+
+# Afterwards, a file becomes private. The secret expires, possibly before `keelfs ttl` has ended.
+chmod 600 mnt1/home/f
+keelfs ttl /team/token 1ms || true
+soon test ! -e mnt1/team/token
+
+# The snapshot has neither the privileges, nor the device, nor the secret.
+is 755 stat -c %a mnt1/.snapshots/s/program
+is '' getfattr -m- mnt1/.snapshots/s/program
+test ! -e mnt1/.snapshots/s/device
+is f ls mnt1/team/.snapshots/s
+refused 'no such' keelfs snapshot restore s /team/token
+refused neither keelfs history /team/token
+
+# The history of a file skips a snapshot that was taken while the file had a ttl.
+keelfs ttl /home/f 1h
+keelfs snapshot create gap
+keelfs ttl /home/f 0
+keelfs history /home/f | is 3 wc -l
+keelfs snapshot delete gap
+
+# A snapshot also omits the secret of a restore that waits for the rest of its archive.
+mkdir mnt1/saved
+echo secret | keelfs write /saved/token --ttl 1h
+seq 999999 >mnt1/saved/large
+keelfs backup /saved --to saved.tar
+{
+    head -c 5M saved.tar
+    soon grep -rq secret mnt1 --exclude-dir saved
+    keelfs snapshot create during >&2
+} | refused truncated keelfs restore - /again
+says large find mnt1/.snapshots/during/.keelfs-*
+is '' find mnt1/.snapshots -name token
+keelfs snapshot delete during
+
+# The owner of a directory reads its snapshots. Other users and former owners do not.
+is home as_user 1 cat mnt1/home/.snapshots/s/f
+refused denied as_user 2 cat mnt1/home/.snapshots/s/f
+refused denied as_user 2 cat mnt1/.snapshots/s/home/f
+chown 2 mnt1/home
+refused denied as_user 1 cat mnt1/home/.snapshots/s/f
+
+# A mount option opens the snapshots to all users, or hides them.
+mounted all "$NODE1" -o snapshots=all
+is home as_user 3 cat all/home/.snapshots/s/f
+mounted off "$NODE1" -o snapshots=off
+test ! -e off/.snapshots
+
+# A limited key and a mount of a subdirectory do not see the past of a directory that was moved in from outside.
+keelfs keys client cluster/keys/authority key --path /team
+mounted team "$NODE1" --tls key
+mounted sub "$NODE1:/team"
+mv mnt1/outside mnt1/team/moved
+rm mnt1/team/f
+is s ls mnt1/team/moved/.snapshots
+for mount in team sub; do
+    is f ls "$mount/.snapshots/s"
+    is team cat "$mount/.snapshots/s/f"
+    test ! -e "$mount/moved/.snapshots"
+done
+is $'removed\t/f\ncreated\t/moved' keelfs snapshot diff s --tls key
+
+# A limited key cannot manage snapshots, but it can restore and save its own directory.
+refused 'not limited' keelfs snapshot create t --tls key
+refused 'not limited' keelfs snapshot delete s --tls key
+refused 'not limited' keelfs snapshot schedule h --every 1h --keep 1 --tls key
+refused 'not limited' keelfs snapshot limit 1 --tls key
+keelfs snapshot restore s / --replace --tls key
+is f ls mnt1/team
+keelfs backup --snapshot s --tls key | is $'./\n./f' tar -t
+
+# A new directory at the same path does not inherit the snapshots.
+rm -r mnt1/team
+mkdir mnt1/team
+is 'no snapshots' keelfs snapshot list --tls key
+test ! -e team/.snapshots
+test ! -e sub/.snapshots
