@@ -46,7 +46,7 @@ jobs:
         run: |
           rustup component add clippy rustfmt
           apt-get update
-          apt-get install -y --no-install-recommends procps python3-venv
+          apt-get install -y --no-install-recommends procps
       - name: Run the gate
         run: .ci/run
 
