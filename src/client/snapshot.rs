@@ -119,7 +119,7 @@ impl Client {
     /// # include!(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/common/example.rs"));
     /// # fn main() { run(async |client| {
     /// # if !rustix::process::geteuid().is_root() {
-    /// #     eprintln!("SKIPPED: only root can take snapshots");
+    /// #     skip("only root can take snapshots");
     /// #     return Ok(());
     /// # }
     /// use keelfs::client::RestoreOptions;

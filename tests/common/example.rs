@@ -31,3 +31,12 @@ fn run(example: impl AsyncFnOnce(keelfs::client::Client) -> keelfs::client::Resu
     runtime.block_on(client.close());
     runtime.block_on(node.stop());
 }
+
+/// Cargo hides the output of an example, so `scripts/test` names a file for the skipped ones.
+fn skip(why: &str) {
+    use std::io::Write;
+
+    let Some(path) = std::env::var_os("KEELFS_SKIPPED") else { return };
+    let mut file = std::fs::File::options().append(true).open(path).unwrap();
+    writeln!(file, "SKIPPED: {why}").unwrap();
+}
