@@ -33,7 +33,7 @@ use invitation::Invitation;
 use machine::Machine;
 use serde_json::json;
 use std::path::Path;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
     if !rustix::process::geteuid().is_root() {
@@ -68,7 +68,17 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
             return Err(ExitError::new(Exit::NoMajority, why));
         }
     }
-    report(&machine, node, started?, output)
+    let tolerance = started?;
+    let has_undo = tolerance.is_some() && node.is_some() && Box::pin(has_schedule(&machine)).await.unwrap_or(false);
+    report(&machine, node, tolerance, has_undo, output)
+}
+
+async fn has_schedule(machine: &Machine) -> CliResult<bool> {
+    // Only a hint depends on the answer.
+    const ANSWER_TIME: Duration = Duration::from_secs(10);
+    let remote = Remote::of_machine(&Local::of_package()?, Some(&machine.keys), ANSWER_TIME)?;
+    let schedules = remote.tree().await?.schedules().await?;
+    Ok(!schedules.is_empty())
 }
 
 fn check_address(machine: &Machine, args: &SetupArgs) -> CliResult {
@@ -127,7 +137,13 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
     Ok(tolerance)
 }
 
-fn report(machine: &Machine, node: Option<NodeId>, tolerance: Option<FailureTolerance>, output: Output) -> CliResult {
+fn report(
+    machine: &Machine,
+    node: Option<NodeId>,
+    tolerance: Option<FailureTolerance>,
+    has_undo: bool,
+    output: Output,
+) -> CliResult {
     let name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
     let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
@@ -146,6 +162,7 @@ fn report(machine: &Machine, node: Option<NodeId>, tolerance: Option<FailureTole
             1 | 2 | 4 | 6 => {
                 "add a machine. On the one with the authority: keelfs invite | ssh HOST keelfs setup --invitation -"
             }
+            _ if has_undo => "check the cluster: keelfs status",
             _ => "turn on undo: keelfs snapshot schedule hourly --every 1h --keep 24",
         };
         if node.is_some() {

@@ -17,6 +17,7 @@ run_example 1 >printed
 run_example 2 >>printed
 grep 'survives: 1' printed
 grep 'authority is in' printed
+grep 'turn on undo' printed
 is 700 stat -c %a keel1/etc/keelfs/authority
 
 # Schedule snapshots, and add the client. It sees only /www, and cannot write.
@@ -49,6 +50,7 @@ print_configuration() {
 print_configuration >before
 ssh keel1 keelfs invite >invitation
 says 'node 1' ssh keel1 keelfs setup
+no_match 'turn on undo' said
 says 'node 2, with the keys named key-2' join_cluster keel2 <invitation
 says client ssh web keelfs setup
 refused 'edit that file' ssh keel2 keelfs setup --mount /srv/other
