@@ -40,7 +40,9 @@ impl<'a> Credentials<'a> {
             return Err(mismatch("another cluster"));
         }
         if own.role() != invited.role() || own.limit() != invited.limit() {
-            return Err(mismatch("another role or limit"));
+            let advice = "To keep the role and limit, invite the machine again with the --client, --path and --read-only \
+                          that `keelfs invite --list` shows";
+            return Err(ExitError::failed(format!("{}. {advice}", mismatch("another role or limit").message)));
         }
         if replace {
             return Ok(Credentials { keys: invited, invitation });

@@ -55,6 +55,7 @@ says 'node 2, with the keys named key-2' join_cluster keel2 <invitation
 says client ssh web keelfs setup
 refused 'edit that file' ssh keel2 keelfs setup --mount /srv/other
 refused 'another role' join_cluster web <invitation
+grep 'To keep the role and limit' said
 print_configuration | cmp - before
 
 # --- setups that fail
