@@ -36,6 +36,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: &RemoteArgs, 
         let why = format!("no node has the revocation. {}; or repeat this when they run", how_to_install(&list, count));
         return Err(ExitError::new(Exit::NoMajority, why));
     }
+    warn_of_running_nodes(&registry, &serials);
     registry.import(authority).await?;
     check_delivery(&registry)?;
 
@@ -68,6 +69,18 @@ fn check(registry: &Registry, serials: &[Serial], own: Option<Serial>) -> Result
         Err("the majority depends on a node with those keys. Start the other nodes, or remove that node first")
     } else {
         Ok(())
+    }
+}
+
+/// A node that has moved still has the keys of its former host. That is no reason to refuse: a thief could move a node too.
+fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
+    for Node { name, contact, .. } in &registry.nodes {
+        if contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial)) {
+            warn(&format!(
+                "the node on {name} runs with these keys, and loses its connections. If it should continue, give it new \
+                 keys: see --new-keys in `keelfs setup --help`"
+            ));
+        }
     }
 }
 

@@ -188,3 +188,6 @@ grep 'keelfs member remove keel5' said
 refused 'not compared: node 4' ssh keel1 keelfs check
 refused 'cannot look up keel5' ssh keel1 keelfs doctor
 says 'keel5 is removed' ssh keel1 keelfs member remove keel5
+
+# The name of keys does not show which node depends on them.
+says 'the node on keel3 runs with these keys' ssh keel1 keelfs invite --revoke key-3
