@@ -100,11 +100,23 @@ upgrade() {
     start_writer
     follow_page upgrades Upgrading sh
     stop_writer
-    for machine in "${machines[@]}"; do
+    upgrade_mount_under_a_container
+    for machine in keel1 keel2 web; do
         follow_doctor "$machine" 'served by another release'
     done
     check_cluster "${machines[@]}"
     start_writer
+}
+
+# A container has its own copy of the mount, which survives the unmount.
+upgrade_mount_under_a_container() {
+    on keel3 systemd-run --quiet --unit container unshare --mount sh -c 'touch /run/unshared && exec sleep infinity'
+    await "the container runs" on keel3 test -e /run/unshared
+    on keel3 keelfs umount /srv/shared >>installation
+    on keel3 systemctl restart keelfs
+    await "doctor finds the former mount" prints 'still use a former mount' keel3 keelfs doctor
+    on keel3 systemctl stop container
+    await "doctor is content with keel3" is_content keel3
 }
 
 break_and_follow_doctor() {

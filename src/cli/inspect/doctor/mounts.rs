@@ -89,6 +89,10 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
     match points::health(path) {
         Health::Responds => match difference(path, wanted) {
             Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
+            None if processes_of(path).iter().any(Daemon::is_outdated) => CHECK.bad(
+                format!("programs still use a former mount of {shown}, which runs another release"),
+                "restart the containers and other programs that kept running while it was unmounted",
+            ),
             None => CHECK.good(format!("{shown} responds")),
         },
         Health::Dead => CHECK.bad(format!("the process that served {shown} has ended"), remount),
@@ -114,10 +118,15 @@ fn check_options(options: &str) -> CliResult {
     mount_options(&others).map(drop)
 }
 
-/// A mount keeps its program and its options through upgrades and restarts of the node.
-fn difference(path: &Path, wanted: Option<&Wanted>) -> Option<String> {
+fn processes_of(path: &Path) -> Vec<Daemon> {
     let mut processes = Daemon::all(&Service::AnyMount);
     processes.retain(|process| process.mount_point().as_deref() == Some(path));
+    processes
+}
+
+/// A mount keeps its program and its options through upgrades and restarts of the node.
+fn difference(path: &Path, wanted: Option<&Wanted>) -> Option<String> {
+    let processes = processes_of(path);
     // After a lazy unmount, a former process may still run. So one process that fits is enough.
     let differences: Option<Vec<_>> = processes.iter().map(|process| difference_of(process, path, wanted)).collect();
     differences?.pop()
