@@ -99,7 +99,10 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
         Health::Failed => CHECK.bad(format!("every call on {shown} fails"), format!("its log says why; {remount}")),
         Health::Silent => CHECK.bad(
             format!("{shown} does not respond"),
-            "programs there wait: see `keelfs status`, and the log of the mount",
+            format!(
+                "programs there wait: see `keelfs status`, and the log of the mount. After `keelfs recover`, run \
+                 `keelfs umount --lazy {shown}`, and mount it again"
+            ),
         ),
     }
 }
