@@ -163,7 +163,8 @@ fn of_node(report: &NodeReport, roster: &Roster) -> Option<Problem> {
         let namesakes = roster.nodes.values().filter(|entry| entry.member.address == report.host).count();
         let name = report.name().filter(|_| namesakes == 1).unwrap_or(report.id.to_string());
         let advice = format!(
-            "`keelfs doctor` on its machine says what to do; if the machine is lost, run `keelfs member remove {name}`"
+            "`keelfs doctor` on its machine says what to do; if the machine is lost, replace it (docs/membership.md), \
+             or run `keelfs member remove {name}`"
         );
         return problem(Severity::Warning, why.clone(), advice);
     }
