@@ -26,6 +26,7 @@ run_example 4
 ssh keel3 'echo hello >/srv/shared/www/page'
 is hello ssh web cat /srv/www/page
 is page ssh web keelfs ls /
+refused 'did you mean /www?' ssh keel1 keelfs quota /srv/shared/www
 refused Read-only ssh web touch /srv/www/new
 
 # Commands find the cluster without flags. They show the name of their own node, not its loopback address.
