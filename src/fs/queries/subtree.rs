@@ -356,15 +356,7 @@ impl Subtree<'_> {
         for ino in inodes_of(&mut command).into_iter().filter(|ino| **ino == self.root) {
             *ino = Ino::ROOT;
         }
-        if let Command::SetExpiry { ino: Ino::ROOT, .. }
-        | Command::SetEphemeral { ino: Ino::ROOT, .. }
-        | Command::SetQuota { ino: Ino::ROOT, .. }
-        | Command::Snapshot(_)
-        | Command::Restore(
-            RestoreStep::Exchange { directory: Ino::ROOT, quota: Some(_), .. }
-            | RestoreStep::Merge { directory: Ino::ROOT, quota: Some(_), .. },
-        ) = command
-        {
+        if needs_the_whole_tree(&command) {
             return Dependent::refused(Refusal::NotPermitted);
         }
         if matches!(command, Command::Restore(_))
@@ -394,6 +386,73 @@ impl Subtree<'_> {
 /// Whether a client that may only read can send this request.
 pub fn only_reads(request: &Request) -> bool {
     request.command.describe().senders == Senders::Readers
+}
+
+/// Whether a limited client must not send the command, although all its inodes are inside. [`Ino::ROOT`] stands for the
+/// client's directory.
+fn needs_the_whole_tree(command: &Command) -> bool {
+    match command {
+        Command::Snapshot(_) => true,
+        // The client must neither delete its own directory nor change that directory's quota.
+        Command::SetExpiry { ino, .. } | Command::SetEphemeral { ino, .. } | Command::SetQuota { ino, .. } => {
+            *ino == Ino::ROOT
+        }
+        Command::Restore(step) => match step {
+            RestoreStep::Exchange { directory, quota, .. } | RestoreStep::Merge { directory, quota, .. } => {
+                *directory == Ino::ROOT && quota.is_some()
+            }
+            RestoreStep::Make { .. }
+            | RestoreStep::Write { .. }
+            | RestoreStep::Link { .. }
+            | RestoreStep::Copy { .. }
+            | RestoreStep::Rename { .. }
+            | RestoreStep::Replace { .. } => false,
+        },
+        // These act only on the inodes that they name.
+        Command::Make { .. }
+        | Command::MakeNameless { .. }
+        | Command::Link { .. }
+        | Command::LinkNameless { .. }
+        | Command::Unlink { .. }
+        | Command::RemoveDirectory { .. }
+        | Command::Rename { .. }
+        | Command::ExchangeEntries { .. }
+        | Command::Put { .. }
+        | Command::PutFile { .. }
+        | Command::Write { .. }
+        | Command::Overwrite { .. }
+        | Command::Append { .. }
+        | Command::Replace { .. }
+        | Command::Allocate { .. }
+        | Command::CopyRange { .. }
+        | Command::SetAttributes { .. }
+        | Command::SetXattr { .. }
+        | Command::RemoveXattr { .. }
+        | Command::SetAcl { .. }
+        | Command::SetReplaceIf { .. }
+        | Command::SetDefaultTtl { .. }
+        | Command::Lock { .. }
+        | Command::CancelLock { .. }
+        | Command::ReleaseOwner { .. }
+        | Command::Closed { .. }
+        | Command::Transaction(_)
+        | Command::Queued(_) => false,
+        // These name no inode of other clients.
+        Command::OpenSession { .. }
+        | Command::KeepAlive { .. }
+        | Command::CloseSession
+        | Command::SetLifetime { .. }
+        | Command::ReportLoss { .. }
+        | Command::Stage { .. }
+        | Command::Barrier => false,
+        // The node refuses these for all clients.
+        Command::EndSession { .. }
+        | Command::Expire { .. }
+        | Command::Tick
+        | Command::Node(_)
+        | Command::Recall(_)
+        | Command::Rewrite(_) => false,
+    }
 }
 
 /// Whether the command can only release locks of its own session.
