@@ -161,7 +161,8 @@ impl Unserved {
             let (inodes, overlay, _context) =
                 (mounted.inodes.clone(), mounted.overlay.clone(), mounted.runtime.enter());
             // Versions tell which of the kernel's pages are current.
-            let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |it| it.has_pages()) == Some(true);
+            let has_pages =
+                move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
             mounted.volume.write_behind(WriteBehind {
                 lifetime,
                 close_time: self.options.timeout,

@@ -48,9 +48,9 @@ pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
 }
 
 fn object(entry: &SessionEntry, lent: &[DelegationEntry]) -> Value {
-    let borrowed = lent.iter().find(|it| it.session == entry.session).map(|it| {
-        let awaited = it.awaited.as_deref().map(String::from_utf8_lossy);
-        json!({ "inodes": it.inodes, "path": String::from_utf8_lossy(&it.path), "awaited": awaited })
+    let borrowed = lent.iter().find(|delegation| delegation.session == entry.session).map(|delegation| {
+        let awaited = delegation.awaited.as_deref().map(String::from_utf8_lossy);
+        json!({ "inodes": delegation.inodes, "path": String::from_utf8_lossy(&delegation.path), "awaited": awaited })
     });
     json!({
         "session": entry.session.0, "client": entry.label, "idle_seconds": entry.idle_ns as f64 / 1e9,
@@ -66,18 +66,18 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry]) -> String {
         few => few.to_string(),
     };
     let row = |entry: &SessionEntry| {
-        let borrowed = lent.iter().find(|it| it.session == entry.session);
+        let borrowed = lent.iter().find(|delegation| delegation.session == entry.session);
         [
             entry.session.0.to_string(),
             format!("{} ago", humantime::format_duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
             number(entry.locked),
             number(entry.ephemeral),
             number(entry.nameless),
-            borrowed.map_or("-".into(), |it| match it.inodes {
-                ..=1 => for_stdout(&it.path),
-                all => format!("{} and {} more", for_stdout(&it.path), all - 1),
+            borrowed.map_or("-".into(), |delegation| match delegation.inodes {
+                ..=1 => for_stdout(&delegation.path),
+                all => format!("{} and {} more", for_stdout(&delegation.path), all - 1),
             }),
-            borrowed.and_then(|it| it.awaited.as_deref()).map_or("-".into(), for_stdout),
+            borrowed.and_then(|delegation| delegation.awaited.as_deref()).map_or("-".into(), for_stdout),
             for_stdout(entry.label.as_bytes()),
         ]
     };

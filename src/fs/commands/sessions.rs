@@ -116,8 +116,9 @@ impl State {
             Some(Command::EndSession { session: *id, last_seen: self.sessions.get(id)?.last_seen })
         });
         let expiries = expired.map(|(deadline, ino)| Command::Expire { ino: *ino, deadline: *deadline });
-        let has_recalled =
-            |expiry: &Command| self.conflicts(expiry).iter().any(|it| self.is_recalled(it.delegation) == Some(true));
+        let has_recalled = |expiry: &Command| {
+            self.conflicts(expiry).iter().any(|conflict| self.is_recalled(conflict.delegation) == Some(true))
+        };
         ends.chain(expiries.filter(move |expiry| !has_recalled(expiry)))
     }
 

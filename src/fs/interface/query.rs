@@ -165,7 +165,7 @@ impl Answer {
         match &mut self {
             Answer::Attributes(found) => *found = change(*found),
             Answer::Directory { entries, .. } => {
-                entries.iter_mut().for_each(|it| it.attributes = change(it.attributes))
+                entries.iter_mut().for_each(|entry| entry.attributes = change(entry.attributes))
             }
             _ => {}
         }

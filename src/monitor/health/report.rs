@@ -273,5 +273,10 @@ pub fn leader(reports: &[NodeReport]) -> Option<NodeId> {
 
 /// The snapshots according to the node with the newest state.
 pub fn tree_snapshots(reports: &[NodeReport]) -> Option<&SnapshotsReport> {
-    reports.iter().filter(|it| it.tree_snapshots.is_some()).max_by_key(|it| it.applied)?.tree_snapshots.as_ref()
+    reports
+        .iter()
+        .filter(|report| report.tree_snapshots.is_some())
+        .max_by_key(|report| report.applied)?
+        .tree_snapshots
+        .as_ref()
 }

@@ -220,7 +220,7 @@ fn scrub(writer: &mut Writer, ReplicaStatus { scrub, .. }: &ReplicaStatus) -> Re
 
 fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -> Result {
     let lent = state.delegations_below(crate::fs::Ino::ROOT, crate::fs::Cause::View);
-    let awaited = lent.iter().filter(|it| state.is_recalled(it.delegation) == Some(true)).count();
+    let awaited = lent.iter().filter(|entry| state.is_recalled(entry.delegation) == Some(true)).count();
     writer.gauge("keelfs_delegations", "Mounts that have borrowed files to write behind", lent.len() as u64)?;
     writer.gauge("keelfs_delegations_awaited", "Those of them for which other clients wait", awaited as u64)?;
     let help = "When such a mount last fell silent for good; 0: not lately";

@@ -31,21 +31,24 @@ impl Sizes {
 
 pub fn write(writer: &mut Writer, replica: &Replica, sizes: &Sizes) -> Result {
     let state = replica.state();
-    let (all, settings, sizes) =
-        (state.snapshots_with(Ino::ROOT, Ino::ROOT), state.snapshot_settings(), sizes.of(replica));
+    let all = state.snapshots_with(Ino::ROOT, Ino::ROOT);
+    let settings = state.snapshot_settings();
+    let sizes = sizes.of(replica);
     let size = |snapshot: &SnapshotEntry| sizes.get(&snapshot.index).copied().unwrap_or_default();
-    let (disk, memory) = (all.iter().map(|it| size(it).disk_bytes), all.iter().map(|it| size(it).memory_bytes));
+    let disk = all.iter().map(|snapshot| size(snapshot).disk_bytes);
+    let memory = all.iter().map(|snapshot| size(snapshot).memory_bytes);
     writer.gauge("keelfs_tree_snapshots", "Snapshots of the tree", all.len() as u64)?;
     writer.gauge("keelfs_tree_snapshots_disk_bytes", "Data that only they have", disk.sum::<u64>())?;
     writer.gauge("keelfs_tree_snapshots_memory_bytes", "The memory that they are charged", memory.sum::<u64>())?;
     writer.gauge("keelfs_tree_snapshots_memory_limit_bytes", "The limit of that", settings.memory_bytes_max as f64)?;
-    let time = |it: &SnapshotEntry| (unicode(it.name.as_bytes()), it.time.seconds.max(0) as u64);
+    let time = |snapshot: &SnapshotEntry| (unicode(snapshot.name.as_bytes()), snapshot.time.seconds.max(0) as u64);
     let help = "When the newest of them was taken, since 1970";
     writer.gauges("keelfs_tree_snapshot_newest_timestamp_seconds", help, "name", all.last().map(time))?;
-    let (manual, help) =
-        (all.iter().filter(|it| it.schedule.is_none()), "The same for each that no schedule has taken");
+    let manual = all.iter().filter(|snapshot| snapshot.schedule.is_none());
+    let help = "The same for each that no schedule has taken";
     writer.gauges("keelfs_tree_snapshot_manual_timestamp_seconds", help, "name", manual.map(time))?;
-    let failing = settings.schedules.iter().map(|(name, it)| (unicode(name.as_bytes()), it.failure.is_some().into()));
+    let failing =
+        settings.schedules.iter().map(|(name, schedule)| (unicode(name.as_bytes()), schedule.failure.is_some().into()));
     let help = "1 if the last run of the schedule has failed, or full disks have cost it snapshots since";
     writer.gauges("keelfs_tree_snapshot_schedule_failing", help, "name", failing)
 }

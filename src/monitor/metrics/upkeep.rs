@@ -19,7 +19,7 @@ fn catching_up(writer: &mut Writer, replica: &Replica) -> Result {
     let mut gauges = |name, help, value: fn(&CatchUp) -> Option<u64>| {
         writer.gauges(name, help, "member", members.iter().filter_map(|(node, it)| Some((node, value(it)?))))
     };
-    gauges("keelfs_catch_up_bytes", "The most that a member has lacked", |it| Some(it.total_bytes))?;
-    gauges("keelfs_catch_up_remaining_bytes", "What it still lacks", |it| Some(it.remaining_bytes))?;
-    gauges("keelfs_catch_up_remaining_seconds", "How long it will need for that", |it| it.remaining_seconds)
+    gauges("keelfs_catch_up_bytes", "The most that a member has lacked", |progress| Some(progress.total_bytes))?;
+    gauges("keelfs_catch_up_remaining_bytes", "What it still lacks", |progress| Some(progress.remaining_bytes))?;
+    gauges("keelfs_catch_up_remaining_seconds", "How long it will need for that", |progress| progress.remaining_seconds)
 }

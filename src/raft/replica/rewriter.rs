@@ -204,7 +204,7 @@ impl Rewriter<'_> {
         }
         let budget = (self.replica.parts.disks.least_free() / 8).clamp(RELIEF_BYTES_MIN, RELIEF_BYTES_MAX);
         let rewrites = self.judged(|judge, _| judge.relief(purged, budget));
-        self.victims = rewrites.iter().flat_map(|it| &it.extents).map(|extent| extent.index).collect();
+        self.victims = rewrites.iter().flat_map(|rewrite| &rewrite.extents).map(|extent| extent.index).collect();
         self.relieved_at = rewrites.is_empty().then_some(purged);
         rewrites
     }

@@ -314,8 +314,9 @@ impl Scope<'_> {
         if !self.owns_session(flush.session, until).await? {
             return Ok(Err(Refusal::SessionEnded));
         }
-        let root =
-            |state: &Arc<State>| (state.subtree(&self.limit.path, &|_, _| false).map_or(Ino(0), |it| it.root()), None);
+        let root = |state: &Arc<State>| {
+            (state.subtree(&self.limit.path, &|_, _| false).map_or(Ino(0), |subtree| subtree.root()), None)
+        };
         for entry in &mut flush.entries {
             match &mut entry.step {
                 QueuedStep::Grant(grant) => {
