@@ -12,7 +12,7 @@
 //! |---|---|---|
 //! | 1 | `results` `status` `protocol` `links` | requests and responses on the wire, and connections to nodes |
 //! | 2 | `ask` | queries and commands with typed results |
-//! | 3 | `server` | how a node answers: it tries each request once |
+//! | 3 | `server` | how a node answers; it leaves most retries to the client |
 //! | 4 | `client` | how a client sends a request, and repeats it until its deadline. Also the cache of a mount, and views for backups |
 //! | 5 | `session` | sequence numbers, files in use, and how a session is used and kept alive |
 //! | 6 | `behind` | write-behind: changes that complete in memory, and are sent later |

@@ -1,6 +1,7 @@
 //! The requests that a node answers, for clients and for other nodes.
 //!
-//! A node tries each request once. It reports a failure at once, and the client decides whether and where to try again.
+//! A node reports a failure at once, and the client decides whether and where to try again. The node itself repeats
+//! only a query or a snapshot that a delegation has blocked, and a read whose data was freed meanwhile.
 //!
 //! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body
 //! whose length is not the command's, sizes beyond the limits.
