@@ -167,7 +167,24 @@ impl Answer {
             Answer::Directory { entries, .. } => {
                 entries.iter_mut().for_each(|entry| entry.attributes = change(entry.attributes))
             }
-            _ => {}
+            // The directory of each entry already has the number that it has in its own snapshot.
+            Answer::Snapshots(_) => {}
+            Answer::Bytes(_)
+            | Answer::Content(_)
+            | Answer::Offset(_)
+            | Answer::Lock(_)
+            | Answer::LockStanding(_)
+            | Answer::Usage(_)
+            | Answer::Sessions(_)
+            | Answer::Locks { .. }
+            | Answer::Space(_)
+            | Answer::Quotas(_)
+            | Answer::Details(_)
+            | Answer::Delegations(_)
+            | Answer::SnapshotSizes(_)
+            | Answer::SnapshotSettings(_)
+            | Answer::Differences(_)
+            | Answer::Losses(_) => {}
         }
         self
     }
