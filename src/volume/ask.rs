@@ -90,7 +90,7 @@ within! { Reply:
     Reply::Committed { index, .. } => index, LogIndex;
 }
 
-fn of<T>(query: Query) -> Ask<T> {
+fn of<T: Within<Answer>>(query: Query) -> Ask<T> {
     Ask { query, answer: PhantomData }
 }
 
