@@ -16,6 +16,7 @@ pub const HOLE_BLOCK_BYTES: u64 = 4096;
 ///
 /// A query is encoded by its position, and so is an [`Answer`]. Add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(test, derive(strum::IntoStaticStr, strum::VariantNames))]
 pub enum Query {
     /// → [`Answer::Attributes`]
     Lookup { parent: Ino, name: Name },

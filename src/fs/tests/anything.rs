@@ -1,6 +1,7 @@
 //! Arbitrary requests, valid and invalid, on a small tree. Nothing panics, all invariants hold, replicas stay equal,
 //! refusals change nothing, and the state survives export and import.
 
+use super::samples::queries_about;
 use super::*;
 use proptest::prelude::*;
 use proptest::strategy::Union;
@@ -384,25 +385,7 @@ proptest! {
 
 /// Queries about all inodes and names of a small tree.
 pub fn queries() -> Vec<Query> {
-    let names = [b'a', b'b', b'c', b'd'].map(|letter| Name::new(&[letter]).unwrap());
-    let about = |ino: Ino| {
-        let lookups = names.iter().map(move |name| Query::Lookup { parent: ino, name: name.clone() });
-        let others = [
-            Query::Attributes { ino },
-            Query::Parent { ino },
-            Query::ReadLink { ino },
-            Query::ReadDirectory { ino, after: 0, limit: 9 },
-            Query::ListXattrs { ino },
-            Query::Xattr { ino, name: Bytes::from_static(b"a") },
-            Query::Xattr { ino, name: Bytes::from_static(b"user.keelfs.ttl") },
-            Query::Xattr { ino, name: Bytes::from_static(b"user.keelfs.version") },
-            Query::Content { ino, offset: 0, length: 99 },
-            Query::Seek { ino, offset: 0, hole: false },
-            Query::EmptyBlock { ino, offset: 0 },
-        ];
-        lookups.chain(others)
-    };
-    (1..12).flat_map(|number| about(Ino(number))).collect()
+    (1..12).map(Ino).flat_map(queries_about).collect()
 }
 
 proptest! {
@@ -412,8 +395,7 @@ proptest! {
         entries in proptest::collection::vec(entry(), 1..100)
     ) {
         let (mut fs, mut queries) = (TestFs::with_newest_format(), queries());
-        queries.extend(self::queries()[..60].iter().map(|query| query.about(query.inode().unwrap().in_snapshot(0))));
-        queries.push(Query::Snapshots { ino: Ino::ROOT, within: Ino::ROOT });
+        queries.extend((1..5).flat_map(|number| queries_about(Ino(number).in_snapshot(0))));
         fs.open_session();
         for entry in entries {
             fs.now = fs.now.saturating_add(entry.advance_ns);

@@ -78,6 +78,17 @@ impl Holder {
     }
 }
 
+/// Whether other clients may get an answer that lacks the queued changes.
+fn may_be_stale(query: &Query) -> bool {
+    match query {
+        // The value counts down.
+        Query::Xattr { name, .. } => name.ends_with(b"ttl"),
+        // These queries recall nothing: see `Needs::Nothing`.
+        Query::Space { .. } | Query::Quotas { .. } | Query::Locks { .. } => true,
+        _ => false,
+    }
+}
+
 fn without_indexes(answer: Result<Answer, Refusal>) -> Result<Answer, Refusal> {
     Ok(answer?.map_attributes(|found| Attributes { version: LogIndex(0), change: LogIndex(0), ..found }))
 }
@@ -119,8 +130,7 @@ proptest! {
             for mut query in queries().into_iter().chain(paths) {
                 query.inode_mut().map(existing);
                 let (stored, real) = (fs.state.answer(&query), future.state.answer(&query));
-                let counts_down = matches!(&query, Query::Xattr { name, .. } if name.ends_with(b"ttl"));
-                prop_assert!(stored == real || counts_down || fs.state.blocks(&query, fs.session).is_some(), "{query:?}");
+                prop_assert!(stored == real || may_be_stale(&query) || fs.state.blocks(&query, fs.session).is_some(), "{query:?}");
                 if let Some(predicted) = holder.shadow.answer(&query) {
                     prop_assert_eq!(without_indexes(predicted), without_indexes(real), "{:?}", query);
                 }

@@ -43,6 +43,18 @@ impl TestFs {
     }
 }
 
+/// Whether a snapshot preserves the answer to this query.
+fn is_preserved(query: &Query) -> bool {
+    match query {
+        // A snapshot contains no locks and no other snapshots.
+        Query::TestLock { .. } | Query::LockStanding { .. } | Query::Locks { .. } => false,
+        Query::Snapshots { .. } | Query::Differences { .. } => false,
+        // A snapshot leaves out files that the copy counts, and does not count the use of quotas.
+        Query::Space { .. } | Query::Quotas { .. } => false,
+        _ => true,
+    }
+}
+
 /// What a snapshot must answer, from a copy of the state in which it was taken.
 fn expected(copy: &State, query: &Query, number: u32) -> Result<Answer, Refusal> {
     let is_shown = |ino| {
@@ -82,7 +94,7 @@ proptest! {
                 prop_assert_eq!(fs.state.snapshot_sizes(), sizes);
             }
             for (number, copy) in copies.iter().filter(|_| at % 10 == 0) {
-                for query in queries() {
+                for query in queries().into_iter().filter(is_preserved) {
                     let found = fs.state.answer(&query.about(query.inode().unwrap().in_snapshot(*number)));
                     prop_assert_eq!(found, expected(copy, &query, *number), "{:?}", query);
                 }

@@ -1,5 +1,6 @@
 //! What a client sees that may use only one directory, and what it can change.
 
+use super::samples::queries_about;
 use super::*;
 
 const TEAM: &[u8] = b"/teams/a";
@@ -47,25 +48,6 @@ impl Teams {
 
 fn resolve(path: &str) -> Query {
     Query::Resolve { path: Bytes::copy_from_slice(path.as_bytes()) }
-}
-
-/// All queries that name an inode.
-fn queries(ino: Ino) -> Vec<Query> {
-    let (owner, range) = (LockOwner::Posix(1), LockRange { start: 0, end: 9 });
-    vec![
-        Query::Lookup { parent: ino, name: name("x") },
-        Query::Attributes { ino },
-        Query::Parent { ino },
-        Query::ReadLink { ino },
-        Query::ReadDirectory { ino, after: 0, limit: 9 },
-        Query::Xattr { ino, name: "user.x".into() },
-        Query::ListXattrs { ino },
-        Query::Content { ino, offset: 0, length: 9 },
-        Query::Seek { ino, offset: 0, hole: false },
-        Query::EmptyBlock { ino, offset: 0 },
-        Query::TestLock { ino, session: SessionId(1), owner, range, mode: LockMode::Exclusive },
-        Query::LockStanding { ino, session: SessionId(1), owner, range },
-    ]
 }
 
 /// All commands that act on an inode, each on `ino`, and on `other` if it needs two.
@@ -135,7 +117,7 @@ fn nothing_outside_can_be_named() {
     let teams = Teams::new();
     let teams_directory = teams.fs.at("/teams").unwrap().ino;
     for outside in [teams.b, teams.secret, teams_directory, Ino(99)] {
-        for query in queries(outside) {
+        for query in queries_about(outside) {
             assert_eq!(teams.ask(query.clone()), Err(Refusal::NoSuchInode), "{query:?}");
         }
         for command in commands(outside, teams.own) {
@@ -143,7 +125,7 @@ fn nothing_outside_can_be_named() {
         }
     }
     for inside in [teams.sub, teams.deep, teams.own, teams.shared] {
-        for query in queries(inside) {
+        for query in queries_about(inside) {
             assert_ne!(teams.ask(query.clone()), Err(Refusal::NoSuchInode), "{query:?}");
         }
         for command in commands(inside, teams.sub) {
@@ -155,7 +137,7 @@ fn nothing_outside_can_be_named() {
 #[test]
 fn a_directory_that_is_moved_takes_its_files_along() {
     let mut teams = Teams::new();
-    let inside = |teams: &Teams| queries(teams.deep)[1..2].iter().all(|query| teams.ask(query.clone()).is_ok());
+    let inside = |teams: &Teams| teams.ask(Query::Attributes { ino: teams.deep }).is_ok();
     assert!(inside(&teams));
     teams.fs.rename((teams.a, "sub"), (teams.b, "sub"), RenameMode::NoReplace).unwrap();
     assert!(!inside(&teams));
