@@ -4,6 +4,7 @@ use super::*;
 use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 use keelfs_fs::{Allowance, Quota, QuotaUse, Space, Usage};
 use keelfs_raft::{Comparison, Finding, Member, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
+use serde::de::value::{self, StrDeserializer};
 
 /// One message in a line, in hexadecimal: first the requests, then the responses.
 const WIRE: &str = include_str!("../../../tests/fixtures/client-messages.txt");
@@ -59,16 +60,45 @@ fn session() -> fs::SessionEntry {
     fs::SessionEntry { session: SessionId(7), label: "c".into(), idle_ns: 300, locked: 1, ephemeral: 2, nameless: 3 }
 }
 
-fn locked_file() -> fs::LockedFile {
+fn name(text: &str) -> fs::Name {
+    fs::Name::new(text.as_bytes()).unwrap()
+}
+
+fn attributes() -> fs::Attributes {
+    let [atime, mtime, ctime, btime] = [10, 11, 12, 13].map(|seconds| fs::Timestamp { seconds, nanos: 9 });
+    fs::Attributes {
+        ino: Ino(2),
+        kind: fs::FileKind::Directory,
+        mode: 0o755,
+        nlink: 3,
+        uid: 4,
+        gid: 5,
+        rdev: 6,
+        size: 7,
+        allocated: 8,
+        atime,
+        mtime,
+        ctime,
+        btime,
+        version: LogIndex(14),
+        change: LogIndex(15),
+    }
+}
+
+fn lock() -> fs::LockHolder {
     let (owner, range) = (fs::LockOwner::Posix(9), fs::LockRange { start: 0, end: 4 });
-    let lock = fs::LockHolder { session: SessionId(7), owner, range, mode: fs::LockMode::Exclusive, pid: 300 };
+    fs::LockHolder { session: SessionId(7), owner, range, mode: fs::LockMode::Exclusive, pid: 300 }
+}
+
+fn locked_file() -> fs::LockedFile {
+    let lock = lock();
     let held = fs::LockEntry { lock, standing: fs::LockStatus::Held { generation: 2 } };
     let waiting = fs::LockEntry { lock, standing: fs::LockStatus::Waiting };
     fs::LockedFile { ino: Ino(5), paths: vec![Bytes::from_static(b"/a")], names: 1, locks: vec![held, waiting] }
 }
 
 fn objects() -> Vec<Object> {
-    vec![Object::Inode(Ino(5)), Object::Name(Ino(1), fs::Name::new(b"a").unwrap())]
+    vec![Object::Inode(Ino(5)), Object::Name(Ino(1), name("a"))]
 }
 
 fn space() -> Space {
@@ -89,7 +119,7 @@ fn events() -> Vec<fs::Event> {
 
 fn requests() -> Vec<Request> {
     let (wait_ms, node_address) = (1000, "keel1:7700".parse().unwrap());
-    vec![
+    let requests = [
         Propose { request: command(), wait_ms }.into(),
         Submit { request: command(), wait_ms }.into(),
         ReadIndex { wait_ms }.into(),
@@ -132,6 +162,35 @@ fn requests() -> Vec<Request> {
         query(Query::Path { ino: Ino(2) }),
         query(Query::Delegations).with_holder(SessionId(7)),
         Flush { session: SessionId(7), first_outstanding: Sequence(3), entries: Vec::new(), wait_ms }.into(),
+    ];
+    requests.into_iter().chain(queries().into_iter().map(query)).collect()
+}
+
+/// The remaining queries. The fields of a sample differ, so that a change of their order changes the bytes.
+fn queries() -> Vec<Query> {
+    let fs::LockHolder { session, owner, range, mode, .. } = lock();
+    let ino = Ino(2);
+    vec![
+        Query::Lookup { parent: ino, name: name("a") },
+        Query::Resolve { path: "/a".into() },
+        Query::Attributes { ino },
+        Query::Parent { ino },
+        Query::ReadLink { ino },
+        Query::ReadDirectory { ino, after: 3, limit: 4 },
+        Query::Xattr { ino, name: "user.a".into() },
+        Query::ListXattrs { ino },
+        Query::Content { ino, offset: 3, length: 4 },
+        Query::Seek { ino, offset: 3, hole: true },
+        Query::TestLock { ino, session, owner, range, mode },
+        Query::LockStanding { ino, session, owner, range },
+        Query::Delegations,
+        Query::Snapshots { ino, within: Ino(3) },
+        Query::SnapshotSizes,
+        Query::SnapshotSettings,
+        Query::Differences { old: ino, new: Ino(3), from: (Ino(4), 5) },
+        Query::Losses,
+        Query::EmptyBlock { ino, offset: 3 },
+        Query::HiddenSnapshots,
     ]
 }
 
@@ -140,7 +199,7 @@ fn range(length: u32) -> FileRange {
 }
 
 fn responses() -> Vec<Response> {
-    vec![
+    let responses = [
         Response::Outcome(Ok(fs::Reply::Done)),
         Response::Submitted(Submitted::Outcome { outcome: Err(Refusal::NoSpace), uncertain: true }),
         Response::Submitted(Submitted::NotProposed),
@@ -192,6 +251,37 @@ fn responses() -> Vec<Response> {
         Response::Events(Err(Gap::Future { newest: LogIndex(4) })),
         Response::Format(7),
         Response::Receipt(Ok(Box::default())),
+    ];
+    responses.into_iter().chain(answers().into_iter().map(Ok).map(Response::Answer)).collect()
+}
+
+/// The remaining answers.
+fn answers() -> Vec<Answer> {
+    let (session, index, time) = (SessionId(7), LogIndex(8), fs::Timestamp { seconds: 5, nanos: 6 });
+    let entry = fs::DirectoryEntry { name: name("a"), cookie: 3, attributes: attributes() };
+    let pieces = vec![fs::Piece::Hole { length: 2 }, fs::Piece::Body { index, offset: 3, length: 4 }];
+    let delegation = fs::DelegationEntry { session, inodes: 2, path: "/a".into(), awaited: Some("/b".into()) };
+    let snapshot =
+        fs::SnapshotEntry { name: name("a"), index, time, schedule: Some(name("b")), directory: attributes() };
+    let schedule = fs::Schedule { every_ns: 3, keep: 4, next: ClusterTime(5), failure: Some(fs::Shortage::Disks) };
+    let (kind, path) = (fs::FileKind::Symlink, "/a".into());
+    let differing = fs::DifferingName { is_new: true, ino: Ino(3), parent: Ino(4), path, kind, fingerprint: 1 << 100 };
+    let (cause, paths) = (fs::LossCause::Refused(fs::Defect::NotHeld(Ino(9))), vec!["/a".into()]);
+    let loss = fs::Loss { session, label: "c".into(), time, cause, paths, more_paths: 3, changes: Some(4) };
+    vec![
+        Answer::Attributes(attributes()),
+        Answer::Bytes("a".into()),
+        Answer::Directory { entries: vec![entry], end: 4 },
+        Answer::Content(fs::Content { version: index, size: 6, pieces }),
+        Answer::Lock(Some(lock())),
+        Answer::LockStanding(fs::LockStatus::Gone),
+        Answer::Usage(Usage { inodes: 1, bytes: 2 }),
+        Answer::Delegations(vec![delegation]),
+        Answer::Snapshots(vec![snapshot]),
+        Answer::SnapshotSizes([(index, fs::SnapshotSize { disk_bytes: 2, memory_bytes: 3 })].into()),
+        Answer::SnapshotSettings(fs::SnapshotSettings { schedules: vec![(name("a"), schedule)], memory_bytes_max: 6 }),
+        Answer::Differences(fs::Differences { names: vec![differing], next: Some((Ino(5), 6)) }),
+        Answer::Losses(vec![loss]),
     ]
 }
 
@@ -199,11 +289,62 @@ fn hex(message: &Message) -> String {
     message.header.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// The lines that only one side has, so that a new line does not make all later lines differ.
+fn differences_from_fixture(lines: &[String]) -> Vec<String> {
+    let mut frozen = WIRE.lines().peekable();
+    let mut differences = Vec::new();
+    let lost = |line: &str| format!("no sample at its position encodes as: {line}");
+    for (at, line) in lines.iter().enumerate() {
+        while let Some(old) = frozen.next_if(|old| !lines[at..].iter().any(|later| later == old)) {
+            differences.push(lost(old));
+        }
+        if frozen.peek() == Some(&line.as_str()) {
+            frozen.next();
+        } else {
+            differences.push(format!("missing as line {}: {line}", at + 1));
+        }
+    }
+    differences.extend(frozen.map(lost));
+    differences
+}
+
+/// The variants of an enum that have no sample. serde lists all variants when it refuses an unknown name; strum would
+/// have to become a dependency of the program, because the enums are in another crate.
+fn missing_variants<T: Serialize + DeserializeOwned>(samples: impl Iterator<Item = T>) -> Vec<String> {
+    let sampled: Vec<u8> = samples.map(|sample| codec::encode("sample", &sample).unwrap()[0]).collect();
+    let refusal = T::deserialize(StrDeserializer::<value::Error>::new("")).err().unwrap().to_string();
+    let (_, names) = refusal.split_once("expected one of ").unwrap();
+    let variants = (0..).zip(names.split(", "));
+    variants.filter(|(position, _)| !sampled.contains(position)).map(|(_, name)| name.to_owned()).collect()
+}
+
+#[test]
+fn every_query_has_a_frozen_encoding() {
+    let missing = missing_variants(requests().into_iter().filter_map(|request| match request {
+        Request::RunQuery(RunQuery { query, .. })
+        | Request::LeasedQuery(LeasedQuery { query, .. })
+        | Request::QueryView(QueryView { query, .. }) => Some(query),
+        _ => None,
+    }));
+    assert!(missing.is_empty(), "append a sample of {} to `queries`", missing.join(", "));
+}
+
+#[test]
+fn every_answer_has_a_frozen_encoding() {
+    let missing = missing_variants(responses().into_iter().filter_map(|response| match response {
+        Response::Answer(answer) => answer.ok(),
+        _ => None,
+    }));
+    assert!(missing.is_empty(), "append a sample of {} to `answers`", missing.join(", "));
+}
+
 #[test]
 fn the_wire_format_is_that_of_all_releases() {
     let requests = requests().into_iter().map(|request| request.message(Bytes::new()).unwrap());
     let messages: Vec<Message> = requests.chain(responses().iter().map(|r| r.message(Bytes::new()))).collect();
-    assert_eq!(messages.iter().map(hex).collect::<Vec<_>>(), WIRE.lines().collect::<Vec<_>>());
+    let lines: Vec<String> = messages.iter().map(hex).collect();
+    let differences = differences_from_fixture(&lines);
+    assert!(differences.is_empty(), "tests/fixtures/client-messages.txt differs:\n{}", differences.join("\n"));
     let responses: Vec<_> = messages.iter().filter_map(|message| Response::from_message(message).ok()).collect();
     assert_eq!(responses, self::responses());
 }
