@@ -294,7 +294,23 @@ impl Shadow {
             | Query::Seek { ino, .. }
             | Query::EmptyBlock { ino, .. }
             | Query::TestLock { ino, .. } => self.holds(*ino).then(|| self.state.answer(query)),
-            _ => None,
+            Query::Resolve { .. }
+            | Query::Content { .. }
+            | Query::LockStanding { .. }
+            | Query::Sessions { .. }
+            | Query::Locks { .. }
+            | Query::Space { .. }
+            | Query::Quotas { .. }
+            | Query::Details { .. }
+            | Query::Path { .. }
+            | Query::Snapshots { .. }
+            | Query::Differences { .. }
+            | Query::Usage
+            | Query::Delegations
+            | Query::SnapshotSizes
+            | Query::SnapshotSettings
+            | Query::Losses
+            | Query::HiddenSnapshots => None,
         }
     }
 }
