@@ -32,7 +32,7 @@ pub(super) struct Keeper {
 
 impl Keeper {
     /// Read the ledger, and learn what was revoked while the node was down. Call this before the node serves.
-    pub(super) async fn open(directory: &DataDirectory, keys: Keys) -> Result<Keeper, ExitError> {
+    pub(super) async fn open(directory: &DataDirectory, keys: Keys, incarnation: u64) -> Result<Keeper, ExitError> {
         keys.keep_ledger_in(&directory.path).map_err(|why| ExitError::setup(why.to_string()))?;
         let keeper = Keeper {
             node: directory.node,
@@ -41,6 +41,10 @@ impl Keeper {
             resolver: Resolver::default(),
             links: Mutex::default(),
         };
+        // Before a later start, the node may have been moved without its knowledge.
+        if incarnation == 1 {
+            keeper.record_own_key(&directory.members);
+        }
         keeper.round(directory.members.clone(), ANSWER_TIME).await;
         Ok(keeper)
     }
@@ -57,6 +61,11 @@ impl Keeper {
             loop {
                 save().await;
                 until_next(INTERVAL).await;
+                // A state that has this start also has the moves before it. The record is repeated, because a reload
+                // can change the key, and a move the address.
+                if replica.state().node_start(self.node) == Some(&replica.start_noted()) {
+                    self.record_own_key(&replica.places());
+                }
                 let is_answered = self.round(replica.places(), answer_time).await;
                 answer_time = if is_answered { ANSWER_TIME } else { ANSWER_TIME_MAX };
             }
@@ -65,12 +74,17 @@ impl Keeper {
         save().await;
     }
 
-    /// Returns whether another member has answered.
-    async fn round(&self, mut members: BTreeMap<NodeId, NodeAddress>, answer_time: Duration) -> bool {
-        // In each round, because a reload can change the key, and a move the address. A full ledger stops no node.
-        if let Some(own) = members.remove(&self.node) {
+    /// The address must be current: whoever revokes that host revokes this key too.
+    fn record_own_key(&self, members: &BTreeMap<NodeId, NodeAddress>) {
+        if let Some(own) = members.get(&self.node) {
+            // A full ledger stops no node.
             let _ = self.keys.learn(Entry::Use { serial: self.keys.serial(), node: own.to_string() });
         }
+    }
+
+    /// Returns whether another member has answered.
+    async fn round(&self, mut members: BTreeMap<NodeId, NodeAddress>, answer_time: Duration) -> bool {
+        members.remove(&self.node);
         self.links.lock().retain(|node, _| members.contains_key(node));
         let deadline = Instant::now() + answer_time;
         let asked = members.into_iter().map(|(node, name)| timeout(answer_time, self.learn_from(node, name, deadline)));

@@ -165,7 +165,7 @@ impl Claim {
         let DataDirectory { cluster, node, path, .. } = &directory;
         tracing::info!("keelfs {VERSION}: node {node} of cluster {cluster}, at {address}, data in {}", path.display());
         let ledger = match &options.keys {
-            Some(keys) => Some(ledger::Keeper::open(&directory, keys.clone()).await?),
+            Some(keys) => Some(ledger::Keeper::open(&directory, keys.clone(), incarnation).await?),
             None => None,
         };
         // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
