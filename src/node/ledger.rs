@@ -41,7 +41,7 @@ impl Keeper {
             resolver: Resolver::default(),
             links: Mutex::default(),
         };
-        // Before a later start, the node may have been moved without its knowledge.
+        // Only the first start trusts the address in the directory. Later, the node may have been moved while it was down.
         if incarnation == 1 {
             keeper.record_own_key(&directory.members);
         }
@@ -61,8 +61,8 @@ impl Keeper {
             loop {
                 save().await;
                 until_next(INTERVAL).await;
-                // A state that has this start also has the moves before it. The record is repeated, because a reload
-                // can change the key, and a move the address.
+                // Once the node has applied its own start, it has also applied all earlier moves, and so knows its address.
+                // Each round records the key again, because a reload can change the key, and a move the address.
                 if replica.state().node_start(self.node) == Some(&replica.start_noted()) {
                     self.record_own_key(&replica.places());
                 }

@@ -43,10 +43,9 @@ fn failed(path: &TreePath, failure: &Failure) -> ExitError {
         _ => {
             let mut error = ExitError::call("list the quotas in", path, failure);
             if error.exit == Exit::NotFound
-                && let Some(meant) = paths::in_mount(path.as_ref())
-                && meant != *path
+                && let Some(hint) = paths::hint(path)
             {
-                error.message += &format!("; did you mean {meant}?");
+                error.message += &format!("; {hint}");
             }
             error
         }

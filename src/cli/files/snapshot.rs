@@ -176,13 +176,11 @@ async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs)
     Ok((restored.clone(), restored))
 }
 
-/// Nobody should think that a file is gone, because its path was given through a mount.
 fn with_hint(path: &TreePath, error: Error) -> ExitError {
     if error.kind() == ErrorKind::NotFound
-        && let Some(meant) = paths::in_mount(path.as_ref())
-        && meant != *path
+        && let Some(hint) = paths::hint(path)
     {
-        return error.and(&format!("did you mean {meant}?")).into();
+        return error.and(&hint).into();
     }
     error.into()
 }

@@ -79,6 +79,12 @@ pub async fn check_unambiguous(tree: &Client, path: &TreePath) -> CliResult {
     Ok(())
 }
 
+/// For a path that was not found. Nobody should think that a file is gone, because its path was given through a mount.
+pub fn hint(path: &TreePath) -> Option<String> {
+    let meant = in_mount(path.as_ref()).filter(|meant| meant != path)?;
+    Some(format!("did you mean {meant}?"))
+}
+
 /// What follows the mount point in a path of this machine, if it leads into a mount of keelfs.
 pub fn in_mount(local: &Path) -> Option<TreePath> {
     let mount = table::mounts().into_iter().rfind(|entry| entry.is_ours() && local.starts_with(&entry.path))?;

@@ -69,7 +69,8 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
         }
     }
     let tolerance = started?;
-    let has_undo = tolerance.is_some() && node.is_some() && Box::pin(has_schedule(&machine)).await.unwrap_or(false);
+    let is_running_node = node.is_some() && tolerance.is_some();
+    let has_undo = if is_running_node { Box::pin(has_schedule(&machine)).await.unwrap_or(false) } else { false };
     report(&machine, node, tolerance, has_undo, output)
 }
 

@@ -60,7 +60,7 @@ fn keys_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
 
 /// Nothing undoes a revocation, so it must not lock the administrator out.
 fn check(registry: &Registry, serials: &[Serial], own: Option<Serial>) -> Result<(), &'static str> {
-    let stays = |node: &Node| runs(node) && !node.contact.as_ref().is_ok_and(|node| serials.contains(&node.serial));
+    let stays = |node: &Node| runs(node) && !runs_with(node, serials);
     if serials.is_empty() {
         Err("no keys have this name; see `keelfs invite --list`, and for older nodes `keelfs member list`")
     } else if own.is_some_and(|own| serials.contains(&own)) {
@@ -74,14 +74,19 @@ fn check(registry: &Registry, serials: &[Serial], own: Option<Serial>) -> Result
 
 /// A node that has moved still has the keys of its former host. That is no reason to refuse: a thief could move a node too.
 fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
-    for Node { name, contact, .. } in &registry.nodes {
-        if contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial)) {
+    for node in &registry.nodes {
+        if runs_with(node, serials) {
+            let name = &node.name;
             warn(&format!(
                 "the node on {name} runs with these keys, and loses its connections. If it should continue, give it new \
                  keys: see --new-keys in `keelfs setup --help`"
             ));
         }
     }
+}
+
+fn runs_with(node: &Node, serials: &[Serial]) -> bool {
+    node.contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial))
 }
 
 fn runs(node: &Node) -> bool {
