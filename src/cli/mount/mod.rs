@@ -94,7 +94,8 @@ pub fn umount(args: UmountArgs, output: Output) -> CliResult {
     let dir = points::absolute(&args.dir)?;
     let failure = if args.lazy { None } else { points::sync(&dir).err().and_then(|error| error.raw_os_error()) };
     if failure == Some(libc::ETIMEDOUT) {
-        let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, or risk them with --lazy";
+        let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
+                   or risk them with --lazy. Waiting does not help if its keys are revoked, or after `keelfs recover`";
         return Err(ExitError::new(Exit::NoMajority, format!("cannot unmount {}: {why}", dir.display())));
     }
     let mut notes = fuse::ForeignNote::all(&dir, None);
