@@ -18,10 +18,10 @@ pub struct MountArgs {
     pub export: Export,
     /// Where to mount
     pub dir: PathBuf,
-    /// Mount options, comma-separated: ro, noallow_other, allow_dev, allow_suid, noexec, timeout=30s, retry=2min, bg,
-    /// consistency=strict|quorum|local, memory=BYTES, pages, notify, write-behind, max_write=BYTES, metrics=ADDRESS,
-    /// metrics_password=FILE, snapshots=root|owner|all|off, ro_attributes, tls=DIR (same as --tls), and the general
-    /// options of fstab
+    /// Mount options, comma-separated: ro, noallow_other, allow_dev, allow_suid, noexec, timeout=30s, hard, restart,
+    /// retry=2min, bg, consistency=strict|quorum|local, memory=BYTES, pages, notify, write-behind, max_write=BYTES,
+    /// metrics=ADDRESS, metrics_password=FILE, snapshots=root|owner|all|off, ro_attributes, tls=DIR (same as --tls),
+    /// and the general options of fstab
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
     /// Directory of a client's keys, created by `keelfs keys client`: encrypt and authenticate [env: KEELFS_TLS]

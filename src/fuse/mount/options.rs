@@ -43,6 +43,10 @@ pub struct MountOptions {
     pub labels: Vec<String>,
     /// How long an operation may wait for the cluster.
     pub timeout: Duration,
+    /// Operations wait for the cluster without a limit. `timeout` still limits the end of the mount.
+    pub hard: bool,
+    /// Containers and listed services that a loss has hit are killed, so that they start anew.
+    pub restart: bool,
     /// What reads may return. [`Freshness::Nearest`] works without a majority, but may be stale.
     /// [`Freshness::Confirmed`] asks a majority each time.
     pub freshness: Freshness,
@@ -104,6 +108,8 @@ impl Default for MountOptions {
             follow_links: true,
             labels: Vec::new(),
             timeout: Duration::from_secs(30),
+            hard: false,
+            restart: false,
             freshness: Freshness::Linearizable,
             memory_bytes: 256 << 20,
             pages: false,
@@ -121,7 +127,7 @@ impl Default for MountOptions {
 }
 
 /// Options that are applied.
-const APPLIED: [&str; 34] = [
+const APPLIED: [&str; 38] = [
     "ro",
     "rw",
     "allow_other",
@@ -141,6 +147,10 @@ const APPLIED: [&str; 34] = [
     "rootcontext",
     "fsname",
     "timeout",
+    "hard",
+    "soft",
+    "restart",
+    "norestart",
     "consistency",
     "memory",
     "pages",
@@ -173,8 +183,8 @@ const IGNORED: &[&str] = &[
     "noatime nodiratime relatime nostrictatime nolazytime iversion i_version",
     // locks are advisory and valid on all machines
     "nomand lock",
-    // operations end after `timeout=`, or when the program is killed
-    "soft intr",
+    // operations end when the program is killed
+    "intr",
     // only `allow_dev` and `allow_suid` permit this
     "dev suid",
     // from the kernel's table; mount(8) repeats them for a remount
@@ -200,8 +210,8 @@ const WITHOUT_EFFECT: &[(&str, &str)] = &[
         "auto_unmount",
     ),
     (
-        "timeout= limits how long an operation waits for the cluster",
-        "hard nointr timeo retrans softerr softreval intr_signal",
+        "timeout= and hard decide how long an operation waits for the cluster",
+        "nointr timeo retrans softerr softreval intr_signal",
     ),
     (
         "the mount keeps names, attributes and contents as long as nobody changes them; memory= limits how much, and pages adds \
@@ -250,7 +260,7 @@ fn suggestion(option: &str) -> String {
         known().map(|known| (strsim::osa_distance(key(option), known), known)).min_by_key(|(distance, _)| *distance);
     match near {
         Some((distance, known)) if distance <= 1 + key(option).len() / 5 => format!("; did you mean '{known}'?"),
-        _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
+        _ => "; use ro, noexec, allow_other, allow_dev, allow_suid, timeout=, hard, consistency=, memory=, pages, notify, max_write=, retry=, bg, tls=, \
               write-behind, snapshots=, or an option of mount(8)"
             .to_owned(),
     }
@@ -318,6 +328,8 @@ impl MountOptions {
             "allow_suid" | "nosuid" => self.setuid = option == "allow_suid",
             "exec" | "noexec" => self.execute = option == "exec",
             "symfollow" | "nosymfollow" => self.follow_links = option == "symfollow",
+            "hard" | "soft" => self.hard = option == "hard",
+            "restart" | "norestart" => self.restart = option == "restart",
             "pages" => self.pages = true,
             "write-behind" => self.write_behind = Some(Duration::from_nanos(DELEGATION_LIFETIME_NS)),
             "notify" => self.notify = true,
@@ -437,7 +449,7 @@ mod tests {
     #[test]
     fn options_are_applied() {
         let text = "ro,allow_other,allow_dev,allow_suid,noexec,nosymfollow,timeout=1m30s,consistency=local,memory=1M,pages,notify,max_write=64K,\
-                     fsname=shared,bg,retry=3,metrics=127.0.0.1:9,metrics_password=/p,context=\"u:r:t:s0:c1,c2\"";
+                     hard,restart,fsname=shared,bg,retry=3,metrics=127.0.0.1:9,metrics_password=/p,context=\"u:r:t:s0:c1,c2\"";
         let expected = MountOptions {
             write_behind: None,
             read_only_attributes: false,
@@ -451,6 +463,8 @@ mod tests {
             follow_links: false,
             labels: vec!["context=\"u:r:t:s0:c1,c2\"".into()],
             timeout: Duration::from_secs(90),
+            hard: true,
+            restart: true,
             freshness: Freshness::Nearest,
             memory_bytes: 1 << 20,
             pages: true,
@@ -464,6 +478,7 @@ mod tests {
         assert_eq!(parsed(text), Ok(expected));
         let restricted = parsed("nosuid,nodev,allow_suid,allow_dev").unwrap();
         assert!(!restricted.setuid && !restricted.devices);
+        assert_eq!(parsed("hard,restart,soft,norestart"), Ok(MountOptions::default()), "the last word counts");
         assert_eq!(parsed("retry=90s").unwrap().retry.time, Some(Duration::from_secs(90)));
     }
 
@@ -479,7 +494,7 @@ mod tests {
     fn options_of_other_file_systems_are_accepted() {
         for (line, without_effect) in [
             ("defaults,errors=remount-ro,acl,user_xattr,data=ordered,usrjquota=aquota.user,jqfmt=vfsv1", 4),
-            ("rw,hard,nointr,bg,rsize=1048576,wsize=1048576,vers=4.2,proto=tcp,timeo=600,retrans=2,sec=sys", 9),
+            ("rw,hard,nointr,bg,rsize=1048576,wsize=1048576,vers=4.2,proto=tcp,timeo=600,retrans=2,sec=sys", 8),
             ("allow_root,auto_unmount,default_permissions,uid=1000,umask=022,kernel_cache,reconnect,max_read=65536", 6),
             ("strictatime,mand,lazytime,iversion,silent,subtype=other", 3),
         ] {
