@@ -106,6 +106,13 @@ pub const QUEUE_BYTES_MAX: usize = 16 << 20;
 pub const LOSSES_MAX: usize = 32;
 pub const LOSS_PATHS_MAX: usize = 8;
 pub const LOSS_PATH_BYTES_MAX: usize = 512;
+/// The cluster keeps the replies of so many mounts whose sessions have expired.
+pub const ENDED_SESSIONS_MAX: usize = 256;
+/// The cluster remembers so many programs that mounts refuse, or have restarted.
+pub const INCIDENTS_MAX: usize = 256;
+/// One report of a mount has so many programs of each of these kinds, with names of at most so many bytes.
+pub const REPORTED_PROGRAMS_MAX: usize = 64;
+pub const PROGRAM_NAME_BYTES_MAX: usize = 255;
 /// How long such a mount may be silent, in nanoseconds. A shorter time could pass during an election.
 pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
 

@@ -126,6 +126,9 @@ impl State {
             ("queues", self.delegations.queues.sum_is_correct()),
             ("schedules", self.snapshots.schedules.sum_is_correct()),
             ("lifetimes", self.lifetimes.sum_is_correct()),
+            ("courtesies", self.outages.courtesies.sum_is_correct()),
+            ("ended sessions", self.outages.ended.sum_is_correct()),
+            ("incidents", self.outages.incidents.sum_is_correct()),
         ];
         sums.iter().try_for_each(|(map, valid)| ensure("I11", *valid, || format!("wrong sum of {map}")))
     }
@@ -296,7 +299,7 @@ impl State {
     }
 
     fn check_sessions(&self) -> Result<(), Broken> {
-        for (id, session) in self.sessions.iter() {
+        for (id, session) in self.sessions.iter().chain(self.outages.ended.iter()) {
             let kept = self.replies.range((*id, Sequence(0))..=(*id, Sequence(u64::MAX)));
             let (mut count, mut valid) = (0_u64, true);
             for ((_, sequence), _) in kept {
@@ -308,7 +311,13 @@ impl State {
         }
         let stray = self.lifetimes.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
-        let stray = self.replies.iter().find(|((id, _), _)| !self.session_exists(*id));
+        let stray = self.outages.courtesies.iter().find(|(id, _)| !self.session_exists(**id));
+        ensure("I20", stray.is_none(), || format!("courtesy of a missing session: {stray:?}"))?;
+        let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
+        let stray = fenced.find(|(_, incident)| !self.session_exists(incident.session));
+        ensure("I20", stray.is_none(), || format!("fenced program of a missing session: {stray:?}"))?;
+        let stray =
+            self.replies.iter().find(|((id, _), _)| !self.session_exists(*id) && !self.outages.ended.contains(id));
         ensure("I8", stray.is_none(), || format!("reply of a missing session: {stray:?}"))
     }
 

@@ -44,6 +44,7 @@ pub use interface::command::*;
 pub use interface::delegation::*;
 pub use interface::event::*;
 pub use interface::loss::*;
+pub use interface::outage::*;
 pub use interface::query::*;
 pub use interface::reply::*;
 pub use interface::rewrite::*;

@@ -310,6 +310,7 @@ impl Shadow {
             | Query::SnapshotSizes
             | Query::SnapshotSettings
             | Query::Losses
+            | Query::Incidents
             | Query::HiddenSnapshots => None,
         }
     }

@@ -10,8 +10,9 @@
 //! [`LISTENED_FOR`] without a break, or for the lifetime that the session has chosen.
 //! Cost: after a break, the locks of a dead mount are held for that much longer.
 //!
-//! A mount that writes behind loses changes with its session. So that session lives for [`COURTESY_NS`], unless somebody
-//! needs what it has. Cost: files that are deleted meanwhile keep their space, so there is no courtesy on full disks.
+//! The programs of a mount lose locks and changes with its session. So that session lives for [`COURTESY_NS`], unless
+//! somebody needs what it has. Cost: files that are deleted meanwhile keep their space, so there is no courtesy on full
+//! disks.
 //!
 //! After a downtime of the whole cluster, cluster time jumps forward (`raft::members::downtime`). Sessions survive
 //! that: each client then has the full lifetime of a session to return.

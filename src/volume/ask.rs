@@ -77,6 +77,7 @@ within! { Answer:
     Answer::Details(details) => details, Details;
     Answer::Delegations(all) => all, Vec<DelegationEntry>;
     Answer::Losses(all) => all, Vec<Loss>;
+    Answer::Incidents(all) => all, Vec<Incident>;
     Answer::Snapshots(all) => all, Vec<SnapshotEntry>;
     Answer::SnapshotSizes(sizes) => sizes, BTreeMap<LogIndex, SnapshotSize>;
     Answer::SnapshotSettings(settings) => settings, SnapshotSettings;

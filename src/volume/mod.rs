@@ -161,6 +161,12 @@ impl Volume {
         self.shared.submit(Some(session), Credentials::default(), sign, Bytes::new(), deadline).await.map(drop)
     }
 
+    /// Let the sessions of this volume outlast a silence of up to ten minutes, unless another client needs what they
+    /// hold. Call this before the first command.
+    pub fn request_courtesy(&self) {
+        self.shared.current.wants_courtesy.store(true, Relaxed);
+    }
+
     /// From now on, a command may complete before it is durable. Its reply then has a lower version, change index or
     /// fencing token than the real one, and so may attributes. Those in listings may lack such commands. Must be called
     /// within a tokio runtime.

@@ -79,6 +79,9 @@ impl State {
     }
 
     fn apply_in_session(&mut self, entry: &Entry, request: &Request, body_length: u64) -> Outcome {
+        if let Some(ended) = self.outages.ended.get(&request.session) {
+            return self.outcome_after_end(ended, request);
+        }
         let session = self.renew_session(entry, request)?;
         if let Command::Queued(queued) = &request.command {
             self.check_form(&request.command, body_length)?;
@@ -179,6 +182,8 @@ impl State {
                 self.put_file(entry, source, (*parent, name), *expected, *expiry, *mode)
             }
             Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
+            Command::RequestCourtesy => self.request_courtesy(entry),
+            Command::ReportPrograms { fenced, restarted } => self.report_programs(entry, fenced, restarted),
             Command::Barrier => Ok(Reply::Done),
             Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),
             Command::Snapshot(command) => self.apply_snapshot_command(entry, command),

@@ -1,33 +1,61 @@
-//! A holder that is silent beyond its lifetime is *overdue*. It may have queued changes, so the leader lets its session
-//! live on while nobody needs anything of it. Whoever does need something waits no longer than without this courtesy.
+//! A mount that is silent beyond its lifetime is *overdue*. Its programs would lose their locks and queued changes with
+//! its session, so the leader lets the session live on while nobody needs anything of it. Whoever does need something
+//! waits no longer than without this courtesy.
 
-use crate::state::State;
-use crate::{Blocked, COURTESY_FORMAT, Cause, Ino, LockHolder, SessionId};
+use crate::state::outages::Courtesy;
+use crate::state::{Entry, State};
+use crate::{Blocked, COURTESY_FORMAT, Cause, Ino, LockHolder, LogIndex, Outcome, Reply, SessionId};
 
 impl State {
-    /// Whether this session has a delegation, and nobody waits for its inodes, its locks or its ephemeral files.
+    /// Whether this is the session of a mount, and nobody waits for its inodes, its locks or its ephemeral files.
     pub fn deserves_courtesy(&self, session: SessionId) -> bool {
-        let Some(delegation) = self.delegations.active.get(&session) else { return false };
+        // Mounts of earlier releases request no courtesy, but get it while they have a delegation.
+        let is_granted = match self.delegations.active.get(&session) {
+            Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
+            None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
+        };
         let has_other_waiters = |ino| self.locks.waiting(ino).any(|waiter| waiter.session != session);
         // Others may watch an ephemeral file without a request: it tells them that its client runs.
         let mut ephemerals = self.derived.ephemerals.range((session, Ino(0))..=(session, Ino(u64::MAX)));
-        self.format >= COURTESY_FORMAT
-            && !delegation.is_awaited()
-            && !self.locks.inodes_of(session).any(has_other_waiters)
-            && ephemerals.next().is_none()
+        is_granted && !self.locks.inodes_of(session).any(has_other_waiters) && ephemerals.next().is_none()
     }
 
     pub(crate) fn is_overdue(&self, id: SessionId) -> bool {
         self.sessions.get(&id).is_some_and(|session| self.deadline_of(id, session) <= self.cluster)
     }
 
-    /// The delegation of an overdue session whose lock is in the way of this one. A request that does not wait for the
-    /// lock leaves no trace, so it must recall that delegation.
+    pub(super) fn request_courtesy(&mut self, entry: &Entry) -> Outcome {
+        self.outages.courtesies.insert(entry.session, Courtesy::Granted);
+        Ok(Reply::Done)
+    }
+
+    /// The mount of this session was heard.
+    pub(super) fn restore_courtesy(&mut self, session: SessionId) {
+        if self.outages.courtesies.get(&session) == Some(&Courtesy::Withdrawn) {
+            self.outages.courtesies.insert(session, Courtesy::Granted);
+        }
+    }
+
+    pub(super) fn withdraw_courtesy(&mut self, session: SessionId) {
+        if self.courtesy_in_use(session).is_some() {
+            self.outages.courtesies.insert(session, Courtesy::Withdrawn);
+        }
+    }
+
+    /// `None`: this is no session of an overdue mount.
+    pub(super) fn courtesy_in_use(&self, session: SessionId) -> Option<Courtesy> {
+        self.outages.courtesies.get(&session).copied().filter(|_| self.is_overdue(session))
+    }
+
+    /// The overdue mount whose lock is in the way of this one. A request that does not wait for the lock leaves no
+    /// trace, so it must recall the mount's delegation, or else its courtesy.
     pub(crate) fn overdue_lock_holder(&self, ino: Ino, wanted: LockHolder) -> Option<Blocked> {
         let holder = self.locks.test(ino, wanted).ok()??.session;
         if self.format < COURTESY_FORMAT || holder == wanted.session || !self.is_overdue(holder) {
             return None;
         }
-        self.delegations.blocked(holder, Cause::Inode(ino))
+        let cause = Cause::Inode(ino);
+        let of_session = self.courtesy_in_use(holder).map(|_| Blocked { delegation: LogIndex(holder.0), cause });
+        self.delegations.blocked(holder, cause).or(of_session)
     }
 }

@@ -10,6 +10,7 @@ pub mod events;
 pub mod exchange;
 pub mod expiry;
 pub mod grants;
+pub mod incidents;
 pub mod locking;
 pub mod losses;
 pub mod members;

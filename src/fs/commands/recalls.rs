@@ -1,14 +1,19 @@
-//! An ordinary command that needs a borrowed inode is refused, and recalls the delegation.
+//! An ordinary command that needs a borrowed inode is refused, and recalls the delegation. The
+//! [courtesy](super::courtesy) of an overdue mount is recalled in the same way.
 
 use crate::interface::description::Operand;
 use crate::state::State;
 use crate::state::delegations::Delegation;
-use crate::{Blocked, Cause, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply, SnapshotCommand};
+use crate::state::outages::Courtesy;
+use crate::{Blocked, Cause, Command, Ino, LogIndex, NodeCommand, Outcome, Refusal, Reply, SessionId, SnapshotCommand};
 
 impl State {
     /// Whether a client waits for it. `None`: the delegation has ended, or has not begun in this state.
     pub fn is_recalled(&self, delegation: LogIndex) -> Option<bool> {
-        Some(self.delegations.find(delegation)?.1.is_awaited())
+        match self.delegations.find(delegation) {
+            Some((_, found)) => Some(found.is_awaited()),
+            None => Some(self.courtesy_in_use(SessionId(delegation.0))? == Courtesy::Withdrawn),
+        }
     }
 
     /// The delegations that have this inode, or something below it.
@@ -22,6 +27,7 @@ impl State {
         if let Some((session, found)) = self.delegations.find(delegation).filter(|(_, found)| !found.is_awaited()) {
             self.delegations.active.insert(session, Delegation { recalled: Some(cause), ..found.clone() });
         }
+        self.withdraw_courtesy(SessionId(delegation.0));
         Ok(Reply::Done)
     }
 

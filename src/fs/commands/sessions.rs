@@ -3,11 +3,14 @@
 //! Every request renews its session. The time since the last request is measured in cluster time. Only an `EndSession`
 //! of the leader ends an idle session, and apply checks it again: a session whose client has returned in the meantime
 //! continues. When a session ends, its locks, its holds on orphans and its ephemeral files are removed.
+//!
+//! The replies of a mount outlast the expiry of its session. So a call that has waited through an outage still learns
+//! whether it was executed.
 
 use crate::state::records::Session;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, Command, Ino, LossCause, Outcome, Refusal, Reply, Request, Sequence, SessionId};
-use keelfs_base::limits::{SESSION_LABEL_BYTES_MAX, SESSION_LIFETIMES_NS, SESSIONS_MAX};
+use keelfs_base::limits::{ENDED_SESSIONS_MAX, SESSION_LABEL_BYTES_MAX, SESSION_LIFETIMES_NS, SESSIONS_MAX};
 
 impl State {
     pub fn session_exists(&self, session: SessionId) -> bool {
@@ -37,6 +40,7 @@ impl State {
         let mut session = self.sessions.get(&request.session).ok_or(Refusal::SessionEnded)?.clone();
         if self.renews(request) {
             session.last_seen = entry.now;
+            self.restore_courtesy(request.session);
         }
         session.first_outstanding = session.first_outstanding.max(request.first_outstanding);
         let deleted = self.delete_replies(request.session, session.first_outstanding);
@@ -81,6 +85,7 @@ impl State {
     }
 
     pub(super) fn close_session(&mut self, entry: &Entry) -> Outcome {
+        self.delete_all_replies(entry.session);
         self.end_session(entry, entry.session);
         Ok(Reply::Done)
     }
@@ -88,15 +93,55 @@ impl State {
     /// End an idle session, as proposed by the leader, unless it has been active since `last_seen`.
     pub(super) fn end_idle_session(&mut self, entry: &Entry, id: SessionId, last_seen: ClusterTime) -> Outcome {
         let is_idle = |session: &Session| session.last_seen == last_seen && self.deadline_of(id, session) <= entry.now;
-        if self.sessions.get(&id).is_some_and(is_idle) {
-            self.end_session(entry, id);
+        let Some(session) = self.sessions.get(&id).cloned().filter(is_idle) else { return Ok(Reply::Done) };
+        if self.outages.courtesies.contains(&id) {
+            self.keep_ended_session(id, session);
+        } else {
+            self.delete_all_replies(id);
         }
+        self.end_session(entry, id);
         Ok(Reply::Done)
     }
 
-    fn end_session(&mut self, entry: &Entry, id: SessionId) {
+    fn keep_ended_session(&mut self, id: SessionId, session: Session) {
+        let ended = &mut self.outages.ended;
+        ended.insert(id, session);
+        let oldest = ended.iter().min_by_key(|(_, session)| session.last_seen).map(|(id, _)| *id);
+        if ended.len() > ENDED_SESSIONS_MAX
+            && let Some(oldest) = oldest
+        {
+            ended.remove(&oldest);
+            self.delete_all_replies(oldest);
+        }
+    }
+
+    /// The result of a request that arrives after the expiry of its session, whose replies are kept.
+    pub(super) fn outcome_after_end(&self, ended: &Session, request: &Request) -> Outcome {
+        match request.command {
+            // A queue has numbers of its own, and no replies.
+            Command::Queued(_) => Err(Refusal::SessionEnded),
+            _ if request.sequence < ended.first_outstanding => Err(Refusal::SessionEnded),
+            // What these have done has ended with the session. Their replies would say that it lasts.
+            Command::KeepAlive { .. }
+            | Command::Lock { .. }
+            | Command::CancelLock { .. }
+            | Command::MakeNameless { .. }
+            | Command::Stage { .. } => Err(Refusal::SessionEndedBefore),
+            _ => {
+                let kept = self.replies.get(&(request.session, request.sequence));
+                kept.cloned().unwrap_or(Err(Refusal::SessionEndedBefore))
+            }
+        }
+    }
+
+    fn delete_all_replies(&mut self, id: SessionId) {
         self.delete_replies(id, Sequence(u64::MAX));
         self.replies.remove(&(id, Sequence(u64::MAX)));
+    }
+
+    fn end_session(&mut self, entry: &Entry, id: SessionId) {
+        self.outages.courtesies.remove(&id);
+        self.remove_fenced_programs(id);
         self.revoke_delegation(id, LossCause::SessionEnded);
         self.delegations.queues.remove(&id);
         // Before the ephemeral files, so that the session does not become a holder of the orphans that their removal

@@ -6,6 +6,7 @@
 //! command holds only their length.
 
 use super::delegation::{Blocked, Grant};
+use super::outage::HitProgram;
 use super::rewrite::Rewrite;
 use super::snapshot::SnapshotCommand;
 use super::transaction::Transaction;
@@ -307,6 +308,15 @@ pub enum Command {
     // --- since format 12
     /// Proposed by the leader. It changes nothing that a client can see.
     Rewrite(Rewrite),
+
+    // --- since format 13
+    /// The session of this request is that of a mount: it may outlive its lifetime while nobody needs anything of it.
+    RequestCourtesy,
+    /// A mount tells all programs that it refuses now, and those that it has restarted since its last report.
+    ReportPrograms {
+        fenced: Vec<HitProgram>,
+        restarted: Vec<HitProgram>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 pub const DELEGATIONS_FORMAT: u32 = 9;
 /// The first format in which a silent holder keeps what nobody needs, and in which losses are recorded.
 pub const COURTESY_FORMAT: u32 = 11;
-/// How long a holder may be silent if nobody needs what it has, in nanoseconds. The term is from Linux's NFS server.
+/// How long a mount may be silent if nobody needs what it has, in nanoseconds. The term is from Linux's NFS server.
 pub const COURTESY_NS: u64 = 600_000_000_000;
 /// How long others wait for a silent holder by default, and at most if its key is limited, in nanoseconds. It is below
 /// the timeout of other clients, so their calls wait and then succeed.
@@ -31,7 +31,8 @@ pub struct Grant {
 /// What a request waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
-    /// The entry with the first grant of the delegation.
+    /// The entry with the first grant of the delegation. If a silent mount has only a lock that is in the way: the
+    /// entry that has opened its session.
     pub delegation: LogIndex,
     pub cause: Cause,
 }

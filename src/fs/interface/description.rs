@@ -3,6 +3,7 @@
 
 use super::command::{AllocateMode, Command, LockMode, Queued, QueuedStep, RenameMode, RestoreStep};
 use super::delegation::{Blocked, COURTESY_FORMAT, Cause, DELEGATIONS_FORMAT};
+use super::outage::OUTAGES_FORMAT;
 use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
@@ -418,6 +419,16 @@ impl Command {
             Command::ReportLoss { .. } => Description {
                 format: COURTESY_FORMAT,
                 senders: Senders::Writers,
+                operands: Vec::new(),
+                touches_more: false,
+                body_length: 0,
+                grows: false,
+                effort: Effort::Nothing,
+                event: Follows::Nothing,
+            },
+            Command::RequestCourtesy | Command::ReportPrograms { .. } => Description {
+                format: OUTAGES_FORMAT,
+                senders: Senders::Readers,
                 operands: Vec::new(),
                 touches_more: false,
                 body_length: 0,

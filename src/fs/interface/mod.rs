@@ -6,6 +6,7 @@ pub mod delegation;
 pub mod description;
 pub mod event;
 pub mod loss;
+pub mod outage;
 pub mod query;
 pub mod query_description;
 pub mod queueing;

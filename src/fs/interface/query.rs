@@ -3,6 +3,7 @@
 use super::command::{LockMode, LockOwner, LockRange, Quota};
 use super::delegation::DelegationEntry;
 use super::loss::Loss;
+use super::outage::Incident;
 use super::snapshot::{Differences, SnapshotEntry, SnapshotSettings, SnapshotSize};
 use super::types::{Attributes, Ino, LogIndex, Name, SessionId};
 use bytes::Bytes;
@@ -77,6 +78,8 @@ pub enum Query {
     EmptyBlock { ino: Ino, offset: u64 },
     /// The path of an empty directory `.snapshots`, which hides snapshots and has no use. → [`Answer::Bytes`]
     HiddenSnapshots,
+    /// → [`Answer::Incidents`]
+    Incidents,
 }
 
 impl Query {
@@ -106,6 +109,7 @@ impl Query {
             | Query::Sessions { .. }
             | Query::HiddenSnapshots
             | Query::Losses
+            | Query::Incidents
             | Query::Delegations
             | Query::SnapshotSizes
             | Query::SnapshotSettings
@@ -158,6 +162,8 @@ pub enum Answer {
     SnapshotSettings(SnapshotSettings),
     Differences(Differences),
     Losses(Vec<Loss>),
+    /// Oldest first.
+    Incidents(Vec<Incident>),
 }
 
 impl Answer {
@@ -185,7 +191,8 @@ impl Answer {
             | Answer::SnapshotSizes(_)
             | Answer::SnapshotSettings(_)
             | Answer::Differences(_)
-            | Answer::Losses(_) => {}
+            | Answer::Losses(_)
+            | Answer::Incidents(_) => {}
         }
         self
     }

@@ -163,6 +163,7 @@ impl Query {
             | Query::Delegations
             | Query::SnapshotSizes
             | Query::Losses
+            | Query::Incidents
             | Query::HiddenSnapshots => {
                 QueryDescription { is_new: true, may_take_long: true, answer_bytes_max: None, needs: Needs::Nothing }
             }

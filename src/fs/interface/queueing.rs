@@ -119,6 +119,8 @@ impl Command {
             | Command::Barrier
             | Command::Queued(_)
             | Command::ReportLoss { .. }
+            | Command::RequestCourtesy
+            | Command::ReportPrograms { .. }
             | Command::Recall(_)
             | Command::Rewrite(_)
             | Command::Snapshot(_) => return None,

@@ -114,4 +114,8 @@ pub enum Refusal {
     /// Since format 10.
     #[error("{0}")]
     NoSnapshot(Shortage),
+    /// As `SessionEnded`, but no copy of the request has had a lasting effect. Only a session that has requested
+    /// courtesy gets this. Since format 13.
+    #[error("the session has ended before the request")]
+    SessionEndedBefore,
 }

@@ -49,6 +49,7 @@ impl State {
             Query::Quotas { below, after, limit } => self.quotas_below(*below, *after, *limit).map(Answer::Quotas),
             Query::Delegations => Ok(Answer::Delegations(self.list_delegations())),
             Query::Losses => Ok(Answer::Losses(self.losses())),
+            Query::Incidents => Ok(Answer::Incidents(self.incidents().cloned().collect())),
             Query::Details { ino } => self.details(*ino).map(Answer::Details),
             Query::Path { ino } => self.path_to(*ino).map(|path| Answer::Bytes(path.into())).ok_or(Refusal::NoSuchName),
         }

@@ -21,11 +21,11 @@ impl State {
 
     pub(super) fn blockers_within(&self, root: Ino, query: &Query, holder: SessionId) -> Vec<Blocked> {
         let all = &self.delegations;
-        if all.active.iter().all(|(id, _)| *id == holder) || bugs::is_enabled(Bug::ReadWithoutRecall) {
-            return Vec::new();
+        let mut blockers = Vec::new();
+        if all.active.iter().any(|(id, _)| *id != holder) && !bugs::is_enabled(Bug::ReadWithoutRecall) {
+            let held = |ino| all.blocked(all.holder(ino).filter(|id| *id != holder)?, Cause::Inode(ino));
+            blockers.extend(self.needed_by(root, query).into_iter().filter_map(held));
         }
-        let held = |ino| all.blocked(all.holder(ino).filter(|id| *id != holder)?, Cause::Inode(ino));
-        let mut blockers: Vec<Blocked> = self.needed_by(root, query).into_iter().filter_map(held).collect();
         if let Query::TestLock { ino, session, owner, range, mode } = *query {
             blockers.extend(self.overdue_lock_holder(ino, LockHolder { session, owner, range, mode, pid: 0 }));
         }

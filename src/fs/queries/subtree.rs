@@ -94,6 +94,8 @@ impl State {
                 | Command::KeepAlive { .. }
                 | Command::SetLifetime { .. }
                 | Command::ReportLoss { .. }
+                | Command::RequestCourtesy
+                | Command::ReportPrograms { .. }
                 | Command::CloseSession,
             ) => Dependent { value: Ok(command.clone()), dependencies: Some(Vec::new()) },
             (Ok(subtree), _) => subtree.admit(command),
@@ -101,9 +103,10 @@ impl State {
         }
     }
 
-    /// The text that a client gave to describe its session.
+    /// The text that a client gave to describe its session. Also of an ended session whose replies are kept.
     pub fn session_label(&self, session: SessionId) -> Option<&str> {
-        self.sessions.get(&session).map(|session| &*session.label)
+        let found = self.sessions.get(&session).or_else(|| self.outages.ended.get(&session));
+        found.map(|session| &*session.label)
     }
 }
 
@@ -236,7 +239,7 @@ impl Subtree<'_> {
             Query::Xattr { name, .. } if names_sessions(name) => Err(Refusal::NotPermitted),
             Query::Usage => Ok(Answer::Usage(Usage::default())),
             // They name other clients, and files by their full paths.
-            Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses => {
+            Query::Sessions { .. } | Query::Locks { .. } | Query::Delegations | Query::Losses | Query::Incidents => {
                 Err(Refusal::NotPermitted)
             }
             Query::SnapshotSizes | Query::SnapshotSettings | Query::HiddenSnapshots => Err(Refusal::NotPermitted),
@@ -340,6 +343,7 @@ impl Subtree<'_> {
             | Answer::Quotas(_)
             | Answer::Delegations(_)
             | Answer::Losses(_)
+            | Answer::Incidents(_)
             | Answer::Snapshots(_)
             | Answer::SnapshotSizes(_)
             | Answer::SnapshotSettings(_)
@@ -443,6 +447,8 @@ fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::CloseSession
         | Command::SetLifetime { .. }
         | Command::ReportLoss { .. }
+        | Command::RequestCourtesy
+        | Command::ReportPrograms { .. }
         | Command::Stage { .. }
         | Command::Barrier => false,
         // The node refuses these for all clients.
@@ -508,6 +514,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         // `KeepAlive` names orphans that this session does not have open. It can release only its own.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
         Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier | Command::Snapshot(_) => Vec::new(),
+        Command::RequestCourtesy | Command::ReportPrograms { .. } => Vec::new(),
         Command::Closed { inodes } => inodes.iter_mut().collect(),
         // The state machine accepts only pieces of the same session.
         Command::Transaction(transaction) => transaction.directories_mut(),

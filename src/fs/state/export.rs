@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
-//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Schedules?, (Snapshot, Older*)*, End
+//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Courtesies*, Ended*, Incidents*, Schedules?,
+//! (Snapshot, Older*)*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -17,11 +18,12 @@ use super::delegations::{Delegation, Delegations, Queue, Share};
 use super::inode::Inode;
 use super::locks::InodeLocks;
 use super::older::Older;
+use super::outages::{Courtesy, Outages};
 use super::records::{Dentry, Extent, NodeRecord, Session};
 use super::snapshots::{Counters, Record, Snapshots};
 use crate::{
-    Broken, ClusterTime, FORMAT, FORMAT_MIN, Ino, LogIndex, Loss, Name, Outcome, Quota, Reply, SNAPSHOTS_FORMAT,
-    Schedule, Sequence, SessionId, Timestamp,
+    Broken, ClusterTime, FORMAT, FORMAT_MIN, Incident, Ino, LogIndex, Loss, Name, Outcome, Quota, Reply,
+    SNAPSHOTS_FORMAT, Schedule, Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -65,6 +67,10 @@ pub enum Item {
     Losses(Vec<Loss>),
     /// Since format 12.
     Corrections(Vec<(Ino, u128)>),
+    /// These three since format 13.
+    Courtesies(Vec<(SessionId, Courtesy)>),
+    Ended(Vec<(SessionId, Session)>),
+    Incidents(Vec<((LogIndex, u32), Incident)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,6 +127,7 @@ impl State {
             .chain(batches(shares.iter().map(|(key, share)| (*key, *share)), |_| 0).map(Item::Shares))
             .chain(batches(losses.iter().map(|(_, loss)| loss.clone()), loss_bytes).map(Item::Losses))
             .chain(batches(self.corrections.iter().map(|(ino, it)| (*ino, *it)), |_| 0).map(Item::Corrections))
+            .chain(outage_items(&self.outages))
             .chain((self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect())))
             .chain(snapshots)
             .chain(once(Item::End))
@@ -137,6 +144,17 @@ impl State {
             hash: self.hash(),
         }
     }
+}
+
+fn outage_items(Outages { courtesies, ended, incidents }: &Outages) -> impl Iterator<Item = Item> + '_ {
+    let courtesies = courtesies.iter().map(|(id, courtesy)| (*id, *courtesy));
+    let ended = ended.iter().map(|(id, session)| (*id, session.clone()));
+    let incidents = incidents.iter().map(|(key, incident)| (*key, incident.clone()));
+    let incident_bytes = |incident: &Incident| incident.label.len().saturating_add(incident.program.name.len());
+    batches(courtesies, |_| 0)
+        .map(Item::Courtesies)
+        .chain(batches(ended, |(_, session)| session.label.len()).map(Item::Ended))
+        .chain(batches(incidents, move |(_, incident)| incident_bytes(incident)).map(Item::Incidents))
 }
 
 /// Upper estimate of the encoded size of one lock, in bytes.
@@ -296,6 +314,9 @@ impl State {
             Item::Shares(items) => self.delegations.shares.extend(items.into_iter()),
             Item::Losses(items) => self.delegations.losses.extend(items.into_iter().map(|loss| (loss.session, loss))),
             Item::Corrections(items) => self.corrections.extend(items.into_iter()),
+            Item::Courtesies(items) => self.outages.courtesies.extend(items.into_iter()),
+            Item::Ended(items) => self.outages.ended.extend(items.into_iter()),
+            Item::Incidents(items) => self.outages.incidents.extend(items.into_iter()),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

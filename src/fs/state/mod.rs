@@ -18,6 +18,7 @@ pub mod inode;
 pub mod last_parents;
 pub mod locks;
 pub mod older;
+pub mod outages;
 pub mod packed_map;
 pub mod records;
 pub mod snapshots;
@@ -41,6 +42,7 @@ use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{BODY_BYTES_MAX, SESSION_TTL_NS};
 use last_parents::LastParents;
 use locks::Locks;
+use outages::Outages;
 use records::{Dentry, Extent, NodeRecord, Session};
 use snapshots::Snapshots;
 use totals::{Counted, Total, Totals};
@@ -58,7 +60,8 @@ use totals::{Counted, Total, Totals};
 ///     cover. Corrections belong to existing inodes.
 /// I7  An inode without a name is an orphan. It counts the sessions that hold it; these exist, and there is at least
 ///     one.
-/// I8  Kept replies belong to existing sessions, are not below `first_outstanding`, and are counted and bounded.
+/// I8  Kept replies belong to sessions that exist or are kept as ended, are not below `first_outstanding`, and are
+///     counted and bounded.
 /// I9  `version` ≤ `change` ≤ the applied index, for each inode.
 /// I10 The derived indexes equal those computed from the replicated maps (see `derived`).
 /// I11 The sum of every map is that of its items (see `hashed_map`).
@@ -71,7 +74,7 @@ use totals::{Counted, Total, Totals};
 /// I17 Every allocated node id is below `next_node`, which only rises.
 /// I18 No two regular files have the same version.
 /// I19 Quotas belong to existing directories, and limit something.
-/// I20 Lifetimes belong to existing sessions.
+/// I20 Lifetimes, courtesies and fenced programs belong to existing sessions.
 /// I21 Queues belong to existing sessions, delegations to queues, and shares to delegations, which count them. At most
 ///     one session holds an inode.
 /// I22 Snapshots have different names and numbers. The tree of each has the hash that it had when it was taken, and
@@ -111,6 +114,8 @@ pub struct State {
     pub(super) snapshots: Snapshots<State>,
     /// For [`State::data_fingerprint`], of the files that were rewritten. Since format 12.
     pub(super) corrections: HashedMap<Ino, u128>,
+    /// Since format 13.
+    pub(super) outages: Outages,
     /// This is the tree of a snapshot. Its lookups find only [lasting](Inode::is_lasting) inodes.
     pub(super) is_snapshot: bool,
     pub(super) derived: Derived,
@@ -190,6 +195,7 @@ impl State {
             delegations: Delegations::default(),
             snapshots: Snapshots::default(),
             corrections: HashedMap::default(),
+            outages: Outages::default(),
             is_snapshot: false,
             events: Events::default(),
             derived: Derived::default(),
@@ -240,7 +246,8 @@ impl State {
                     _ => {
                         let losses = self.delegations.losses.digest();
                         let hash = hash_of(&(hash, self.delegations.digests(), self.snapshots.digest(), losses));
-                        self.with_corrections(hash)
+                        let hash = self.with_corrections(hash);
+                        if format < crate::OUTAGES_FORMAT { hash } else { hash_of(&(hash, self.outages.digests())) }
                     }
                 }
             }

@@ -19,6 +19,8 @@ const ITEMS_9: &str = include_str!("items-9.hex");
 const ITEMS_10: &str = include_str!("items-10.hex");
 const ITEMS_11: &str = include_str!("items-11.hex");
 const ITEMS_12: &str = include_str!("items-12.hex");
+const ITEMS_13: &str = include_str!("items-13.hex");
+const STATE_HASH_13: &str = "";
 const STATE_HASH_12: &str = "c57d98b31e293c30ecf953185d14a8aa";
 const STATE_HASH_11: &str = "243565eed368738d52c7b0586b441e84";
 const STATE_HASH_10: &str = "5fec21d1d724572e39ddfa0c62d743f1";
@@ -242,6 +244,12 @@ fn rewrite(ino: Ino, index: LogIndex) -> Command {
     Command::Rewrite(Rewrite { ino, extents: vec![CopiedExtent { start: 3, length: 4, index, offset: 3 }] })
 }
 
+fn since_format_13() -> Vec<Command> {
+    let hit = |harm| HitProgram { name: "a".into(), harm };
+    let fenced = vec![hit(Harm::LostLock), hit(Harm::LostChanges)];
+    vec![Command::RequestCourtesy, Command::ReportPrograms { fenced, restarted: vec![hit(Harm::DeadMount)] }]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -260,6 +268,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_10(),
         since_format_11(),
         vec![rewrite(Ino(2), LogIndex(300))],
+        since_format_13(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -313,8 +322,9 @@ fn old_snapshots_can_be_read_and_have_the_same_hash() {
 fn a_snapshot_has_the_current_format_of_the_cluster() {
     let mut state = sample();
     let mut apply = |request: Request| {
-        let stamp =
-            Stamp { index: LogIndex(state.applied().0 + 1), cluster: state.cluster_time(), wall: state.wall_time() };
+        let is_expiry = matches!(request.command, Command::EndSession { .. });
+        let cluster = ClusterTime(state.cluster_time().0 + if is_expiry { 60 * SECOND } else { 0 });
+        let stamp = Stamp { index: LogIndex(state.applied().0 + 1), cluster, wall: state.wall_time() };
         state.apply(stamp, &request, request.command.body_length()).unwrap();
         state.clone()
     };
@@ -365,7 +375,15 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let ino = Ino(apply(as_root(110, make)).next_ino - 1);
     let written = apply(as_root(111, Command::Append { ino, length: 9 })).applied();
     compare_state(&apply(Request::sessionless(rewrite(ino, written))), ITEMS_12, STATE_HASH_12);
-    assert_eq!(apply(raise(2)).format(), 12, "the format never falls");
+    apply(raise(13));
+    let opened = apply(Request::sessionless(Command::OpenSession { label: "expired".into() }));
+    let (expired, last_seen) = (SessionId(opened.applied().0), opened.cluster_time());
+    apply(request(expired, 1, 1, USER, Command::RequestCourtesy));
+    (112..).zip(since_format_13()).for_each(|(sequence, command)| drop(apply(as_root(sequence, command))));
+    let ended = apply(Request::sessionless(Command::EndSession { session: expired, last_seen }));
+    assert_eq!(ended.outages.ended.len(), 1);
+    compare_state(&ended, ITEMS_13, STATE_HASH_13);
+    assert_eq!(apply(raise(2)).format(), 13, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");
@@ -421,5 +439,6 @@ fn old_replies_can_be_read() {
     let outcomes = replies.into_iter().map(Ok).chain(refusals.into_iter().map(Err));
     let since_format_10 = [Shortage::Count, Shortage::Memory, Shortage::Disks].map(Refusal::NoSnapshot);
     let outcomes: Vec<Outcome> = outcomes.chain(since_format_7.map(Ok)).chain(since_format_10.map(Err)).collect();
+    let outcomes = [outcomes, vec![Err(Refusal::SessionEndedBefore)]].concat();
     compare(OUTCOMES, &outcomes);
 }

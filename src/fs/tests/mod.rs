@@ -20,6 +20,7 @@ mod exchange;
 mod formats;
 mod listings;
 mod nodes;
+mod outages;
 mod samples;
 mod scale;
 mod snapshots;

@@ -36,6 +36,7 @@ fn queries(ino: Ino) -> Vec<Query> {
         Query::Losses,
         Query::EmptyBlock { ino, offset: 0 },
         Query::HiddenSnapshots,
+        Query::Incidents,
     ];
     lookups.into_iter().chain(xattrs).chain(others).collect()
 }

@@ -37,7 +37,7 @@ pub fn of_refusal(refusal: &Refusal) -> Errno {
         Refusal::TooManyLocks => Errno::ENOLCK,
         // Returned if the name kept changing until the deadline. EBUSY would look like a version mismatch.
         Refusal::Raced => Errno::ETIMEDOUT,
-        Refusal::SessionEnded => Errno::EIO,
+        Refusal::SessionEnded | Refusal::SessionEndedBefore => Errno::EIO,
         Refusal::GivenUp | Refusal::Delegated(_) => Errno::ETIMEDOUT,
         Refusal::TooManySessions => Errno::EUSERS,
         Refusal::TooManyOutstanding => Errno::ENOBUFS,

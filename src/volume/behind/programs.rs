@@ -11,10 +11,13 @@ pub trait Programs: Send + Sync {
     fn note_queued(&self, thread: u32);
     /// All changes so far are durable.
     fn note_durable(&self);
-    /// The changes since then may be lost. Attributes of `borrowed` inodes may become older than they have been.
+    /// All changes so far are durable, except at most so many of the latest ones.
+    fn note_durable_except(&self, _latest: usize) {}
+    /// The changes that are not durable may be lost. Attributes of `borrowed` inodes may become older than they have been.
     fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]);
     /// The volume is closed, and its last changes are durable.
     fn note_closed(&self);
-    /// Whether this thread belongs to a program that may have lost changes. Then its changes and syncs fail.
+    /// Whether this thread belongs to a program that may have lost changes. Then its changes and syncs fail. This is
+    /// asked before each change that may be queued.
     fn has_lost(&self, thread: u32) -> BoxFuture<'_, bool>;
 }

@@ -152,10 +152,12 @@ impl Behind {
             Ok(receipt) => {
                 holder.queue.confirm(last, &load, received - sent.at);
                 holder.confirm(session.id, &flush.entries, receipt, sent, received);
-                if !holder.queue.changes_files()
-                    && let Some(programs) = self.programs.get()
-                {
-                    programs.note_durable();
+                match self.programs.get() {
+                    Some(programs) if holder.queue.changes_files() => {
+                        programs.note_durable_except(holder.queue.changes)
+                    }
+                    Some(programs) => programs.note_durable(),
+                    None => {}
                 }
             }
             Err(refusal) => {

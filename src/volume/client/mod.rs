@@ -212,6 +212,17 @@ impl Client {
         crate::ask::typed(self.ask_member(node, address, query, deadline).await?.ok()?).ok()
     }
 
+    /// The fenced and restarted programs that this member knows. `None`: it does not answer, or runs an earlier release.
+    pub async fn incidents_of(
+        &self,
+        node: NodeId,
+        address: SocketAddr,
+        deadline: Instant,
+    ) -> Option<Vec<fs::Incident>> {
+        let query = RunQuery { query: Query::Incidents, freshness: Freshness::Nearest, wait_ms: wait_ms(deadline) };
+        crate::ask::typed(self.ask_member(node, address, query, deadline).await?.ok()?).ok()
+    }
+
     /// Ask one member, once. The node of this process answers through memory.
     async fn ask_member<C: Call>(
         &self,
@@ -275,7 +286,11 @@ impl Client {
         // These harm nobody if they are late, and must not wait for a barrier.
         let is_harmless = matches!(
             request.command,
-            Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession | Command::Barrier
+            Command::OpenSession { .. }
+                | Command::RequestCourtesy
+                | Command::KeepAlive { .. }
+                | Command::CloseSession
+                | Command::Barrier
         );
         let heard = || self.inner.links.heard.lock().filter(|_| !is_harmless);
         let submit = |wait_ms| (Submit { request: request.clone(), wait_ms }, heard());
@@ -419,7 +434,7 @@ impl Client {
             match tried {
                 Ok((response, body)) => return Ok(Answered { response, body, uncertain, from: target }),
                 Err(TryError::Unreadable { why }) => return Err(Failure::Damaged(why)),
-                Err(TryError::Unsupported) if !uncertain => return Err(Refusal::Unsupported.into()),
+                Err(TryError::Unsupported) if !uncertain || !C::IS_COMMAND => return Err(Refusal::Unsupported.into()),
                 Err(TryError::Denied) => return Err(Refusal::NotPermitted.into()),
                 // This process is ending, so there is no other try.
                 Err(TryError::Stopped { why }) if matches!(target, Route::Here(_)) => {

@@ -191,6 +191,7 @@ fn queries() -> Vec<Query> {
         Query::Losses,
         Query::EmptyBlock { ino, offset: 3 },
         Query::HiddenSnapshots,
+        Query::Incidents,
     ]
 }
 
@@ -282,6 +283,13 @@ fn answers() -> Vec<Answer> {
         Answer::SnapshotSettings(fs::SnapshotSettings { schedules: vec![(name("a"), schedule)], memory_bytes_max: 6 }),
         Answer::Differences(fs::Differences { names: vec![differing], next: Some((Ino(5), 6)) }),
         Answer::Losses(vec![loss]),
+        Answer::Incidents(vec![fs::Incident {
+            session: fs::SessionId(3),
+            label: "a".into(),
+            time: fs::Timestamp { seconds: 4, nanos: 5 },
+            program: fs::HitProgram { name: "b".into(), harm: fs::Harm::LostChanges },
+            is_restarted: true,
+        }]),
     ]
 }
 

@@ -9,7 +9,7 @@ use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
 use keelfs_fs::{
     Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request,
-    Sequence,
+    Sequence, SessionId,
 };
 use keelfs_raft::{Replica, TryError, wall_clock};
 use std::future::pending;
@@ -56,7 +56,10 @@ impl Delegations {
         }
         if *last != blocked.delegation && self.replica.state().is_recalled(blocked.delegation) == Some(false) {
             self.propose_recall(blocked, deadline).await?;
-            *last = blocked.delegation;
+            // The courtesy of one session can be recalled in each of its outages.
+            if !self.replica.state().session_exists(SessionId(blocked.delegation.0)) {
+                *last = blocked.delegation;
+            }
         }
         drop(last);
         self.ended(blocked, deadline).await

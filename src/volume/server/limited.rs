@@ -195,7 +195,7 @@ impl Scope<'_> {
             Err(refusal) => (Err(refusal), None),
         };
         let blocks = |state: &State| {
-            if !state.has_delegations() {
+            if !state.has_delegations() && !matches!(query, Query::TestLock { .. }) {
                 return Vec::new();
             }
             match state.subtree(&self.limit.path, &orphans) {

@@ -50,7 +50,12 @@ pub(crate) async fn keep(volume: Weak<Shared>) {
         // If there is no session, this opens one.
         let (now, sign) = (Instant::now(), Command::KeepAlive { closed });
         match shared.submit(None, Credentials::default(), sign, Bytes::new(), now + ALIVE_TIME).await {
-            Ok(_) => last_sign = now,
+            Ok(_) => {
+                last_sign = now;
+                if let State::Live(session) = shared.current.state() {
+                    shared.current.request_courtesy(&session).await;
+                }
+            }
             Err(_) if matches!(shared.current.state(), State::Closed) => return,
             Err(failure) => {
                 tracing::warn!("cannot keep the session alive, trying again: {failure}");

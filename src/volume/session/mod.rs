@@ -18,6 +18,7 @@ use keelfs_fs::{Command, Credentials, Request, Sequence, SessionId};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
@@ -69,6 +70,8 @@ pub(super) struct Session {
     slid: Notify,
     /// The session was alive after this time since the boot.
     pub(super) confirmed: Mutex<std::time::Duration>,
+    /// The cluster knows that this is the session of a mount.
+    pub(super) has_courtesy: AtomicBool,
     /// Held by the first request that waits for a number. Thousands may wait, and each number is for one of them.
     front: tokio::sync::Mutex<()>,
 }
@@ -80,6 +83,7 @@ impl Session {
             window: Mutex::new(Window::new()),
             slid: Notify::new(),
             confirmed: Mutex::default(),
+            has_courtesy: AtomicBool::new(false),
             front: Default::default(),
         })
     }

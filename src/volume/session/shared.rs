@@ -99,6 +99,10 @@ impl Shared {
                 self.current.ended(&session, self.opens.lock().len());
                 if uncertain { Err(Failure::Unknown) } else { Ok(None) }
             }
+            Ok(Executed { outcome: Err(Refusal::SessionEndedBefore), .. }) => {
+                self.current.ended(&session, self.opens.lock().len());
+                Ok(None)
+            }
             // This comes before the log, and says nothing about an earlier try.
             Ok(Executed { outcome: Err(Refusal::NoSpace), uncertain: true }) => Err(Failure::Unknown),
             // So does this refusal for a limited key, if an earlier try has removed a directory of the transaction.

@@ -1,7 +1,7 @@
 //! Locks exclude each other: while one is certainly held exclusively, nobody else certainly holds any of its bytes. A
 //! later exclusive grant on the same file has a higher generation. A lock that is not released is held until its
 //! session can have ended, which takes a fixed time from the session's last request. At the end of the run no lock is
-//! held.
+//! held, except by a silent mount whose lock nobody wants.
 //!
 //! Source: `flock(2)`, `fcntl(2)`; for sessions and generations (fencing tokens) Burrows, "The Chubby lock service for
 //! loosely-coupled distributed systems" (2006), sections 2.4 and 2.8. The clients check themselves that no lock and no
@@ -70,7 +70,11 @@ fn is_free(node: NodeId, replica: &Replica, file: u64) -> Check {
     for owner in [LockOwner::Flock(0), LockOwner::Posix(0)] {
         let (range, mode) = (LockRange { start: 0, end: u64::MAX }, LockMode::Exclusive);
         let anyone = Query::TestLock { ino: found.ino, session: SessionId(0), owner, range, mode };
-        if let Ok(Answer::Lock(Some(left))) = state.answer(&anyone) {
+        let is_kept_by_courtesy =
+            |session| state.deserves_courtesy(session) && state.blocks(&anyone, SessionId(0)).is_some();
+        if let Ok(Answer::Lock(Some(left))) = state.answer(&anyone)
+            && !is_kept_by_courtesy(left.session)
+        {
             return Err(format!("{} is still locked on node {node}: {left:?}", file_name(file)));
         }
     }

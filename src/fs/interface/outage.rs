@@ -1,0 +1,34 @@
+//! What the cluster knows of the programs that an outage has hit.
+
+use super::types::{SessionId, Timestamp};
+use serde::{Deserialize, Serialize};
+
+/// The first format in which every mount gets [courtesy](crate::COURTESY_NS), and reports its programs.
+pub const OUTAGES_FORMAT: u32 = 13;
+
+/// What has happened to a program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Harm {
+    LostLock,
+    LostChanges,
+    /// It uses a mount whose process has ended.
+    DeadMount,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HitProgram {
+    /// For people: a process, a container or a service.
+    pub name: String,
+    pub harm: Harm,
+}
+
+/// A program that a mount refuses now, or that the mount has killed so that the program starts anew.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Incident {
+    pub session: SessionId,
+    /// That of the session. It names the machine and the mount point.
+    pub label: String,
+    pub time: Timestamp,
+    pub program: HitProgram,
+    pub is_restarted: bool,
+}
