@@ -7,12 +7,14 @@
 use super::abi::polling::Polling;
 use super::abi::start::start;
 use super::abi::{waiting, wire};
+use super::callers::signals;
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
 use super::mount::table::{self, MountEntry};
 use super::operations::call::{Call, Mounted};
 use super::operations::locks::LockRequest;
 use super::operations::permissions::NOBODY;
+use super::operations::waiting::FOREVER;
 use super::operations::xattrs;
 use super::replay::answers::Replayed;
 use super::respond::Respond;
@@ -65,8 +67,6 @@ const ACCESS_LISTS: InitFlags = InitFlags::FUSE_POSIX_ACL;
 const REQUIRED: InitFlags = InitFlags::FUSE_POSIX_LOCKS.union(InitFlags::FUSE_FLOCK_LOCKS);
 /// Limit of background requests (asynchronous IO, write-back) that the kernel sends at a time.
 const BACKGROUND_MAX: u16 = 128;
-/// How long write-back waits for a majority: in effect, as long as the mount exists.
-const WRITE_BACK_TIME: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The size of a listing in bytes, as it counts for the limit of requests in flight.
 const LISTING_BYTES: usize = 32 << 10;
 
@@ -75,6 +75,7 @@ pub struct Adapter {
     /// The mount point, if the options are `ro` and `notify`.
     read_only_at: Option<PathBuf>,
     pub polling: Polling,
+    /// How long a call waits for the cluster.
     timeout: Duration,
     write_bytes_max: u32,
     /// Access lists are supported only if the kernel enforces them.
@@ -91,7 +92,7 @@ impl Adapter {
             mounted,
             read_only_at: (options.read_only && options.notify).then(|| point.into()),
             polling,
-            timeout: options.timeout,
+            timeout: if options.hard { FOREVER } else { options.timeout },
             write_bytes_max: options.write_bytes_max,
             supports_acls: false,
             in_flight: Arc::new(Semaphore::new(FUSE_REQUESTS_MAX)),
@@ -222,11 +223,11 @@ impl Adapter {
         };
         let (tid, deadline, mounted) = (call.tid, call.deadline, self.mounted.clone());
         let begun = Begun::new(request, call.arrived);
-        let caller = Caller { thread: tid, arrived: call.arrived, is_killed: waiting::is_killed };
+        let caller = Caller { thread: tid, arrived: call.arrived, is_killed: signals::is_killed };
         // Boxed: each future around it would otherwise hold a copy.
         let work = caller.waits_for(Box::pin(work(call)));
         self.start(request, async move {
-            let outcome = waiting::bounded(tid, deadline, work).await;
+            let outcome = waiting::bounded(tid, deadline, mounted.watch_for_outage(work)).await;
             mounted.activity.end(begun, &outcome);
             reply.respond(outcome, &mounted);
             drop(permit);
@@ -245,10 +246,10 @@ impl Adapter {
         R: Respond,
         W: Future<Output = Result<R::With, Errno>> + Send + 'static,
     {
-        let work = work(Call { deadline: Instant::now() + WRITE_BACK_TIME, ..self.call(request) });
+        let work = work(Call { deadline: Instant::now() + FOREVER, ..self.call(request) });
         let (mounted, begun) = (self.mounted.clone(), Begun::new(request, Instant::now()));
         self.mounted.runtime.spawn(async move {
-            let outcome = work.await;
+            let outcome = mounted.watch_for_outage(Box::pin(work)).await;
             mounted.activity.end(begun, &outcome);
             reply.respond(outcome, &mounted);
         });
@@ -262,7 +263,8 @@ impl Adapter {
         };
         let begun = Begun::new(request, call.arrived);
         self.start(request, async move {
-            let filled = call.list(call.ino(directory), handle, offset, &mut reply);
+            let filled = Box::pin(call.list(call.ino(directory), handle, offset, &mut reply));
+            let filled = call.mounted.watch_for_outage(filled);
             let outcome = waiting::bounded(call.tid, call.deadline, filled).await;
             call.mounted.activity.end(begun, &outcome);
             match outcome {
@@ -284,11 +286,11 @@ impl Adapter {
         let (has_warned, mounted) = (self.has_warned.clone(), self.mounted.clone());
         let begun = Begun::new(request, call.arrived);
         self.mounted.runtime.spawn(async move {
-            let (tid, deadline) = (call.tid, call.deadline);
+            let (tid, locked) = (call.tid, mounted.watch_for_outage(Box::pin(call.lock(lock))));
             // If the caller is in a pid namespace that this process cannot see, its signals are unknown.
             let outcome = match tid {
-                0 => waiting::bounded(tid, deadline, call.lock(lock)).await,
-                _ => waiting::unless_killed(tid, call.lock(lock)).await,
+                0 => waiting::bounded(tid, call.arrived + mounted.timeout, locked).await,
+                _ => waiting::unless_killed(tid, locked).await,
             };
             if tid == 0 && outcome == Err(Errno::ETIMEDOUT) && !has_warned.swap(true, Ordering::Relaxed) {
                 tracing::warn!(

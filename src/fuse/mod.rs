@@ -7,13 +7,14 @@
 //! | layer | modules | contents |
 //! |---|---|---|
 //! | 1 | `mount` | mounting and unmounting, options, the directory that is the root, and warnings about the machine's kernel |
-//! | 2 | `abi` | the kernel's types and numbers, and what `/proc` says about a caller |
-//! | 3 | `kernel_cache` | what the kernel may cache, and how it loses what has changed |
-//! | 4 | `state` | what the mount remembers between requests: open files, locks, mapped pages |
-//! | 5 | `operations` | what the requests do |
-//! | 6 | `replay` | inotify for the changes of other mounts |
-//! | 7 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
-//! | 8 | `running` `start` | a mount from its start to its end |
+//! | 2 | `callers` | who has sent a request, and to which program the caller belongs |
+//! | 3 | `abi` | the kernel's types and numbers |
+//! | 4 | `kernel_cache` | what the kernel may cache, and how it loses what has changed |
+//! | 5 | `state` | what the mount remembers between requests: open files, locks, mapped pages |
+//! | 6 | `operations` | what the requests do |
+//! | 7 | `replay` | inotify for the changes of other mounts |
+//! | 8 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
+//! | 9 | `running` `start` | a mount from its start to its end |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps
 //! answers in memory under a lease. The kernel caches only attributes that have stopped changing, and for a moment the
@@ -32,6 +33,7 @@
 
 mod abi;
 mod adapter;
+mod callers;
 mod kernel_cache;
 mod mount;
 mod operations;
@@ -45,11 +47,12 @@ mod state;
 mod tests;
 
 #[doc(hidden)]
-pub use abi::lineage::{GUARD_NAME, LOST_GUARD_NAME};
+pub use callers::lineage::{GUARD_NAME, LOST_GUARD_NAME};
 pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};
 pub use mount::{kernel, table};
+pub use operations::fenced::{FencedProcess, Fences};
 pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use running::Mount;

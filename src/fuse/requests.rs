@@ -54,11 +54,11 @@ impl Adapter {
 
     /// Without write-behind, completed writes are durable. The kernel takes `ENOSYS` for success, and never asks again.
     /// It still writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
-    fn sync(&self, request: &Request, file: Option<INodeNo>, reply: ReplyEmpty) {
+    fn sync(&self, request: &Request, inode: INodeNo, handle: Option<u64>, reply: ReplyEmpty) {
         if self.mounted.losses.is_none() {
             return reply.error(Errno::ENOSYS);
         }
-        self.run(request, 0, reply, |call| async move { call.sync(file.map(|file| call.ino(file))).await });
+        self.run(request, 0, reply, |call| async move { call.sync(call.ino(inode), handle).await });
     }
 
     /// `unlink` and `rmdir`.
@@ -218,9 +218,7 @@ impl Filesystem for Adapter {
     }
 
     fn opendir(&self, request: &Request, inode: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.run(request, 0, DirectoryReply(reply, inode), move |call| async move {
-            call.open_checked(call.ino(inode), 0).await
-        });
+        self.run(request, 0, DirectoryReply(reply, inode), move |call| async move { call.open_directory(inode).await });
     }
 
     fn flush(&self, r: &Request, inode: INodeNo, _: FileHandle, owner: fuser::LockOwner, reply: ReplyEmpty) {
@@ -230,12 +228,7 @@ impl Filesystem for Adapter {
             return self.polling.after_request(r.pid(), true);
         }
         let released = self.mounted.release(self.mounted.ino(inode), owners);
-        self.run(r, 0, reply, move |call| async move {
-            match tokio::time::timeout_at(call.deadline.into(), released).await {
-                Ok(_) => Ok(()),
-                Err(_) => Err(Errno::ETIMEDOUT),
-            }
-        });
+        self.run(r, 0, reply, move |call| async move { call.await_release(released).await });
     }
 
     fn release(
@@ -277,12 +270,12 @@ impl Filesystem for Adapter {
         self.list(request, inode, handle.0, offset, reply);
     }
 
-    fn fsync(&self, request: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(request, Some(inode), reply);
+    fn fsync(&self, request: &Request, inode: INodeNo, handle: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.sync(request, inode, Some(handle.0), reply);
     }
 
-    fn fsyncdir(&self, request: &Request, _: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
-        self.sync(request, None, reply);
+    fn fsyncdir(&self, request: &Request, inode: INodeNo, _: FileHandle, _: bool, reply: ReplyEmpty) {
+        self.sync(request, inode, None, reply);
     }
 
     // --- contents
@@ -333,7 +326,7 @@ impl Filesystem for Adapter {
                 let written = call.write(Position { ino, offset }, handle.0, target, data, ticket).await?;
                 // The kernel sends no `fsync` after direct IO. `O_SYNC` includes this flag.
                 if flags.0 & libc::O_DSYNC != 0 {
-                    call.sync(Some(ino)).await?;
+                    call.sync(ino, Some(handle.0)).await?;
                 }
                 Ok(written)
             }
@@ -386,7 +379,7 @@ impl Filesystem for Adapter {
     }
 
     fn statfs(&self, request: &Request, inode: INodeNo, reply: ReplyStatfs) {
-        self.run(request, 0, reply, move |call| async move { call.capacity(call.ino(inode)).await });
+        self.run(request, 0, reply, move |call| async move { call.statfs(call.ino(inode)).await });
     }
 
     // --- attributes
@@ -403,19 +396,12 @@ impl Filesystem for Adapter {
             };
         }
         let handle = handle.map(|handle| handle.0);
-        self.run(request, 0, reply, move |call| async move {
-            call.get_attributes(call.current_ino(inode).await?, handle).await
-        });
+        self.run(request, 0, reply, move |call| async move { call.stat(inode, handle).await });
     }
 
     /// Like `getattr`, with the birth time.
     fn statx(&self, r: &Request, inode: INodeNo, _: Option<FileHandle>, _: u32, _: StatxMask, reply: ReplyStatx) {
-        self.run(
-            r,
-            0,
-            reply,
-            move |call| async move { call.get_attributes(call.current_ino(inode).await?, None).await },
-        );
+        self.run(r, 0, reply, move |call| async move { call.stat(inode, None).await });
     }
 
     fn setattr(

@@ -6,6 +6,7 @@ use super::kernel_cache::places::Route;
 use super::operations::call::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
 use super::operations::names::{Created, Entry, Opened};
+use super::operations::waiting::UNCHECKED;
 use super::state::handles::OpenGuard;
 use bytes::Bytes;
 use fuser::{
@@ -102,7 +103,7 @@ respond!(ReplyStatx, Reported, |reply, mounted, reported| {
     let query = Query::Attributes { ino: reported.attributes.ino };
     mounted.send_with_time(&query, &reported, |time| reply.statx(&time, &statx_attr(&reported.attributes)))
 });
-respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, tid }| {
+respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, tid, .. }| {
     let (handle, reply_flags) = mounted.opened(attributes.ino, flags, open);
     mounted.open_files.opened(attributes.ino, handle.0, tid, flags, mounted.volume.live_session());
     reply.opened(handle, reply_flags)
@@ -177,7 +178,7 @@ impl Respond for DirectoryReply {
     fn respond(self, outcome: Result<Opened, Errno>, mounted: &Mounted) {
         match outcome {
             Ok(opened) => {
-                let handle = opened.open.into_handle();
+                let handle = FileHandle(opened.open.into_handle().0 | if opened.is_unchecked { UNCHECKED } else { 0 });
                 if self.1 == INodeNo::ROOT {
                     mounted.root.note_open(handle.0, opened.attributes.ino);
                 }

@@ -2,6 +2,8 @@
 
 use crate::adapter::Adapter;
 use crate::mount::{MountError, table, unmount};
+use crate::operations::call::Mounted;
+use crate::operations::fenced::Fences;
 use crate::state::activity::Activity;
 use fuser::Session;
 use std::path::{Path, PathBuf};
@@ -40,16 +42,17 @@ pub struct Mount {
     /// How the mount ended; `None` while it lives.
     end: watch::Receiver<Option<Result<(), String>>>,
     activity: Arc<Activity>,
+    fences: Fences,
 }
 
 impl Mount {
-    pub(crate) fn start(at: MountedAt, session: Session<Adapter>, activity: Arc<Activity>) -> std::io::Result<Mount> {
+    pub(crate) fn start(at: MountedAt, session: Session<Adapter>, mounted: &Arc<Mounted>) -> std::io::Result<Mount> {
         let (ended, end) = watch::channel(None);
         std::thread::Builder::new().name("fuse".into()).spawn(move || {
             let outcome = session.run().map_err(|error| error.to_string());
             ended.send_replace(Some(outcome));
         })?;
-        Ok(Mount { at, end, activity })
+        Ok(Mount { at, end, activity: mounted.activity.clone(), fences: Fences(Arc::downgrade(mounted)) })
     }
 
     /// The canonical path of the mount point.
@@ -59,6 +62,10 @@ impl Mount {
 
     pub fn activity(&self) -> Arc<Activity> {
         self.activity.clone()
+    }
+
+    pub fn fences(&self) -> Fences {
+        self.fences.clone()
     }
 
     /// Wait until the mount has ended, whoever unmounted it. An error means that it ended by a failure.

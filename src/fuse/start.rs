@@ -20,7 +20,9 @@ use crate::state::activity::Activity;
 use crate::state::handles::Handles;
 use crate::state::lock_table::LockTable;
 use crate::state::losses::Losses;
+use crate::state::outage::Outage;
 use crate::state::overlay::Overlay;
+use crate::state::refusals::Refusals;
 use fuser::{Config, Session, SessionACL};
 use keelfs_fs::Ino;
 use keelfs_volume::{Freshness, OnDrop, Volume, WriteBehind};
@@ -113,7 +115,9 @@ impl Unserved {
         let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
         let cluster = volume.nodes().cluster().as_u128();
         let writes_behind = self.options.write_behind.is_some();
-        let losses = Losses::new(cluster, &self.at.path, writes_behind, inodes.clone());
+        let refusals = Arc::new(Refusals::default());
+        let losses = Losses::new(cluster, &self.at.path, writes_behind, inodes.clone(), refusals.clone());
+        volume.request_courtesy();
         // The replay process of `notify` must get other answers than programs do.
         let caches_names = self.options.freshness == Freshness::Linearizable && !self.options.notify;
         let mounted = Arc::new(Mounted {
@@ -141,6 +145,9 @@ impl Unserved {
             warnings: Default::default(),
             writes_behind,
             losses,
+            refusals,
+            timeout: self.options.timeout,
+            outage: self.options.hard.then(|| Outage::new(&self.at.path)),
             reads_pages: self.options.pages,
             has_read_only_attributes: self.options.read_only_attributes,
             snapshots: self.options.snapshots,
@@ -175,11 +182,12 @@ impl Unserved {
         }
         let follow = || mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone()));
         let follower = self.options.notify.then(follow);
-        let mount = Mount::start(self.at.clone(), session, mounted.activity.clone()).map_err(session_error)?;
+        let mount = Mount::start(self.at.clone(), session, &mounted).map_err(session_error)?;
         self.requests = None;
         if let Some(follower) = follower {
             mounted.runtime.spawn(follower.run(mount.ended()));
         }
+        mounted.runtime.spawn(mounted.clone().prepare_for_outage());
         operations::forget::start(mounted, notifier, mount.ended()).map_err(session_error)?;
         Ok(mount)
     }

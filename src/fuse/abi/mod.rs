@@ -1,9 +1,6 @@
-//! The kernel's types and numbers, and what `/proc` says about a caller.
+//! The kernel's types and numbers, and how its requests are read and waited for.
 
-pub mod caller;
 pub mod errno;
-pub mod intent;
-pub mod lineage;
 pub mod polling;
 pub mod start;
 pub mod translate;

@@ -9,5 +9,4 @@ pub mod notifier;
 pub mod places;
 pub mod readers;
 pub mod refresher;
-pub mod threads;
 pub mod times;

@@ -4,8 +4,8 @@
 //! the size has risen by then, it returns the zeros after the former end. No lock keeps it out, and it sends no request
 //! afterwards. But it does not sleep in between. So a thread that has slept or run since has no dropped page.
 
-use super::threads::Awake;
 use super::times::{LATE_TIME, PROCESS_TIME};
+use crate::callers::threads::Awake;
 use std::time::{Duration, Instant};
 
 const POLL_PAUSE: Duration = Duration::from_micros(100);

@@ -7,6 +7,7 @@
 //! It reaches the file through a descriptor of the caller, in `/proc`. A path would need the locks of directories,
 //! which a waiting caller may hold.
 
+use crate::callers::proc;
 use keelfs_fs::Ino;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, Statx, StatxFlags};
 use std::os::fd::{AsFd, OwnedFd};
@@ -48,8 +49,7 @@ impl Refresher {
     /// all its descriptors, but sends no request.
     pub fn find(&self, tid: u32, ino: Ino) -> Option<OpenFile> {
         let id = (self.device.0, self.device.1, ino.0);
-        let all = std::fs::read_dir(format!("/proc/{tid}/fd")).ok()?.flatten().map(|entry| entry.path());
-        let descriptors: Vec<_> = all.filter(|path| id_of(CWD, path) == Some(id)).collect();
+        let descriptors: Vec<_> = proc::descriptors(tid).filter(|path| id_of(CWD, path) == Some(id)).collect();
         (!descriptors.is_empty()).then_some(OpenFile { id, descriptors })
     }
 

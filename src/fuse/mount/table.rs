@@ -108,7 +108,12 @@ pub fn unescape(field: &[u8]) -> PathBuf {
 
 /// All mounts. Of several mounts at one path, the uppermost comes last. Empty without /proc.
 pub fn mounts() -> Vec<MountEntry> {
-    let text = std::fs::read("/proc/thread-self/mountinfo").unwrap_or_default();
+    mounts_of(Path::new("/proc/thread-self"))
+}
+
+/// The same for the process with this directory in `/proc`.
+pub fn mounts_of(process: &Path) -> Vec<MountEntry> {
+    let text = std::fs::read(process.join("mountinfo")).unwrap_or_default();
     text.split(|byte| *byte == b'\n').filter_map(MountEntry::parse).collect()
 }
 

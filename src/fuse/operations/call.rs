@@ -2,6 +2,7 @@
 
 use super::closes::Closes;
 use crate::abi::errno::{Kind, of_failure};
+use crate::callers::proc;
 use crate::kernel_cache::attributes::CachedAttributes;
 use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
@@ -17,18 +18,20 @@ use crate::state::holders::Holders;
 use crate::state::lock_table::LockTable;
 use crate::state::losses::Losses;
 use crate::state::open_files::OpenFiles;
+use crate::state::outage::Outage;
 use crate::state::overlay::Overlay;
 use crate::state::prefetch::Prefetch;
+use crate::state::refusals::Refusals;
 use crate::state::replay::ReplayState;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_base::telemetry::repeated::Repeated;
-use keelfs_fs::{Answer, Attributes, Command, Credentials, FileKind, Ino, Query, Reply, SessionId};
+use keelfs_fs::{Answer, Attributes, Command, Credentials, FileKind, Harm, Ino, Query, Refusal, Reply, SessionId};
 use keelfs_volume::ask::{self, Ask, Within};
 use keelfs_volume::{Failure, Freshness, Volume};
 use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 use tokio::sync::Semaphore;
 
 /// What all requests of one mount share.
@@ -63,6 +66,11 @@ pub struct Mounted {
     pub writes_behind: bool,
     /// `Some`: this mount writes behind, or an earlier one at its path has.
     pub losses: Option<Arc<Losses>>,
+    pub refusals: Arc<Refusals>,
+    /// The mount option `timeout=`.
+    pub timeout: Duration,
+    /// `Some`: the mount option `hard`.
+    pub outage: Option<Arc<Outage>>,
     /// The mount option `ro_attributes`.
     pub has_read_only_attributes: bool,
     pub snapshots: SnapshotAccess,
@@ -145,6 +153,9 @@ impl Call {
     pub async fn submit_within(&self, session: SessionId, command: Command, body: Bytes) -> Result<Reply, Errno> {
         self.check_inherited_losses().await.or(Err(Errno::EIO))?;
         let reply = self.volume().submit_within(session, self.credentials, command, body, self.deadline).await;
+        if reply == Err(Failure::Refused(Refusal::SessionEnded)) {
+            self.note_refusal(Harm::LostLock);
+        }
         reply.map_err(|failure| of_failure(&failure, Kind::Change))
     }
 
@@ -192,6 +203,13 @@ impl Call {
 
     pub async fn attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
         self.ask(ask::attributes(ino)).await
+    }
+
+    /// The caller gets an error because of a loss.
+    pub fn note_refusal(&self, harm: Harm) {
+        if let Some(pid) = proc::process_of(self.tid) {
+            self.mounted.refusals.note(pid, harm);
+        }
     }
 
     pub fn is_past_deadline(&self) -> bool {

@@ -107,7 +107,8 @@ impl Call {
                 .volume()
                 .read_as(self.volume_ino(ino), offset, length, self.mounted.freshness, self.deadline)
                 .await;
-            let (head, bytes) = read.map_err(|failure| of_failure(&failure, Kind::Query))?;
+            let read = read.map_err(|failure| of_failure(&failure, Kind::Query));
+            let (head, bytes) = read.inspect_err(|errno| self.note_failed_handle(ino, handle, *errno))?;
             let Some(page_read) = &page_read else { return Ok(bytes) };
             tries += 1;
             let is_short = bytes.len() < length as usize;
@@ -220,15 +221,18 @@ impl Call {
         self.mounted.warnings.warn(&why, message);
     }
 
-    /// `None`: the caller syncs a directory.
-    pub async fn sync(&self, file: Option<Ino>) -> Result<(), Errno> {
+    /// Without a handle, the caller syncs a directory.
+    pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
         let Some(losses) = &self.mounted.losses else { return Ok(()) };
         self.volume().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
-        if losses.fails_sync(self.tid, file).await { Err(Errno::EIO) } else { Ok(()) }
+        if let Some(handle) = handle {
+            self.check_worker(ino, handle).await?;
+        }
+        if losses.fails_sync(self.tid, ino, handle.is_none()).await { Err(Errno::EIO) } else { Ok(()) }
     }
 
     async fn sync_for(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
-        if handle & SYNCS == 0 { Ok(()) } else { self.sync(Some(ino)).await }
+        if handle & SYNCS == 0 { Ok(()) } else { self.sync(ino, Some(handle)).await }
     }
 
     /// Change any attributes, including the size.
@@ -254,23 +258,21 @@ impl Call {
 
     /// Submit a change that came through a handle. It fails if locks that were taken through the handle have been lost.
     async fn change(&self, ino: Ino, handle: Option<u64>, command: Command, body: Bytes) -> Result<Reply, Errno> {
-        let lock_session = match handle {
-            Some(handle) => self.lock_session(ino, handle).await?,
-            None => None,
-        };
-        if handle.is_some() {
-            self.mounted.handles.note_written(ino);
-        }
-        match lock_session {
+        let Some(handle) = handle else { return self.submit_with(command, body).await };
+        self.check_worker(ino, handle).await?;
+        let lock_session = self.lock_session(ino, handle).await?;
+        self.mounted.handles.note_written(ino);
+        let changed = match lock_session {
             Some(session) => {
                 self.check_caller(session, Some(ino)).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
                 self.submit_within(session, command, body).await
             }
             None => {
-                let reply = self.submit_unless_fenced(handle.map(|handle| (ino, handle)), command, body).await;
+                let reply = self.submit_unless_fenced(Some((ino, handle)), command, body).await;
                 reply.map_err(|failure| of_failure(&failure, Kind::Change))
             }
-        }
+        };
+        changed.inspect_err(|errno| self.note_failed_handle(ino, handle, *errno))
     }
 
     pub async fn allocate(&self, ino: Ino, handle: u64, mode: i32, offset: u64, length: u64) -> Result<(), Errno> {

@@ -7,7 +7,9 @@
 
 use super::call::{Call, typed};
 use super::snapshots::is_hidden;
+use super::waiting::UNCHECKED;
 use crate::abi::translate::file_type;
+use crate::callers::rights::READ;
 use crate::state::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino};
@@ -35,6 +37,9 @@ impl Listing for ReplyDirectory {
 impl Call {
     /// Fill the reply with the entries after `offset`.
     pub async fn list(&self, ino: Ino, handle: u64, offset: u64, listing: &mut impl Listing) -> Result<(), Errno> {
+        if handle & UNCHECKED != 0 {
+            Box::pin(self.check_current_access(ino, READ)).await?;
+        }
         if offset < OFFSET_DOT_DOT && !self.list_dots(ino, offset, listing).await? {
             return Ok(());
         }

@@ -15,16 +15,20 @@
 //! of its command need nothing here: a mount sends no command for a caller that was killed.
 
 use super::call::{Call, Mounted};
-use crate::abi::lineage::{Lineage, Ticks};
+use crate::callers::lineage::Lineage;
+use crate::callers::process::Ticks;
+use crate::state::alias::is_alias;
 use crate::state::holders::Holder;
 use crate::state::lock_table::Requester;
+use crate::state::losses::IDENTIFY_TIME;
 use crate::state::open_files::Mapper;
 use bytes::Bytes;
-use keelfs_fs::{Command, Ino, LockOwner, Refusal, Reply, SessionId};
+use fuser::Errno;
+use keelfs_fs::{Command, Harm, Ino, LockOwner, Refusal, Reply, SessionId};
 use keelfs_volume::{Caller, Failure, Programs};
 use std::time::{Duration, Instant};
 
-/// How long `/proc` may take. A process in `execve` blocks it, and may itself wait for the request that asks.
+/// As [`IDENTIFY_TIME`], for pages. Every `execve` waits for the pages of its process.
 const INSPECTION_TIME: Duration = Duration::from_secs(2);
 /// The kernel still uses a file for a moment after it has sent the release.
 const RELEASE_TIME: Duration = Duration::from_millis(50);
@@ -40,7 +44,10 @@ impl Call {
     ) -> Result<Reply, Failure> {
         self.check_inherited_losses().await?;
         let check_handle = |lost: &[Holder]| match through {
-            Some((ino, handle)) if self.mounted.open_files.is_fenced(ino, handle, lost) => Err(FENCED),
+            Some((ino, handle)) if self.mounted.open_files.is_fenced(ino, handle, lost) => {
+                self.note_refusal(Harm::LostLock);
+                Err(FENCED)
+            }
             _ => Ok(()),
         };
         if self.mounted.holders.is_empty() {
@@ -68,6 +75,26 @@ impl Call {
         }
     }
 
+    /// Fails if a worker of the kernel uses a handle through which changes may have been lost.
+    pub(super) async fn check_worker(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
+        let opened = || self.mounted.open_files.opening(ino, handle).map(|opening| opening.at);
+        match &self.mounted.losses {
+            Some(losses) if losses.fails_worker(self.tid, ino, opened).await => Err(Errno::EIO),
+            _ => Ok(()),
+        }
+    }
+
+    /// A call through this handle has failed. An open file is deleted only if it had no name, and its session has ended.
+    pub(super) fn note_failed_handle(&self, ino: Ino, handle: u64, errno: Errno) {
+        if errno != Errno::ESTALE || is_alias(ino) {
+            return;
+        }
+        let opened_in = self.mounted.open_files.opening(ino, handle).map(|opening| opening.session);
+        if opened_in.is_some_and(|session| session != SessionId(0) && session != self.volume().live_session()) {
+            self.note_refusal(Harm::LostChanges);
+        }
+    }
+
     /// Fails if the caller relies on a lock of an earlier session. `relocked`: it changes this file under a new lock.
     pub(super) async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
         let mut lost = self.mounted.holders.lost(session);
@@ -76,8 +103,10 @@ impl Call {
             return Ok(());
         }
         let tid = self.tid;
-        let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::read(tid), &lost, session);
-        let Some(Ino(number)) = self.inspect(self.deadline, find).await? else { return Ok(()) };
+        let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::of_thread(tid), &lost, session);
+        let found = self.inspect(self.deadline.min(Instant::now() + IDENTIFY_TIME), find).await;
+        let Some(Ino(number)) = found.ok_or(FENCED)? else { return Ok(()) };
+        self.note_refusal(Harm::LostLock);
         let message = format!(
             "process {tid} has lost its lock on inode {number}, so its changes fail until it closes that file; \
              restart the program"
@@ -89,9 +118,11 @@ impl Call {
     /// Record who may store in the pages of this file. `reader`: who reads pages now.
     pub(super) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
         for mapper in self.mounted.open_files.unknown_mappers(ino, reader) {
-            let add = move |mounted: &Mounted| mounted.open_files.add_mapper(ino, mapper, Lineage::read(mapper.tid));
+            let add = move |mounted: &Mounted| {
+                mounted.open_files.add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
+            };
             // After a timeout, the mapper is added later.
-            let _ = self.inspect(Instant::now() + INSPECTION_TIME, add).await;
+            self.inspect(Instant::now() + INSPECTION_TIME, add).await;
         }
     }
 
@@ -133,23 +164,20 @@ impl Call {
         let find =
             move |mounted: &Mounted| mappers.iter().find_map(|mapper| mounted.lost_lock_of(mapper, &lost, session));
         match self.inspect(Instant::now() + INSPECTION_TIME, find).await {
-            Ok(None) => Ok(()),
-            Ok(Some(_)) | Err(_) => Err(FENCED),
+            Some(None) => Ok(()),
+            Some(Some(_)) | None => Err(FENCED),
         }
     }
 
-    /// Run something that reads `/proc` on a thread that may block.
+    /// Run something that reads `/proc` on a thread that may block. `None`: it has not ended in time.
     async fn inspect<T: Send + 'static>(
         &self,
         deadline: Instant,
         look: impl FnOnce(&Mounted) -> T + Send + 'static,
-    ) -> Result<T, Failure> {
+    ) -> Option<T> {
         let mounted = self.mounted.clone();
         let looking = self.mounted.runtime.spawn_blocking(move || look(&mounted));
-        match tokio::time::timeout_at(deadline.into(), looking).await {
-            Ok(Ok(found)) => Ok(found),
-            _ => Err(Failure::NoMajority),
-        }
+        tokio::time::timeout_at(deadline.into(), looking).await.ok()?.ok()
     }
 }
 
@@ -161,12 +189,12 @@ impl Mounted {
     }
 
     /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
-    fn is_heir(&self, process: &Lineage, holder: &Holder, live: SessionId) -> bool {
-        let (Some(refresher), Some(pid)) = (&self.refresher, process.pid()) else { return false };
+    pub(super) fn is_heir(&self, lineage: &Lineage, holder: &Holder, live: SessionId) -> bool {
+        let (Some(refresher), Some(process)) = (&self.refresher, lineage.process()) else { return false };
         self.locks.holds(holder.ino, holder.requester)
-            && holder.has_exited()
-            && !self.holders.includes(live, holder.ino, process)
-            && refresher.find(pid, holder.ino).is_some()
+            && holder.running().next().is_none()
+            && !self.holders.includes(live, holder.ino, lineage)
+            && refresher.find(process.pid, holder.ino).is_some()
     }
 
     /// The process `locker` has got a lock, which the lock table already has.

@@ -20,14 +20,14 @@
 
 use super::call::{Call, Mounted};
 use crate::abi::errno::{Kind, of_failure, of_refusal};
-use crate::abi::waiting;
+use crate::callers::signals;
 use crate::state::claims::{CLAIM_MODE, CLAIMANT, CLAIMED, LMDB_RANGE};
 use crate::state::lock_table::{Begin, Requester};
 use bytes::Bytes;
 use fuser::Errno;
 use futures_util::future::BoxFuture;
 use keelfs_fs::{
-    Command, Credentials, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Refusal, Reply,
+    Command, Credentials, Harm, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Refusal, Reply,
     SessionId,
 };
 use keelfs_volume::Failure;
@@ -117,7 +117,7 @@ impl Call {
                 locks.indexes.recognize(ino);
                 let acquired = self.acquire(request).await;
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
-                    let until = Instant::now() + (self.deadline - self.arrived);
+                    let until = Instant::now() + self.mounted.timeout;
                     locks.indexes.turned_away.lock().insert((ino, request.handle), (), until);
                 }
                 acquired
@@ -168,7 +168,7 @@ impl Call {
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
             }
-            if request.wait && waiting::interrupted(self.tid) {
+            if request.wait && signals::interrupted(self.tid) {
                 return Err(Errno::EINTR);
             }
             tokio::time::sleep(QUERY_INTERVAL).await;
@@ -184,7 +184,7 @@ impl Call {
             match tokio::time::timeout_at(until.into(), released).await {
                 Ok(()) => return Ok(()),
                 Err(_) if !request.wait => return Err(Errno::ETIMEDOUT),
-                Err(_) if waiting::interrupted(self.tid) => return Err(Errno::EINTR),
+                Err(_) if signals::interrupted(self.tid) => return Err(Errno::EINTR),
                 Err(_) => {}
             }
         }
@@ -204,7 +204,10 @@ impl Call {
                 self.mounted.release(request.ino, vec![request.owner]);
                 return Ok(Outcome::Retry);
             }
-            Begin::Lapsed => return Err(Failure::Refused(Refusal::SessionEnded)),
+            Begin::Lapsed => {
+                self.note_refusal(Harm::LostLock);
+                return Err(Failure::Refused(Refusal::SessionEnded));
+            }
         }
         let request = LockRequest { is_claimed: self.mounted.locks.needs_claim(request.ino, request.owner), ..request };
         let mut attempt = Attempt::start(self, request, requester, deadline);
@@ -222,7 +225,7 @@ impl Call {
     async fn await_grant(&self, request: LockRequest, session: SessionId, cancels: u64) -> Result<Outcome, Failure> {
         let mut seen = LogIndex(0);
         loop {
-            if waiting::interrupted(self.tid) {
+            if signals::interrupted(self.tid) {
                 return self.cancel(request, session, cancels).await;
             }
             match self.standing(request, session).await {
@@ -311,7 +314,10 @@ impl Call {
         let session = self.volume().session(self.deadline).await;
         match session.map_err(|failure| of_failure(&failure, Kind::Query))? {
             session if session == taken_in => Ok(Some(session)),
-            _ => Err(Errno::EIO),
+            _ => {
+                self.note_refusal(Harm::LostLock);
+                Err(Errno::EIO)
+            }
         }
     }
 }

@@ -49,6 +49,8 @@ pub struct Opened {
     pub open: OpenGuard,
     /// The thread that has opened it.
     pub tid: u32,
+    /// The permissions were checked [during an outage](super::waiting).
+    pub is_unchecked: bool,
 }
 
 /// An open file that a reply returns to the kernel together with its inode.
@@ -280,7 +282,7 @@ impl Call {
                 self.set_attributes(ino, None, changes).await?
             }
         };
-        Ok(Opened { attributes, flags, open, tid: self.tid })
+        Ok(Opened { attributes, flags, open, tid: self.tid, is_unchecked: false })
     }
 
     async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {

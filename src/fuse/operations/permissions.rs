@@ -4,15 +4,16 @@
 //! accepted, and another mount may have changed them since.
 
 use super::call::{Call, typed};
-use crate::abi::caller::{self, EXECUTE, READ, WRITE};
 use crate::abi::errno::{Kind, of_failure};
-use crate::mount::table;
+use crate::callers::mounts;
+use crate::callers::rights::{self, EXECUTE, READ, WRITE};
 use fuser::Errno;
 use keelfs_fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, Step, TimeChange};
 use keelfs_volume::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::time::Instant;
 
 /// The id that the kernel assigns to no user.
 pub const NOBODY: u32 = u32::MAX;
@@ -27,11 +28,15 @@ impl Call {
             && inode.kind == FileKind::Directory
             && self.mounted.inodes.with(inode.ino, |inode| inode.needs_recheck()) == Some(true)
         {
-            self.mounted.rechecks.lock().insert((inode.ino, self.tid, self.credentials.uid), (), self.deadline);
+            let until = Instant::now() + self.mounted.timeout;
+            self.mounted.rechecks.lock().insert((inode.ino, self.tid, self.credentials.uid), (), until);
         }
     }
 
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
+        if self.mounted.outage.as_ref().is_some_and(|outage| outage.take_unchecked(directory, self.tid)) {
+            return Box::pin(self.check_current_access(directory, EXECUTE)).await;
+        }
         let recheck = self.mounted.rechecks.lock().remove(&(directory, self.tid, self.credentials.uid));
         if recheck.is_some() { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
     }
@@ -58,16 +63,15 @@ impl Call {
             self.check_owner_strictly(&directory)?;
         }
         self.check_access(&directory, WRITE | EXECUTE).await?;
-        let process = if self.tid == 0 { "/proc/self".into() } else { format!("/proc/{}", self.tid) };
-        let mount_points = table::mount_points_in(self.mounted.device, Path::new(&process));
+        let mount_points = mounts::mount_points_in(self.tid, self.mounted.device);
         for at in steps.iter().flat_map(Step::locations) {
             let file = match self.ask_for_change(ask::lookup(ino, at.name.clone())).await {
                 Err(Errno::ENOENT) => continue,
                 found => found?,
             };
             if is_restricted(&directory, &file, self.credentials.uid)
-                && !caller::may_override_sticky(self.tid, self.credentials, &file)
-                && !caller::is_unknown_root(self.tid, self.credentials)
+                && !rights::may_override_sticky(self.tid, self.credentials, &file)
+                && !rights::is_unknown_root(self.tid, self.credentials)
             {
                 return Err(Errno::EPERM);
             }
@@ -91,9 +95,17 @@ impl Call {
     /// As [`Call::check_owner`], where the kernel has not checked the capabilities of root.
     fn check_owner_strictly(&self, file: &Attributes) -> Result<(), Errno> {
         let is_owner = self.credentials.uid == file.uid
-            || caller::may_act_as_owner(self.tid, self.credentials, file)
-            || caller::is_unknown_root(self.tid, self.credentials);
+            || rights::may_act_as_owner(self.tid, self.credentials, file)
+            || rights::is_unknown_root(self.tid, self.credentials);
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
+    }
+
+    /// For a directory whose permissions the kernel has checked [during an outage](super::waiting).
+    pub(super) async fn check_current_access(&self, directory: Ino, wanted: u32) -> Result<(), Errno> {
+        if self.credentials.uid == 0 {
+            return Ok(());
+        }
+        self.check_access(&self.attributes(directory).await?, wanted).await
     }
 
     pub(super) async fn check_access(&self, inode: &Attributes, wanted: u32) -> Result<(), Errno> {
@@ -101,7 +113,7 @@ impl Call {
             Err(Errno::NO_XATTR) => None,
             list => Some(list?),
         };
-        if caller::may_access(self.tid, self.credentials, inode, list.as_deref(), wanted) {
+        if rights::may_access(self.tid, self.credentials, inode, list.as_deref(), wanted) {
             Ok(())
         } else {
             Err(Errno::EACCES)
@@ -120,7 +132,7 @@ impl Call {
 
     /// As [`Call::into_writer`], for requests in which the kernel does not send its decision.
     pub fn into_checked_writer(self) -> Call {
-        let keeps_setuid = self.credentials.uid != 0 || caller::may_keep_setuid(self.tid);
+        let keeps_setuid = self.credentials.uid != 0 || rights::may_keep_setuid(self.tid);
         self.into_writer(keeps_setuid)
     }
 
@@ -135,7 +147,7 @@ impl Call {
             return Ok(());
         }
         let file = self.attributes(ino).await?;
-        if owner && caller::may_change_owner(self.tid, self.credentials, &file) {
+        if owner && rights::may_change_owner(self.tid, self.credentials, &file) {
             Ok(())
         } else {
             self.check_owner(&file)
@@ -145,7 +157,7 @@ impl Call {
     /// `EPERM` unless the caller owns the file, or has the owner's rights. `file` must be the current attributes.
     pub fn check_owner(&self, file: &Attributes) -> Result<(), Errno> {
         let uid = self.credentials.uid;
-        let is_owner = uid == 0 || uid == file.uid || caller::may_act_as_owner(self.tid, self.credentials, file);
+        let is_owner = uid == 0 || uid == file.uid || rights::may_act_as_owner(self.tid, self.credentials, file);
         if is_owner { Ok(()) } else { Err(Errno::EPERM) }
     }
 
@@ -167,7 +179,7 @@ impl Call {
     /// `CAP_SYS_ADMIN` too.
     pub fn check_quota_change(&self, command: &Command) -> Result<(), Errno> {
         match command {
-            Command::SetQuota { .. } if !caller::is_administrator(self.tid, self.credentials) => Err(Errno::EPERM),
+            Command::SetQuota { .. } if !rights::is_administrator(self.tid, self.credentials) => Err(Errno::EPERM),
             _ => Ok(()),
         }
     }
@@ -183,7 +195,7 @@ impl Call {
         }
         let nearest = self.volume().peek(Query::Attributes { ino: directory }, self.deadline).await;
         let nearest = nearest.map_err(|failure| of_failure(&failure, Kind::Change)).and_then(typed)?;
-        if !is_restricted(&nearest, file, uid) || caller::may_override_sticky(self.tid, self.credentials, file) {
+        if !is_restricted(&nearest, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
             return Ok(());
         }
         let directory = self.ask_for_change(ask::attributes(directory)).await?;

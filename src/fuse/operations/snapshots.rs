@@ -7,8 +7,8 @@
 
 use super::call::{Call, typed};
 use super::names::Entry;
-use crate::abi::caller::{EXECUTE, WRITE};
-use crate::abi::intent;
+use crate::callers::intent;
+use crate::callers::rights::{EXECUTE, WRITE};
 use crate::mount::options::SnapshotAccess;
 use crate::state::alias::{Alias, SNAPSHOTS, is_alias};
 use bytes::Bytes;

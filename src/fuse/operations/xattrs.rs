@@ -11,9 +11,9 @@
 //! they are valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
 
 use super::call::Call;
-use crate::abi::caller;
 use crate::abi::errno::{Kind, of_failure, of_refusal};
 use crate::abi::translate;
+use crate::callers::rights;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::syntax;
@@ -99,7 +99,7 @@ impl Call {
         self.check_owner(&attributes)?;
         let keep_setgid = match kind {
             AclKind::Access => {
-                attributes.mode & libc::S_ISGID != 0 && caller::may_keep_setgid(self.tid, self.credentials, &attributes)
+                attributes.mode & libc::S_ISGID != 0 && rights::may_keep_setgid(self.tid, self.credentials, &attributes)
             }
             AclKind::Default => true,
         };
@@ -126,7 +126,7 @@ impl Call {
         let public = without_trusted(&names);
         // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each
         // file.
-        Ok(if public == names || caller::is_administrator(self.tid, self.credentials) { names } else { public })
+        Ok(if public == names || rights::is_administrator(self.tid, self.credentials) { names } else { public })
     }
 
     pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {

@@ -4,7 +4,8 @@
 //! lock was released or lost.
 
 use super::lock_table::Requester;
-use crate::abi::lineage::{Lineage, Process, Ticks, is_thread_of};
+use crate::callers::lineage::Lineage;
+use crate::callers::process::{Process, Ticks};
 use keelfs_fs::{Ino, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -15,27 +16,24 @@ pub struct Holder {
     pub requester: Requester,
     /// The process that has asked for the lock.
     pub locker: u32,
-    /// For `flock`, the thread that has opened the file: a shell opens it, and leaves the locking to flock(1).
+    /// For `flock`, the process that has opened the file: a shell opens it, and leaves the locking to flock(1).
     pub opener: Option<u32>,
     pub since: Ticks,
 }
 
 impl Holder {
-    fn pids(&self) -> impl Iterator<Item = u32> {
+    pub fn pids(&self) -> impl Iterator<Item = u32> {
         self.opener.into_iter().chain([self.locker])
     }
 
     pub fn includes(&self, process: &Lineage) -> bool {
-        self.pids().any(|pid| process.stems_from(pid, self.since))
+        self.pids().any(|pid| process.may_stem_from(pid, self.since))
     }
 
-    pub fn has_thread(&self, tid: u32) -> bool {
-        self.pids().any(|pid| is_thread_of(tid, pid))
-    }
-
-    /// Whether only heirs of the descriptor are left, as after a daemon has forked. Blocks as [`Process::read`] does.
-    pub fn has_exited(&self) -> bool {
-        self.pids().filter_map(Process::read).all(|process| process.started > self.since)
+    /// Those of its processes that still run. If there are none, heirs have the descriptor, as after a daemon has
+    /// forked. Blocks as [`Process::read`] does.
+    pub fn running(&self) -> impl Iterator<Item = Process> {
+        self.pids().filter_map(|pid| Process::still_running(pid, self.since))
     }
 }
 

@@ -1,144 +1,90 @@
 //! Which programs may have lost changes that this mount had queued.
 //!
 //! A rule by descriptors is not enough: in `cp a b && sync DIR && rm a`, `sync` begins after the loss, and opens nothing
-//! that has changed. So a program is a [job](Lineage::job), which includes the shell. If a job began before a loss:
+//! that has changed. So the rules are about [programs](crate::callers::program), which include the shell:
 //!
-//! | the job | fails with `EIO` |
+//! | the caller | fails with `EIO` |
 //! |---|---|
-//! | has a process session that had changes in the queue | every change and every sync |
-//! | any other, which may sync on behalf of that session | a sync of a directory, or of a file with lost changes |
+//! | an older program that had changes in the queue | every change and every sync |
+//! | an older service or container in another cgroup | a sync of an inode with lost changes |
+//! | any other older program, which may sync on behalf of the first | the same, and a sync of any directory |
+//! | a worker of the kernel, as for a loop device | changes and syncs through an older handle of a file with lost changes |
 //!
 //! A mount that is killed cannot say what it has lost. So it keeps a [note](super::queue_note) for its successor.
 
+use super::loss_record::{Loss, LossRecord, Writers};
 use super::queue_note::{ForeignNote, QueueNote};
-use crate::abi::lineage::{Lineage, Process, Ticks, calling_sessions, session_of};
+use super::refusals::Refusals;
+use crate::callers::proc;
+use crate::callers::process::{Process, Ticks};
+use crate::callers::program::Program;
 use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
 use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::repeated::Repeated;
-use keelfs_fs::Ino;
+use keelfs_fs::{Harm, Ino};
 use keelfs_volume::Programs;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Beyond so many losses, the oldest ones are merged.
-const LOSSES_MAX: usize = 16;
-/// Beyond so many process sessions with changes, all sessions count as having some.
-const WRITERS_MAX: usize = 256;
-/// How long the job of a thread is remembered. Finding it takes longer than a queued change.
-const JOB_TIME: Duration = Duration::from_secs(1);
+/// After this time, the program of a thread is read again. Reading it takes longer than a queued change.
+const FRESH_TIME: Duration = Duration::from_secs(1);
+/// How long it stays known for a change that waits to be queued.
+const KEPT_TIME: Duration = Duration::from_secs(30);
+/// How long `/proc` may take. A process in `execve` blocks it, and may itself wait for the request that asks.
+pub const IDENTIFY_TIME: Duration = Duration::from_secs(10);
 /// How often a sync looks whether an earlier mount has sent its queue.
 const EARLIER_POLL: Duration = Duration::from_millis(10);
 
-type Job = Arc<[Process]>;
+/// A process session, and the thread unless its program is that of the whole session.
+type CallerKey = (u32, Option<u32>);
 
 pub struct Losses {
-    known: Mutex<Known>,
+    record: Mutex<LossRecord>,
     note: QueueNote,
     /// The earlier mounts at this path that may still run, after a lazy unmount.
     earlier: Mutex<Vec<ForeignNote>>,
-    /// By thread and process session.
-    jobs: Mutex<Expiring<(u32, u32), Job>>,
+    /// With the time when each was read.
+    programs: Mutex<Expiring<CallerKey, (Arc<Program>, Instant)>>,
+    queued: Mutex<Queued>,
     inodes: Arc<KernelInodes>,
+    refusals: Arc<Refusals>,
     warnings: Repeated,
 }
 
-/// The content of a note. The next mount may be of a later release.
-#[derive(Default, Serialize, Deserialize)]
-struct Known {
-    /// Oldest first.
-    losses: Vec<Loss>,
-    /// Who has queued changes since the queue was last empty.
-    writers: Writers,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Loss {
-    at: Ticks,
-    writers: Writers,
-    /// The inodes with lost changes. `None`: any.
-    #[serde(skip)]
-    inodes: Option<BTreeSet<Ino>>,
-}
-
-/// A set of process sessions.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-struct Writers {
-    sessions: BTreeSet<u32>,
-    includes_all: bool,
-}
-
-impl Writers {
-    fn is_empty(&self) -> bool {
-        self.sessions.is_empty() && !self.includes_all
-    }
-
-    fn includes(&self, session: u32) -> bool {
-        self.includes_all || self.sessions.contains(&session)
-    }
-
-    fn add(&mut self, session: u32) {
-        if self.sessions.len() < WRITERS_MAX {
-            self.sessions.insert(session);
-        } else {
-            self.includes_all = true;
-        }
-    }
-}
-
-impl Known {
-    fn add(&mut self, loss: Loss) {
-        self.losses.push(loss);
-        self.losses.sort_by_key(|loss| loss.at);
-        if self.losses.len() > LOSSES_MAX {
-            let oldest = self.losses.remove(0).writers;
-            let merged = &mut self.losses[0];
-            merged.inodes = None;
-            merged.writers.includes_all |= oldest.includes_all;
-            oldest.sessions.into_iter().for_each(|session| merged.writers.add(session));
-        }
-    }
-
-    /// Take over the losses in the note of an earlier mount. Returns who has changes in its queue.
-    fn inherit(&mut self, note: &str) -> Writers {
-        let damaged = |_| Known { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
-        let Known { mut losses, writers } = serde_json::from_str(note).unwrap_or_else(damaged);
-        losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
-        losses.into_iter().for_each(|loss| self.add(loss));
-        writers
-    }
-
-    /// An earlier mount has ended, while these had changes in its queue.
-    fn add_kill(&mut self, writers: Writers) {
-        if !writers.is_empty() {
-            tracing::error!(
-                "the previous mount here was killed, and may have lost its last changes; restart the programs that have \
-                 made them, and repeat their work"
-            );
-            // Programs that have started since may already wait for this mount.
-            let at = Process::read(std::process::id()).map_or_else(Ticks::now, |own| own.started);
-            self.add(Loss { at, writers, inodes: None });
-        }
-    }
+/// The programs with changes in the queue.
+#[derive(Default)]
+struct Queued {
+    /// How many changes were ever queued.
+    changes: usize,
+    /// By the caller's process session, with the number of its last change. `None`: the caller cannot be identified.
+    writers: HashMap<Option<u32>, (Arc<Program>, usize)>,
 }
 
 impl Losses {
     /// For the mount of this cluster at this path, with the losses of earlier mounts there. `None`: no loss is possible.
-    pub fn new(cluster: u128, path: &Path, writes_behind: bool, inodes: Arc<KernelInodes>) -> Option<Arc<Losses>> {
+    pub fn new(
+        cluster: u128,
+        path: &Path,
+        writes_behind: bool,
+        inodes: Arc<KernelInodes>,
+        refusals: Arc<Refusals>,
+    ) -> Option<Arc<Losses>> {
         let earlier = ForeignNote::all(path, Some(cluster));
         if earlier.is_empty() && !writes_behind {
             return None;
         }
         let losses = Losses {
-            known: Mutex::default(),
+            record: Mutex::default(),
             note: QueueNote::create(cluster, path),
             earlier: Mutex::new(earlier),
-            jobs: Mutex::default(),
+            programs: Mutex::default(),
+            queued: Mutex::default(),
             inodes,
+            refusals,
             warnings: Repeated::default(),
         };
         losses.follow_earlier();
@@ -150,13 +96,13 @@ impl Losses {
         let mut queued = Vec::new();
         self.earlier.lock().retain(|note| {
             let is_running = note.is_locked();
-            let mut known = self.known.lock();
-            let writers = note.read().map(|text| known.inherit(&text)).unwrap_or_default();
+            let mut record = self.record.lock();
+            let writers = note.read().map(|text| record.inherit(&text)).unwrap_or_default();
             if is_running {
                 queued.push(writers);
             } else {
-                known.add_kill(writers);
-                self.note.write(&*known);
+                record.add_kill(writers);
+                self.note.write(&*record);
                 note.remove();
             }
             is_running
@@ -164,75 +110,137 @@ impl Losses {
         queued
     }
 
-    /// Wait until no earlier mount has changes of this thread's job in its queue.
+    /// Wait until no earlier mount has changes of this thread's program in its queue.
     async fn await_earlier(&self, thread: u32) {
         if self.earlier.lock().is_empty() {
             return;
         }
-        let job = self.job_of(thread).await.unwrap_or_default();
-        let includes_job = |writers: &Writers| job.iter().any(|process| writers.includes(process.session));
-        while self.follow_earlier().iter().any(includes_job) {
+        let program = self.program_of(thread).await;
+        let includes_program = |writers: &Writers| program.sessions().any(|session| writers.includes(session));
+        while self.follow_earlier().iter().any(includes_program) {
             tokio::time::sleep(EARLIER_POLL).await;
         }
     }
 
-    /// Whether a sync by this thread must fail, even if its own job has lost nothing. `None`: that of a directory.
-    /// The caller limits the wait.
-    pub async fn fails_sync(&self, thread: u32, file: Option<Ino>) -> bool {
+    /// Whether a sync by this thread must fail, even if its own program has lost nothing. The caller limits the wait.
+    pub async fn fails_sync(&self, thread: u32, ino: Ino, is_directory: bool) -> bool {
         self.await_earlier(thread).await;
-        let has_changed = |loss: &Loss, _: &Process| match (&loss.inodes, file) {
-            (Some(inodes), Some(file)) => inodes.contains(&file),
-            _ => true,
-        };
-        self.concerns(thread, has_changed).await
+        self.refuses(thread, |loss, program| loss.fails_sync(program, ino, is_directory)).await
     }
 
-    /// Whether a process of this thread's job began before a loss that `matters` to it.
-    async fn concerns(&self, thread: u32, matters: impl Fn(&Loss, &Process) -> bool) -> bool {
+    /// Whether this thread is a worker of the kernel that must not use a handle which was opened at that time.
+    pub async fn fails_worker(&self, thread: u32, ino: Ino, opened: impl Fn() -> Option<Ticks>) -> bool {
+        let is_older = |loss: &Loss| loss.has_changed(ino) && opened().is_some_and(|opened| opened <= loss.at);
+        let has_older_handle = self.record.lock().losses.iter().any(is_older);
+        has_older_handle && self.program_of(thread).await.is_kernel_worker()
+    }
+
+    /// Whether any loss `concerns` the program of this thread.
+    async fn refuses(&self, thread: u32, concerns: impl Fn(&Loss, &Program) -> bool) -> bool {
+        let program = self.program_of(thread).await;
         self.follow_earlier();
-        if self.known.lock().losses.is_empty() {
+        if !self.record.lock().losses.iter().any(|loss| concerns(loss, &program)) {
             return false;
         }
-        let Some(job) = self.job_of(thread).await else { return true };
-        let concerns_job = |loss: &Loss| job.iter().any(|process| process.started <= loss.at && matters(loss, process));
-        let is_concerned = self.known.lock().losses.iter().any(concerns_job);
-        if is_concerned {
-            let message = format!(
-                "process {thread} gets EIO, because it or its shell began before changes were lost; restart the service, \
-                 or log in again"
-            );
-            self.warnings.warn("refused", message);
-        }
-        is_concerned
+        let why = match program.first_process() {
+            Some(first) => {
+                self.refusals.note(first.pid, Harm::LostChanges);
+                "it or its shell began before changes were lost; restart the service, or log in again"
+            }
+            None => {
+                "changes were lost, and /proc does not show whose process it is; run `keelfs umount`, and mount again"
+            }
+        };
+        self.warnings.warn("refused", format!("process {thread} gets EIO, because {why}"));
+        true
     }
 
-    /// `None`: the mount is ending.
-    async fn job_of(&self, thread: u32) -> Option<Job> {
-        let key = (thread, session_of(thread));
-        if let Some(job) = self.jobs.lock().get(&key) {
-            return Some(job.clone());
+    /// The first process of each program that has lost changes, and still runs. Blocks as [`Process::read`] does.
+    pub fn hit_processes(&self) -> Vec<Process> {
+        self.follow_earlier();
+        let losses: Vec<Loss> =
+            self.record.lock().losses.iter().filter(|loss| !loss.have_writers_ended).cloned().collect();
+        let mut hit = Vec::new();
+        for loss in losses {
+            let writers = running_writers(&loss);
+            if writers.is_empty() {
+                let mut record = self.record.lock();
+                let same =
+                    record.losses.iter_mut().filter(|known| known.at == loss.at && known.writers == loss.writers);
+                same.for_each(|known| known.have_writers_ended = true);
+            }
+            hit.extend(writers);
         }
-        let job: Job = tokio::task::spawn_blocking(move || Lineage::read(thread).job()).await.ok()?.into();
-        self.jobs.lock().insert(key, job.clone(), Instant::now() + JOB_TIME);
-        Some(job)
+        hit
     }
+
+    fn known_program(&self, thread: u32) -> Option<(Arc<Program>, Instant)> {
+        let (session, programs) = (proc::session_of(thread), self.programs.lock());
+        let known = [programs.get(&(session, None)), programs.get(&(session, Some(thread)))];
+        known.into_iter().flatten().max_by_key(|(_, read)| *read).cloned()
+    }
+
+    async fn program_of(&self, thread: u32) -> Arc<Program> {
+        if let Some((program, read)) = self.known_program(thread)
+            && read.elapsed() < FRESH_TIME
+        {
+            return program;
+        }
+        let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
+        let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
+        let session = program.sessions().next().unwrap_or_else(|| proc::session_of(thread));
+        let key = (session, Some(thread).filter(|_| !program.has_leader()));
+        let (program, now) = (Arc::new(program), Instant::now());
+        self.programs.lock().insert(key, (program.clone(), now), now + KEPT_TIME);
+        program
+    }
+
+    fn store_writers(&self, queued: &Queued) {
+        let mut record = self.record.lock();
+        record.writers = Writers::of(queued.writers.values().map(|(program, _)| &**program));
+        self.note.write(&*record);
+    }
+}
+
+/// The first process of each program that the loss names. Blocks as [`Process::read`] does.
+fn running_writers(loss: &Loss) -> Vec<Process> {
+    // The session 0 stands for unknown ones, and is that of all threads of the kernel.
+    let is_named = |session| session != 0 && loss.writers.sessions.contains(&session);
+    let members = proc::processes().filter(|pid| is_named(proc::session_of(*pid))).filter_map(Process::read);
+    let mut writers = Vec::new();
+    for member in members.filter(|member| !member.is_zombie) {
+        let program = Program::of_thread(member.pid);
+        if let Some(first) = program.first_process().filter(|_| loss.may_have_hit(&program)) {
+            writers.push(if first.is_zombie { member } else { first.clone() });
+        }
+    }
+    writers
 }
 
 impl Programs for Losses {
     fn note_queued(&self, thread: u32) {
-        let session = session_of(thread);
-        let mut known = self.known.lock();
-        if !known.writers.includes(session) {
-            calling_sessions(session).for_each(|session| known.writers.add(session));
-            self.note.write(&*known);
+        let program = self.known_program(thread).map(|(program, _)| program).unwrap_or_default();
+        let mut queued = self.queued.lock();
+        queued.changes += 1;
+        let (session, number) = (program.sessions().next(), queued.changes);
+        if let Some((_, last)) = queued.writers.get_mut(&session) {
+            *last = number;
+        } else {
+            queued.writers.insert(session, (program, number));
+            self.store_writers(&queued);
         }
     }
 
     fn note_durable(&self) {
-        let mut known = self.known.lock();
-        if !known.writers.is_empty() {
-            known.writers = Writers::default();
-            self.note.write(&*known);
+        self.note_durable_except(0);
+    }
+
+    fn note_durable_except(&self, latest: usize) {
+        let mut queued = self.queued.lock();
+        let (before, durable) = (queued.writers.len(), queued.changes.saturating_sub(latest));
+        queued.writers.retain(|_, (_, last)| *last > durable);
+        if queued.writers.len() < before {
+            self.store_writers(&queued);
         }
     }
 
@@ -240,19 +248,20 @@ impl Programs for Losses {
         for ino in borrowed {
             self.inodes.with(*ino, |inode| inode.note_lost_changes());
         }
-        let mut known = self.known.lock();
-        let writers = std::mem::take(&mut known.writers);
-        known.add(Loss { at: Ticks::now(), writers, inodes: Some(changed.iter().copied().collect()) });
-        self.note.write(&*known);
+        self.queued.lock().writers.clear();
+        let mut record = self.record.lock();
+        let writers = std::mem::take(&mut record.writers);
+        record.add(Loss::new(Ticks::now(), writers, Some(changed.iter().copied().collect())));
+        self.note.write(&*record);
     }
 
     fn note_closed(&self) {
-        if self.known.lock().losses.is_empty() {
+        if self.record.lock().losses.is_empty() {
             self.note.remove();
         }
     }
 
     fn has_lost(&self, thread: u32) -> BoxFuture<'_, bool> {
-        Box::pin(self.concerns(thread, |loss, process| loss.writers.includes(process.session)))
+        Box::pin(self.refuses(thread, Loss::may_have_hit))
     }
 }

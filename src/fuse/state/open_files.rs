@@ -5,7 +5,9 @@
 //! pages through it. They are identified at the first page, because they may have ended before the write-back.
 
 use super::holders::Holder;
-use crate::abi::lineage::Lineage;
+use crate::callers::lineage::Lineage;
+use crate::callers::proc;
+use crate::callers::process::{Process, Ticks};
 use keelfs_fs::{Ino, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
@@ -19,9 +21,10 @@ const MAPPERS_MAX: usize = 64;
 pub struct OpenFiles(Mutex<BTreeMap<(Ino, u64), OpenFile>>);
 
 struct OpenFile {
-    opener: u32,
-    /// The session of the mount at the time of the open.
-    session: SessionId,
+    /// The process, because the thread may end before the file is closed. `None`: it cannot be identified. Without
+    /// write access it is the thread, which costs less.
+    opener: Option<u32>,
+    opened: Opening,
     allows_stores: bool,
     /// By thread.
     mappers: HashMap<u32, Lineage>,
@@ -32,9 +35,18 @@ struct OpenFile {
     has_failed_write_back: bool,
 }
 
+/// When a file was opened.
+#[derive(Clone, Copy)]
+pub struct Opening {
+    /// That of the mount.
+    pub session: SessionId,
+    pub at: Ticks,
+}
+
 impl OpenFile {
     fn belongs_to(&self, holder: &Holder) -> bool {
-        self.session <= holder.requester.session && holder.has_thread(self.opener)
+        let is_of_holder = self.opener.is_none_or(|opener| holder.pids().any(|pid| pid == opener));
+        self.opened.session <= holder.requester.session && is_of_holder
     }
 }
 
@@ -46,11 +58,12 @@ pub struct Mapper {
 }
 
 impl OpenFiles {
-    pub fn opened(&self, ino: Ino, handle: u64, opener: u32, flags: i32, session: SessionId) {
+    pub fn opened(&self, ino: Ino, handle: u64, tid: u32, flags: i32, session: SessionId) {
         let allows_stores = flags & libc::O_ACCMODE == libc::O_RDWR;
+        let is_read_only = flags & libc::O_ACCMODE == libc::O_RDONLY;
         let file = OpenFile {
-            opener,
-            session,
+            opener: if is_read_only { Some(tid) } else { proc::process_of(tid) },
+            opened: Opening { session, at: Ticks::now() },
             allows_stores,
             mappers: HashMap::new(),
             has_fenced_pages: false,
@@ -70,7 +83,11 @@ impl OpenFiles {
     }
 
     pub fn opener(&self, ino: Ino, handle: u64) -> Option<u32> {
-        self.0.lock().get(&(ino, handle)).map(|file| file.opener)
+        self.0.lock().get(&(ino, handle))?.opener
+    }
+
+    pub fn opening(&self, ino: Ino, handle: u64) -> Option<Opening> {
+        self.0.lock().get(&(ino, handle)).map(|file| file.opened)
     }
 
     /// The mappers of a file that are not recorded yet. `reader`: who reads pages now.
@@ -78,9 +95,9 @@ impl OpenFiles {
         let mut unknown = Vec::new();
         for (&(_, handle), file) in self.0.lock().range(handles_of(ino)) {
             if file.allows_stores && file.mappers.len() < MAPPERS_MAX {
-                let opener = Mapper { handle, tid: file.opener };
-                let reader = reader.filter(|reader| reader.handle == handle && *reader != opener);
-                let both = reader.into_iter().chain([opener]);
+                let opener = file.opener.map(|tid| Mapper { handle, tid });
+                let reader = reader.filter(|reader| reader.handle == handle && Some(*reader) != opener);
+                let both = reader.into_iter().chain(opener);
                 unknown.extend(both.filter(|mapper| !file.mappers.contains_key(&mapper.tid)));
             }
         }
@@ -117,6 +134,13 @@ impl OpenFiles {
             let has_the_lock = *handle == holder.requester.handle;
             file.has_fenced_pages |= file.mappers.values().any(|mapper| has_the_lock || holder.includes(mapper));
         }
+    }
+
+    /// The processes that have mapped a file through a handle with fenced pages.
+    pub fn fenced_mappers(&self) -> Vec<Process> {
+        let files = self.0.lock();
+        let mappers = files.values().filter(|file| file.has_fenced_pages).flat_map(|file| file.mappers.values());
+        mappers.filter_map(Lineage::process).cloned().collect()
     }
 
     /// All handles of a file share its pages, so one fenced handle is enough.

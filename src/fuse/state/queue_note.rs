@@ -1,7 +1,8 @@
 //! A small file in which a mount tells the next mount at its path what a kill would lose.
 //!
-//! The file is in memory, so writing it takes a microsecond, and it ends with the boot, as the programs do. A mount locks
-//! its note: after a lazy unmount, it may still run beside its successor.
+//! The file is usually in memory, so writing it takes a microsecond. Its name ends with the id of the boot, because the
+//! note must end with the programs, also where `/run` is on a disk. A mount locks its note: after a lazy unmount, it may
+//! still run beside its successor.
 
 use rustix::process::geteuid;
 use serde::Serialize;
@@ -14,6 +15,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// Users other than root can write only to the second one.
 const PLACES: [&str; 2] = ["/run", "/dev/shm"];
+/// Precedes the id of the boot in the name of a note.
+const BOOT_MARK: char = '@';
 
 /// `None`: there is no place for notes.
 pub struct QueueNote(Option<(File, PathBuf)>);
@@ -23,7 +26,8 @@ pub struct ForeignNote(PathBuf);
 
 impl QueueNote {
     pub fn create(cluster: u128, mount_point: &Path) -> QueueNote {
-        let name = format!("{}{}", prefix(mount_point, Some(cluster)), keelfs_volume::since_boot().as_nanos());
+        let start = keelfs_volume::since_boot().as_nanos();
+        let name = format!("{}{start}{BOOT_MARK}{}", prefix(mount_point, Some(cluster)), boot_id());
         let created = PLACES.iter().find_map(|place| create_in(Path::new(place), &name).ok());
         if created.is_none() {
             tracing::warn!(
@@ -53,13 +57,25 @@ impl QueueNote {
 }
 
 impl ForeignNote {
-    /// The notes of all mounts at this path. `None`: of any cluster.
+    /// The notes of all mounts at this path. `None`: of any cluster. Notes of earlier boots are removed.
     pub fn all(mount_point: &Path, cluster: Option<u128>) -> Vec<ForeignNote> {
         let prefix = prefix(mount_point, cluster);
         let directories = PLACES.iter().map(|place| directory_in(Path::new(place))).filter(|path| is_own(path));
         let entries = directories.flat_map(std::fs::read_dir).flatten().flatten();
         let notes = entries.filter(|entry| entry.file_name().as_bytes().starts_with(prefix.as_bytes()));
-        notes.map(|entry| ForeignNote(entry.path())).collect()
+        let (current, outdated): (Vec<_>, Vec<_>) =
+            notes.map(|entry| ForeignNote(entry.path())).partition(ForeignNote::is_of_this_boot);
+        outdated.iter().for_each(ForeignNote::remove);
+        current
+    }
+
+    fn is_of_this_boot(&self) -> bool {
+        if let Some((_, boot)) = self.0.to_string_lossy().rsplit_once(BOOT_MARK) {
+            return boot == boot_id();
+        }
+        // Earlier releases name no boot. The time of the file depends on the clock, so a running mount counts more.
+        let age = self.0.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.elapsed().ok());
+        self.is_locked() || age.is_none_or(|age| age <= keelfs_volume::since_boot())
     }
 
     /// Whether its mount still runs.
@@ -82,6 +98,10 @@ fn prefix(mount_point: &Path, cluster: Option<u128>) -> String {
     let point = xxh3_64(mount_point.as_os_str().as_bytes());
     let cluster = cluster.map(|cluster| format!("{cluster:032x}.")).unwrap_or_default();
     format!("{point:016x}.{cluster}")
+}
+
+fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
 }
 
 fn directory_in(place: &Path) -> PathBuf {

@@ -1,7 +1,8 @@
 //! The [grants](super::grants) of a mount, with the kernel's clock and its threads.
 
 use super::grants::{Grants, Stage};
-use crate::kernel_cache::threads::{self, Awake};
+use crate::callers::proc;
+use crate::callers::threads::{self, Awake};
 use keelfs_fs::{Attributes, Ino, Name, Object};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_getres, clock_gettime};
@@ -51,7 +52,7 @@ impl CachedNames {
             paused_until: Duration::ZERO,
             next_sweep: Duration::ZERO,
         };
-        threads::has_own_proc().then(|| Arc::new(CachedNames(Mutex::new(state))))
+        proc::is_own().then(|| Arc::new(CachedNames(Mutex::new(state))))
     }
 
     /// Record that this thread is about to get a name that the kernel may cache. `None`: the kernel may not.

@@ -2,7 +2,7 @@
 //!
 //! The kernel does not report that. But `/proc` shows whether the thread has slept or run since.
 
-use crate::abi::caller;
+use super::proc;
 use std::time::Duration;
 
 /// Such a section takes microseconds. But the kernel counts processor time in ticks of up to 4 ms.
@@ -19,8 +19,8 @@ pub struct Awake {
 impl Awake {
     /// `None`: the thread sleeps, has ended, or is hidden from this process.
     pub fn of(tid: u32) -> Option<Awake> {
-        let status = caller::status(tid)?;
-        let field = |key| caller::field(&status, key);
+        let status = proc::status(tid)?;
+        let field = |key| proc::field(&status, key);
         if !field("State:")?.starts_with('R') {
             return None;
         }
@@ -39,12 +39,7 @@ pub fn is_visible(tid: u32) -> bool {
     !run_time(tid).is_zero()
 }
 
-/// Whether `/proc` belongs to the pid namespace of this process. Requests name their threads in that namespace.
-pub fn has_own_proc() -> bool {
-    std::fs::read_link("/proc/self").is_ok_and(|pid| pid.as_os_str() == std::process::id().to_string().as_str())
-}
-
 fn run_time(tid: u32) -> Duration {
-    let counts = std::fs::read_to_string(format!("/proc/{tid}/schedstat")).unwrap_or_default();
+    let counts = proc::read(tid, "schedstat").unwrap_or_default();
     Duration::from_nanos(counts.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0))
 }

@@ -6,6 +6,7 @@
 //! A capability is valid as in the kernel (`capable_wrt_inode_uidgid`): in the caller's user namespace, for files whose
 //! owner and group are mapped there. So root in a container may change the files of the container's users.
 
+use super::proc::{self, field, status};
 use keelfs_fs::{Attributes, Credentials, FileKind};
 
 /// The permission bits of one class of users.
@@ -24,18 +25,6 @@ const CAP_FOWNER: u64 = 1 << 3;
 const CAP_FSETID: u64 = 1 << 4;
 /// capabilities(7): among other things, read and write `trusted.*` attributes.
 const CAP_SYS_ADMIN: u64 = 1 << 21;
-
-/// `/proc/<tid>/status`. `None`: the thread has ended, or is in another pid namespace.
-pub fn status(tid: u32) -> Option<String> {
-    // It contains the name of the thread, which is bytes: the kernel may have cut it within a character.
-    let bytes = std::fs::read(format!("/proc/{tid}/status")).ok()?;
-    Some(String::from_utf8_lossy(&bytes).into_owned())
-}
-
-/// The value after this key in a [`status`].
-pub fn field<'a>(status: &'a str, key: &str) -> Option<&'a str> {
-    status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim)
-}
 
 /// Whether the mode, the access list or a capability grants the caller the permission bits `wanted`. A caller whose
 /// groups and capabilities are unknown is admitted: the kernel knows them, and has admitted it.
@@ -163,7 +152,7 @@ impl Namespace {
         if is_in_our_namespace(tid) {
             return Some(Namespace { uids: IdMap::all(), gids: IdMap::all() });
         }
-        let map = |which: &str| IdMap::parse(&std::fs::read_to_string(format!("/proc/{tid}/{which}")).ok()?);
+        let map = |which: &str| IdMap::parse(&proc::read(tid, which)?);
         Some(Namespace { uids: map("uid_map")?, gids: map("gid_map")? })
     }
 
@@ -177,8 +166,8 @@ impl Namespace {
 }
 
 fn is_in_our_namespace(tid: u32) -> bool {
-    let link = |thread: &str| std::fs::read_link(format!("/proc/{thread}/ns/user")).ok();
-    link("self").is_some_and(|ours| link(&tid.to_string()) == Some(ours))
+    let namespace = |tid| proc::path(tid, "ns/user")?.read_link().ok();
+    namespace(std::process::id()).is_some_and(|ours| namespace(tid) == Some(ours))
 }
 
 /// `uid_map` of user_namespaces(7): the first id inside, the first id outside, and the length of each range. "Outside"

@@ -1,8 +1,9 @@
 //! Whether a thread looks up a name in order to create it. The kernel does not say that, but `/proc` shows the thread's
 //! system call and its memory to those who may trace it.
 
+use super::proc;
 use keelfs_base::limits::PATH_BYTES_MAX;
-use std::fs::{File, read_to_string};
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ pub fn created_name(tid: u32) -> Option<Vec<u8>> {
     let arguments: Vec<u64> = words.map_while(|word| u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()).collect();
     let address = new_path(call, *arguments.first_chunk()?)?;
     let mut path = [0; PATH_BYTES_MAX];
-    let length = File::open(format!("/proc/{tid}/mem")).ok()?.read_at(&mut path, address).ok()?;
+    let length = File::open(proc::path(tid, "mem")?).ok()?.read_at(&mut path, address).ok()?;
     let path = path[..length].split(|byte| *byte == 0).next()?;
     path.rsplit(|byte| *byte == b'/').find(|name| !name.is_empty()).map(<[u8]>::to_vec)
 }
@@ -26,7 +27,7 @@ pub fn created_name(tid: u32) -> Option<Vec<u8>> {
 /// The number and the arguments of the thread's system call, as one line. Waits until the thread sleeps.
 fn system_call(tid: u32) -> Option<String> {
     for _ in 0..TRIES {
-        let line = read_to_string(format!("/proc/{tid}/syscall")).ok()?;
+        let line = proc::read(tid, "syscall")?;
         if line.trim() != "running" {
             return Some(line);
         }

@@ -1,0 +1,28 @@
+//! Who has sent a request. The kernel names only a thread, so all else comes from `/proc`, and only through this module.
+//!
+//! A [program](program::Program) is what a loss of changes concerns: a process session in the sense of setsid(2), with
+//! the sessions that work for it. A lock concerns a part of a program: the [lineage](lineage::Lineage) that descends from
+//! the process that took the lock.
+//!
+//! **A caller that cannot be identified counts as whoever has suffered a loss.** The kernel gives all callers from
+//! other pid namespaces the id 0. These can be mistaken only for each other, so they count as one old process.
+//!
+//! | module | tells |
+//! |---|---|
+//! | `proc` `process` | what the files in `/proc` say of one thread or process |
+//! | `program` `lineage` | to whom a process belongs |
+//! | `rights` | its groups and capabilities |
+//! | `signals` | whether it is killed or interrupted |
+//! | `threads` | whether it has run since |
+//! | `intent` | which name it is creating |
+//! | `mounts` | what it has mounted |
+
+pub mod intent;
+pub mod lineage;
+pub mod mounts;
+pub mod proc;
+pub mod process;
+pub mod program;
+pub mod rights;
+pub mod signals;
+pub mod threads;

@@ -1,0 +1,108 @@
+//! One process, as `/proc/<pid>/stat` shows it.
+
+use super::proc;
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// More distant ancestors are ignored.
+pub const GENERATIONS_MAX: usize = 128;
+/// The unit of times in `/proc/<pid>/stat` (`USER_HZ`).
+const TICK: Duration = Duration::from_millis(10);
+/// Flags of include/linux/sched.h: a worker of a workqueue; no `execve` since the fork; any thread of the kernel.
+const PF_WQ_WORKER: u32 = 0x20;
+const PF_FORKNOEXEC: u32 = 0x40;
+const PF_KTHREAD: u32 = 0x0020_0000;
+/// So many characters of a cgroup's name are shown. That of a container has an id of 64 digits.
+const CGROUP_CHARACTERS_SHOWN: usize = 48;
+
+/// A time since the boot, as exact as the start of a process is known.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Ticks(u64);
+
+impl Ticks {
+    pub fn now() -> Ticks {
+        Ticks((keelfs_volume::since_boot().as_millis() / TICK.as_millis()) as u64)
+    }
+}
+
+/// The default stands for all callers with the id 0.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Process {
+    pub pid: u32,
+    pub name: String,
+    pub started: Ticks,
+    pub session: u32,
+    pub is_zombie: bool,
+    parent: u32,
+    flags: u32,
+    /// Where its stack begins. `execve` chooses that at random, and `fork` keeps it. 0: hidden from this process.
+    stack: u64,
+}
+
+impl Process {
+    /// Blocks while the process is in `execve`, where it may wait for this mount (`do_task_stat` in fs/proc/array.c).
+    pub fn read(pid: u32) -> Option<Process> {
+        let stat = proc::read(pid, "stat")?;
+        // The name may contain anything.
+        let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
+        let fields: Vec<&str> = rest.split_whitespace().collect();
+        Some(Process {
+            pid,
+            name: name.into(),
+            started: Ticks(fields.get(19)?.parse().ok()?),
+            session: fields.get(3)?.parse().ok()?,
+            is_zombie: *fields.first()? == "Z",
+            parent: fields.get(1)?.parse().ok()?,
+            flags: fields.get(6)?.parse().ok()?,
+            stack: fields.get(25)?.parse().ok()?,
+        })
+    }
+
+    /// The process of a caller. `None`: it cannot be identified. Blocks as [`Process::read`] does.
+    pub fn of_thread(tid: u32) -> Option<Process> {
+        if tid == 0 { Some(Process::default()) } else { Process::read(proc::process_of(tid)?) }
+    }
+
+    /// The process that had this id at that time, if it still runs. Blocks as [`Process::read`] does.
+    pub fn still_running(pid: u32, since: Ticks) -> Option<Process> {
+        Process::of_thread(pid).filter(|process| process.started <= since && !process.is_zombie)
+    }
+
+    /// Blocks as [`Process::read`] does.
+    pub fn parent(&self) -> Option<Process> {
+        Process::read(self.parent)
+    }
+
+    /// This process, then its parent, and so on. Blocks as [`Process::read`] does.
+    pub fn with_ancestors(self) -> impl Iterator<Item = Process> {
+        std::iter::successors(Some(self), Process::parent).take(GENERATIONS_MAX)
+    }
+
+    /// Whether it still runs the code of this parent. A daemon does not: its parent has only adopted it.
+    pub fn is_copy_of(&self, parent: &Process) -> bool {
+        let is_hidden = self.stack == 0 || parent.stack == 0;
+        let has_same_stack = if is_hidden { parent.pid != 1 } else { self.stack == parent.stack };
+        self.flags & PF_FORKNOEXEC != 0 && has_same_stack && !self.is_zombie
+    }
+
+    pub fn is_kernel_thread(&self) -> bool {
+        self.flags & PF_KTHREAD != 0
+    }
+
+    /// Whether it is a thread of the kernel that works for anybody, as for loop devices and asynchronous IO.
+    pub fn is_kernel_worker(&self) -> bool {
+        self.flags & PF_WQ_WORKER != 0
+    }
+
+    /// `postgres (process 812 in postgresql.service)`
+    pub fn describe(&self) -> String {
+        if self.pid == 0 {
+            return "programs in other pid namespaces".into();
+        }
+        let cgroup = proc::cgroup(self.pid).unwrap_or_default();
+        let unit: String =
+            cgroup.rsplit('/').next().unwrap_or_default().chars().take(CGROUP_CHARACTERS_SHOWN).collect();
+        let place = if unit.is_empty() { unit } else { format!(" in {unit}") };
+        format!("{} (process {}{place})", self.name, self.pid)
+    }
+}

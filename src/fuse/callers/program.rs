@@ -1,0 +1,95 @@
+//! The program to which a caller belongs.
+//!
+//! A program is a process session, such as a login, a service or a container. It includes the sessions that work for it:
+//!
+//! * those that it has begun by `fork` without `exec`, in its own cgroup, as PostgreSQL does for each connection;
+//! * those that it has begun through `su` or `sudo`.
+//!
+//! Decision: a cgroup is not a program. `cron.service` and many containers start independent programs for months, and a
+//! loss would refuse all the later ones. A cgroup only tells that two programs have nothing to do with each other.
+
+use super::proc;
+use super::process::{GENERATIONS_MAX, Process, Ticks};
+use xxhash_rust::xxh3::xxh3_64;
+
+/// These programs run a command in a new session, and their caller waits for it.
+const USER_SWITCHERS: [&str; 3] = ["su", "sudo", "runuser"];
+
+/// The default is a caller that cannot be identified.
+#[derive(Debug, Default)]
+pub struct Program {
+    /// The oldest known process of the caller's session, then that of the session for which it works, and so on.
+    heads: Vec<Process>,
+    /// A hash of its path.
+    pub cgroup: u64,
+    /// The cgroup is that of a service or a container, and not that of a login or of the whole machine.
+    pub is_service: bool,
+}
+
+impl Program {
+    /// Blocks as [`Process::read`] does.
+    pub fn of_thread(tid: u32) -> Program {
+        let first = Process::of_thread(tid).map(head_of_session);
+        let heads = std::iter::successors(first, |head| employer_of(head).map(head_of_session));
+        let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
+        let cgroup = heads.last().and_then(|head| proc::cgroup(head.pid)).unwrap_or_else(|| "/".into());
+        let is_service = cgroup != "/" && !cgroup.contains("/user.slice/");
+        Program { heads, cgroup: xxh3_64(cgroup.as_bytes()), is_service }
+    }
+
+    /// The process with which the program began, as far as known. `None`: the caller cannot be identified.
+    pub fn first_process(&self) -> Option<&Process> {
+        self.heads.last()
+    }
+
+    /// The caller's session comes first.
+    pub fn sessions(&self) -> impl Iterator<Item = u32> {
+        self.heads.iter().map(|head| head.session)
+    }
+
+    /// Whether the program is the same for all threads of the caller's session.
+    pub fn has_leader(&self) -> bool {
+        self.heads.first().is_some_and(|head| head.pid == head.session && head.pid != 0)
+    }
+
+    pub fn is_kernel_worker(&self) -> bool {
+        self.heads.iter().any(Process::is_kernel_worker)
+    }
+
+    /// Whether a chosen session of the program may have existed at that time. A worker of the kernel is no program.
+    pub fn may_have_run(&self, at: Ticks, is_chosen: impl Fn(u32) -> bool) -> bool {
+        let has_run = |head: &Process| head.started <= at && is_chosen(head.session) && !head.is_kernel_worker();
+        self.heads.is_empty() || self.heads.iter().any(has_run)
+    }
+}
+
+/// The leader of a process's session. If the leader has ended, the oldest ancestor in that session.
+fn head_of_session(member: Process) -> Process {
+    // All threads of the kernel have one session, and one parent that began at the boot.
+    if member.is_kernel_thread() {
+        return member;
+    }
+    let session = member.session;
+    let oldest = || member.clone().with_ancestors().take_while(|process| process.session == session).last();
+    Process::read(session).or_else(oldest).unwrap_or(member)
+}
+
+/// The process for which the session of this head works.
+fn employer_of(head: &Process) -> Option<Process> {
+    let parent = head.parent().filter(|parent| parent.session != head.session)?;
+    let is_part_of_parent = head.is_copy_of(&parent) && proc::cgroup(head.pid) == proc::cgroup(parent.pid);
+    (is_part_of_parent || USER_SWITCHERS.contains(&parent.name.as_str())).then_some(parent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_caller_that_cannot_be_identified_may_be_anybody() {
+        let (unknown, own) = (Program::of_thread(u32::MAX >> 1), Program::of_thread(std::process::id()));
+        assert!(unknown.may_have_run(Ticks::default(), |_| false));
+        assert!(!own.may_have_run(Ticks::now(), |_| false));
+        assert!(own.may_have_run(Ticks::now(), |session| session == proc::session_of(std::process::id())));
+    }
+}

@@ -1,0 +1,146 @@
+//! The mount option `hard`: calls wait until the majority is back.
+//!
+//! `df` must answer meanwhile, and it opens and examines each mount point before it asks for the capacity. So during an
+//! outage, these three requests get what the mount has last known. The kernel uses the same attributes to check
+//! permissions. Therefore the lookup or the listing that follows checks them again, once the majority is back.
+
+use super::call::{Call, Mounted};
+use super::contents::Reported;
+use super::names::Opened;
+use crate::callers::{mounts, proc};
+use crate::state::outage::Outage;
+use fuser::{Errno, INodeNo};
+use keelfs_fs::{Attributes, Credentials, FileKind, Ino, Space};
+use keelfs_volume::{Capacity, ask};
+use std::future::pending;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, sleep_until};
+
+/// This bit of a directory's handle means that it was opened with the last known permissions.
+pub const UNCHECKED: u64 = 1 << 60;
+/// The deadline of a call that has none: in effect, as long as the mount exists.
+pub const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// A call that takes so long makes the mount look for the majority.
+const SUSPICION_TIME: Duration = Duration::from_secs(1);
+/// A call waits at least so long for a current answer. That is longer than `keelfs doctor` waits for a mount, so an
+/// outage does not look healthy.
+const CURRENT_TIME: Duration = Duration::from_secs(3);
+/// How often a close checks whether its caller is ending.
+const EXIT_POLL: Duration = Duration::from_millis(500);
+
+impl Mounted {
+    /// Run the work of a request, and notice if it waits for a lost majority.
+    pub async fn watch_for_outage<T>(&self, work: impl Future<Output = T>) -> T {
+        let Some(outage) = &self.outage else { return work.await };
+        let suspect = async {
+            loop {
+                sleep(SUSPICION_TIME).await;
+                outage.suspect(&self.volume);
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            never = suspect => never,
+        }
+    }
+
+    /// Get the first answers for `df`, in case an outage begins before anybody has asked.
+    pub async fn prepare_for_outage(self: Arc<Self>) {
+        let (Some(outage), root, arrived) = (self.outage.clone(), self.root.ino(), Instant::now()) else { return };
+        let call =
+            Call { mounted: self, credentials: Credentials::default(), tid: 0, arrived, deadline: arrived + FOREVER };
+        let attributes = call.volume().peek(ask::attributes(root).query, call.deadline).await;
+        if let Ok(attributes) = attributes.and_then(ask::typed) {
+            outage.first_root.get_or_init(|| attributes);
+        }
+        if let Ok(capacity) = call.capacity(root).await {
+            outage.note_capacity(root, capacity);
+        }
+    }
+}
+
+impl Call {
+    /// `getattr` and `statx`.
+    pub async fn stat(&self, inode: INodeNo, handle: Option<u64>) -> Result<Reported, Errno> {
+        let current = async { self.get_attributes(self.current_ino(inode).await?, handle).await };
+        let last_known = async |outage: &Outage| {
+            let attributes = self.last_known_mount_root(outage, inode).await?;
+            let is_checked_again = self.credentials.uid == 0 || outage.note_unchecked(attributes.ino, self.tid);
+            is_checked_again.then(|| Reported { attributes, caller: self.caller() })
+        };
+        self.or_in_outage(current, last_known).await
+    }
+
+    pub async fn open_directory(&self, inode: INodeNo) -> Result<Opened, Errno> {
+        let last_known = async |outage: &Outage| {
+            let attributes = self.last_known_mount_root(outage, inode).await?;
+            let open = self.mounted.handles.open(attributes.ino)?;
+            Some(Opened { attributes, flags: 0, open, tid: self.tid, is_unchecked: true })
+        };
+        self.or_in_outage(self.open_checked(self.ino(inode), 0), last_known).await
+    }
+
+    pub async fn statfs(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
+        let current = async {
+            let capacity = self.capacity(ino).await?;
+            if let Some(outage) = &self.mounted.outage {
+                outage.note_capacity(ino, capacity.clone());
+            }
+            Ok(capacity)
+        };
+        let last_known =
+            async |outage: &Outage| outage.last_capacity(ino).or_else(|| outage.last_capacity(self.mounted.root.ino()));
+        self.or_in_outage(current, last_known).await
+    }
+
+    /// Wait until the locks that a close ends are `released`. A process that is ending gets no further signal, and
+    /// cannot be killed. So it does not wait through an outage; the release continues without it.
+    pub async fn await_release(&self, released: impl Future) -> Result<(), Errno> {
+        let current = async {
+            let released = tokio::time::timeout_at(self.deadline.into(), released).await;
+            released.map(drop).or(Err(Errno::ETIMEDOUT))
+        };
+        let unless_exiting = async |outage: &Outage| {
+            while !(outage.is_on() && proc::is_exiting(self.tid)) {
+                sleep(EXIT_POLL).await;
+            }
+            Some(())
+        };
+        self.or_in_outage(current, unless_exiting).await
+    }
+
+    /// The `current` result, unless there is an outage and a `substitute`.
+    async fn or_in_outage<T>(
+        &self,
+        current: impl Future<Output = Result<T, Errno>>,
+        substitute: impl AsyncFnOnce(&Outage) -> Option<T>,
+    ) -> Result<T, Errno> {
+        let Some(outage) = &self.mounted.outage else { return current.await };
+        let substitute = async {
+            sleep_until((self.arrived + CURRENT_TIME).into()).await;
+            outage.begun().await;
+            match substitute(outage).await {
+                Some(result) => result,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            biased;
+            result = current => result,
+            result = substitute => Ok(result),
+        }
+    }
+
+    /// `None`: the caller has no mount of this inode.
+    async fn last_known_mount_root(&self, outage: &Outage, inode: INodeNo) -> Option<Attributes> {
+        let (ino, tid, device) = (self.ino(inode), self.tid, self.mounted.device);
+        let newest = || self.mounted.inodes.with(ino, |inode| inode.newest);
+        if inode == INodeNo::ROOT {
+            return newest().or(outage.first_root.get().copied());
+        }
+        let is_mounted = tokio::task::spawn_blocking(move || mounts::has_mounted(tid, device, ino)).await.ok()?;
+        newest().filter(|found| is_mounted && found.kind == FileKind::Directory)
+    }
+}

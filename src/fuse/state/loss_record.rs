@@ -1,0 +1,133 @@
+//! The losses of a mount and the writers of its queue, as the mount stores them in its [note](super::queue_note).
+
+use crate::callers::process::{Process, Ticks};
+use crate::callers::program::Program;
+use keelfs_fs::Ino;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Beyond so many losses, the oldest ones are merged.
+const LOSSES_MAX: usize = 16;
+/// Beyond so many process sessions with changes, all sessions count as having some.
+const WRITERS_MAX: usize = 256;
+
+/// The next mount may be of another release.
+#[derive(Default, Serialize, Deserialize)]
+pub struct LossRecord {
+    /// Oldest first.
+    pub losses: Vec<Loss>,
+    /// Who has changes in the queue.
+    pub writers: Writers,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Loss {
+    pub at: Ticks,
+    pub writers: Writers,
+    /// The inodes with lost changes. `None`: any.
+    #[serde(skip)]
+    pub inodes: Option<BTreeSet<Ino>>,
+    /// No process of the writers is left, so nobody needs to look for them again.
+    #[serde(skip)]
+    pub have_writers_ended: bool,
+}
+
+/// A set of programs.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Writers {
+    pub sessions: BTreeSet<u32>,
+    #[serde(default)]
+    cgroups: BTreeSet<u64>,
+    includes_all: bool,
+}
+
+impl Writers {
+    pub fn of<'a>(programs: impl Iterator<Item = &'a Program>) -> Writers {
+        let mut writers = Writers::default();
+        for program in programs {
+            let includes_all = program.first_process().is_none();
+            writers.add(Writers {
+                sessions: program.sessions().collect(),
+                cgroups: [program.cgroup].into(),
+                includes_all,
+            });
+        }
+        writers
+    }
+
+    pub fn includes(&self, session: u32) -> bool {
+        self.includes_all || self.sessions.contains(&session)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.sessions.is_empty() && !self.includes_all
+    }
+
+    fn add(&mut self, more: Writers) {
+        if more.includes_all || self.sessions.len() + more.sessions.len() > WRITERS_MAX {
+            self.includes_all = true;
+        } else {
+            self.sessions.extend(more.sessions);
+            self.cgroups.extend(more.cgroups);
+        }
+    }
+}
+
+impl Loss {
+    pub fn new(at: Ticks, writers: Writers, inodes: Option<BTreeSet<Ino>>) -> Loss {
+        Loss { at, writers, inodes, have_writers_ended: false }
+    }
+
+    pub fn may_have_hit(&self, program: &Program) -> bool {
+        program.may_have_run(self.at, |session| self.writers.includes(session))
+    }
+
+    pub fn has_changed(&self, ino: Ino) -> bool {
+        self.inodes.as_ref().is_some_and(|inodes| inodes.contains(&ino))
+    }
+
+    /// Whether a program that has lost nothing itself may sync this inode on behalf of a writer.
+    pub fn fails_sync(&self, program: &Program, ino: Ino, is_directory: bool) -> bool {
+        let Writers { cgroups, includes_all, .. } = &self.writers;
+        let is_apart = program.is_service && !includes_all && !cgroups.contains(&program.cgroup);
+        let may_mean_all = !is_apart && (is_directory || self.inodes.is_none());
+        program.may_have_run(self.at, |_| true) && (may_mean_all || self.has_changed(ino))
+    }
+}
+
+impl LossRecord {
+    pub fn add(&mut self, loss: Loss) {
+        self.losses.push(loss);
+        self.losses.sort_by_key(|loss| loss.at);
+        if self.losses.len() > LOSSES_MAX {
+            let oldest = self.losses.remove(0);
+            let merged = &mut self.losses[0];
+            merged.inodes = None;
+            merged.have_writers_ended &= oldest.have_writers_ended;
+            merged.writers.add(oldest.writers);
+        }
+    }
+
+    /// Take over the losses in the note of an earlier mount. Returns who has changes in its queue.
+    pub fn inherit(&mut self, note: &str) -> Writers {
+        let damaged =
+            |_| LossRecord { losses: Vec::new(), writers: Writers { includes_all: true, ..Writers::default() } };
+        let LossRecord { mut losses, writers } = serde_json::from_str(note).unwrap_or_else(damaged);
+        losses.retain(|new| !self.losses.iter().any(|old| old.at == new.at && old.writers == new.writers));
+        losses.into_iter().for_each(|loss| self.add(loss));
+        writers
+    }
+
+    /// An earlier mount has ended, while these had changes in its queue.
+    pub fn add_kill(&mut self, writers: Writers) {
+        if !writers.is_empty() {
+            tracing::error!(
+                "the previous mount here was killed, and may have lost its last changes; restart the programs that have \
+                 made them, and repeat their work"
+            );
+            // Programs that have started since may already wait for this mount.
+            let at = Process::read(std::process::id()).map_or_else(Ticks::now, |own| own.started);
+            self.add(Loss::new(at, writers, None));
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Whether a mount with the option `hard` has lost the majority, and what the mount has last known.
+
+use crate::kernel_cache::expiring::Expiring;
+use keelfs_fs::{Attributes, Ino, Query, Space};
+use keelfs_volume::{Capacity, Failure, Volume};
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+use tokio::sync::watch;
+
+/// A majority that does not answer in this time counts as lost. It is longer than a fail-over.
+const PROBE_TIME: Duration = Duration::from_secs(4);
+/// The capacity is remembered for so many inodes. It differs below quotas.
+const CAPACITIES_MAX: usize = 1024;
+/// How long a thread may wait between a check of permissions and its lookup. The kernel may need an access list first.
+const UNCHECKED_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+
+pub struct Outage {
+    mount_point: PathBuf,
+    is_on: watch::Sender<bool>,
+    probing: Arc<tokio::sync::Mutex<()>>,
+    /// For a mount whose root the kernel has never asked for.
+    pub first_root: OnceLock<Attributes>,
+    capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
+    /// Directory and thread: the kernel may have checked this search with the last known permissions.
+    unchecked: Mutex<Expiring<(Ino, u32), ()>>,
+}
+
+impl Outage {
+    pub fn new(mount_point: &Path) -> Arc<Outage> {
+        Arc::new(Outage {
+            mount_point: mount_point.into(),
+            is_on: watch::Sender::new(false),
+            probing: Arc::default(),
+            first_root: OnceLock::new(),
+            capacities: Mutex::default(),
+            unchecked: Mutex::default(),
+        })
+    }
+
+    /// A call takes long. Find out whether the majority is lost, and if so, when it is back.
+    pub fn suspect(self: &Arc<Self>, volume: &Volume) {
+        let Ok(probing) = self.probing.clone().try_lock_owned() else { return };
+        let (outage, volume) = (Arc::downgrade(self), volume.clone());
+        tokio::spawn(async move {
+            let begun = Instant::now();
+            loop {
+                let answer = volume.confirmed_query(Query::Usage, Instant::now() + PROBE_TIME).await;
+                let is_on = answer == Err(Failure::NoMajority);
+                let Some(outage) = outage.upgrade() else { break };
+                outage.set(is_on, begun);
+                if !is_on {
+                    break;
+                }
+            }
+            drop(probing);
+        });
+    }
+
+    fn set(&self, is_on: bool, begun: Instant) {
+        let path = self.mount_point.display();
+        match (self.is_on.send_replace(is_on), is_on) {
+            (false, true) => tracing::warn!(
+                "the mount at {path} waits for a majority of the nodes, and so do its programs; `keelfs status` says more"
+            ),
+            (true, false) => tracing::warn!("the mount at {path} continues after {} s", begun.elapsed().as_secs()),
+            _ => {}
+        }
+    }
+
+    pub fn is_on(&self) -> bool {
+        *self.is_on.borrow()
+    }
+
+    pub async fn begun(&self) {
+        // The sender is a part of `self`, so it is not dropped meanwhile.
+        let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
+    }
+
+    pub fn note_capacity(&self, ino: Ino, capacity: (Capacity, Space)) {
+        let mut capacities = self.capacities.lock();
+        if capacities.len() < CAPACITIES_MAX || capacities.contains_key(&ino) {
+            capacities.insert(ino, capacity);
+        }
+    }
+
+    pub fn last_capacity(&self, ino: Ino) -> Option<(Capacity, Space)> {
+        self.capacities.lock().get(&ino).cloned()
+    }
+
+    /// `false`: there is no space for the record.
+    pub fn note_unchecked(&self, directory: Ino, tid: u32) -> bool {
+        self.unchecked.lock().insert((directory, tid), (), Instant::now() + UNCHECKED_TIME)
+    }
+
+    pub fn take_unchecked(&self, directory: Ino, tid: u32) -> bool {
+        self.unchecked.lock().remove(&(directory, tid)).is_some()
+    }
+}

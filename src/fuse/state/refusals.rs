@@ -1,0 +1,43 @@
+//! The processes that have lately got an error because of a loss.
+
+use crate::callers::process::{Process, Ticks};
+use keelfs_base::limits::REPORTED_PROGRAMS_MAX;
+use keelfs_fs::Harm;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::time::{Duration, Instant};
+
+/// A process that gets no further error for so long has recovered by itself.
+const RECOVERY_TIME: Duration = Duration::from_secs(60);
+
+/// By process id.
+#[derive(Default)]
+pub struct Refusals(Mutex<HashMap<u32, Refused>>);
+
+#[derive(Clone, Copy)]
+struct Refused {
+    harm: Harm,
+    at: Ticks,
+    until: Instant,
+}
+
+impl Refusals {
+    /// The oldest refusal makes space: a script may start thousands of commands that fail.
+    pub fn note(&self, pid: u32, harm: Harm) {
+        let mut all = self.0.lock();
+        all.insert(pid, Refused { harm, at: Ticks::now(), until: Instant::now() + RECOVERY_TIME });
+        if all.len() > REPORTED_PROGRAMS_MAX
+            && let Some(oldest) = all.iter().min_by_key(|(_, refused)| refused.until).map(|(pid, _)| *pid)
+        {
+            all.remove(&oldest);
+        }
+    }
+
+    /// Those that still run. Blocks as [`Process::read`] does.
+    pub fn processes(&self) -> Vec<(Process, Harm)> {
+        self.0.lock().retain(|_, refused| refused.until > Instant::now());
+        let all = self.0.lock().clone();
+        let running = |(pid, refused): (u32, Refused)| Some((Process::still_running(pid, refused.at)?, refused.harm));
+        all.into_iter().filter_map(running).collect()
+    }
+}
