@@ -4,6 +4,7 @@ mod background;
 pub mod beside_node;
 pub mod guard;
 pub mod helper;
+mod incidents;
 mod metrics;
 mod oom;
 pub mod overlap;

@@ -2,7 +2,7 @@
 
 use super::background::Parent;
 use super::overlap::Shown;
-use super::{metrics, oom};
+use super::{incidents, metrics, oom};
 use crate::cli::args::{Export, MountArgs};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::mount::guard::MountPoint;
@@ -83,6 +83,7 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
+    tokio::spawn(incidents::follow(mounted.fences(), volume.clone()));
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
         end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),

@@ -1,7 +1,7 @@
 //! Changes that mounts with write-behind have lost, or may lose.
 
 use super::problem::{Problem, Severity};
-use crate::fs::{Loss, LossCause};
+use crate::fs::{Loss, LossCause, Timestamp};
 use crate::text::{printable, unicode};
 use serde::Serialize;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// A loss needs attention for as long as its alert fires. Afterwards it is a notice, for an operator who was away.
 const WARNING_TIME: Duration = Duration::from_secs(3600);
-const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
+pub const NOTICE_TIME: Duration = Duration::from_secs(7 * 24 * 3600);
 /// The last second that has a year of four digits.
 const SECONDS_MAX: i64 = 253_402_300_799;
 
@@ -31,12 +31,17 @@ pub struct LossReport {
     pub refusal: Option<String>,
 }
 
+/// Since 1970, within the times that can be shown.
+pub fn seconds_of(time: Timestamp) -> u64 {
+    time.seconds.clamp(0, SECONDS_MAX) as u64
+}
+
 impl From<&Loss> for LossReport {
     fn from(loss: &Loss) -> LossReport {
         LossReport {
             session: loss.session.0,
             client: loss.label.clone(),
-            seconds: loss.time.seconds.clamp(0, SECONDS_MAX) as u64,
+            seconds: seconds_of(loss.time),
             pending: loss.cause == LossCause::Silent,
             changes: loss.changes,
             paths: loss.paths.iter().map(|path| unicode(path)).collect(),

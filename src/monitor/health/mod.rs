@@ -8,6 +8,7 @@
 //! | `setup` | nodes that accept other keys than the rest, have keys that expire, or hold the format back |
 //! | `snapshots` | the snapshots of the tree |
 //! | `losses` | changes that mounts with write-behind have lost |
+//! | `incidents` | programs that mounts refuse, or have restarted |
 //! | `catching_up` | nodes that copy the data of the others |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
@@ -16,6 +17,7 @@
 //! and the answer is right also while the nodes disagree.
 
 mod catching_up;
+mod incidents;
 mod losses;
 mod problem;
 mod problems;
@@ -27,6 +29,7 @@ pub mod tests;
 mod watch;
 mod work;
 
+pub use incidents::IncidentReport;
 pub use losses::LossReport;
 pub use problem::{Problem, Severity};
 pub use problems::{damage, of_losses, of_nodes, of_snapshots, problems, summary};

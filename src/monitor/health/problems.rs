@@ -3,6 +3,7 @@
 //! A problem that the cluster solves by itself, or that can wait, is a notice: with notices alone the cluster is
 //! healthy.
 
+use super::incidents;
 use super::problem::{Problem, Severity};
 use super::report::{NodeReport, leader, tree_snapshots};
 use super::setup::{format, setup};
@@ -64,10 +65,12 @@ pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     snapshots.failure().into_iter().chain(snapshots.kept_space().filter(|_| is_short)).collect()
 }
 
-/// The losses according to the node with the newest state.
+/// The losses, and the programs that they have hit, according to the node with the newest state.
 pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(newest) = reports.iter().max_by_key(|report| report.applied) else { return Vec::new() };
-    newest.losses.iter().filter_map(|loss| loss.problem(SystemTime::now())).collect()
+    let now = SystemTime::now();
+    let losses = newest.losses.iter().filter_map(|loss| loss.problem(now));
+    losses.chain(incidents::problems(&newest.incidents, now)).collect()
 }
 
 /// How many more nodes may fail. `None`: no leader responds.

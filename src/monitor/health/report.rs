@@ -1,6 +1,7 @@
 //! What each node says about itself.
 
 use super::catching_up;
+use super::incidents::IncidentReport;
 use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
 use super::work::value;
@@ -80,6 +81,8 @@ pub struct NodeReport {
     pub tree_snapshots: Option<SnapshotsReport>,
     /// Of mounts with write-behind, oldest first.
     pub losses: Vec<LossReport>,
+    /// The programs that mounts refuse, or have restarted. Oldest first.
+    pub incidents: Vec<IncidentReport>,
 }
 
 impl NodeReport {
@@ -145,6 +148,7 @@ impl NodeReport {
             invited_expiry_seconds: None,
             tree_snapshots: None,
             losses: Vec::new(),
+            incidents: Vec::new(),
         }
     }
 
@@ -220,8 +224,13 @@ async fn gather_with_metrics(
     let answers = nodes.into_iter().map(async |(id, address)| {
         let mut report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
         let metrics = if report.responds() { client.metrics_of(id, address, deadline).await } else { None };
-        // The query counts as a read, so it is made only if there is something to find.
-        if metrics.as_deref().and_then(|metrics| value(metrics, "keelfs_losses")) > Some(0.0) {
+        // A query counts as a read, so it is made only if there is something to find.
+        let has_some = |series| metrics.as_deref().and_then(|metrics| value(metrics, series)) > Some(0.0);
+        if has_some("keelfs_fenced_programs") || has_some("keelfs_restarted_programs") {
+            let incidents = client.incidents_of(id, address, deadline).await.unwrap_or_default();
+            report.incidents = incidents.iter().map(IncidentReport::from).collect();
+        }
+        if has_some("keelfs_losses") {
             let losses = client.losses_of(id, address, deadline).await.unwrap_or_default();
             report.losses = losses.iter().map(LossReport::from).collect();
         }

@@ -227,6 +227,10 @@ fn clients(writer: &mut Writer, state: &State, Gauges { leases, .. }: &Gauges) -
     writer.gauge("keelfs_delegation_abandoned_timestamp_seconds", help, state.last_abandoned().seconds)?;
     let losses = state.recorded_losses().count() + state.overdue_holders().count();
     writer.gauge("keelfs_losses", "Recorded losses of such mounts, and those that are silent now", losses as u64)?;
+    let (restarted, fenced): (Vec<_>, Vec<_>) = state.incidents().partition(|incident| incident.is_restarted);
+    writer.gauge("keelfs_fenced_programs", "Running programs that mounts refuse after a loss", fenced.len() as u64)?;
+    let help = "Recorded containers and services that mounts have killed after a loss";
+    writer.gauge("keelfs_restarted_programs", help, restarted.len() as u64)?;
     let holders = [("node", leases.nodes as u64), ("client", leases.clients as u64)];
     writer.gauges(
         "keelfs_leases",
