@@ -52,3 +52,44 @@ second_step() {
     echo >step
     wait "$stepper"
 }
+
+# mounted_behind_cable OPTIONS: starts a node in a network of its own, and mounts it at `away` from a second network, with the
+# process $mount. `cable down` and `cable up` cut and restore the link. "${IN_NETWORK[@]}" COMMAND… runs a command beside the node.
+mounted_behind_cable() {
+    private_network
+    local in_far_network=("${IN_NETWORK[@]}")
+    private_network
+    "${IN_NETWORK[@]}" ip link add near up type veth peer name far netns "${in_far_network[-1]}"
+    "${IN_NETWORK[@]}" ip address add 10.0.0.1/24 dev near
+    "${in_far_network[@]}" ip address add 10.0.0.2/24 dev far
+    "${in_far_network[@]}" ip link set far up
+    export KEELFS_NODES=10.0.0.1:7700
+    "${IN_NETWORK[@]}" keelfs init --data data --address "$KEELFS_NODES"
+    "${IN_NETWORK[@]}" keelfs serve --data data --insecure-no-tls 2>node.log &
+    pids+=($!)
+    mkdir away
+    mounts+=("$PWD/away")
+    "${in_far_network[@]}" keelfs mount "$KEELFS_NODES" away --background --log away.log -o "$1"
+    mount=$(mount_process away)
+}
+
+cable() {
+    "${IN_NETWORK[@]}" ip link set near "$1"
+}
+
+# stubborn KIND: starts stubborn.py in a session of its own, and waits for its first store. Afterwards, $! is its process.
+stubborn() {
+    setsid python3 "$SOURCES/outages/stubborn.py" "$1" >"$1.out" &
+    pids+=($!)
+    soon grep -q stored "$1.out"
+}
+
+# has_more_lines FILE NUMBER
+has_more_lines() {
+    [ "$(wc -l <"$1")" -gt "$2" ]
+}
+
+# continues KIND: that service reports two more tries.
+continues() {
+    soon has_more_lines "$1.out" $(($(wc -l <"$1.out") + 1))
+}

@@ -48,6 +48,19 @@ mount_again rw
 refused Input/output sync away
 refused Input/output rm away/synced
 
+# The record ends with the boot, even if its directory is on a disk.
+echo another-boot >boot_id
+unshare --mount bash -ec "
+    mount --types tmpfs tmpfs $PWD/bin
+    cp -a /run/keelfs-0 $PWD/bin
+    mount --bind $PWD/bin/keelfs-0 /run/keelfs-0
+    mount --bind boot_id /proc/sys/kernel/random/boot_id
+    umount --lazy --no-canonicalize $PWD/away
+    $(readlink -f bin/keelfs) mount $NODE1 away --background --log rebooted.log -o write-behind
+    trap 'umount away' EXIT
+    sync away
+"
+
 # `keelfs umount` ends the refusals.
 keelfs umount away
 mount_again

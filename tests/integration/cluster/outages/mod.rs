@@ -13,6 +13,30 @@ fn a_silent_mount_loses_nothing_until_another_client_needs_it() {
     run(&Cluster::start(1, [1]), include_str!("courtesy.sh"));
 }
 
+/// Holds [L6], [Q1], [Q3], [Q6].
+#[test]
+fn with_hard_an_outage_is_a_pause() {
+    run(&Cluster::start(1, []), include_str!("pause.sh"));
+}
+
+/// Holds [D4], [L6], [L7], [Q6].
+#[test]
+fn a_taken_lock_fences_its_holder_and_nobody_else() {
+    run(&Cluster::start(1, []), include_str!("taken-lock.sh"));
+}
+
+/// Holds [D8].
+#[test]
+fn a_loss_concerns_a_whole_program_and_no_other_program() {
+    run(&Cluster::start(1, []), include_str!("programs.sh"));
+}
+
+/// Holds [D8].
+#[test]
+fn a_loss_concerns_only_the_loop_devices_that_were_in_use() {
+    run(&Cluster::start(1, []), include_str!("loop-devices.sh"));
+}
+
 /// Holds [D7], [D8].
 #[test]
 fn after_a_loss_the_mount_continues_for_all_other_programs() {

@@ -1,0 +1,61 @@
+# A mount with `hard` is cut off for longer than the lifetime of a session. Nobody wants its files, so its programs only pause.
+
+as_nobody() {
+    setpriv --reuid nobody --regid nogroup --clear-groups "$@"
+}
+
+mounted_behind_cable hard,write-behind,timeout=2s
+chmod 755 .
+mkdir away/app away/private bound
+echo secret >away/private/file
+mount --bind away/private bound
+mounts+=("$PWD/bound")
+services=(sqlite flock plain unlinked)
+for kind in "${services[@]}"; do
+    stubborn "$kind"
+done
+python3 -c 'import fcntl, time; f = open("away/app/held", "w"); fcntl.lockf(f, fcntl.LOCK_EX); open("held", "w"); time.sleep(600)' &
+locker=$!
+pids+=("$locker")
+soon test -e held
+
+cable down
+cut=$SECONDS
+soon grep -q 'waits for a majority' away.log
+
+# Callers can be ended, also one whose exit releases a lock.
+exits_with 124 timeout 2 cat away/app/plain
+kill -TERM "$locker"
+exits_with 143 wait "$locker"
+
+# df answers, for all users and also for a bind mount.
+timeout 60 df away
+as_nobody timeout 60 df bound
+
+# The last known permissions of a mount point grant nothing.
+"${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" "$(mktemp -d -p . near.XXX)" --background --log near.log
+mounts+=("$PWD"/near.???)
+chmod 700 near.???/private
+as_nobody cat bound/file >read.out 2>&1 &
+reader=$!
+as_nobody ls bound >list.out 2>&1 &
+lister=$!
+
+sleep $((cut + 40 > SECONDS ? cut + 40 - SECONDS : 15))
+cable up
+for kind in "${services[@]}"; do
+    continues "$kind"
+    is stored sort -u "$kind.out"
+done
+exits_with 1 wait "$reader"
+exits_with 2 wait "$lister"
+is 2 grep -c 'Permission denied' <(cat read.out list.out)
+soon grep -q 'continues after' away.log
+says healthy "${IN_NETWORK[@]}" keelfs status
+exits_with 1 flock --nonblock near.???/app/flock true
+
+# The mount ends although it is cut off again, and its programs wait.
+umount bound
+cable down
+kill -TERM "$mount"
+soon test ! -e "/proc/$mount/fd/0"
