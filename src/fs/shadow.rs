@@ -249,11 +249,17 @@ impl Shadow {
         time: Timestamp,
         command: &Command,
     ) -> Result<(Reply, Change), Refusal> {
-        let time = time.max(self.state.wall.after(1));
+        let mut time = self.state.next_wall(time);
+        // After a clock was set back, an inode may have this ctime already. The cluster would refuse the change.
+        let used = self.state.uses(command);
+        while used.iter().any(|ino| self.state.inodes.get(ino).is_some_and(|inode| inode.ctime == time)) {
+            time = time.after(1);
+        }
         let made = command.creates().then_some(Ino(self.numbers.start));
         let entry = Entry {
             index: self.state.applied,
             now: self.state.cluster,
+            format: self.state.format,
             wall: time,
             clock: time,
             session: self.session,

@@ -30,6 +30,7 @@ impl State {
         let entry = Entry {
             index: self.applied,
             now: self.cluster,
+            format: self.format,
             wall: self.wall,
             clock: self.clock,
             session: request.session,
@@ -43,13 +44,13 @@ impl State {
         }
     }
 
-    /// Cluster time never falls. Wall time strictly rises, so that two changes never have the same mtime.
+    /// Cluster time never falls.
     fn advance(&mut self, stamp: Stamp) {
         self.applied = stamp.index;
         self.cluster = self.cluster.max(stamp.cluster);
         let nanos = stamp.wall.nanos.min(NANOS_PER_SECOND.saturating_sub(1));
         self.clock = Timestamp { seconds: stamp.wall.seconds, nanos };
-        self.wall = self.clock.max(self.wall.after(1));
+        self.wall = self.next_wall(self.clock);
         if self.format >= TOKENS_FORMAT {
             self.locks.raise_tokens(stamp.index);
         }

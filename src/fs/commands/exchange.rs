@@ -116,7 +116,7 @@ impl State {
 fn with_content_of(entry: &Entry, own: &Inode, other: &Inode) -> Inode {
     Inode {
         btime: own.btime,
-        ctime: entry.wall,
+        ctime: entry.next_ctime(own.ctime),
         version: entry.index,
         change: entry.index,
         creator: own.creator,

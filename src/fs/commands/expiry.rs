@@ -10,7 +10,7 @@
 //!
 //! Decision: a wall time (`expires`) is converted to cluster time once, by the unadjusted clock of the leader, and is
 //! converted back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it
-//! stays ahead, even under leaders with correct clocks, so a file that should live ten minutes could expire at once.
+//! may stay ahead under leaders with correct clocks, so a file could expire early.
 
 use crate::state::inode::{Inode, InodeKind};
 use crate::state::{Entry, State};

@@ -11,8 +11,8 @@ use crate::state::delegations::{Queue, Share};
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{
-    CLOCK_AHEAD_NS_MAX, COURTESY_FORMAT, COURTESY_NS, Cause, Change, Command, Defect, Ino, LossCause, NANOS_PER_SECOND,
-    Outcome, Queued, QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
+    CLOCK_AHEAD_NS_MAX, CORRECTED_CLOCK_FORMAT, COURTESY_FORMAT, COURTESY_NS, Cause, Change, Command, Defect, Ino,
+    LossCause, NANOS_PER_SECOND, Outcome, Queued, QueuedStep, Refusal, Reply, Request, SessionId, Timestamp,
 };
 use keelfs_base::limits::{QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 
@@ -28,7 +28,7 @@ impl State {
             return Err(Refusal::Raced);
         }
         queue.next = number.checked_add(1);
-        queue.clock = queue.clock.max(entry.clock);
+        queue.clock = if self.format >= CORRECTED_CLOCK_FORMAT { entry.clock } else { queue.clock.max(entry.clock) };
         match step {
             QueuedStep::Grant(grant) => self.grant(entry, grant, &mut queue),
             QueuedStep::Return => self.put_delegation(entry.session, None),
@@ -80,26 +80,35 @@ impl State {
             if let Some(ino) = made {
                 self.delegations.shares.insert((*ino, entry.session), Share::Held);
             }
-            self.wall = self.wall.max(*time);
+            if *time <= latest {
+                self.wall = self.wall.max(*time);
+            }
             entry.body_offset = entry.body_offset.saturating_add(command.body_length() as u32);
         }
         Ok(())
     }
 
-    /// A change may use only what its session holds, and must be later than the last change of that.
+    /// A change may use only what its session holds, and must change the ctime of that.
+    ///
+    /// The clock may have been set back since the change was queued, or since the last change of an inode. Neither may
+    /// lose the change, so only older formats demand a time between that ctime and `latest`.
     fn check_change(&self, session: SessionId, change: &Change, latest: Timestamp) -> Result<(), Defect> {
         if !self.may_be_queued(&change.command) {
             return Err(Defect::Command);
         }
+        let is_bounded = self.format < CORRECTED_CLOCK_FORMAT;
         for ino in self.uses(&change.command) {
             if !self.delegations.holds(session, ino) {
                 return Err(Defect::NotHeld(ino));
             }
-            if change.time <= self.inode(ino).map_err(Defect::Failed)?.ctime {
+            let ctime = self.inode(ino).map_err(Defect::Failed)?.ctime;
+            if change.time == ctime || (is_bounded && change.time < ctime) {
                 return Err(Defect::Time);
             }
         }
-        if change.time > latest || change.time.nanos >= NANOS_PER_SECOND {
+        // After the last second, a ctime could not rise.
+        let is_late = if is_bounded { change.time > latest } else { change.time.seconds == i64::MAX };
+        if is_late || change.time.nanos >= NANOS_PER_SECOND {
             return Err(Defect::Time);
         }
         Ok(())
@@ -167,7 +176,7 @@ impl State {
 
     /// Whether a request renews its session. While others wait for a delegation, its holder must make progress. One
     /// entry may take long on a slow link. A limited key cannot keep others waiting at all.
-    pub(super) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
+    pub(crate) fn renews(&self, Request { session, command, .. }: &Request) -> bool {
         let Some(delegation) = self.delegations.active.get(session).filter(|found| found.is_awaited()) else {
             return true;
         };

@@ -13,7 +13,7 @@ pub const COURTESY_NS: u64 = 600_000_000_000;
 /// How long others wait for a silent holder by default, and at most if its key is limited, in nanoseconds. It is below
 /// the timeout of other clients, so their calls wait and then succeed.
 pub const DELEGATION_LIFETIME_NS: u64 = 15_000_000_000;
-/// The time of a queued change may be so far ahead of the leader's clock, in nanoseconds.
+/// A queued change may move the wall time so far ahead of the leader's clock, in nanoseconds.
 pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
 
 /// Adds inodes to the delegation of its session. It never waits, and leaves out those that it cannot have.

@@ -12,6 +12,12 @@ pub const FORMAT: u32 = 13;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
+/// The first format in which the times of changes follow a clock that was set back.
+pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
+/// Changes keep the order of their times while the clocks of leaders differ by at most so many nanoseconds. After a
+/// smaller step back, times stand still for as long, and programs that compare whole seconds miss changes.
+pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;
+
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
 /// Number of an inode. Allocated in ascending order and never reused, so no generation number is needed.
@@ -53,10 +59,15 @@ impl Timestamp {
         let later = std::time::Duration::from_nanos(ns.saturating_add(self.nanos.into()));
         Timestamp { seconds: self.seconds.saturating_add_unsigned(later.as_secs()), nanos: later.subsec_nanos() }
     }
+
+    /// Whether this time is too far ahead of a clock to be explained by skew. Then one of the two was wrong.
+    pub fn is_far_ahead_of(self, clock: Timestamp) -> bool {
+        self > clock.after(CLOCK_SKEW_NS_MAX)
+    }
 }
 
 /// Index and times of a log entry. The leader sets the times when it proposes the entry. Apply adjusts both, so that
-/// cluster time never falls and wall time strictly rises from entry to entry.
+/// cluster time never falls and wall time strictly rises, unless a clock was set far back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub index: LogIndex,

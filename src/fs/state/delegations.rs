@@ -43,7 +43,7 @@ pub struct Queue {
     pub(crate) next: Option<u64>,
     /// For the inodes that it creates.
     pub(crate) numbers: Range<u64>,
-    /// The latest time that a leader's clock has shown at one of its entries.
+    /// The leader's clock at its last entry. Before format 13: the latest time at any of its entries.
     pub(crate) clock: Timestamp,
 }
 

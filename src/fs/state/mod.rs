@@ -22,6 +22,7 @@ pub mod outages;
 pub mod packed_map;
 pub mod records;
 pub mod snapshots;
+mod times;
 pub mod totals;
 pub mod touched;
 pub mod trees;
@@ -129,7 +130,9 @@ pub(super) struct Entry {
     pub(super) index: LogIndex,
     /// Cluster time, adjusted: it never falls.
     pub(super) now: ClusterTime,
-    /// Wall time, adjusted: it strictly rises.
+    /// The format of the state.
+    pub(super) format: u32,
+    /// Wall time, adjusted by [`State::next_wall`].
     pub(super) wall: Timestamp,
     /// The leader's wall clock, unadjusted. Used only to convert wall times that users set to cluster time.
     pub(super) clock: Timestamp,
@@ -150,7 +153,7 @@ impl Entry {
         inode.version = self.index;
         inode.change = self.index;
         inode.mtime = self.wall;
-        inode.ctime = self.wall;
+        inode.ctime = self.next_ctime(inode.ctime);
     }
 }
 
@@ -224,7 +227,7 @@ impl State {
         self.cluster
     }
 
-    /// Wall time of the last entry applied, adjusted so that it strictly rises.
+    /// Wall time of the last entry applied, adjusted so that it strictly rises unless a clock was set far back.
     pub fn wall_time(&self) -> Timestamp {
         self.wall
     }
@@ -402,7 +405,7 @@ impl State {
         self.update_inode(ino, |inode| {
             change(inode);
             inode.change = entry.index;
-            inode.ctime = entry.wall;
+            inode.ctime = entry.next_ctime(inode.ctime);
         });
     }
 

@@ -312,3 +312,40 @@ fn a_loss_is_recorded_until_its_own_client_reports_that_nothing_was_queued() {
     assert_eq!(fs.run(Command::ReportLoss { session: second, changes: 0 }), Err(Refusal::NotPermitted));
     assert_eq!(recorded(&fs), [(b"/d/b".into(), Some(3))]);
 }
+
+/// Holds [N7].
+#[test]
+fn steps_of_the_clock_lose_no_queued_change_and_later_changes_follow_the_clock() {
+    let (mut fs, mut holder, _, ino) = holding();
+    let append = Command::Append { ino, length: 1 };
+    for error in [3600, 0, -3600, 0] {
+        holder.run(&mut fs, USER, &append).unwrap().unwrap();
+        fs.clock_error = error;
+        holder.flush(&mut fs);
+        assert!(!fs.state.wall.is_far_ahead_of(fs.state.clock));
+
+        let before = fs.stat(ino).ctime;
+        let clock = fs.state.clock;
+        let predicted = attributes(holder.run(&mut fs, USER, &append).unwrap());
+        holder.flush(&mut fs);
+        let stored = fs.stat(ino);
+        assert_eq!((stored.mtime, stored.ctime), (predicted.mtime, predicted.ctime));
+        assert_eq!(stored.mtime, clock);
+        assert!(stored.ctime > before);
+    }
+    assert_eq!(fs.stat(ino).size, 8);
+}
+
+#[test]
+fn a_clock_that_was_ahead_does_not_let_a_holder_ignore_a_recall_for_longer() {
+    let (mut fs, [(mut holder, ino), _], _) = two_holders();
+    fs.clock_error = 3600;
+    holder.borrow(&mut fs, &[ino]);
+    fs.clock_error = 0;
+    holder.borrow(&mut fs, &[ino]);
+    fs.run(Command::Append { ino, length: 1 }).unwrap_err();
+    fs.now += COURTESY_NS;
+    fs.propose(Command::Tick).unwrap();
+    let keep_alive = request(holder.shadow.session(), 1, 1, USER, Command::KeepAlive { closed: Vec::new() });
+    assert!(!fs.state.renews(&keep_alive));
+}

@@ -24,8 +24,8 @@ fn nothing_expires_early_and_renewed_files_remain() {
     assert_eq!(fs.at("f"), Err(Refusal::NoSuchName));
 }
 
-/// The wall clock of one leader is an hour ahead, for one entry. The times of changes stay ahead, but deadlines set as
-/// wall times are converted by the clocks of later leaders.
+/// The wall clock of one leader is an hour ahead, for one entry. Before format 13, times of changes stay ahead. But
+/// deadlines set as wall times are converted by the clocks of later leaders.
 #[test]
 fn a_wrong_wall_clock_does_not_shorten_deadlines_set_after_it() {
     let mut fs = TestFs::new();

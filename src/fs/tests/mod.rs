@@ -12,6 +12,7 @@
 mod acl;
 mod anything;
 mod bytes;
+mod clocks;
 mod delegations;
 mod endings;
 mod events;
@@ -45,6 +46,8 @@ struct TestFs {
     index: u64,
     /// Cluster time in nanoseconds. Wall time is 1,000,000 seconds ahead of it.
     now: u64,
+    /// By how many seconds the leader's wall clock is ahead.
+    clock_error: i64,
     session: SessionId,
     sequence: u64,
     who: Credentials,
@@ -56,6 +59,7 @@ impl TestFs {
             state: State::new(),
             index: 0,
             now: 0,
+            clock_error: 0,
             session: SessionId(0),
             sequence: 0,
             who: Credentials::default(),
@@ -80,7 +84,8 @@ impl TestFs {
     fn stamp(&mut self) -> Stamp {
         self.index += 1;
         self.now += 1000;
-        let wall = Timestamp { seconds: (1_000_000 + self.now / SECOND) as i64, nanos: (self.now % SECOND) as u32 };
+        let seconds = (1_000_000 + self.now / SECOND) as i64 + self.clock_error;
+        let wall = Timestamp { seconds, nanos: (self.now % SECOND) as u32 };
         Stamp { index: LogIndex(self.index), cluster: ClusterTime(self.now), wall }
     }
 

@@ -199,8 +199,8 @@ impl Behind {
         (command, body): (&Command, &Bytes),
         file: Option<Ino>,
     ) -> Option<Result<Reply, Refusal>> {
+        let time = holder.next_time()?;
         let delegation = holder.delegation.as_mut()?;
-        let time = delegation.time().max(holder.seen.after(1));
         let (reply, change) = match delegation.shadow.execute(credentials, time, command) {
             Ok(executed) => executed,
             Err(refusal) => return Some(Err(refusal)),

@@ -9,8 +9,8 @@ use super::queue::{Load, Queue};
 use super::walk::Walk;
 use keelfs_base::limits::{DELEGATION_LIFETIMES_NS, QUEUED_ITEMS_MAX};
 use keelfs_fs::{
-    CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Object, Queued, QueuedStep, Receipt, SessionId, Shadow,
-    Timestamp,
+    Attributes, CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Object, Queued, QueuedStep, Receipt,
+    SessionId, Shadow, Timestamp,
 };
 use keelfs_raft::since_boot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,8 +34,8 @@ pub struct Holder {
     /// What callers wait for, and what the grant on its way has of that.
     pub wanted: Option<BTreeSet<Ino>>,
     asked: Option<Vec<Ino>>,
-    /// The latest change time that a program has seen.
-    pub seen: Timestamp,
+    /// The latest time of a change that a program has seen. Later changes must get later times.
+    seen: Timestamp,
     pub is_closing: bool,
     /// The changes of all losses so far.
     pub lost: usize,
@@ -54,7 +54,7 @@ pub struct Delegation {
     /// Since the boot, so that sleep counts.
     valid_until: Duration,
     clock: LeaderClock,
-    /// The cluster refuses a change with a much later time.
+    /// The cluster does not follow a much later time, and before format 13 refuses the change.
     time_max: Timestamp,
 }
 
@@ -86,7 +86,7 @@ impl Delegation {
         self.phase = self.phase.max(Phase::Ending);
     }
 
-    pub fn time(&self) -> Timestamp {
+    fn time(&self) -> Timestamp {
         self.clock.now().min(self.time_max)
     }
 }
@@ -98,6 +98,28 @@ impl Holder {
 
     pub fn holds(&self, ino: Ino) -> bool {
         self.delegation.as_ref().is_some_and(|delegation| delegation.shadow.holds(ino))
+    }
+
+    /// A program has got these attributes. The ctime of a file stays in the future after a clock was corrected, so then
+    /// its mtime counts.
+    pub fn note_seen(&mut self, inode: &Attributes) {
+        if inode.ctime <= self.seen {
+            return;
+        }
+        let now = self.delegation.as_ref().map(Delegation::time);
+        let is_plausible = |time: &Timestamp| now.is_none_or(|now| !time.is_far_ahead_of(now));
+        if let Some(time) = [inode.ctime, inode.mtime].into_iter().find(is_plausible) {
+            self.seen = self.seen.max(time);
+        }
+    }
+
+    /// The earliest time for the next change. `None`: there is no delegation.
+    pub fn next_time(&mut self) -> Option<Timestamp> {
+        let now = self.delegation.as_ref()?.time();
+        if self.seen.is_far_ahead_of(now) {
+            self.seen = Timestamp::default();
+        }
+        Some(now.max(self.seen.after(1)))
     }
 
     pub fn delegation_id(&self) -> Option<LogIndex> {

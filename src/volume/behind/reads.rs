@@ -78,8 +78,7 @@ impl Behind {
     }
 
     pub fn note_seen(&self, inode: &Attributes) {
-        let mut holder = self.holder.lock();
-        holder.seen = holder.seen.max(inode.ctime);
+        self.holder.lock().note_seen(inode);
     }
 
     pub fn note_listed(&self, directory: Ino, entries: &[DirectoryEntry]) {
@@ -126,7 +125,7 @@ fn awaited(holder: &Holder, query: &Query) -> u64 {
 /// `is_same_grant`: if the directory of a lookup is held now, it was so when the lookup began.
 fn note_answer(holder: &mut Holder, query: &Query, answer: Result<&Answer, &Refusal>, is_same_grant: bool) {
     match (query, answer) {
-        (_, Ok(Answer::Attributes(found))) => holder.seen = holder.seen.max(found.ctime),
+        (_, Ok(Answer::Attributes(found))) => holder.note_seen(found),
         (Query::Lookup { parent, name }, Err(Refusal::NoSuchName))
             if is_same_grant && holder.usable_for(*parent).is_some() =>
         {
