@@ -137,7 +137,7 @@ groups:
           summary: "Programs on the mount {{ $labels.instance }} get the error {{ $labels.error }}"
 
       - alert: KeelfsChangesLost
-        expr: max by (job) (delta(keelfs_lost_changes[1h]) > 0 or (keelfs_delegation_abandoned_timestamp_seconds > 0) > time() - 3600)
+        expr: max by (job) (delta(keelfs_lost_changes[1h]) > 0 or (keelfs_delegation_abandoned_timestamp_seconds > 0) > time() - 3600 < time() + 3600)
         labels:
           severity: critical
         annotations:

@@ -4,7 +4,9 @@ use crate::cli::args::RemoteArgs;
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, warn};
 use crate::cli::remote::{Remote, is_revocation};
-use crate::monitor::health::{NodeReport, Severity, damage, leader, of_losses, of_nodes, of_snapshots, setup, summary};
+use crate::monitor::health::{
+    NodeReport, Severity, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup, summary,
+};
 use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -76,7 +78,7 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
     // The table shows the notices, and without a majority no member can be removed.
     problems.retain(|problem| majority && problem.severity != Severity::Notice);
     problems.extend(reports.iter().flat_map(damage));
-    problems.extend([setup(&reports), of_snapshots(&reports), of_losses(&reports)].concat());
+    problems.extend([setup(&reports), of_snapshots(&reports), of_losses(&reports), of_clocks(&reports)].concat());
     for problem in problems {
         warn(&problem.with_label(|id| reports.iter().find(|report| report.id == id).map(NodeReport::label)));
     }

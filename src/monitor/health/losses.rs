@@ -58,9 +58,13 @@ impl LossReport {
 
     /// `None`: it is too long ago.
     pub fn problem(&self, now: SystemTime) -> Option<Problem> {
-        let severity = match now.duration_since(self.time()).unwrap_or_default() {
-            age if self.pending || age < WARNING_TIME => Severity::Warning,
-            age if age < NOTICE_TIME => Severity::Notice,
+        let severity = match now.duration_since(self.time()) {
+            _ if self.pending => Severity::Warning,
+            // A wrong clock has dated it, so its age is unknown. It must not need attention for years.
+            Err(future) if future.duration() > WARNING_TIME => Severity::Notice,
+            Err(_) => Severity::Warning,
+            Ok(age) if age < WARNING_TIME => Severity::Warning,
+            Ok(age) if age < NOTICE_TIME => Severity::Notice,
             _ => return None,
         };
         let advice = match self.pending {

@@ -6,6 +6,7 @@
 //! | `report` | what each node says about itself |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `setup` | nodes that accept other keys than the rest, have keys that expire, or hold the format back |
+//! | `clock_offset`, `clocks` | nodes with a wrong clock |
 //! | `snapshots` | the snapshots of the tree |
 //! | `losses` | changes that mounts with write-behind have lost |
 //! | `incidents` | programs that mounts refuse, or have restarted |
@@ -17,6 +18,8 @@
 //! and the answer is right also while the nodes disagree.
 
 mod catching_up;
+mod clock_offset;
+mod clocks;
 mod incidents;
 mod losses;
 mod problem;
@@ -29,6 +32,8 @@ pub mod tests;
 mod watch;
 mod work;
 
+pub use clock_offset::ClockOffset;
+pub use clocks::{CLOCK_ADVICE, of_clocks};
 pub use incidents::IncidentReport;
 pub use losses::LossReport;
 pub use problem::{Problem, Severity};

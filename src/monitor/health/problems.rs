@@ -3,6 +3,7 @@
 //! A problem that the cluster solves by itself, or that can wait, is a notice: with notices alone the cluster is
 //! healthy.
 
+use super::clocks::of_clocks;
 use super::incidents;
 use super::problem::{Problem, Severity};
 use super::report::{NodeReport, leader, tree_snapshots};
@@ -27,6 +28,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems.extend(full(reports, roster));
     problems.extend(of_snapshots(reports));
     problems.extend(of_losses(reports));
+    problems.extend(of_clocks(reports));
     problems.extend(too_few(roster));
     problems.extend(setup(reports));
     problems.extend(mixed_versions(reports));

@@ -1,6 +1,7 @@
 //! What each node says about itself.
 
 use super::catching_up;
+use super::clock_offset::ClockOffset;
 use super::incidents::IncidentReport;
 use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
@@ -79,6 +80,8 @@ pub struct NodeReport {
     pub keys_expiry_seconds: Option<u64>,
     pub invited_expiry_seconds: Option<u64>,
     pub tree_snapshots: Option<SnapshotsReport>,
+    /// Compared with the clock of the machine that has asked.
+    pub clock: Option<ClockOffset>,
     /// Of mounts with write-behind, oldest first.
     pub losses: Vec<LossReport>,
     /// The programs that mounts refuse, or have restarted. Oldest first.
@@ -147,6 +150,7 @@ impl NodeReport {
             keys_expiry_seconds: None,
             invited_expiry_seconds: None,
             tree_snapshots: None,
+            clock: None,
             losses: Vec::new(),
             incidents: Vec::new(),
         }
@@ -224,6 +228,9 @@ async fn gather_with_metrics(
     let answers = nodes.into_iter().map(async |(id, address)| {
         let mut report = NodeReport::of(id, address, status_of(client, id, address, deadline).await);
         let metrics = if report.responds() { client.metrics_of(id, address, deadline).await } else { None };
+        if report.responds() {
+            report.clock = ClockOffset::measure(client, address, deadline).await;
+        }
         // A query counts as a read, so it is made only if there is something to find.
         let has_some = |series| metrics.as_deref().and_then(|metrics| value(metrics, series)) > Some(0.0);
         if has_some("keelfs_fenced_programs") || has_some("keelfs_restarted_programs") {

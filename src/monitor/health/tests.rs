@@ -163,3 +163,35 @@ fn rates_are_those_of_clients_since_the_last_look() {
     assert_eq!(rates.changes.bytes_per_second, 1007.0);
     assert_eq!(before.since(&after, Duration::from_secs(2)), None, "the node has restarted");
 }
+
+#[test]
+fn a_wrong_clock_is_named_with_its_offset() {
+    let found = |offsets: [(i64, u64); 3]| {
+        let mut reports = reports();
+        for (report, (ahead_ms, error_ms)) in reports.iter_mut().zip(offsets) {
+            report.clock = Some(ClockOffset { ahead_ms, error_ms });
+        }
+        whats(&reports, &roster(1..=5))
+    };
+    assert_eq!(found([(0, 0), (-3000, 0), (5500, 900)]), [], "small, or within the error");
+    let node = "its clock is 2.0 hours ahead of that of this machine";
+    assert_eq!(found([(0, 0), (7_200_000, 0), (0, 0)]), [(Severity::Warning, Some(2), node.into())]);
+    let own = "the clock of this machine is 60.0 s behind those of all nodes";
+    assert_eq!(found([(60_000, 0), (60_100, 0), (59_000, 0)]), [(Severity::Warning, None, own.into())]);
+}
+
+#[test]
+fn a_loss_that_a_wrong_clock_has_dated_in_the_future_is_a_notice() {
+    let loss = LossReport {
+        session: 1,
+        client: "mount".into(),
+        seconds: 1_000_000,
+        pending: false,
+        changes: None,
+        paths: Vec::new(),
+        more_paths: 0,
+        refusal: None,
+    };
+    let severity = |ahead_seconds| loss.problem(loss.time() - Duration::from_secs(ahead_seconds)).unwrap().severity;
+    assert_eq!([2, 100_000].map(severity), [Severity::Warning, Severity::Notice]);
+}

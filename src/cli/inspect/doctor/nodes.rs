@@ -3,14 +3,14 @@
 use super::finding::{Check, Finding};
 use crate::cli::remote::{Remote, is_revocation};
 use crate::client::Survey;
-use crate::monitor::health::{NodeReport, Problem, Severity, setup};
+use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, setup};
 use crate::net::{NodeId, NodeList};
 use crate::raft::Roster;
 use crate::volume::NodeStatus;
 use futures_util::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 /// The leader's clock gives files their times, and programs such as `make` and `rsync` compare them with those of this
 /// machine.
@@ -29,17 +29,8 @@ pub struct Probe {
     status: Result<NodeStatus, String>,
     roster: Option<Roster>,
     round_trip: Duration,
-    clock: Option<Clock>,
+    clock: Option<ClockOffset>,
     metrics: Option<String>,
-}
-
-/// The clock of a node, compared with that of this machine.
-#[derive(Clone, Copy)]
-struct Clock {
-    /// Positive: the node is ahead.
-    ahead_seconds: f64,
-    /// Half of the round trip.
-    error: Duration,
 }
 
 pub async fn probe_all(remote: &Remote, limit: Duration) -> Vec<Probe> {
@@ -55,21 +46,15 @@ async fn probe(remote: &Remote, address: SocketAddr, deadline: Instant) -> Probe
     probe.metrics = remote.client().metrics_of(status.node, address, deadline).await;
     probe.roster = remote.client().roster_of(status.node, address, deadline).await;
     for _ in 0..ROUND_TRIPS {
-        let (begun, sent) = (Instant::now(), SystemTime::now());
-        let clock = remote.clock_of(address, deadline).await;
+        let begun = Instant::now();
+        let clock = ClockOffset::measure(remote.client(), address, deadline).await;
         let round_trip = begun.elapsed();
         if round_trip < probe.round_trip {
             probe.round_trip = round_trip;
-            probe.clock = clock.map(|clock| compare(clock, sent, round_trip));
+            probe.clock = clock;
         }
     }
     probe
-}
-
-/// The node read its clock after about half of the round trip.
-fn compare(node: Duration, sent: SystemTime, round_trip: Duration) -> Clock {
-    let here = sent.duration_since(UNIX_EPOCH).unwrap_or_default() + round_trip / 2;
-    Clock { ahead_seconds: node.as_secs_f64() - here.as_secs_f64(), error: round_trip / 2 }
 }
 
 fn responding(probes: &[Probe]) -> impl Iterator<Item = (&Probe, &NodeStatus)> {
@@ -177,12 +162,8 @@ pub fn space(probes: &[Probe]) -> Vec<Finding> {
 pub fn clocks(probes: &[Probe]) -> Vec<Finding> {
     let check = Check::Clock;
     let clocks: Vec<_> = responding(probes).filter_map(|(probe, status)| Some((status.node, probe.clock?))).collect();
-    let is_off = |clock: &Clock| clock.ahead_seconds.abs() > (CLOCK_MAX + clock.error).as_secs_f64();
-    let off = clocks.iter().filter(|(_, clock)| is_off(clock)).map(|(node, clock)| {
-        let how = if clock.ahead_seconds > 0.0 { "ahead of" } else { "behind" };
-        let found =
-            format!("the clock of node {node} is {:.1} s {how} that of this machine", clock.ahead_seconds.abs());
-        check.bad(found, "synchronise the clocks of all machines, with chrony or systemd-timesyncd")
+    let off = clocks.iter().filter(|(_, clock)| clock.exceeds(CLOCK_MAX)).map(|(node, clock)| {
+        check.bad(format!("the clock of node {node} is {clock} that of this machine"), CLOCK_ADVICE)
     });
     let found: Vec<Finding> = off.collect();
     match (found.is_empty(), clocks.is_empty()) {
