@@ -10,12 +10,13 @@ use crate::cli::remote::Remote;
 use crate::client;
 use crate::fs::{FileKind, Ino};
 use crate::fuse::{Mount, MountOptions, Namespace, Retry, Unserved};
-use crate::net::Keys;
 use crate::net::keys::reload_on_sighup;
+use crate::net::{Keys, depends_on_clock};
 use crate::node::signals::Signals;
 use crate::volume::{Failure, Freshness, Volume, ask};
 use std::path::Path;
 use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
 use uuid::Uuid;
 
 /// The time limit of one attempt to reach the cluster. Each attempt looks up the names again.
@@ -35,14 +36,19 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     let (mut signals, mut parent) = (Signals::listen()?, Parent::of(args));
     let namespace =
         Namespace::named(args.namespace.as_deref()).context(|| "cannot mount in another namespace".into())?;
-    let keys = client::load_keys(args.keys_directory())?;
+    let what = || format!("cannot mount at {}", dir.display());
+    let interrupted = || ExitError::failed(format!("{}: interrupted", what()));
+    let mut waiting = Waiting::new(dir, if args.at_once { Limits::none() } else { Limits::of(&options.retry) });
+    let keys = tokio::select! {
+        keys = wait_for_keys(args, &mut waiting, &mut parent) => keys?,
+        () = signals.next() => return Err(interrupted()),
+    };
     reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
     let may_write = keys.as_ref().and_then(Keys::limit).is_none_or(|limit| !limit.read_only);
     let options = MountOptions { read_only: options.read_only || !may_write, ..options };
     let above = keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).unwrap_or_default();
     let path = [&above[..], args.export.path.as_bytes()].concat();
     let cluster = Cluster { args, keys, dir, freshness: options.freshness };
-    let what = || format!("cannot mount at {}", dir.display());
     let (at, metrics) = (dir.to_owned(), metrics::options(&options)?);
     let mount = async move |options| {
         tokio::task::spawn_blocking(move || Unserved::mount(&at, options, namespace)).await.context(what)?.context(what)
@@ -56,16 +62,15 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
         let mut unserved = mounted?;
         parent.mounted()?;
         let tree = tokio::select! {
-            tree = cluster.wait_until_ready(Limits::none(), &mut parent) => tree?,
+            tree = cluster.wait_until_ready(waiting, &mut parent) => tree?,
             () = signals.next() => return Ok(()),
             ended = unserved.ended() => return ended.context(what),
         };
         (unserved, tree)
     } else {
-        let limits = Limits::of(&options.retry);
         let tree = tokio::select! {
-            tree = cluster.wait_until_ready(limits, &mut parent) => tree?,
-            () = signals.next() => return Err(ExitError::failed(format!("{}: interrupted", what()))),
+            tree = cluster.wait_until_ready(waiting, &mut parent) => tree?,
+            () = signals.next() => return Err(interrupted()),
         };
         (mount(options).await?, tree)
     };
@@ -90,6 +95,19 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     };
     unmount(mounted, &volume).await?;
     ended
+}
+
+/// Load the keys, as soon as they are valid by this machine's clock.
+async fn wait_for_keys(args: &MountArgs, waiting: &mut Waiting<'_>, parent: &mut Parent) -> CliResult<Option<Keys>> {
+    // `keelfs reload` must not end the process. Each attempt reads the files anyway.
+    let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
+    loop {
+        match client::load_keys(args.keys_directory()) {
+            Err(why) if depends_on_clock(&why.to_string()) => waiting.report(why.into(), parent)?,
+            loaded => return Ok(loaded?),
+        }
+        waiting.pause(parent).await?;
+    }
 }
 
 async fn unmount(mounted: Mount, volume: &Volume) -> CliResult {
@@ -134,6 +152,48 @@ impl Limits {
     }
 }
 
+/// The attempts to mount so far.
+struct Waiting<'a> {
+    dir: &'a Path,
+    limits: Limits,
+    started: Instant,
+    delay: Duration,
+    reported: String,
+}
+
+impl Waiting<'_> {
+    fn new(dir: &Path, limits: Limits) -> Waiting<'_> {
+        Waiting { dir, limits, started: Instant::now(), delay: RETRY_DELAY_MIN, reported: String::new() }
+    }
+
+    /// An attempt has failed. Each reason is reported once. Returns the error if no attempt may follow.
+    fn report(&mut self, why: ExitError, parent: &Parent) -> CliResult {
+        let is_about_clock = depends_on_clock(&why.message);
+        let may_pass = is_about_clock || why.exit == Exit::NoMajority;
+        let is_over = |total| !may_pass || self.started.elapsed() + self.delay > total;
+        if self.limits.total.is_some_and(is_over) {
+            return Err(why);
+        }
+        if self.reported != why.message {
+            self.reported = why.message;
+            let awaited = if is_about_clock { "the clock or for new keys" } else { "its cluster" };
+            tracing::warn!("{} waits for {awaited}: {}", self.dir.display(), self.reported);
+            parent.waiting(&self.reported)?;
+        }
+        Ok(())
+    }
+
+    /// Wait until the next attempt is due.
+    async fn pause(&mut self, parent: &mut Parent) -> CliResult {
+        if self.started.elapsed() >= self.limits.foreground {
+            parent.stop_waiting(&self.reported)?;
+        }
+        tokio::time::sleep(self.delay).await;
+        self.delay = (2 * self.delay).min(RETRY_DELAY_MAX);
+        Ok(())
+    }
+}
+
 /// The cluster to mount.
 struct Cluster<'a> {
     args: &'a MountArgs,
@@ -150,34 +210,19 @@ struct Tree {
 }
 
 impl Cluster<'_> {
-    /// Wait until the cluster responds, and return its tree and the directory to mount. Each reason for waiting is
-    /// reported once.
-    async fn wait_until_ready(&self, limits: Limits, parent: &mut Parent) -> CliResult<Tree> {
-        let (started, mut delay, mut reported) = (Instant::now(), RETRY_DELAY_MIN, String::new());
+    /// Wait until the cluster responds, and return its tree and the directory to mount.
+    async fn wait_until_ready(&self, mut waiting: Waiting<'_>, parent: &mut Parent) -> CliResult<Tree> {
         loop {
-            let why = match self.connect().await {
+            match self.connect().await {
                 Ok(tree) => return Ok(tree),
-                Err(why) => why,
-            };
-            let is_over = |total| why.exit != Exit::NoMajority || started.elapsed() + delay > total;
-            if limits.total.is_some_and(is_over) {
-                return Err(why);
+                Err(why) => waiting.report(why, parent)?,
             }
-            if reported != why.message {
-                reported = why.message;
-                tracing::warn!("{} waits for its cluster: {reported}", self.dir.display());
-                parent.waiting(&reported)?;
-            }
-            if started.elapsed() >= ATTEMPT_TIMEOUT
+            if waiting.started.elapsed() >= ATTEMPT_TIMEOUT
                 && let Some(tree) = self.without_majority().await
             {
                 return Ok(tree);
             }
-            if started.elapsed() >= limits.foreground {
-                parent.stop_waiting(&reported)?;
-            }
-            tokio::time::sleep(delay).await;
-            delay = (2 * delay).min(RETRY_DELAY_MAX);
+            waiting.pause(parent).await?;
         }
     }
 

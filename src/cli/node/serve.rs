@@ -15,7 +15,8 @@ use crate::cli::remote::remedy;
 use crate::cli::runtime::block_on_one_thread;
 use crate::fs::Query;
 use crate::monitor;
-use crate::net::{Keys, keys};
+use crate::net::{Keys, depends_on_clock, keys};
+use crate::node::signals::Signals;
 use crate::node::{Claim, DataDirectory, InitOptions, NodeOptions, notify};
 use crate::raft::Timing;
 use crate::volume::Volume;
@@ -27,7 +28,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
+use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use uuid::Uuid;
 
@@ -42,6 +43,9 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(3);
 const USABLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay until the next question.
 const USABLE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often keys are tried again while the clock says that they are not valid.
+const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `keelfs init`
 pub fn init(args: InitArgs, output: Output) -> CliResult {
@@ -75,15 +79,13 @@ fn run(args: &ServeArgs) -> CliResult {
     }
     mount_options(&args.options)?;
     let mount = args.mount.as_deref().map(|path| node_mount(args, path)).transpose()?;
-    let keys = args.tls.as_deref().map(Keys::load).transpose();
-    let keys = keys.map_err(|why| ExitError::new(Exit::Setup, why.to_string()))?;
-    let options = NodeOptions {
+    let mut options = NodeOptions {
         data: args.data.clone(),
         listen: args.listen,
         cs733_listen: args.cs733_listen,
         mounts: mount.iter().map(|mount| mount.path.clone()).collect(),
         timing: Timing::default(),
-        keys,
+        keys: None,
         insecure_no_tls: args.insecure_no_tls,
         scrub_bytes_per_second: args.scrub_rate,
         metrics: args.metrics.map(|address| monitor::Options {
@@ -94,6 +96,10 @@ fn run(args: &ServeArgs) -> CliResult {
     };
     let path = mount.as_ref().map(|mount| mount.path.clone());
     let ended = block_on_one_thread(async {
+        let mut until_running = JoinSet::new();
+        if let Some(directory) = &args.tls {
+            options.keys = Some(wait_for_keys(directory, &mut until_running).await?);
+        }
         let is_ready = Arc::new(AtomicBool::new(false));
         reload_on_sighup(options.keys.clone(), is_ready.clone())?;
         let claim = Claim::new(options).await?.with_rewriting(args.rewrite);
@@ -107,6 +113,7 @@ fn run(args: &ServeArgs) -> CliResult {
         if notify::is_wanted() {
             tokio::spawn(announce(node.volume("readiness"), path.clone(), is_ready));
         }
+        drop(until_running);
         node.run().await
     });
     let is_removed = DataDirectory::is_removed(&args.data);
@@ -119,6 +126,41 @@ fn run(args: &ServeArgs) -> CliResult {
         if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
     }
     ended
+}
+
+/// Load the keys, as soon as they are valid by this machine's clock.
+///
+/// Expired keys cannot be told from a clock that is far ahead, so the node waits for either to be corrected. systemd
+/// would never start a node again that ends here.
+async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> CliResult<Keys> {
+    let mut why = match Keys::load(directory) {
+        Ok(keys) => return Ok(keys),
+        Err(why) if depends_on_clock(&why.to_string()) => why,
+        Err(why) => return Err(ExitError::new(Exit::Setup, why.to_string())),
+    };
+    // The first process of a container ignores signals unless it listens for them.
+    let mut signals = Signals::listen()?;
+    until_running.spawn(async move {
+        signals.next().await;
+        std::process::exit(Exit::Done as i32)
+    });
+    // `keelfs reload` must not end the process. Each attempt reads the files anyway.
+    let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
+    let mut reported = None;
+    loop {
+        if reported.as_ref() != Some(&why) {
+            let status = format!("waiting for the clock or for new keys: {why}");
+            tracing::warn!("{status}");
+            notify::status(&status);
+            reported = Some(why);
+        }
+        sleep(CLOCK_INTERVAL).await;
+        // No error ends the wait, because an operator may have replaced only some of the files so far.
+        why = match Keys::load(directory) {
+            Ok(keys) => return Ok(keys),
+            Err(why) => why,
+        };
+    }
 }
 
 /// Reload the keys on each SIGHUP. The service manager is told, once the node is ready: the end of a reload means the
