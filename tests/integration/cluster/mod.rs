@@ -9,6 +9,7 @@
 mod ageing;
 mod behind;
 mod client;
+mod clocks;
 mod commands;
 mod coordinate;
 mod cs733;
