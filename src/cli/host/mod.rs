@@ -3,3 +3,4 @@
 pub mod containers;
 pub mod fstab;
 pub mod manager;
+pub mod workloads;
