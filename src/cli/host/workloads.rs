@@ -181,7 +181,8 @@ struct Hierarchy {
 impl Hierarchy {
     /// A mount from outside our cgroup namespace does not count: it does not tell where our cgroups are.
     fn find() -> Option<Hierarchy> {
-        let mut mounts = mount_table(Path::new("/proc/thread-self"), "cgroup2");
+        let mut mounts = mount_table(Path::new("/proc/thread-self"));
+        mounts.retain(|mount| mount.fs_type == "cgroup2");
         mounts.retain(|mount| !mount.root.starts_with("/..") && device_of(&mount.path) == Some(mount.device));
         let widest = mounts.into_iter().min_by_key(|mount| mount.root.components().count())?;
         Some(Hierarchy { directory: widest.path, root: widest.root })
@@ -286,7 +287,7 @@ fn keelfs_mounts(process: &Path) -> Vec<Use> {
         let link = process.join("root").join(mount.path.strip_prefix("/").ok()?);
         Some(Use { device: mount.device, link, mount_point: Some(mount.path) })
     };
-    mount_table(process, FILE_SYSTEM_TYPE).into_iter().filter_map(as_use).collect()
+    mount_table(process).into_iter().filter(|mount| mount.fs_type == FILE_SYSTEM_TYPE).filter_map(as_use).collect()
 }
 
 /// The root, the working directory, the open files and the mappings of a process, on all file systems.
@@ -336,21 +337,34 @@ fn start_of(pid: u32) -> Option<Duration> {
     Some(Duration::from_millis(ticks * TICK.as_millis() as u64))
 }
 
+/// Whether the process or this machine has mounted the device with another type than keelfs.
+pub fn is_other_file_system(pid: u32, device: Device) -> bool {
+    let tables = [directory_of(pid), "/proc/thread-self".into()].map(|process| mount_table(&process));
+    tables.iter().flatten().any(|mount| mount.device == device && mount.fs_type != FILE_SYSTEM_TYPE)
+}
+
+/// `major:minor`
+pub fn parse_device(text: &str) -> Option<Device> {
+    let (major, minor) = text.split_once(':')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
 struct MountLine {
     device: Device,
     root: PathBuf,
     path: PathBuf,
+    fs_type: String,
 }
 
-/// The mounts of one type that a process sees: `36 35 0:98 /root /mount/point rw master:1 - TYPE source rw`
-fn mount_table(process: &Path, fs_type: &str) -> Vec<MountLine> {
+/// The mounts that a process sees: `36 35 0:98 /root /mount/point rw master:1 - TYPE source rw`
+fn mount_table(process: &Path) -> Vec<MountLine> {
     let parse = |line: &[u8]| {
         let mut fields = line.split(|byte| *byte == b' ');
-        let (major, minor) = str::from_utf8(fields.nth(2)?).ok()?.split_once(':')?;
-        let device = (major.parse().ok()?, minor.parse().ok()?);
-        let (root, path) = (fields.next()?, fields.next()?);
+        let device = parse_device(str::from_utf8(fields.nth(2)?).ok()?)?;
+        let root = unescape(fields.next()?);
+        let path = unescape(fields.next()?);
         fields.find(|field| *field == b"-")?;
-        (fields.next()? == fs_type.as_bytes()).then(|| MountLine { device, root: unescape(root), path: unescape(path) })
+        Some(MountLine { device, root, path, fs_type: String::from_utf8_lossy(fields.next()?).into() })
     };
     let text = fs::read(process.join("mountinfo")).unwrap_or_default();
     text.split(|byte| *byte == b'\n').filter_map(parse).collect()

@@ -9,6 +9,7 @@ mod metrics;
 mod oom;
 pub mod overlap;
 pub mod points;
+mod restarts;
 mod serving;
 
 use crate::cli::args::{MountArgs, TLS_OPTION, UmountArgs};

@@ -6,7 +6,9 @@
 //! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount
 //! holds an abstract socket whose name says it. Nobody sends to the socket.
 
+use crate::cli::host::workloads::{Device, parse_device};
 use crate::fuse::table;
+use std::collections::BTreeSet;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::{Path, PathBuf};
@@ -64,6 +66,13 @@ impl Shown<'_> {
 pub fn is_announced(mount: &table::MountEntry) -> bool {
     let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
     String::from_utf8_lossy(&sockets).contains(&format!(" @keelfs/{}/", mount.device))
+}
+
+/// The devices of all mounts whose process holds its socket, also of those that were unmounted lazily.
+pub fn announced_devices() -> BTreeSet<Device> {
+    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
+    let device = |line: &str| parse_device(line.split_once(" @keelfs/")?.1.split_once('/')?.0);
+    String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
 }
 
 #[cfg(test)]

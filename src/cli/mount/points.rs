@@ -3,6 +3,7 @@
 //! Only mounts of type `fuse.keelfs` are ever unmounted. Mounts of other file systems are never changed.
 
 use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::host::dead_mounts;
 use crate::cli::mount::guard::{MountPoint, is_closed};
 use crate::cli::output::warn;
 pub use crate::fuse::Unmount;
@@ -181,6 +182,7 @@ pub fn reopen(path: &Path) {
 
 /// Unmount, and leave the directory as it is.
 pub fn detach(path: &Path, how: Unmount) -> CliResult {
+    dead_mounts::record_if_unknown(path);
     let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
     if is_unmounted { Ok(()) } else { Err(busy(path)) }
 }

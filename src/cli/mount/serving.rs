@@ -2,6 +2,7 @@
 
 use super::background::Parent;
 use super::overlap::Shown;
+use super::restarts::{self, Restarts};
 use super::{incidents, metrics, oom};
 use crate::cli::args::{Export, MountArgs};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
@@ -50,8 +51,16 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     let path = [&above[..], args.export.path.as_bytes()].concat();
     let cluster = Cluster { args, keys, dir, freshness: options.freshness };
     let (at, metrics) = (dir.to_owned(), metrics::options(&options)?);
+    let (restart, is_in_our_namespace) = (options.restart, namespace.is_ours());
     let mount = async move |options| {
-        tokio::task::spawn_blocking(move || Unserved::mount(&at, options, namespace)).await.context(what)?.context(what)
+        let mount_and_record = move || {
+            let mounted = Unserved::mount(&at, options, namespace);
+            if mounted.is_ok() && is_in_our_namespace {
+                restarts::record(&at, restart);
+            }
+            mounted
+        };
+        tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
     };
     let (unserved, Tree { volume, cluster, root }) = if args.at_once {
         let mounted = mount(options).await;
@@ -88,9 +97,11 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
+    let restarts = if restart { Restarts::new(mounted.path(), &volume, is_in_our_namespace) } else { None };
     tokio::spawn(incidents::follow(mounted.fences(), volume.clone()));
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
+        never = restarts::keep(restarts, Vec::new) => match never {},
         end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
     };
     unmount(mounted, &volume).await?;
