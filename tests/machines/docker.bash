@@ -64,7 +64,6 @@ add_flag() {
     for machine in "${machines[@]}"; do
         on "$machine" keelfs setup --containers >>installation
     done
-    on web sed -i 's/_netdev/&,write-behind,snapshots=root/' /etc/fstab
 }
 
 configure_docker() {

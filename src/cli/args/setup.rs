@@ -22,8 +22,8 @@ pub struct SetupArgs {
     /// Mount options, comma-separated, as for `keelfs mount`
     #[arg(short = 'o', value_name = "OPTIONS", value_delimiter = ',')]
     pub options: Vec<String>,
-    /// Prepare for containers: mount with write-behind and snapshots=root, and start Docker, Podman and k3s after the
-    /// mount. Invitations pass this on
+    /// Prepare for containers: mount with write-behind, snapshots=root, hard and restart, and start Docker, Podman and
+    /// k3s after the mount. Invitations pass this on
     #[arg(long)]
     pub containers: bool,
     /// Store the node's data here, such as on a disk of its own [default: /var/lib/keelfs]

@@ -2,10 +2,15 @@
 
 use crate::cli::error::{CliResult, Context};
 use crate::durable;
+use crate::fuse::{self, MountOptions};
 use std::path::Path;
 
-/// Volumes are several times as fast with the first. The second keeps a web server from serving deleted files.
-pub const MOUNT_OPTIONS: [&str; 2] = ["write-behind", "snapshots=root"];
+/// Volumes are several times as fast with this option.
+const WRITE_BEHIND: &str = "write-behind";
+/// Keeps a web server from serving deleted files.
+const SNAPSHOTS: &str = "snapshots=root";
+/// With these options, a program meets only a slow disk or a crash. Each is paired with its opposite.
+const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
 /// Exists on a machine that was prepared for containers.
 const LIST: &str = "/etc/keelfs/containers";
 const DEFAULT_LIST: &str = "\
@@ -26,6 +31,30 @@ pub fn are_chosen() -> bool {
     Path::new(LIST).exists()
 }
 
+/// What a mount with these comma-separated options lacks. The administrator's own choices stay.
+pub fn missing_options(options: &str) -> Vec<&'static str> {
+    let own = fuse::split(options);
+    let has = |name: &str| own.iter().any(|option| option.split('=').next() == Some(name));
+    let with_write_behind = [&own[..], &[WRITE_BEHIND.into()]].concat();
+    let mut missing = Vec::new();
+    // `sync` and `consistency=` can rule it out.
+    if !has(WRITE_BEHIND) && MountOptions::default().take_known(&with_write_behind).is_ok() {
+        missing.push(WRITE_BEHIND);
+    }
+    if !has("snapshots") {
+        missing.push(SNAPSHOTS);
+    }
+    missing.extend(missing_outage_options(options));
+    missing
+}
+
+/// The same, but only `hard` and `restart`.
+pub fn missing_outage_options(options: &str) -> Vec<&'static str> {
+    let own = fuse::split(options);
+    let undecided = OUTAGE_OPTIONS.iter().filter(|pair| !own.iter().any(|option| pair.contains(&option.as_ref())));
+    undecided.map(|[option, _]| *option).collect()
+}
+
 /// An edited list stays.
 pub fn choose() -> CliResult {
     if are_chosen() {
@@ -41,4 +70,16 @@ pub fn units() -> Vec<String> {
     let names = text.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
     let with_suffix = |name: &str| if name.contains('.') { name.into() } else { format!("{name}.service") };
     names.filter(|name| name.is_ascii() && !name.contains('/')).map(with_suffix).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_choices_of_the_administrator_stay() {
+        assert_eq!(missing_options(""), ["write-behind", "snapshots=root", "hard", "restart"]);
+        assert_eq!(missing_options("tls=/keys,write-behind=15s,snapshots=off"), ["hard", "restart"]);
+        assert_eq!(missing_options("consistency=local,soft,norestart"), ["snapshots=root"]);
+    }
 }

@@ -2,8 +2,10 @@
 
 use crate::cli::args::Export;
 use crate::cli::mount::helper::TYPE_PREFIX;
+use crate::cli::remote::local::NODES;
 use crate::cli::remote::settings;
 use crate::fuse::table::unescape;
+use crate::net::NodeList;
 use std::path::PathBuf;
 
 pub const FSTAB: &str = "/etc/fstab";
@@ -45,6 +47,12 @@ impl Line {
         self.source.to_string_lossy().trim_start_matches(TYPE_PREFIX).parse()
     }
 
+    /// Whether this is a line of keelfs that names at least one of these nodes.
+    pub fn names_any(&self, nodes: &NodeList) -> bool {
+        let named = self.export().map(|export| export.nodes.0).unwrap_or_default();
+        self.is_keelfs() && named.iter().any(|node| nodes.0.contains(node))
+    }
+
     pub fn is_keelfs(&self) -> bool {
         matches!(&*self.fs_type, "keelfs" | "fuse.keelfs") || self.source.to_string_lossy().starts_with(TYPE_PREFIX)
     }
@@ -54,6 +62,16 @@ impl Line {
 pub fn lines() -> Vec<Line> {
     let text = std::fs::read(FSTAB).unwrap_or_default();
     select(&String::from_utf8_lossy(&text), settings::path_of_package("mount"))
+}
+
+/// The mounts of the cluster of which `keelfs setup` has made this machine a client.
+pub fn lines_of_client() -> Vec<Line> {
+    let Some(nodes) = nodes_of_client() else { return Vec::new() };
+    lines().into_iter().filter(|line| line.names_any(&nodes)).collect()
+}
+
+pub fn nodes_of_client() -> Option<NodeList> {
+    std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
 }
 
 fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<Line> {

@@ -4,7 +4,7 @@ use super::authority::entries;
 use super::invitation::{Invitation, NAME};
 use crate::cli::args::{DATA_DIRECTORY, SETTINGS, SetupArgs};
 use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::host::containers;
+use crate::cli::host::{containers, fstab};
 use crate::cli::mount::mount_options;
 use crate::cli::mount::points::{self, Found};
 use crate::cli::remote::local::NODES;
@@ -23,7 +23,7 @@ pub struct Machine {
     pub mount: Option<PathBuf>,
     pub options: Vec<String>,
     /// Whether the flag or the invitation asks to prepare for containers.
-    containers: bool,
+    pub containers: bool,
     /// The settings that the flags change.
     changes: Vec<(&'static str, Value)>,
     /// Keeps a second `setup` out.
@@ -57,6 +57,7 @@ impl Machine {
             _lock: lock,
         };
         machine.take_flags(args, is_new)?;
+        machine.follow_fstab();
         machine.check_mount()?;
         Ok(machine)
     }
@@ -97,13 +98,22 @@ impl Machine {
         Ok(())
     }
 
-    /// The administrator's own value for one of them stays.
     fn add_container_options(&mut self) {
-        for option in containers::MOUNT_OPTIONS {
-            if !self.options.iter().any(|own| own.split('=').next() == option.split('=').next()) {
-                self.options.push(option.into());
-                self.changes.push(("options", self.options.clone().into()));
-            }
+        let missing = containers::missing_options(&self.options.join(","));
+        if !missing.is_empty() {
+            self.options.extend(missing.into_iter().map(String::from));
+            self.changes.push(("options", self.options.clone().into()));
+        }
+    }
+
+    /// The administrator of a client may have moved its mount in `/etc/fstab`. The mount of the settings would then be
+    /// a second mount of the same tree.
+    fn follow_fstab(&mut self) {
+        let Some(mount) = &self.mount else { return };
+        let mount = points::absolute(mount).unwrap_or_else(|_| mount.clone());
+        let lines = fstab::lines_of_client();
+        if let Some(line) = lines.iter().min_by_key(|line| (line.target != mount, line.has("noauto"))) {
+            self.mount = Some(line.target.clone());
         }
     }
 

@@ -51,9 +51,12 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
         }
     }
     let node = machine.node()?.map(|own| own.node);
-    if machine.has_new_options() && machine.mount.as_deref().is_some_and(is_usable) {
-        let step = if node.is_some() { "reboot" } else { "add them to its line in /etc/fstab, and reboot" };
-        warn(&format!("the mount keeps its options. To get {}, {step}", machine.options.join(",")));
+    let has_new_options = match node {
+        Some(_) => machine.has_new_options(),
+        None => machine.containers && client::add_container_options()?,
+    };
+    if has_new_options && machine.mount.as_deref().is_some_and(is_usable) {
+        warn("the running mount keeps its options. To get the new ones, run `keelfs remount`");
     }
     let deadline = Instant::now() + args.timeout;
     let started = tokio::select! {
