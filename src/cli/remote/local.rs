@@ -104,8 +104,13 @@ impl Local {
 
     /// The settings, if they are those that the service of the package uses.
     pub fn settings_of_package(&self) -> Option<&ServeArgs> {
+        self.settings_of_node().filter(|(file, _)| *file == Path::new(SETTINGS)).map(|(_, settings)| settings)
+    }
+
+    /// The settings and their file, unless a flag has named another data directory.
+    pub fn settings_of_node(&self) -> Option<(&Path, &ServeArgs)> {
         let (file, settings) = self.settings.as_ref()?;
-        (file == SETTINGS && is_same(&settings.data, &self.data)).then_some(settings)
+        is_same(&settings.data, &self.data).then_some((file, settings))
     }
 
     /// Where the others reach the node, unless a flag says so: where it listens, or at the name of this machine.

@@ -11,6 +11,7 @@ mod machine;
 mod mounts;
 mod nodes;
 mod service;
+mod volumes;
 
 use crate::cli::args::{DoctorArgs, RemoteArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
@@ -38,9 +39,11 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> CliResult {
     let (machine, connections) =
         tokio::join!(check_machine(local.clone(), data, keys), check_connections(args.remote, local));
     let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
-    // The files of revoked keys look good.
-    if findings.iter().any(|finding| finding.check == Check::Keys && finding.change.is_some()) {
-        findings.retain(|finding| finding.check != Check::Keys || finding.change.is_some());
+    // The files of revoked keys look good, and so does a mount whose users still have its dead predecessor.
+    for check in [Check::Keys, Check::Mounts] {
+        if findings.iter().any(|finding| finding.check == check && finding.change.is_some()) {
+            findings.retain(|finding| finding.check != check || finding.change.is_some());
+        }
     }
     findings.sort_by_key(|finding| (finding.change.is_none(), finding.skipped, finding.check));
     output.show(&findings, || text(&findings))?;
@@ -64,13 +67,14 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (check, Box::new(move || vec![data.map_or_else(|| check.skipped(none), |data| run(&data))]))
     };
     let for_mounts = local.clone();
-    let checks: [LocalCheck; 8] = [
+    let checks: [LocalCheck; 9] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::DiskSpace, machine::disk_space),
         with_data(Check::OpenFiles, |_| machine::open_files()),
         with_data(Check::DiskSync, machine::disk_sync),
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
+        (Check::Mounts, Box::new(|| volumes::check().into_iter().collect())),
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),
     ];

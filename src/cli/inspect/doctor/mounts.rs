@@ -1,10 +1,10 @@
 //! Compares the mounts that the settings and `/etc/fstab` ask for with those that exist.
 
 use super::finding::{Check, Finding};
-use crate::cli::args::{Export, SETTINGS, TLS_OPTION};
+use crate::cli::args::{Export, TLS_OPTION};
 use crate::cli::error::CliResult;
 use crate::cli::host::fstab::{self, FSTAB};
-use crate::cli::host::manager;
+use crate::cli::host::{containers, manager};
 use crate::cli::mount::mount_options;
 use crate::cli::mount::points::{self, Found, Health};
 use crate::cli::output::shell_word;
@@ -20,13 +20,16 @@ const CHECK: Check = Check::Mounts;
 
 /// A mount as a file describes it.
 struct Wanted {
-    file: &'static str,
+    file: String,
     /// The directory of the tree. `None`: it cannot differ.
     directory: Option<String>,
     /// Separated by commas.
     options: String,
     /// The command that makes it.
     command: String,
+    is_of_node: bool,
+    /// Whether `keelfs remount` replaces it.
+    can_remount: bool,
 }
 
 pub fn check(local: &Local) -> Vec<Finding> {
@@ -38,22 +41,50 @@ pub fn check(local: &Local) -> Vec<Finding> {
     // At the same time: each may take some seconds.
     let mut findings: Vec<Finding> = std::thread::scope(|scope| {
         let judged: Vec<_> = mounts.iter().map(|(path, wanted)| scope.spawn(|| judge(path, wanted.as_ref()))).collect();
-        judged.into_iter().filter_map(|judged| judged.join().ok()).collect()
+        let failed = |_| CHECK.skipped("the check of a mount has failed");
+        judged.into_iter().map(|judged| judged.join().unwrap_or_else(failed)).collect()
     });
     let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
     if wants_mount && Path::new(NODES).exists() && fstab::lines().iter().all(fstab::Line::is_bind) {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
     }
+    findings.extend(check_container_options(local));
     if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
 }
 
 fn of_node(local: &Local) -> Option<(PathBuf, Wanted)> {
-    let settings = local.settings_of_package()?;
+    let (file, settings) = local.settings_of_node()?;
     DataDirectory::open(&settings.data).ok().filter(|own| !own.removed)?;
-    let command = if manager::has_node_unit() { "systemctl restart keelfs".into() } else { local.start_command() };
-    Some((
-        settings.mount.clone()?,
-        Wanted { file: SETTINGS, directory: None, options: settings.options.join(","), command },
+    let has_unit = local.settings_of_package().is_some() && manager::has_node_unit();
+    let command = if has_unit { "systemctl restart keelfs".into() } else { local.start_command() };
+    let wanted = Wanted {
+        file: file.display().to_string(),
+        directory: None,
+        options: settings.options.join(","),
+        command,
+        is_of_node: true,
+        can_remount: has_unit,
+    };
+    Some((settings.mount.clone()?, wanted))
+}
+
+/// Hosts that an earlier release has prepared for containers lack `hard` and `restart`.
+fn check_container_options(local: &Local) -> Option<Finding> {
+    if !containers::are_chosen() {
+        return None;
+    }
+    let of_node = local.settings_of_package().and_then(|_| of_node(local)).map(|(path, own)| (path, own.options));
+    let of_client = fstab::lines_of_client().into_iter().map(|line| (line.target, line.options));
+    let mounts = of_node.into_iter().chain(of_client);
+    let mut lacking = mounts.map(|(path, options)| (path, containers::missing_outage_options(&options)));
+    let (path, missing) = lacking.find(|(_, missing)| !missing.is_empty())?;
+    Some(CHECK.bad(
+        format!(
+            "{} lacks {}, so containers may keep running with errors after an outage",
+            shell_word(&path),
+            missing.join(" and ")
+        ),
+        "run `keelfs setup --containers && keelfs remount`, or choose the options soft and norestart",
     ))
 }
 
@@ -67,7 +98,15 @@ fn of_fstab() -> Vec<(PathBuf, Wanted)> {
         let mount = if manager::has_systemd() { "systemctl daemon-reload && systemctl restart" } else { "mount" };
         let command = format!("{mount} {}", shell_word(&line.target));
         let directory = line.export().ok().map(|export| export.path);
-        all.push((line.target, Wanted { file: FSTAB, directory, options: line.options, command }));
+        let wanted = Wanted {
+            file: FSTAB.into(),
+            directory,
+            options: line.options,
+            command,
+            is_of_node: false,
+            can_remount: manager::has_systemd(),
+        };
+        all.push((line.target, wanted));
     }
     all
 }
@@ -86,9 +125,10 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
         Some(wanted) => format!("end the programs that use it, and run `keelfs umount {shown} && {}`", wanted.command),
         None => format!("run `keelfs umount {shown}`, and mount it again"),
     };
+    let renew = if wanted.is_some_and(|wanted| wanted.can_remount) { "run `keelfs remount`" } else { &remount };
     match points::health(path) {
         Health::Responds => match difference(path, wanted) {
-            Some(difference) => CHECK.bad(format!("{shown} {difference}"), remount),
+            Some(difference) => CHECK.bad(format!("{shown} {difference}"), renew),
             None if processes_of(path).iter().any(Daemon::is_outdated) => CHECK.bad(
                 format!("programs still use a former mount of {shown}, which runs another release"),
                 "restart the containers and other programs that kept running while it was unmounted",
@@ -139,14 +179,14 @@ fn difference_of(process: &Daemon, path: &Path, wanted: Option<&Wanted>) -> Opti
     if process.is_outdated() {
         return Some("is served by another release than the installed one".into());
     }
-    let Wanted { file, directory, options, .. } = wanted?;
+    let Wanted { file, directory, options, is_of_node, .. } = wanted?;
     // The nodes and the directory follow this flag.
     let export: Export = process.option("--own-session")?.to_str()?.parse().ok()?;
     if let Some(directory) = directory.as_ref().filter(|directory| **directory != export.path) {
         return Some(format!("shows {}, but {file} asks for {directory}", export.path));
     }
     // The keys of a client can be the reason, and those of a node cannot.
-    if *file == SETTINGS && table::mounted_at(path)?.has("ro") && !effect(options)?.read_only {
+    if *is_of_node && table::mounted_at(path)?.has("ro") && !effect(options)?.read_only {
         return Some(format!("is read-only, but {file} does not ask for that"));
     }
     let running = process.option("-o").unwrap_or_default();

@@ -59,6 +59,25 @@ refused 'another role' join_cluster web <invitation
 grep 'To keep the role and limit' said
 print_configuration | cmp - before
 
+# The administrator moves the client's mount, and writes its line by hand. A repeated setup updates that line, and adds no other.
+ssh web keelfs umount /srv/www
+ssh web mkdir /srv/shared
+echo 'keel1,gone:/  /srv/shared  fuse.keelfs  _netdev,tls=/etc/keelfs/keys,soft  0 0' >web/etc/fstab
+says '/srv/shared is ready' ssh web keelfs setup
+is 'keel1:7700,keel2:7700,keel3:7700:/  /srv/shared  fuse.keelfs  _netdev,tls=/etc/keelfs/keys,soft  0 0' cat web/etc/fstab
+
+# A node and a client that an earlier release has prepared for containers get the missing options. The choice `soft` stays.
+touch {keel2,web}/etc/keelfs/containers
+refused 'lacks hard and restart' ssh keel2 keelfs doctor
+refused 'lacks restart' ssh web keelfs doctor
+for machine in keel2 web; do
+    says 'keelfs remount' ssh "$machine" keelfs setup --containers
+    refused 'keelfs remount' ssh "$machine" keelfs doctor
+    no_match lacks said
+done
+grep -Fx 'options = ["write-behind", "snapshots=root", "hard", "restart"]' keel2/etc/keelfs/keelfs.toml
+grep -F ',soft,write-behind,snapshots=root,restart  0 0' web/etc/fstab
+
 # --- setups that fail
 
 ssh keel5 dpkg -i "$PWD/keelfs.deb"
