@@ -6,4 +6,5 @@ pub mod kills;
 pub mod membership;
 pub mod recovery;
 pub mod remount;
+pub mod restarts;
 pub mod stalls;

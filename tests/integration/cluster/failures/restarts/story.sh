@@ -1,0 +1,177 @@
+# A machine with a node, two mounts, containers and services. Each workload is one process in a cgroup.
+# shellcheck shell=bash
+
+# The end of the namespaces cleans up.
+trap - EXIT
+
+# The mounts of other tests leave this namespace only.
+findmnt --noheadings --list --output TARGET --types fuse.keelfs >others || true
+xargs --delimiter '\n' umount --no-canonicalize --internal-only --lazy <others || true
+
+ip link set lo up
+mount -t tmpfs tmpfs /run
+mkdir /run/{cgroup,upper,work,machine}
+mount -t cgroup2 cgroup2 /run/cgroup
+mount -t overlay overlay -o lowerdir=/etc,upperdir=/run/upper,workdir=/run/work /etc
+mkdir -p /etc/keelfs /run/systemd/system
+printf '%s\n' docker writer idle mapper@.service >/etc/keelfs/containers
+: >/etc/fstab
+
+# Each service is enabled, and has no Restart=.
+cat >bin/systemctl <<'END'
+#!/bin/sh
+case $1 in
+    show) printf 'ActiveState=failed\nSubState=failed\nWantedBy=multi-user.target\nRequiredBy=\n' ;;
+    *) echo "$*" >>/run/machine/orders ;;
+esac
+END
+chmod +x bin/systemctl
+
+data=$PWD/data
+mount -t tmpfs --make-shared tmpfs /run/machine
+cd /run/machine || exit
+mkdir mnt other volume bound
+printf 'data = "%s"\nmount = "%s/mnt"\n' "$data" "$PWD" >keelfs.toml
+keelfs init --config keelfs.toml --address "$NODE1"
+served node --data "$data"
+node=$!
+
+# mount_at DIRECTORY OPTIONS: replaces a dead mount. Afterwards, $server is the process of the new mount.
+mount_at() {
+    keelfs mount "$NODE1" "$1" -o "$2" >>"$1.log" 2>&1 &
+    server=$!
+    soon is_served "$1"
+}
+
+# Sends no request, because the cluster may be paused.
+is_served() {
+    local device
+    device=$(findmnt --noheadings --raw --output MAJ:MIN --nocanonicalize --mountpoint "$PWD/$1") || return
+    grep -q "@keelfs/$device/" /proc/net/unix
+}
+
+kill_mount() {
+    kill -KILL "$1"
+    wait "$1" || true
+}
+
+declare -A process
+
+# start NAME CGROUP COMMAND…: the command ends in `sleep`.
+start() {
+    mkdir -p "/run/cgroup/$2"
+    (
+        echo $BASHPID >"/run/cgroup/$2/cgroup.procs"
+        exec "${@:3}"
+    ) &
+    process[$1]=$!
+    soon grep -qx sleep "/proc/$!/comm"
+}
+
+id_of() {
+    sha256sum <<<"$1" | cut -c "1-$2"
+}
+
+# container NAME DIRECTORY: it sees only this volume.
+container() {
+    start "$1" "system.slice/docker-$(id_of "$1" 64).scope" unshare --mount sh -ec \
+        "mount --bind $2 volume; umount -cil mnt other bound || true; exec sleep 600"
+}
+
+has_ended() {
+    [ ! -e "/proc/${process[$1]}/ns/mnt" ]
+}
+
+still_run() {
+    local name
+    for name in "$@"; do
+        exits_with 1 has_ended "$name" || return
+    done
+}
+
+# --- doctor misses the mount of the settings
+
+refused "asks for $PWD/mnt, which is not mounted" keelfs doctor --config keelfs.toml
+
+# --- workloads of every kind
+
+mount_at other norestart
+other_server=$server
+mount_at mnt restart,norestart
+mkdir mnt/www
+echo hello >mnt/www/page
+
+container web mnt/www
+container foreign other/www
+container plain bound
+start viewer "docker/$(id_of viewer 64)" unshare --mount --propagation slave sleep 600
+start writer system.slice/writer.service sh -c 'exec sleep 600 <mnt/www/page'
+cp "$(command -v sleep)" mnt/sleep
+start mapper system.slice/system-mapper.slice/mapper@1.service mnt/sleep 600
+start idle system.slice/idle.service sleep 600
+start engine system.slice/docker.service env -C mnt sleep 600
+start unlisted system.slice/unlisted.service env -C mnt sleep 600
+start login user.slice/session-1.scope env -C mnt sleep 600
+innocent=(foreign plain viewer idle engine unlisted login)
+
+# --- without the option, only doctor tells
+
+kill_mount "$server"
+mount_at mnt norestart
+refused "container $(id_of web 12) (sleep)" keelfs doctor --config keelfs.toml
+has_said 'service writer.service'
+has_said 'service mapper@1.service'
+has_said "process ${process[login]} (sleep)"
+no_match -E "^mounts +good|idle|$(id_of viewer 12)|$(id_of foreign 12)|$(id_of plain 12)" said
+still_run web writer mapper
+
+# --- a second kill: the next mount waits for the bind mounts, and for a majority
+
+container second mnt/www
+printf '%s\n' "$NODE1:/ $PWD/mnt fuse.keelfs noauto" "$PWD/mnt/www $PWD/bound none bind" >/etc/fstab
+mount --bind mnt/www bound
+kill_mount "$server"
+kill_mount "$other_server"
+mount_at mnt restart
+sleep 2
+still_run web second
+
+kill -STOP "$node"
+umount -cil bound
+# A bind mount of the root needs no answer of the cluster.
+mount --no-canonicalize --bind "$PWD/mnt" "$PWD/bound"
+sleep 3
+still_run web second
+kill -CONT "$node"
+
+for name in web second writer mapper; do
+    soon has_ended "$name"
+done
+soon grep -x 'start --no-block -- writer.service' orders
+soon is 4 grep -c 'killed .*, so that it starts anew' mnt.log
+grep "killed container $(id_of web 12) (sleep)" mnt.log
+still_run "${innocent[@]}"
+
+# --- a mount that was unmounted lazily hits its users only when it ends
+
+umount -cil bound
+: >/etc/fstab
+container lazy mnt/www
+former=$server
+umount -cil mnt
+mount_at mnt restart
+container fresh mnt/www
+sleep 2
+# It begins after the new mount, with a volume on the former mount. So every restart would meet the same.
+start late "docker/$(id_of late 64)" nsenter --mount --target "${process[lazy]}" sleep 600
+still_run lazy
+kill_mount "$former"
+soon has_ended lazy
+soon grep "container $(id_of late 12) (sleep) uses a dead mount" mnt.log
+still_run fresh late "${innocent[@]}"
+
+# --- without cgroups, the option warns
+
+umount /run/cgroup
+mount_at other restart
+soon grep 'restart has no effect' other.log
