@@ -1,7 +1,6 @@
 //! The lines of `/etc/fstab` that show the tree: mounts of keelfs, and bind mounts of their directories.
 
 use crate::cli::args::Export;
-use crate::cli::mount::helper::TYPE_PREFIX;
 use crate::cli::remote::local::NODES;
 use crate::cli::remote::settings;
 use crate::fuse::table::unescape;
@@ -9,6 +8,8 @@ use crate::net::NodeList;
 use std::path::PathBuf;
 
 pub const FSTAB: &str = "/etc/fstab";
+/// `mount -t fuse` puts this before the source.
+pub const TYPE_PREFIX: &str = "keelfs#";
 
 #[derive(Clone, Debug)]
 pub struct Line {

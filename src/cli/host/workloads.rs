@@ -102,7 +102,7 @@ impl Workload {
     /// Whether it has a volume, an open file, a mapping or a working directory on this file system. A service sees all
     /// mounts of the machine, and these are not its volumes.
     pub fn uses(&self, device: Device) -> bool {
-        let own = keelfs_mounts(Path::new("/proc/thread-self"));
+        let own = mounts_seen_by(Path::new("/proc/thread-self"));
         let is_volume = |mount: &Use| mount.device == device && (self.is_container() || !mount.mirrors(&own));
         self.processes()
             .into_iter()
@@ -279,10 +279,10 @@ pub fn program_of(pid: u32) -> Option<String> {
 
 /// The keelfs mounts that a process sees, dead or alive.
 pub fn mounts_of(pid: u32) -> Vec<Use> {
-    keelfs_mounts(&directory_of(pid))
+    mounts_seen_by(&directory_of(pid))
 }
 
-fn keelfs_mounts(process: &Path) -> Vec<Use> {
+fn mounts_seen_by(process: &Path) -> Vec<Use> {
     let as_use = |mount: MountLine| {
         let link = process.join("root").join(mount.path.strip_prefix("/").ok()?);
         Some(Use { device: mount.device, link, mount_point: Some(mount.path) })

@@ -5,6 +5,7 @@
 use super::REMOUNT;
 use crate::cli::args::{Export, MountArgs};
 use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::host::fstab::TYPE_PREFIX;
 use crate::cli::output::Output;
 use std::ffi::OsString;
 use std::path::Path;
@@ -12,8 +13,6 @@ use std::process::ExitCode;
 
 /// The names of this program in /sbin.
 const NAMES: [&str; 2] = ["mount.keelfs", "mount.fuse.keelfs"];
-/// `mount -t fuse` puts this before the source.
-pub const TYPE_PREFIX: &str = "keelfs#";
 const USAGE: &str = "usage: mount.keelfs HOST[:PORT][,…]:/[DIR] DIRECTORY [-sfnv] [-N NAMESPACE] [-o OPTIONS]";
 
 /// Exit codes of mount(8).
