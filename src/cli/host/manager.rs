@@ -1,12 +1,16 @@
-//! Questions and orders to systemd. No call waits for a job, and `systemctl` limits the time of each request.
+//! Questions and orders to systemd. No call waits for a job.
 
-use crate::cli::error::{CliResult, Context, ExitError};
+use super::programs::{self, ANSWER_TIMEOUT};
+use crate::cli::error::CliResult;
 use crate::cli::remote::local::SERVICE;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
 pub const NODE_UNIT: &str = "keelfs.service";
-const SHUTDOWN_UNIT: &str = "keelfs-shutdown.service";
+pub const SHUTDOWN_UNIT: &str = "keelfs-shutdown.service";
+/// A reload runs all generators, and systemd allows them 90 seconds.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(120);
 
 pub fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
@@ -18,7 +22,7 @@ pub fn has_node_unit() -> bool {
 
 /// Have systemd read `/etc/fstab`, and run the generator.
 pub fn reload() -> CliResult {
-    run("systemctl", &["daemon-reload"]).map(drop)
+    programs::run(Command::new("systemctl").arg("daemon-reload"), RELOAD_TIMEOUT).map(drop)
 }
 
 /// For a node that has left its cluster: its start at the next boot would fail.
@@ -79,11 +83,5 @@ pub fn node_process() -> CliResult<Option<u32>> {
 }
 
 fn run(program: &str, arguments: &[&str]) -> CliResult<String> {
-    let line = format!("{program} {}", arguments.join(" "));
-    let output = Command::new(program).args(arguments).stderr(Stdio::inherit()).output();
-    let output = output.context(|| format!("cannot run `{line}`"))?;
-    if !output.status.success() {
-        return Err(ExitError::failed(format!("`{line}` has failed")));
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).trim().into())
+    programs::run(Command::new(program).args(arguments), ANSWER_TIMEOUT)
 }

@@ -1,7 +1,13 @@
 //! How this machine starts keelfs: its `/etc/fstab`, its service manager, and its container engines.
 
 pub mod containers;
+pub mod engines;
 pub mod dead_mounts;
 pub mod fstab;
 pub mod manager;
+pub mod mount_table;
+pub mod mount_users;
+pub mod mounts;
+pub mod programs;
+pub mod units;
 pub mod workloads;

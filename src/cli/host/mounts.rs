@@ -1,0 +1,36 @@
+//! The mounts that this machine makes by itself, and their clusters.
+
+use super::fstab::{self, Line};
+use crate::cli::args::{DATA_DIRECTORY, TLS_OPTION};
+use crate::cli::error::{CliResult, ExitError};
+use crate::cli::remote::local::Local;
+use crate::cli::remote::{Remote, settings};
+use crate::client;
+use crate::fuse::table::mounted_at;
+use crate::node::DataDirectory;
+use std::path::PathBuf;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
+pub fn of_node() -> Option<PathBuf> {
+    let data = settings::path_of_package("data").unwrap_or_else(|| DATA_DIRECTORY.into());
+    let is_member = DataDirectory::exists(&data) && !DataDirectory::is_removed(&data);
+    settings::path_of_package("mount").filter(|_| is_member)
+}
+
+/// The lines of fstab, without those that wait for an order to mount.
+pub fn of_fstab() -> Vec<Line> {
+    let is_on_demand = |line: &Line| line.has("noauto") || line.has("x-systemd.automount");
+    let mut lines = fstab::lines();
+    lines.retain(|line| !is_on_demand(line) || mounted_at(&line.target).is_some());
+    lines
+}
+
+pub fn cluster_of(line: &Line, timeout: Duration) -> CliResult<Remote> {
+    let export = line.export().map_err(ExitError::failed)?;
+    let keys = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
+    let keys = keys.map(PathBuf::from).or_else(|| Local::keys_for(&export.nodes));
+    let keys = client::load_keys(keys.as_deref())?;
+    Remote::to(client::look_up(&export.nodes)?, Uuid::nil(), keys, timeout)
+}
