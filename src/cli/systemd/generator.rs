@@ -1,20 +1,32 @@
 //! Adds to the units that systemd makes of `/etc/fstab`, to that of the node, and to those of container
-//! engines: see systemd.generator(7).
+//! engines and VPNs: see systemd.generator(7).
 
 use crate::cli::error::{CliResult, Context};
 use crate::cli::host::containers;
 use crate::cli::host::fstab::{self, Line};
-use crate::cli::host::manager::{self, NODE_UNIT};
+use crate::cli::host::manager::{self, NODE_UNIT, SHUTDOWN_UNIT};
 use crate::cli::remote::settings;
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write;
 use std::path::Path;
 
 /// With one of these options, the administrator has chosen how long a mount waits.
 const WAIT_OPTIONS: [&str; 5] = ["bg", "fg", "retry", "x-systemd.mount-timeout", "x-systemd.automount"];
 /// How long a mount waits for its cluster at boot: as long as in the background.
 const BOOT_WAIT: &str = "10000min";
+/// The nodes may be reachable only through one of these. Most of them do not precede `network.target`, and so would stop
+/// at the first moment of a shutdown. Each is a service, and need not be installed.
+const VPNS: &str = "\
+    awg-quick@ cjdns dnclient fastd fastd@ husarnet innernet@ ipsec nebula nebula@ netbird netbird@ netclient openvpn \
+    openvpn@ openvpn-client@ openvpn-server@ snap.tailscale.tailscaled softether-vpnclient strongswan \
+    strongswan-starter strongswan-swanctl tailscaled tinc tinc@ twingate vpncloud@ warp-svc wg-quick@ xl2tpd yggdrasil \
+    zerotier-one";
 
 pub fn generate(directory: &Path) -> CliResult {
+    // Nothing starts after that unit, so this order cannot close a cycle, as an order before the node or a mount could.
+    for vpn in VPNS.split(' ') {
+        add(directory, &format!("{vpn}.service"), &format!("[Unit]\nBefore={SHUTDOWN_UNIT}\n"))?;
+    }
     for line in fstab::lines() {
         add(directory, &manager::mount_unit(&line.target)?, &drop_in(&line))?;
     }
@@ -32,7 +44,9 @@ fn add(directory: &Path, unit: &str, text: &str) -> CliResult {
     let drop_ins = directory.join(format!("{unit}.d"));
     let what = || format!("cannot write to {}", drop_ins.display());
     fs::create_dir_all(&drop_ins).context(what)?;
-    fs::write(drop_ins.join("keelfs.conf"), text).context(what)
+    // A unit may get several additions.
+    let mut file = File::options().append(true).create(true).open(drop_ins.join("keelfs.conf")).context(what)?;
+    file.write_all(text.as_bytes()).context(what)
 }
 
 /// Only an order, because the boot starts these units anyway. With Requires=, each restart of the node would restart
