@@ -7,6 +7,7 @@ mod generator;
 mod majority;
 mod remount;
 mod shutdown;
+mod survivors;
 
 use crate::cli::args::SystemdCommand;
 use crate::cli::error::CliResult;

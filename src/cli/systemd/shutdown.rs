@@ -3,53 +3,91 @@
 //!
 //! This runs from the first moment of the shutdown, because no unit is ordered after `keelfs-shutdown.service`. systemd
 //! stops the node, the mounts of fstab and the network only when this has ended.
+//!
+//! No step is skipped because an earlier one has failed: each saves something that the others do not.
 
 use super::majority::{self, MOUNTS_NOTICE};
-use crate::cli::args::TLS_OPTION;
+use super::survivors;
+use crate::cli::args::SETTINGS;
 use crate::cli::error::{CliResult, ExitError};
-use crate::cli::host::fstab::{self, Line};
-use crate::cli::host::manager;
+use crate::cli::host::{fstab, manager, mounts};
 use crate::cli::mount::points::{self, Found};
 use crate::cli::process::children::{self, Daemon, Service};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
-use crate::client;
+use crate::fuse::table;
 use crate::node::DataDirectory;
 use crate::volume::Volume;
 use futures_util::future::join_all;
-use rustix::process::Signal;
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use uuid::Uuid;
 
-/// How long all services may take to stop. Each has its own limit too. After 30 minutes, systemd forces the power off.
-const SERVICES_TIMEOUT: Duration = Duration::from_secs(20 * 60);
-/// How long a mount or the node may take to end: the default of systemd for a service.
+/// How long all services may take to stop. Each has its own limit too. All steps must fit into the 29 minutes of the
+/// unit, because systemd forces the power off after 30.
+const SERVICES_TIMEOUT: Duration = Duration::from_secs(17 * 60);
+/// How long a container, a mount or the node may take to end: the default of systemd for a service.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(90);
 /// How long the cluster may take to accept a notice. This is longer than an election.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a question to systemd is repeated while it fails.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub async fn shut_down() -> CliResult {
     // The unit also stops when the package is removed, or on the order of a user.
-    if !manager::is_shutting_down()? {
-        return Ok(());
+    match ask(manager::is_shutting_down).await {
+        Ok(true) => {}
+        Ok(false) => return Ok(()),
+        Err(why) => {
+            // This does no harm on a machine that keeps running.
+            sync_mounts();
+            return Err(why);
+        }
     }
     let notices: Vec<Volume> = clusters().iter().map(|cluster| cluster.volume(MOUNTS_NOTICE)).collect();
     let deadline = Instant::now() + NOTICE_TIMEOUT;
     join_all(notices.iter().map(|notice| notice.session(deadline))).await;
-    let ended = end_mounts().await;
+    match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(why)) => tracing::warn!("the mounts end, although services may still be stopping: {why}"),
+        Err(_) => tracing::warn!("services are still stopping: the mounts end without them"),
+    }
+    // A look at a process can block, if the process waits for a file system.
+    if timeout(PROCESS_TIMEOUT + QUESTION_TIMEOUT, spawn_blocking(|| survivors::end(PROCESS_TIMEOUT))).await.is_err() {
+        tracing::warn!("cannot find all programs that still use the mounts: the mounts end without them");
+    }
+    // umount(8) would not wait until the process has sent its queue.
+    end_all(&Daemon::all(&Service::AnyMount), "mount");
     join_all(notices.iter().map(Volume::close)).await;
-    stop_node().await?;
-    ended
+    stop_node().await;
+    Ok(())
+}
+
+async fn ask<T>(question: fn() -> CliResult<T>) -> CliResult<T> {
+    let deadline = Instant::now() + QUESTION_TIMEOUT;
+    loop {
+        let answer = question();
+        if answer.is_ok() || Instant::now() >= deadline {
+            return answer;
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn sync_mounts() {
+    for mount in table::mounts().iter().filter(|mount| mount.is_ours()) {
+        if let Err(why) = points::sync(&mount.path) {
+            tracing::warn!("cannot sync {}: {why}", mount.path.display());
+        }
+    }
 }
 
 /// The clusters of the node and of the mounts in fstab.
 fn clusters() -> Vec<Remote> {
-    let mut mounts = fstab::lines();
-    mounts.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
-    let mut clusters: Vec<_> = mounts.iter().map(cluster_of).collect();
+    let mut lines = fstab::lines();
+    lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
+    let mut clusters: Vec<_> = lines.iter().map(|line| mounts::cluster_of(line, NOTICE_TIMEOUT)).collect();
     if let Ok(local) = Local::of_package()
         && DataDirectory::exists(&local.data)
     {
@@ -59,48 +97,58 @@ fn clusters() -> Vec<Remote> {
     clusters.into_iter().filter_map(|cluster| cluster.inspect_err(warn).ok()).collect()
 }
 
-fn cluster_of(line: &Line) -> CliResult<Remote> {
-    let export = line.export().map_err(ExitError::failed)?;
-    let keys = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
-    let keys = keys.map(PathBuf::from).or_else(|| Local::keys_for(&export.nodes));
-    let keys = client::load_keys(keys.as_deref())?;
-    Remote::to(client::look_up(&export.nodes)?, Uuid::nil(), keys, NOTICE_TIMEOUT)
-}
-
-async fn end_mounts() -> CliResult {
-    match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
-        Ok(stopped) => stopped?,
-        Err(_) => tracing::warn!("services are still stopping: the mounts end without them"),
-    }
-    // umount(8) would not wait until the process has sent its queue.
-    for pid in children::end(&Daemon::all(&Service::AnyMount), PROCESS_TIMEOUT)? {
-        tracing::warn!("the mount of process {pid} has not ended in time, and was killed");
-    }
-    Ok(())
-}
-
-/// This includes containers, the sessions of users, and services that do not declare that they use the tree.
+/// This includes engines, the sessions of users, and services that do not declare that they use the tree.
 async fn wait_for_services() -> CliResult {
     // One look could fall between the end of a job and the start of the next.
     let mut quiet_looks = 0;
     while quiet_looks < 3 {
         sleep(POLL_INTERVAL).await;
-        quiet_looks = if manager::is_stopping_others()? { 0 } else { quiet_looks + 1 };
+        quiet_looks = if ask(manager::is_stopping_others).await? { 0 } else { quiet_looks + 1 };
     }
     Ok(())
 }
 
-async fn stop_node() -> CliResult {
-    let Some(process) = manager::node_process()?.and_then(|pid| Daemon::open(pid, &Service::AnyNode)) else {
-        return Ok(());
+/// Each on its own, so that a process that cannot be ended does not affect the others.
+fn end_all(processes: &[Daemon], kind: &str) {
+    let end = |process: &Daemon| match children::end(std::slice::from_ref(process), PROCESS_TIMEOUT) {
+        Ok(killed) if killed.is_empty() => {}
+        Ok(_) => tracing::warn!("the {kind} of process {} has not ended in time, and was killed", process.pid),
+        Err(why) => tracing::warn!("cannot end a {kind}: {why}"),
     };
+    std::thread::scope(|scope| {
+        for process in processes {
+            scope.spawn(move || end(process));
+        }
+    });
+}
+
+/// The node does not wait for systemd to stop it, because its notice and a VPN must outlive the node.
+async fn stop_node() {
+    let Some(process) = node_process().await else { return };
+    let notice = wait_until_spare().await.unwrap_or_else(|why| {
+        tracing::warn!("the node stops, although other machines may need it for a majority: {why}");
+        None
+    });
+    end_all(&[process], "node");
+    if let Some(notice) = notice {
+        notice.close().await;
+    }
+}
+
+async fn node_process() -> Option<Daemon> {
+    match ask(manager::node_process).await {
+        Ok(pid) => Daemon::open(pid?, &Service::AnyNode),
+        Err(why) => {
+            tracing::warn!("{why}");
+            let has_settings = |node: &Daemon| node.option("--config").is_some_and(|file| file == SETTINGS);
+            Daemon::all(&Service::AnyNode).into_iter().find(has_settings)
+        }
+    }
+}
+
+async fn wait_until_spare() -> CliResult<Option<Volume>> {
     let local = Local::of_package()?;
     let node = DataDirectory::open(&local.data)?.node;
     let remote = Remote::of_machine(&local, None, NOTICE_TIMEOUT)?;
-    let Some(notice) = majority::wait_until_spare(&remote, node).await else { return Ok(()) };
-    // The notice must outlive the node, so the node cannot wait for systemd to stop it.
-    process.signal(Signal::TERM)?;
-    process.wait_ended(Instant::now() + PROCESS_TIMEOUT);
-    notice.close().await;
-    Ok(())
+    Ok(majority::wait_until_spare(&remote, node).await)
 }
