@@ -11,8 +11,9 @@ pub enum SystemdCommand {
     },
     /// After the node has ended: disable its service, if the cluster has removed the node
     Stopped,
-    /// Mount the lines of /etc/fstab again whenever the process of their mount is killed
+    /// Mount the lines of /etc/fstab again whenever the process of their mount is killed; start what has failed
+    /// without the mount
     Remount,
-    /// If the machine shuts down: wait for its services, end its mounts, and wait until others do not need its node
+    /// If the machine shuts down: wait for its services, end its containers and mounts, and wait until others do not need its node
     Shutdown,
 }

@@ -64,8 +64,15 @@ impl Shown<'_> {
 
 /// Whether the process of this mount holds its socket. Sockets in other network namespaces cannot be seen.
 pub fn is_announced(mount: &table::MountEntry) -> bool {
-    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
-    String::from_utf8_lossy(&sockets).contains(&format!(" @keelfs/{}/", mount.device))
+    announcement(mount).is_some()
+}
+
+/// The inode number of that socket, which tells a mount from an earlier one with the same device.
+pub fn announcement(mount: &table::MountEntry) -> Option<String> {
+    let sockets = std::fs::read("/proc/net/unix").ok()?;
+    let sockets = String::from_utf8_lossy(&sockets);
+    let (before, _) = sockets.split_once(&format!(" @keelfs/{}/", mount.device))?;
+    before.split_whitespace().next_back().map(String::from)
 }
 
 /// The devices of all mounts whose process holds its socket, also of those that were unmounted lazily.

@@ -5,8 +5,10 @@
 
 mod generator;
 mod majority;
+mod probes;
 mod remount;
 mod shutdown;
+mod starter;
 mod survivors;
 
 use crate::cli::args::SystemdCommand;
@@ -20,7 +22,11 @@ pub fn run(command: SystemdCommand) -> CliResult {
     match command {
         SystemdCommand::Generate { dir } => generator::generate(&dir),
         SystemdCommand::Stopped => retire_if_removed(),
-        SystemdCommand::Remount => remount::watch(),
+        SystemdCommand::Remount => {
+            // A slow engine must not delay the repair of a mount.
+            std::thread::spawn(starter::watch);
+            remount::watch()
+        }
         SystemdCommand::Shutdown => block_on(shutdown::shut_down()),
     }
 }

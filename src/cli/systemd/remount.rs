@@ -1,6 +1,7 @@
 //! Mounts the lines of `/etc/fstab` again after the process of their mount was killed. systemd does not notice that,
 //! because the dead mount stays in the kernel's table. A node starts its own mount again, but not the bind mounts.
 
+use super::probes::Probes;
 use crate::cli::error::CliResult;
 use crate::cli::host::fstab::{self, Line};
 use crate::cli::host::manager;
@@ -17,9 +18,10 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// Runs until the process is ended.
 pub fn watch() -> CliResult {
     let mut removed = BTreeSet::new();
+    let mut probes = Probes::default();
     loop {
         for line in fstab::lines() {
-            if let Err(why) = repair(&line, &mut removed) {
+            if let Err(why) = repair(&line, &mut removed, &mut probes) {
                 tracing::warn!("cannot mount {} again: {why}", line.target.display());
             }
         }
@@ -28,9 +30,9 @@ pub fn watch() -> CliResult {
 }
 
 /// `removed` has the dead mounts that are not replaced yet. What a user has unmounted is not among them.
-fn repair(line: &Line, removed: &mut BTreeSet<PathBuf>) -> CliResult {
+fn repair(line: &Line, removed: &mut BTreeSet<PathBuf>, probes: &mut Probes) -> CliResult {
     let target = &line.target;
-    if is_dead(target) && has_source(line) {
+    if is_dead(target, probes) && has_source(line, probes) {
         tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
         match points::underneath(target) {
             Ok(point) => point.close(),
@@ -42,23 +44,19 @@ fn repair(line: &Line, removed: &mut BTreeSet<PathBuf>) -> CliResult {
     if points::found(target) != Found::Nothing {
         removed.remove(target);
     }
-    if removed.contains(target) && has_source(line) {
+    if removed.contains(target) && has_source(line, probes) {
         manager::begin_mount(target)?;
     }
     Ok(())
 }
 
 /// A mount whose process is known to run gets no request, because that would keep its lease alive.
-fn is_dead(target: &Path) -> bool {
+fn is_dead(target: &Path, probes: &mut Probes) -> bool {
     let is_suspect = mounted_at(target).is_some_and(|mount| mount.is_ours() && !is_announced(&mount));
-    is_suspect && points::health(target) == Health::Dead
+    is_suspect && probes.health(target) == Some(Health::Dead)
 }
 
 /// A bind mount must wait for the new mount of its source.
-fn has_source(line: &Line) -> bool {
-    if !line.is_bind() {
-        return true;
-    }
-    let is_in_tree = line.source.ancestors().any(|path| points::found(path) == Found::Ours);
-    is_in_tree && points::health(&line.source) == Health::Responds
+fn has_source(line: &Line, probes: &mut Probes) -> bool {
+    !line.is_bind() || probes.works(&line.source)
 }
