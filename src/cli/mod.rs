@@ -12,7 +12,7 @@
 //! | 5 | `mount` `host` | `mount`, `umount`, and mount points; fstab and the units of this machine |
 //! | 6 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
 //! | 7 | `node` `cluster` | subcommands that create, run and change nodes; a whole cluster on this machine |
-//! | 8 | `setup` `systemd` | `setup` and `invite`, which compose the others; what the units of the package run |
+//! | 8 | `setup` `remount` `systemd` | `setup`, `invite` and `remount`, which compose the others; what the units of the package run |
 
 mod args;
 mod cluster;
@@ -27,6 +27,7 @@ mod node;
 mod output;
 mod process;
 mod remote;
+mod remount;
 mod runtime;
 mod setup;
 mod systemd;
@@ -83,6 +84,7 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Member(subcommand) => member::run(subcommand, output),
         Subcommand::Mount(args) => mount::mount(args, output),
         Subcommand::Umount(args) => mount::umount(args, output),
+        Subcommand::Remount => block_on(remount::remount(output)),
         Subcommand::Keys(subcommand) => keys::run(subcommand, output),
         Subcommand::Status(args) => block_on(status::status(args, output)),
         Subcommand::Sessions(args) => block_on(sessions::sessions(args, output)),

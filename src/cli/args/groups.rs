@@ -4,7 +4,7 @@ use clap::Command;
 use std::fmt::Write;
 
 const GROUPS: [(&str, &str); 7] = [
-    ("Get started", "setup invite mount umount cluster"),
+    ("Get started", "setup invite mount umount remount cluster"),
     ("Use files without a mount", "ls read write cas cp mv rm mkdir stat ttl quota"),
     ("Coordinate machines", "lock watch txn"),
     ("Undo and back up", "snapshot history backup restore"),

@@ -122,6 +122,13 @@ pub enum Subcommand {
     /// Unmount, even if the process that served the mount has ended
     #[command(after_help = "Example:\n  keelfs umount /srv/shared")]
     Umount(UmountArgs),
+    /// Give this machine's mount the installed release and the current options; restarts what uses the mount
+    #[command(
+        after_help = "Stops the containers and services that use the mount of the node or the mounts of /etc/fstab, \
+        mounts again, and starts them again. Changes nothing if another program uses a mount.\n\n\
+        Example:\n  keelfs remount"
+    )]
+    Remount,
     /// Create keys, which authenticate nodes and clients and encrypt their connections
     #[command(subcommand)]
     Keys(KeysCommand),

@@ -1,8 +1,8 @@
 //! How this machine starts keelfs: its `/etc/fstab`, its service manager, and its container engines.
 
 pub mod containers;
-pub mod engines;
 pub mod dead_mounts;
+pub mod engines;
 pub mod fstab;
 pub mod manager;
 pub mod mount_table;

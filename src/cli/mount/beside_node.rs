@@ -193,8 +193,8 @@ impl NodeMount {
         if has.as_os_str() != OsStr::new(&wanted) {
             let path = self.path.display();
             tracing::warn!(
-                "the mount at {path} keeps its options {has:?}; {wanted:?} are not applied. To change them, end the programs that \
-                 use the mount, run `keelfs umount {path}`, and restart the node"
+                "the mount at {path} keeps its options {has:?}; {wanted:?} are not applied. To change them, run \
+                 `keelfs remount`. Without the package, run `keelfs umount {path}`, and restart the node"
             );
         }
     }

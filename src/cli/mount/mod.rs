@@ -5,7 +5,7 @@ pub mod beside_node;
 pub mod guard;
 pub mod helper;
 mod incidents;
-mod metrics;
+pub mod metrics;
 mod oom;
 pub mod overlap;
 pub mod points;
@@ -86,7 +86,7 @@ fn remount(args: &MountArgs, dir: &Path) -> CliResult {
     let was_synchronous = options.write_behind.is_none();
     take(&mut options, args)?;
     if was_synchronous && options.write_behind.is_some() {
-        warn("write-behind takes effect only when you unmount, and mount again");
+        warn("write-behind takes effect only when you mount again, as `keelfs remount` does");
     }
     fuse::remount(dir, &options).context(what)
 }

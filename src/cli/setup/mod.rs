@@ -133,10 +133,7 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
         && !is_usable(mount)
     {
         let mount = shell_word(mount);
-        let next = if node.is_some() { "`systemctl restart keelfs`" } else { "repeat `keelfs setup`" };
-        return Err(ExitError::failed(format!(
-            "no mount responds at {mount}: run `keelfs umount {mount}`, and {next}"
-        )));
+        return Err(ExitError::failed(format!("no mount responds at {mount}: run `keelfs remount`")));
     }
     Ok(tolerance)
 }

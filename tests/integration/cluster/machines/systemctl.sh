@@ -42,12 +42,17 @@ MAINPID=$(cat /var/lib/keelfs.pid 2>/dev/null)
 while [ "${1#-}" != "$1" ]; do
     shift
 done
+if [ "$2" = -- ]; then
+    set -- "$1" "$3"
+fi
 # The other units of the package do nothing here.
 case $2 in
     keelfs-*) exit 0 ;;
 esac
 case $1 in
     daemon-reload) ;;
+    # No unit is ordered after a mount, and no engine runs. Other properties are unknown.
+    show) [ "${2#--property=Id,}" != "$2" ] ;;
     reload) eval "$(setting ExecReload)" ;;
     try-restart)
         if is_running; then
