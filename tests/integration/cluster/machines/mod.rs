@@ -2,6 +2,7 @@
 //! all directories that a package changes, so that `dpkg` installs keelfs there and nowhere else. The machines know each
 //! other by name. `ssh`, `scp` and `systemctl` are scripts that work on these namespaces.
 
+mod order;
 mod procedures;
 
 use crate::common::machine;

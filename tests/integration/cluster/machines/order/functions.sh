@@ -1,0 +1,33 @@
+# shellcheck shell=bash
+# A node for containers, and the state of the mocks in `bin`.
+export MOCKS=$PWD/mocks
+PATH=$PWD/order/bin:$PATH
+mkdir -p "$MOCKS"/{units,jobs,containers}
+touch "$MOCKS/orders"
+
+dpkg -i "$MACHINES/keelfs.deb"
+keelfs setup --containers
+mkdir /srv/shared/app
+
+# unit NAME STATE [PROPERTY…]
+unit() {
+    printf '%s\n' "Id=$1" LoadState=loaded "ActiveState=$2" StateChangeTimestampMonotonic=1 "${@:3}" >"$MOCKS/units/$1"
+}
+
+# container NAME SOURCE POLICY [ERROR]: it has exited.
+container() {
+    mkdir "$MOCKS/containers/$1"
+    echo "$2" >"$MOCKS/containers/$1/source"
+    echo "$3" >"$MOCKS/containers/$1/policy"
+    echo "${4-}" >"$MOCKS/containers/$1/error"
+}
+
+runs() {
+    [ -e "$MOCKS/containers/$1/pid" ]
+}
+
+mount_process() {
+    pgrep --full '^[^ ]*keelfs mount '
+}
+
+unit docker.service active

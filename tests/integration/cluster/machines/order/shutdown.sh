@@ -1,0 +1,23 @@
+# shellcheck shell=bash
+# A VPN stops after the unit that ends the mounts and the node. That order stays if the VPN is also a listed service.
+echo tailscaled >>/etc/keelfs/containers
+keelfs systemd generate generated
+for vpn in wg-quick@ tailscaled openvpn-client@ zerotier-one; do
+    grep -x Before=keelfs-shutdown.service "generated/$vpn.service.d/keelfs.conf"
+done
+grep -x After=keelfs.service generated/tailscaled.service.d/keelfs.conf
+
+# One container has outlived its engine, and another does not use the mount.
+container survivor /srv/shared/app always
+container innocent /srv/home always
+docker start survivor
+docker start innocent
+
+# systemd says only at the second question that the machine shuts down, and answers no other question.
+keelfs systemd shutdown
+exits_with 1 mount_process
+exits_with 1 pgrep --full '^[^ ]*keelfs serve '
+runs innocent
+systemctl restart keelfs
+is saved cat /srv/shared/app/survivor
+docker stop innocent
