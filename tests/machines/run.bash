@@ -22,6 +22,8 @@ source "$here/swarm.bash"
 source "$here/claims.bash"
 # shellcheck source=tests/machines/maintenance.bash
 source "$here/maintenance.bash"
+# shellcheck source=tests/machines/order.bash
+source "$here/order.bash"
 
 cd "$RECORDS"
 mapfile -t events <events
