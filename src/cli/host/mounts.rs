@@ -3,7 +3,7 @@
 use super::fstab::{self, Line};
 use crate::cli::args::{DATA_DIRECTORY, TLS_OPTION};
 use crate::cli::error::{CliResult, ExitError};
-use crate::cli::remote::local::Local;
+use crate::cli::remote::local::{Local, members};
 use crate::cli::remote::{Remote, settings};
 use crate::client;
 use crate::fuse::table::mounted_at;
@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 /// `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
 pub fn of_node() -> Option<PathBuf> {
-    let data = settings::path_of_package("data").unwrap_or_else(|| DATA_DIRECTORY.into());
+    let data = data_of_node();
     let is_member = DataDirectory::exists(&data) && !DataDirectory::is_removed(&data);
     settings::path_of_package("mount").filter(|_| is_member)
 }
@@ -25,6 +25,17 @@ pub fn of_fstab() -> Vec<Line> {
     let mut lines = fstab::lines();
     lines.retain(|line| !is_on_demand(line) || mounted_at(&line.target).is_some());
     lines
+}
+
+pub fn data_of_node() -> PathBuf {
+    settings::path_of_package("data").unwrap_or_else(|| DATA_DIRECTORY.into())
+}
+
+/// This needs no other setting than the two paths, so a mistake in the others does not affect a shutdown.
+pub fn cluster_of_node(timeout: Duration) -> CliResult<Remote> {
+    let own = DataDirectory::read_identity(&data_of_node())?;
+    let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
+    Remote::to(client::look_up(&members(&own))?, own.cluster, client::load_keys(keys.as_deref())?, timeout)
 }
 
 pub fn cluster_of(line: &Line, timeout: Duration) -> CliResult<Remote> {

@@ -212,7 +212,7 @@ async fn check_node() -> CliResult {
     let settings = settings::load(Path::new(SETTINGS))?;
     check_options(&fuse::split(&settings.options.join(",")), SETTINGS)?;
     check_keys(settings.tls.as_deref().map(Keys::load).transpose()?.as_ref())?;
-    check_cluster(&Remote::of_machine(&Local::of_package()?, None, MAJORITY_TIMEOUT)?, "/").await
+    check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT)?, "/").await
 }
 
 fn check_options(options: &[String], file: &str) -> CliResult {

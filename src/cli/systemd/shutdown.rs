@@ -14,7 +14,6 @@ use crate::cli::host::{fstab, manager, mounts};
 use crate::cli::mount::points::{self, Found};
 use crate::cli::process::children::{self, Daemon, Service};
 use crate::cli::remote::Remote;
-use crate::cli::remote::local::Local;
 use crate::fuse::table;
 use crate::node::DataDirectory;
 use crate::volume::Volume;
@@ -88,10 +87,8 @@ fn clusters() -> Vec<Remote> {
     let mut lines = fstab::lines();
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
     let mut clusters: Vec<_> = lines.iter().map(|line| mounts::cluster_of(line, NOTICE_TIMEOUT)).collect();
-    if let Ok(local) = Local::of_package()
-        && DataDirectory::exists(&local.data)
-    {
-        clusters.push(Remote::of_machine(&local, None, NOTICE_TIMEOUT));
+    if DataDirectory::exists(&mounts::data_of_node()) {
+        clusters.push(mounts::cluster_of_node(NOTICE_TIMEOUT));
     }
     let warn = |why: &ExitError| tracing::warn!("cannot announce the shutdown to the cluster: {why}");
     clusters.into_iter().filter_map(|cluster| cluster.inspect_err(warn).ok()).collect()
@@ -147,8 +144,7 @@ async fn node_process() -> Option<Daemon> {
 }
 
 async fn wait_until_spare() -> CliResult<Option<Volume>> {
-    let local = Local::of_package()?;
-    let node = DataDirectory::open(&local.data)?.node;
-    let remote = Remote::of_machine(&local, None, NOTICE_TIMEOUT)?;
+    let node = DataDirectory::read_identity(&mounts::data_of_node())?.node;
+    let remote = mounts::cluster_of_node(NOTICE_TIMEOUT)?;
     Ok(majority::wait_until_spare(&remote, node).await)
 }

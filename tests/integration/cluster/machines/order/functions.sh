@@ -3,7 +3,7 @@
 export MOCKS=$PWD/mocks
 PATH=$PWD/order/bin:$PATH
 mkdir -p "$MOCKS"/{units,jobs,containers}
-touch "$MOCKS/orders"
+touch "$MOCKS"/{orders,questions}
 
 dpkg -i "$MACHINES/keelfs.deb"
 keelfs setup --containers

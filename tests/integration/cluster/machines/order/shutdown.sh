@@ -13,8 +13,11 @@ container innocent /srv/home always
 docker start survivor
 docker start innocent
 
-# systemd says only at the second question that the machine shuts down, and answers no other question.
-keelfs systemd shutdown
+# systemd says only at the second question that the machine shuts down, and answers no other question. The settings have a mistake.
+sed -i '1i mistake = true' /etc/keelfs/keelfs.toml
+keelfs systemd shutdown 2>warnings
+no_match -e 'cannot announce' -e 'the node stops' warnings
+sed -i 1d /etc/keelfs/keelfs.toml
 exits_with 1 mount_process
 exits_with 1 pgrep --full '^[^ ]*keelfs serve '
 runs innocent

@@ -21,7 +21,7 @@ listed finished.service inactive start 'done'
 
 # Each look ends with a question to Docker.
 has_looked() {
-    [ "$(grep -c ps "$MOCKS/questions")" -ge "$1" ]
+    [ "$(grep -c inspect "$MOCKS/questions")" -ge "$1" ]
 }
 
 keelfs systemd remount &
@@ -31,7 +31,7 @@ is '' cat "$MOCKS/orders"
 
 systemctl restart keelfs
 soon runs linked
-soon has_looked $(($(grep -c ps "$MOCKS/questions") + 2))
+soon has_looked $(($(grep -c inspect "$MOCKS/questions") + 2))
 is 'broken dependent.service failed failed.service linked' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
 docker stop failed
 docker stop linked
