@@ -8,7 +8,7 @@ use std::fs;
 use std::path::Path;
 
 const PAGE: &str = "tests/FAULTS.md";
-const ROWS: usize = 70;
+const ROWS: usize = 74;
 /// The first words of a cell that names no test.
 const NO_TEST: &str = "not shown:";
 const MACHINES: &str = "tests/machines";
@@ -58,7 +58,7 @@ fn errors_in(root: &Path, number: usize, cell: &str) -> Vec<String> {
     missing.map(|name| format!("row {number}: there is no test {name}")).collect()
 }
 
-/// Whether this names a test that runs: `file::function`, a nemesis as `tests/chaos::name`, an event of the story as
+/// Whether this names a test that runs: `file::function`, a nemesis as `tests/chaos::name`, an event of a story as
 /// `tests/machines::name`, or a golden script. A function that a test calls is named like a test.
 fn runs(root: &Path, name: &str) -> bool {
     if name.ends_with(".script") {
@@ -68,7 +68,8 @@ fn runs(root: &Path, name: &str) -> bool {
     if file == CHAOS {
         nemeses(root).contains_key(function)
     } else if file == MACHINES {
-        read(&root.join(MACHINES).join("story")).lines().any(|event| event.split(' ').next() == Some(function))
+        let events = ["story", "outages"].map(|story| read(&root.join(MACHINES).join(story))).concat();
+        events.lines().any(|event| event.split(' ').next() == Some(function))
     } else {
         tests_of(&read(&root.join(file))).contains(function) || is_called(root, file, function)
     }

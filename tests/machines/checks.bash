@@ -2,31 +2,52 @@
 # shellcheck shell=bash disable=SC2154 # run.bash sources the files that set the variables
 
 patience_seconds=150
+# Whether the machines run the programs of services/.
+has_apps=no
 
 # The run fails, but continues to find more.
 violation() {
     echo "VIOLATION: $*" | tee -a violations
 }
 
-# await WHAT COMMAND…: ends the run unless the command succeeds in time.
-await() {
+# try COMMAND…: repeats the command until it succeeds, and fails if that takes too long.
+try() {
     local deadline=$((SECONDS + patience_seconds))
-    until "${@:2}" >last-try 2>&1; do
+    until "$@" >last-try 2>&1; do
         if [ $SECONDS -ge $deadline ]; then
-            violation "not true after $patience_seconds s: $1"
-            cat last-try
-            exit 1
+            return 1
         fi
         sleep 0.5
     done
+}
+
+# await WHAT COMMAND…: ends the run unless the command succeeds in time.
+await() {
+    if ! try "${@:2}"; then
+        violation "not true after $patience_seconds s: $1"
+        cat last-try
+        exit 1
+    fi
 }
 
 has_progress() {
     [ -n "$(find "$@" -newer waiting-since)" ]
 }
 
-# Twice, because the first success may have begun before the event.
 await_services() {
+    if [ $has_apps = yes ]; then
+        await_apps
+    fi
+    check_stubborn
+    case $absent in
+        web) await "status shows 3 nodes" status_shows keel1 3 ;;
+        keel*) await "status shows 2 nodes" status_shows web 2 ;;
+        *) await "status shows 3 nodes" status_shows web 3 ;;
+    esac
+}
+
+# Twice, because the first success may have begun before the event.
+await_apps() {
     local machine service
     for _ in 1 2; do
         touch waiting-since
@@ -37,7 +58,6 @@ await_services() {
         done
         await "the database commits" has_progress ./*/database
     done
-    await "status shows 3 nodes" status_shows web 3
 }
 
 # status_shows MACHINE NODES: the cluster is healthy, and so many nodes take part.
@@ -96,7 +116,7 @@ check_without_majority() {
 
 # Only a mount that writes behind, and is killed or falls silent, may lose what it has not synced.
 allow_loss() {
-    if [ "${mount_options[$1]}" = write-behind ]; then
+    if [[ ${mount_options[$1]} == write-behind* ]]; then
         touch "$1/may-lose"
     fi
 }
@@ -151,6 +171,7 @@ check_end() {
         [ ! -e "$machine/wrong-page" ] || violation "the reader of $machine has read wrong data"
     done
     check_database
+    check_stubborn_end
     on keel1 keelfs check >replicas || violation "the replicas differ"
     echo "checked $(wc -l <commits) commits and $(cat ./*/logger | wc -l) synced lines"
 }

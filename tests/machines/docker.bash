@@ -22,11 +22,19 @@ follow_with_ssh() {
 
 boot_with_docker() {
     local machine
+    boot_docker_machines
+    last_checks=check_containers_end
+    for machine in "${machines[@]}"; do
+        import_app "$machine"
+    done
+}
+
+boot_docker_machines() {
+    local machine
     if [ ! -e "$IMAGE/usr/sbin/dockerd" ]; then
         echo "these events need scripts/machines --docker"
         exit 1
     fi
-    last_checks=check_containers_end
     # runc gives each container a keyring, and a filter for devices.
     nspawn_flags=(--system-call-filter '@keyring bpf')
     # Docker changes /proc/sys/net, which belongs to the machine. The settings of the host stay read-only.
@@ -37,9 +45,6 @@ boot_with_docker() {
     done
     power_on "${machines[@]}"
     install_package "$PACKAGE" >installation
-    for machine in "${machines[@]}"; do
-        import_app "$machine"
-    done
 }
 
 set_up_with_flag() {
@@ -209,16 +214,15 @@ check_rebooted() {
     done
 }
 
-# kill_mounts_of_containers MACHINE…: and apply the remedy of the manual.
+# kill_mounts_of_containers MACHINE…: the workers continue after an error, so keelfs must restart them.
 kill_mounts_of_containers() {
     local machine
     for machine; do
         on "$machine" kill -KILL "$(mount_process "$machine")"
     done
     for machine; do
-        await_printed "$machine" 'Transport endpoint is not connected' 1
-        await "$machine has its mount" on "$machine" test -d /srv/shared/files
-        on "$machine" docker restart "$(worker_of "$machine")" >/dev/null
+        await_printed "$machine" worked 2
+        await "status names the worker of $machine" prints "$(worker_of "$machine")" keel2 keelfs status
     done
     await_workers
 }

@@ -3,11 +3,19 @@
 
 declare -A mount_options=([keel1]=rw [keel2]=rw [keel3]=rw [web]=rw)
 
-# set_up MACHINE…: these machines write behind, and the others have default mounts.
+# wait_and_restart MACHINE…: an event before `set_up`. These mounts treat an outage as those of `keelfs setup --containers` do.
+wait_and_restart() {
+    local machine
+    for machine; do
+        mount_options[$machine]+=,hard,restart
+    done
+}
+
+# set_up MACHINE…: these machines write behind.
 set_up() {
     local machine
     for machine; do
-        mount_options[$machine]=write-behind
+        mount_options[$machine]=${mount_options[$machine]/rw/write-behind}
     done
     build_machines
     power_on "${machines[@]}"
@@ -19,18 +27,19 @@ set_up() {
     for machine in "${machines[@]}"; do
         install_services "$machine"
     done
+    has_apps=yes
     if [ -n "$EARLIER_PACKAGE" ]; then
         install_package "$PACKAGE" >>installation
     fi
     await_services
 }
 
-# cut_off MACHINE SECONDS: packets vanish, and the machine still sees its link.
+# cut_off MACHINE SECONDS: the other machines may need its database meanwhile.
 cut_off() {
     allow_loss "$1"
-    ip link set dev "$1" nomaster
+    disconnect "$1"
     sleep "$2"
-    ip link set dev "$1" master switch
+    reconnect "$1"
     await_services
 }
 
@@ -61,6 +70,7 @@ kill_mounts() {
     local machine
     for machine; do
         allow_loss "$machine"
+        expect killed "$machine"
         on "$machine" kill -KILL "$(mount_process "$machine")"
     done
     await_services

@@ -34,10 +34,25 @@ set_rate() {
     tc -netns "$1" qdisc replace dev eth0 root tbf rate "$2" burst 64k latency 100ms
 }
 
+# disconnect MACHINE…: packets vanish, and the machines still see their links.
+disconnect() {
+    local machine
+    for machine; do
+        ip link set dev "$machine" nomaster
+    done
+}
+
+reconnect() {
+    local machine
+    for machine; do
+        ip link set dev "$machine" master switch
+    done
+}
+
 build_disk() {
     local disk=/run/$1/disk other
     mkdir -p "/run/$1"/{disk,changes,work} "$RECORDS/$1/journal"
-    mount -t overlay -o "lowerdir=$IMAGE,upperdir=/run/$1/changes,workdir=/run/$1/work" overlay "$disk"
+    mount -t overlay -o "lowerdir=${DATABASES:+$DATABASES:}$IMAGE,upperdir=/run/$1/changes,workdir=/run/$1/work" overlay "$disk"
     echo "$1" >"$disk/etc/hostname"
     systemd-id128 new >"$disk/etc/machine-id"
     for other in "${machines[@]}"; do
@@ -54,6 +69,7 @@ power_on() {
     for machine; do
         supervise "$machine" >>"$RECORDS/$machine/console" 2>&1 &
         supervisors[$machine]=$!
+        expect boots "$machine"
     done
     for machine; do
         await "$machine has booted" on "$machine" systemctl is-active network.target

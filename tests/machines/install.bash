@@ -50,7 +50,7 @@ install_services() {
     head -c 12M /dev/urandom >"$disk/state"
     touch "$RECORDS/$1"/{logger,reader,database,saver,written}
     cp "$here"/services/* "$disk/usr/local/bin"
-    cp "$here"/units/*.service "$disk/etc/systemd/system"
+    cp "$here"/units/app-*.service "$disk/etc/systemd/system"
     install -D -m 644 "$here/units/$role.conf" "$disk/etc/systemd/system/app-.service.d/$role.conf"
     cp "$here/units/restart.conf" "$disk/etc/systemd/system/app-.service.d"
     # The line that the manual gives.

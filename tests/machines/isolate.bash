@@ -11,7 +11,7 @@ hierarchy=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET) |
 }
 RECORDS=$(mktemp -d -t "keelfs-machines-$name-XXXX")
 export RECORDS
-if [[ $1 =~ ^[0-9]+$ ]]; then
+if [[ $1 =~ ^(outages-)?[0-9]+$ ]]; then
     "$here/choose.bash" "$1" >"$RECORDS/events"
 else
     cp "$1" "$RECORDS/events"
@@ -32,7 +32,7 @@ trap remove_group EXIT
 
 run() {
     echo $BASHPID >"$group/cgroup.procs"
-    exec timeout --signal KILL 20m unshare --mount --net --cgroup --pid --mount-proc --kill-child "$here/run.bash"
+    exec timeout --signal KILL 45m unshare --mount --net --cgroup --pid --mount-proc --kill-child "$here/run.bash"
 }
 if ! run 2>&1 | tee "$RECORDS/output" | sed -u "s/^/$name: /"; then
     echo "$name: FAILED; see $RECORDS, and journalctl --directory $RECORDS/MACHINE/journal"

@@ -22,6 +22,12 @@ source "$here/swarm.bash"
 source "$here/claims.bash"
 # shellcheck source=tests/machines/maintenance.bash
 source "$here/maintenance.bash"
+# shellcheck source=tests/machines/stubborn.bash
+source "$here/stubborn.bash"
+# shellcheck source=tests/machines/databases.bash
+source "$here/databases.bash"
+# shellcheck source=tests/machines/outages.bash
+source "$here/outages.bash"
 # shellcheck source=tests/machines/order.bash
 source "$here/order.bash"
 

@@ -63,9 +63,9 @@ machines_except() {
 # cut_off_server MACHINE: the server runs there, and the cut lasts until another server commits.
 cut_off_server() {
     move_server "$1"
-    ip link set dev "$1" nomaster
+    disconnect "$1"
     await_successor "$1"
-    ip link set dev "$1" master switch
+    reconnect "$1"
     await_return "$1"
 }
 
