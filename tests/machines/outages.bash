@@ -163,11 +163,11 @@ correct_clock() {
 
 # has_right_time MACHINE: also for a file that has been written while the clock was wrong.
 has_right_time() {
-    local probe=$volumes/$1/probe-$SECONDS times time
+    local probe=$volumes/$1/probe-$SECONDS
     on "$1" mkdir -p "$probe" || return
-    times=$(on "$1" find "$volumes/$1" '(' -path "$probe" -o -path '*-holder/log' ')' -printf '%Ts\n') || return
-    for time in $times; do
-        echo "a file is $((time - EPOCHSECONDS)) s ahead"
-        [[ $time -gt $((EPOCHSECONDS - 60)) && $time -lt $((EPOCHSECONDS + 60)) ]] || return
-    done
+    on "$1" find "$volumes/$1" '(' -path "$probe" -o -path '*-holder/log' ')' -printf '%Ts %p\n' >file-times || return
+    awk -v now="$EPOCHSECONDS" '
+        { print $2, "is", $1 - now, "s ahead" }
+        $1 < now - 60 || $1 > now + 60 { is_wrong = 1 }
+        END { exit is_wrong }' file-times
 }
