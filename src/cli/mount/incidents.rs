@@ -1,10 +1,13 @@
-//! Tells the cluster which programs this mount refuses after a loss, so that `keelfs status` names them on any machine.
+//! Follows the programs that a loss has hit: restarts them if the mount has that option, and tells the cluster, so that
+//! `keelfs status` names them on any machine.
 
+use super::restarts::Restarts;
 use crate::fs::{Command, Credentials, HitProgram, Refusal, SessionId};
 use crate::fuse::Fences;
 use crate::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
 use crate::volume::{Failure, Volume};
 use bytes::Bytes;
+use std::convert::Infallible;
 use std::time::{Duration, Instant};
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -13,14 +16,23 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one report may take.
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
-/// Runs as long as the process does.
-pub async fn follow(fences: Fences, volume: Volume) {
+/// Never returns.
+pub async fn follow(fences: Fences, mut restarts: Option<Restarts>, volume: Volume) -> Infallible {
     let mut reporter = Reporter { volume, reported: (SessionId(0), Vec::new()), restarted: Vec::new() };
     loop {
-        sleep(POLL_INTERVAL).await;
         let fences = fences.clone();
-        let Ok(fenced) = spawn_blocking(move || fences.processes()).await else { return };
-        reporter.report(fenced.into_iter().map(|process| process.program).collect(), Vec::new()).await;
+        let check = move || {
+            let fenced = fences.processes();
+            let restarted = restarts.as_mut().map(|restarts| restarts.check(&fenced)).unwrap_or_default();
+            (fenced, restarted, restarts)
+        };
+        let Ok((fenced, restarted, returned)) = spawn_blocking(check).await else {
+            tracing::error!("this mount neither restarts nor reports programs any more: mount again");
+            return std::future::pending().await;
+        };
+        restarts = returned;
+        reporter.report(fenced.into_iter().map(|process| process.program).collect(), restarted).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

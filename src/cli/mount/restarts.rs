@@ -11,15 +11,15 @@ use crate::cli::host::dead_mounts::{self, RECORDS, Search};
 use crate::cli::host::workloads::{self, Device, Workload};
 use crate::cli::host::{fstab, manager};
 use crate::client::Client;
+use crate::fs::{Harm, HitProgram};
+use crate::fuse::FencedProcess;
 use crate::fuse::table::{MountEntry, mounted_at};
 use crate::volume::{Volume, ask, since_boot};
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a majority may take to answer. Without an answer, the next check asks again.
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the bind mounts of `/etc/fstab` may take to return. Their watcher needs a few seconds.
@@ -29,30 +29,6 @@ const SEARCH_DELAY_MIN: Duration = Duration::from_secs(2);
 /// How long systemd may take to notice that a killed service has ended, and to run its commands for a stop.
 const SERVICE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
-    LostLock,
-    LostChanges,
-    DeadMount,
-}
-
-impl fmt::Display for Cause {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Cause::LostLock => "it has lost a lock",
-            Cause::LostChanges => "it has lost changes",
-            Cause::DeadMount => "it used a mount whose process has ended",
-        })
-    }
-}
-
-/// A workload that was killed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restarted {
-    pub name: String,
-    pub cause: Cause,
-}
-
 /// Leave the record by which later mounts at this path find the users of this mount.
 pub fn record(dir: &Path, restart: bool) {
     if let Some(Err(why)) = mounted_at(dir).as_ref().map(dead_mounts::record)
@@ -61,29 +37,6 @@ pub fn record(dir: &Path, restart: bool) {
     {
         tracing::warn!("cannot write to {RECORDS}: {why}; if this mount is killed, its users may not be restarted");
     }
-}
-
-/// Check once a second. Never returns. `fenced` lists the processes that this mount refuses.
-pub async fn keep(restarts: Option<Restarts>, fenced: impl Fn() -> Vec<(u32, Cause)>) -> std::convert::Infallible {
-    let mut next = restarts;
-    while let Some(mut restarts) = next {
-        let fenced = fenced();
-        let checked = tokio::task::spawn_blocking(move || (restarts.check(&fenced), restarts)).await;
-        next = match checked {
-            Ok((restarted, restarts)) => {
-                for Restarted { name, cause } in restarted {
-                    tracing::warn!("killed {name}, so that it starts anew: {cause}");
-                }
-                Some(restarts)
-            }
-            Err(why) => {
-                tracing::error!("this mount restarts nothing any more: {why}");
-                None
-            }
-        };
-        tokio::time::sleep(CHECK_INTERVAL).await;
-    }
-    std::future::pending().await
 }
 
 pub struct Restarts {
@@ -134,12 +87,12 @@ impl Restarts {
     }
 
     /// Kill what was hit, and return each workload once. Blocks. Reads no file while there is nothing to do.
-    pub fn check(&mut self, fenced: &[(u32, Cause)]) -> Vec<Restarted> {
+    pub fn check(&mut self, fenced: &[FencedProcess]) -> Vec<HitProgram> {
         self.start_services();
         let Some(repaired) = self.repaired() else { return Vec::new() };
         self.killed.retain(|workload, killed| workload.began().is_some_and(|began| began <= *killed));
         let is_search_due = self.predecessors.is_search_due();
-        let workload_of = |(pid, cause): &(u32, Cause)| Some((Workload::of_process(*pid)?, *cause));
+        let workload_of = |process: &FencedProcess| Some((Workload::of_process(process.pid)?, process.program.harm));
         let has_fenced = fenced.iter().any(|process| workload_of(process).is_some());
         if !(is_search_due || has_fenced) || !self.has_majority() {
             return Vec::new();
@@ -147,7 +100,7 @@ impl Restarts {
         // Only now, because a workload may have been restarted during the wait for the majority.
         let mut hit = if is_search_due { self.search(repaired) } else { BTreeMap::new() };
         hit.extend(fenced.iter().filter_map(workload_of));
-        hit.into_iter().filter_map(|(workload, cause)| self.kill(workload, cause)).collect()
+        hit.into_iter().filter_map(|(workload, harm)| self.kill(workload, harm)).collect()
     }
 
     fn repaired(&mut self) -> Option<Duration> {
@@ -172,7 +125,7 @@ impl Restarts {
     }
 
     /// The workloads that hold a dead predecessor since before the repair.
-    fn search(&mut self, repaired: Duration) -> BTreeMap<Workload, Cause> {
+    fn search(&mut self, repaired: Duration) -> BTreeMap<Workload, Harm> {
         let mut search = Search::for_devices(self.predecessors.take_for_search(&self.path), self.device);
         let mut hit = BTreeMap::new();
         let warned = std::mem::take(&mut self.warned);
@@ -182,7 +135,7 @@ impl Restarts {
             }
             let Some(began) = workload.began() else { continue };
             if began <= repaired {
-                hit.insert(workload, Cause::DeadMount);
+                hit.insert(workload, Harm::DeadMount);
                 continue;
             }
             if !warned.contains(&workload) {
@@ -198,19 +151,22 @@ impl Restarts {
     }
 
     /// `None`: it was killed before and is still ending, or cannot be killed.
-    fn kill(&mut self, workload: Workload, cause: Cause) -> Option<Restarted> {
+    fn kill(&mut self, workload: Workload, harm: Harm) -> Option<HitProgram> {
         let name = workload.to_string();
         let is_new = self.killed.insert(workload.clone(), since_boot()).is_none();
         if let Err(why) = workload.kill() {
             if is_new {
-                tracing::warn!("cannot kill {name}: {why}; restart it, because {cause}");
+                tracing::warn!("cannot kill {name}: {why}; restart it, because it {}", harm.describe());
             }
             return None;
         }
         if let Some(unit) = workload.unit().filter(|_| is_new && manager::has_systemd()) {
             self.stopping.insert(unit.into(), Instant::now() + SERVICE_TIMEOUT);
         }
-        is_new.then_some(Restarted { name, cause })
+        if is_new {
+            tracing::warn!("killed {name}, so that it starts anew: it {}", harm.describe());
+        }
+        is_new.then_some(HitProgram { name, harm })
     }
 
     /// A service without `Restart=` would stay dead, although it starts after a power failure.

@@ -98,10 +98,9 @@ pub async fn serve(args: &MountArgs, dir: &Path, options: MountOptions, point: O
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
     let restarts = if restart { Restarts::new(mounted.path(), &volume, is_in_our_namespace) } else { None };
-    tokio::spawn(incidents::follow(mounted.fences(), volume.clone()));
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
-        never = restarts::keep(restarts, Vec::new) => match never {},
+        never = incidents::follow(mounted.fences(), restarts, volume.clone()) => match never {},
         end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
     };
     unmount(mounted, &volume).await?;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 pub const OUTAGES_FORMAT: u32 = 13;
 
 /// What has happened to a program.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Harm {
     LostLock,
     LostChanges,
@@ -15,7 +15,18 @@ pub enum Harm {
     DeadMount,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+impl Harm {
+    /// What follows the name of the program in a sentence.
+    pub fn describe(self) -> &'static str {
+        match self {
+            Harm::LostLock => "lost a lock",
+            Harm::LostChanges => "lost changes",
+            Harm::DeadMount => "used a dead mount",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HitProgram {
     /// For people: a process, a container or a service.
     pub name: String,

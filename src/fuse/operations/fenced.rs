@@ -1,8 +1,6 @@
 //! Lists the processes that a mount refuses after a loss, so that somebody can restart them.
 
 use super::call::Mounted;
-use crate::callers::lineage::Lineage;
-use crate::callers::proc;
 use crate::callers::process::Process;
 use crate::state::holders::Holder;
 use keelfs_fs::{Harm, HitProgram};
@@ -45,17 +43,8 @@ impl Mounted {
             mappers.iter().filter_map(|mapper| Process::still_running(mapper.pid, mapper.started)).collect();
         let mut lost = self.holders.lost(self.volume.live_session());
         lost.retain(|holder| self.locks.holds(holder.ino, holder.requester));
-        for holder in lost {
-            let running: Vec<Process> = holder.running().collect();
-            found.extend(if running.is_empty() { self.heirs_of(&holder) } else { running });
-        }
+        // Heirs of a descriptor are known only once they are refused.
+        found.extend(lost.iter().flat_map(Holder::running));
         found
-    }
-
-    fn heirs_of(&self, holder: &Holder) -> Vec<Process> {
-        let live = self.volume.live_session();
-        let has_file = |pid: &u32| self.refresher.as_ref().is_some_and(|it| it.find(*pid, holder.ino).is_some());
-        let users = proc::processes().filter(has_file).map(Lineage::of_thread);
-        users.filter(|user| self.is_heir(user, holder, live)).filter_map(|heir| heir.process().cloned()).collect()
     }
 }

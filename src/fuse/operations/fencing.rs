@@ -189,7 +189,7 @@ impl Mounted {
     }
 
     /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
-    pub(super) fn is_heir(&self, lineage: &Lineage, holder: &Holder, live: SessionId) -> bool {
+    fn is_heir(&self, lineage: &Lineage, holder: &Holder, live: SessionId) -> bool {
         let (Some(refresher), Some(process)) = (&self.refresher, lineage.process()) else { return false };
         self.locks.holds(holder.ino, holder.requester)
             && holder.running().next().is_none()

@@ -2,7 +2,7 @@
 
 use super::losses::{NOTICE_TIME, seconds_of};
 use super::problem::{Problem, Severity};
-use crate::fs::{Harm, Incident};
+use crate::fs::Incident;
 use crate::text::printable;
 use serde::Serialize;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -26,11 +26,7 @@ impl From<&Incident> for IncidentReport {
             client: incident.label.clone(),
             seconds: seconds_of(incident.time),
             program: incident.program.name.clone(),
-            harm: match incident.program.harm {
-                Harm::LostLock => "lost a lock",
-                Harm::LostChanges => "lost changes",
-                Harm::DeadMount => "used a dead mount",
-            },
+            harm: incident.program.harm.describe(),
             restarted: incident.is_restarted,
         }
     }
