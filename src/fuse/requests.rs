@@ -477,7 +477,7 @@ impl Filesystem for Adapter {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |past| async move { past.xattr(ino, &name).await });
         }
-        self.run(request, size as usize, reply, move |call| async move { call.xattr(call.ino(inode), &name).await });
+        self.run(request, size as usize, reply, move |call| async move { call.get_xattr(inode, &name).await });
     }
 
     fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {

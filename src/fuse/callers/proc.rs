@@ -50,6 +50,12 @@ pub fn is_exiting(tid: u32) -> bool {
     status(tid).is_some_and(|status| field(&status, "VmSize:").is_none())
 }
 
+/// Whether all threads of a process are exiting, or have ended.
+pub fn is_ending(pid: u32) -> bool {
+    let Some(Ok(threads)) = path(pid, "task").map(std::fs::read_dir) else { return has_ended(pid) };
+    numbers_in(threads).all(|tid| is_exiting(tid) || has_ended(tid))
+}
+
 /// Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
 pub fn has_ended(tid: u32) -> bool {
     // SAFETY: the call takes only a number.
@@ -85,6 +91,9 @@ pub fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
 
 /// The ids of all processes.
 pub fn processes() -> impl Iterator<Item = u32> {
-    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+    std::fs::read_dir("/proc").into_iter().flat_map(numbers_in)
+}
+
+fn numbers_in(directory: std::fs::ReadDir) -> impl Iterator<Item = u32> {
+    directory.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }

@@ -163,7 +163,7 @@ impl Call {
             WriteAt::Pages(offset) => {
                 self.mounted.handles.note_written(ino);
                 let pages = ticket.with_newer_writes(offset, data);
-                let written = self.write_back(Position { ino, offset }, pages).await;
+                let written = self.await_pages(ino, Box::pin(self.write_back(Position { ino, offset }, pages))).await;
                 return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
             }
         };

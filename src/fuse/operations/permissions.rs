@@ -17,6 +17,8 @@ use std::time::Instant;
 
 /// The id that the kernel assigns to no user.
 pub const NOBODY: u32 = u32::MAX;
+/// The extended attribute with the access list of an inode.
+pub const ACCESS_LIST: &str = "system.posix_acl_access";
 /// `__FMODE_EXEC` in linux/fs.h: `execve(2)` opens the file.
 const OPENS_TO_EXECUTE: i32 = 0x20;
 
@@ -109,7 +111,7 @@ impl Call {
     }
 
     pub(super) async fn check_access(&self, inode: &Attributes, wanted: u32) -> Result<(), Errno> {
-        let list = match self.xattr(inode.ino, OsStr::new("system.posix_acl_access")).await {
+        let list = match self.xattr(inode.ino, OsStr::new(ACCESS_LIST)).await {
             Err(Errno::NO_XATTR) => None,
             list => Some(list?),
         };

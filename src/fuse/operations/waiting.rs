@@ -1,17 +1,23 @@
 //! The mount option `hard`: calls wait until the majority is back.
 //!
 //! `df` must answer meanwhile, and it opens and examines each mount point before it asks for the capacity. So during an
-//! outage, these three requests get what the mount has last known. The kernel uses the same attributes to check
-//! permissions. Therefore the lookup or the listing that follows checks them again, once the majority is back.
+//! outage, these requests get what the mount has last known. The kernel uses the same attributes to check permissions.
+//! Therefore the lookup or the listing that follows checks them again, once the majority is back.
+//!
+//! A killed process must end meanwhile, although its exit releases locks and writes pages back.
 
-use super::call::{Call, Mounted};
+use super::call::{Call, Mounted, typed};
 use super::contents::Reported;
 use super::names::Opened;
+use super::permissions::ACCESS_LIST;
+use crate::abi::errno::{Kind, of_failure};
 use crate::callers::{mounts, proc};
 use crate::state::outage::Outage;
+use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, Credentials, FileKind, Ino, Space};
 use keelfs_volume::{Capacity, ask};
+use std::ffi::OsStr;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +32,7 @@ const SUSPICION_TIME: Duration = Duration::from_secs(1);
 /// A call waits at least so long for a current answer. That is longer than `keelfs doctor` waits for a mount, so an
 /// outage does not look healthy.
 const CURRENT_TIME: Duration = Duration::from_secs(3);
-/// How often a close checks whether its caller is ending.
+/// How often a request checks whether the processes that wait for it are ending.
 const EXIT_POLL: Duration = Duration::from_millis(500);
 
 impl Mounted {
@@ -55,6 +61,8 @@ impl Mounted {
         if let Ok(attributes) = attributes.and_then(ask::typed) {
             outage.first_root.get_or_init(|| attributes);
         }
+        let list = call.volume().peek(ask::xattr(root, ACCESS_LIST.into()).query, call.deadline).await;
+        outage.note_root_list(&list.map_err(|failure| of_failure(&failure, Kind::Query)).and_then(typed));
         if let Ok(capacity) = call.capacity(root).await {
             outage.note_capacity(root, capacity);
         }
@@ -67,8 +75,7 @@ impl Call {
         let current = async { self.get_attributes(self.current_ino(inode).await?, handle).await };
         let last_known = async |outage: &Outage| {
             let attributes = self.last_known_mount_root(outage, inode).await?;
-            let is_checked_again = self.credentials.uid == 0 || outage.note_unchecked(attributes.ino, self.tid);
-            is_checked_again.then(|| Reported { attributes, caller: self.caller() })
+            self.note_unchecked(outage, attributes.ino).then(|| Reported { attributes, caller: self.caller() })
         };
         self.or_in_outage(current, last_known).await
     }
@@ -82,11 +89,27 @@ impl Call {
         self.or_in_outage(self.open_checked(self.ino(inode), 0), last_known).await
     }
 
+    /// `getxattr`. The kernel needs the access list of the root before it lets another user open the mount point.
+    pub async fn get_xattr(&self, inode: INodeNo, name: &OsStr) -> Result<Bytes, Errno> {
+        let ino = self.ino(inode);
+        let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT && name == ACCESS_LIST)
+        else {
+            return self.xattr(ino, name).await;
+        };
+        let current = async {
+            let list = self.xattr(ino, name).await;
+            outage.note_root_list(&list);
+            Ok(list)
+        };
+        let last_known = async |outage: &Outage| outage.last_root_list().filter(|_| self.note_unchecked(outage, ino));
+        Box::pin(self.or_in_outage(current, last_known)).await?
+    }
+
     pub async fn statfs(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
         let current = async {
             let capacity = self.capacity(ino).await?;
             if let Some(outage) = &self.mounted.outage {
-                outage.note_capacity(ino, capacity.clone());
+                outage.note_capacity(ino, capacity);
             }
             Ok(capacity)
         };
@@ -102,13 +125,30 @@ impl Call {
             let released = tokio::time::timeout_at(self.deadline.into(), released).await;
             released.map(drop).or(Err(Errno::ETIMEDOUT))
         };
-        let unless_exiting = async |outage: &Outage| {
-            while !(outage.is_on() && proc::is_exiting(self.tid)) {
-                sleep(EXIT_POLL).await;
-            }
-            Some(())
-        };
+        let unless_exiting = async |outage: &Outage| during_outage(outage, || proc::is_exiting(self.tid)).await;
         self.or_in_outage(current, unless_exiting).await
+    }
+
+    /// Wait until pages of this file are `written` back. An ending process waits for that, and cannot be killed. The
+    /// pages of a [claimed](crate::state::claims) index may be dropped when all its users are ending, because SQLite and
+    /// LMDB build the index anew when they find no other user.
+    pub(super) async fn await_pages(
+        &self,
+        ino: Ino,
+        written: impl Future<Output = Result<(), Errno>>,
+    ) -> Result<(), Errno> {
+        let is_abandoned = || {
+            let users = self.mounted.holders.lockers(ino);
+            self.mounted.locks.claim_session(ino).is_some()
+                && !users.is_empty()
+                && users.into_iter().all(proc::is_ending)
+        };
+        self.or_in_outage(written, async |outage: &Outage| during_outage(outage, is_abandoned).await).await
+    }
+
+    /// `false`: the next lookup of the caller in this directory cannot be checked again.
+    fn note_unchecked(&self, outage: &Outage, directory: Ino) -> bool {
+        self.credentials.uid == 0 || outage.note_unchecked(directory, self.tid)
     }
 
     /// The `current` result, unless there is an outage and a `substitute`.
@@ -143,4 +183,12 @@ impl Call {
         let is_mounted = tokio::task::spawn_blocking(move || mounts::has_mounted(tid, device, ino)).await.ok()?;
         newest().filter(|found| is_mounted && found.kind == FileKind::Directory)
     }
+}
+
+/// Wait until a condition about ending processes holds during an outage.
+async fn during_outage(outage: &Outage, condition: impl Fn() -> bool) -> Option<()> {
+    while !(outage.is_on() && condition()) {
+        sleep(EXIT_POLL).await;
+    }
+    Some(())
 }

@@ -59,6 +59,11 @@ impl Holders {
         self.0.lock().range(..live).flat_map(|(_, files)| files.values().flatten().copied()).collect()
     }
 
+    /// The processes that have asked for the locks on this file, in any session.
+    pub fn lockers(&self, ino: Ino) -> Vec<u32> {
+        self.0.lock().values().filter_map(|files| files.get(&ino)).flatten().map(|holder| holder.locker).collect()
+    }
+
     /// Whether the process holds a lock on this file in this session.
     pub fn includes(&self, session: SessionId, ino: Ino, process: &Lineage) -> bool {
         let sessions = self.0.lock();

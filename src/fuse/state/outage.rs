@@ -1,6 +1,8 @@
 //! Whether a mount with the option `hard` has lost the majority, and what the mount has last known.
 
 use crate::kernel_cache::expiring::Expiring;
+use bytes::Bytes;
+use fuser::Errno;
 use keelfs_fs::{Attributes, Ino, Query, Space};
 use keelfs_volume::{Capacity, Failure, Volume};
 use parking_lot::Mutex;
@@ -23,6 +25,8 @@ pub struct Outage {
     probing: Arc<tokio::sync::Mutex<()>>,
     /// For a mount whose root the kernel has never asked for.
     pub first_root: OnceLock<Attributes>,
+    /// The last answer about the access list of the root.
+    root_list: Mutex<Option<Result<Bytes, Errno>>>,
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
     /// Directory and thread: the kernel may have checked this search with the last known permissions.
     unchecked: Mutex<Expiring<(Ino, u32), ()>>,
@@ -35,6 +39,7 @@ impl Outage {
             is_on: watch::Sender::new(false),
             probing: Arc::default(),
             first_root: OnceLock::new(),
+            root_list: Mutex::default(),
             capacities: Mutex::default(),
             unchecked: Mutex::default(),
         })
@@ -79,6 +84,16 @@ impl Outage {
         let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
     }
 
+    pub fn note_root_list(&self, list: &Result<Bytes, Errno>) {
+        if matches!(list, Ok(_) | Err(Errno::NO_XATTR)) {
+            *self.root_list.lock() = Some(list.clone());
+        }
+    }
+
+    pub fn last_root_list(&self) -> Option<Result<Bytes, Errno>> {
+        self.root_list.lock().clone()
+    }
+
     pub fn note_capacity(&self, ino: Ino, capacity: (Capacity, Space)) {
         let mut capacities = self.capacities.lock();
         if capacities.len() < CAPACITIES_MAX || capacities.contains_key(&ino) {
@@ -87,7 +102,7 @@ impl Outage {
     }
 
     pub fn last_capacity(&self, ino: Ino) -> Option<(Capacity, Space)> {
-        self.capacities.lock().get(&ino).cloned()
+        self.capacities.lock().get(&ino).copied()
     }
 
     /// `false`: there is no space for the record.

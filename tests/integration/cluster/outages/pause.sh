@@ -18,19 +18,25 @@ python3 -c 'import fcntl, time; f = open("away/app/held", "w"); fcntl.lockf(f, f
 locker=$!
 pids+=("$locker")
 soon test -e held
+stubborn killed-sqlite
+killed=$!
 
 cable down
 cut=$SECONDS
 soon grep -q 'waits for a majority' away.log
 
-# Callers can be ended, also one whose exit releases a lock.
+# Callers can be ended, also if their exit releases a lock or writes the pages of SQLite's index.
 exits_with 124 timeout 2 cat away/app/plain
 kill -TERM "$locker"
-exits_with 143 wait "$locker"
+kill -KILL "$killed"
+soon test ! -e "/proc/$locker/fd/0"
+soon test ! -e "/proc/$killed/fd/0"
 
-# df answers, for all users and also for a bind mount.
-timeout 60 df away
-as_nobody timeout 60 df bound
+# df answers, also for other users and for a bind mount.
+as_nobody timeout 60 df away &
+listing=$!
+timeout 60 df bound
+wait "$listing"
 
 # The last known permissions of a mount point grant nothing.
 "${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" "$(mktemp -d -p . near.XXX)" --background --log near.log
@@ -51,6 +57,7 @@ exits_with 1 wait "$reader"
 exits_with 2 wait "$lister"
 is 2 grep -c 'Permission denied' <(cat read.out list.out)
 soon grep -q 'continues after' away.log
+is 1 sqlite3 away/app/killed-sqlite "select count(*) >= $(wc -l <killed-sqlite.out) from t"
 says healthy "${IN_NETWORK[@]}" keelfs status
 exits_with 1 flock --nonblock near.???/app/flock true
 

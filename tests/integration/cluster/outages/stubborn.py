@@ -10,7 +10,7 @@ import time
 kind = sys.argv[1]
 path = f"away/app/{kind}"
 
-if kind == "sqlite":
+if kind.endswith("sqlite"):
     database = sqlite3.connect(path, isolation_level=None)
     database.executescript("pragma journal_mode = wal; create table t(n)")
 else:
@@ -22,7 +22,7 @@ if kind == "unlinked":
 
 for number in itertools.count(1):
     try:
-        if kind == "sqlite":
+        if kind.endswith("sqlite"):
             database.execute("insert into t values (?)", (number,))
         else:
             os.write(log, f"{number}\n".encode())
