@@ -27,6 +27,19 @@ podman-restart.service
 snap.docker.dockerd.service
 ";
 
+/// These services may be listed for their order at boot, but keelfs never kills or stops them.
+const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
+                       podman-restart rke2-agent rke2-server snap.docker.dockerd";
+const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty ssh sshd user user-runtime-dir";
+const KEELFS: &str = "keelfs keelfs-remount keelfs-shutdown";
+
+/// Whether this service is an engine, holds logins, or is a part of keelfs.
+pub fn must_keep_running(service: &str) -> bool {
+    let name = service.trim_end_matches(".service");
+    let stem = name.split_once('@').map_or(name, |(stem, _)| stem);
+    [ENGINES, LOGINS, KEELFS].iter().flat_map(|names| names.split(' ')).any(|kept| kept == stem)
+}
+
 pub fn are_chosen() -> bool {
     Path::new(LIST).exists()
 }

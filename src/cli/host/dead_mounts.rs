@@ -7,7 +7,8 @@
 //! Only a request tells that a mount is dead, and a living mount may leave that request waiting. So a mount whose
 //! process is known to run gets none.
 
-use crate::cli::host::workloads::{self, Device, Use};
+use crate::cli::host::mount_table::{Device, parse_device};
+use crate::cli::host::workloads::{self, Use};
 use crate::cli::mount::overlap::announced_devices;
 use crate::fuse::table::{MountEntry, mounted_at};
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
@@ -49,7 +50,7 @@ pub fn records() -> BTreeMap<Device, PathBuf> {
     let read = |entry: fs::DirEntry| {
         let text = fs::read(entry.path()).ok()?;
         let path = OsStr::from_bytes(text.strip_prefix(&boot[..])?);
-        Some((workloads::parse_device(entry.file_name().to_str()?)?, path.into()))
+        Some((parse_device(entry.file_name().to_str()?)?, path.into()))
     };
     fs::read_dir(RECORDS).into_iter().flatten().flatten().filter_map(read).collect()
 }

@@ -3,26 +3,40 @@
 use crate::fuse::table::{FILE_SYSTEM_TYPE, unescape};
 use std::path::{Path, PathBuf};
 
+/// The major and minor number of a mounted file system.
+pub type Device = (u32, u32);
+
+/// `major:minor`
+pub fn parse_device(text: &str) -> Option<Device> {
+    let (major, minor) = text.split_once(':')?;
+    Some((major.parse().ok()?, minor.parse().ok()?))
+}
+
 #[derive(Clone, Debug)]
 pub struct Entry {
     id: String,
     parent: String,
-    /// `major:minor`
-    pub device: String,
+    pub device: Device,
     /// The directory of the file system that this mount shows.
     pub root: PathBuf,
     pub path: PathBuf,
     pub flags: String,
     /// Whether mounts and unmounts of other namespaces reach this one.
     is_linked: bool,
-    pub is_keelfs: bool,
+    pub fs_type: String,
+}
+
+impl Entry {
+    pub fn is_keelfs(&self) -> bool {
+        self.fs_type == FILE_SYSTEM_TYPE
+    }
 }
 
 pub struct Table(pub Vec<Entry>);
 
 impl Table {
     pub fn own() -> Table {
-        Table::of(Path::new("/proc/self"))
+        Table::of(Path::new("/proc/thread-self"))
     }
 
     pub fn of(process: &Path) -> Table {
@@ -61,12 +75,12 @@ fn parse_line(line: &[u8]) -> Option<Entry> {
     Some(Entry {
         id: text(id),
         parent: text(parent),
-        device: text(device),
+        device: parse_device(&text(device))?,
         root: unescape(root),
         path: unescape(path),
         flags: text(flags),
         is_linked: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
-        is_keelfs: *rest.get(1)? == FILE_SYSTEM_TYPE.as_bytes(),
+        fs_type: text(rest.get(1)?),
     })
 }
 

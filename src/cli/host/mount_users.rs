@@ -1,7 +1,7 @@
 //! The processes that would prevent an unmount, or keep the old mount afterwards. No mount gets a request.
 
-use super::mount_table::{Entry, Table};
-use super::workloads::{self, Device};
+use super::mount_table::{Device, Entry, Table};
+use super::workloads;
 use crate::cli::process::children::{Daemon, Service};
 use std::collections::BTreeMap;
 use std::fs;
@@ -48,7 +48,7 @@ pub fn find(mounts: &[Entry]) -> Vec<Process> {
         let Ok(namespace) = fs::read_link(process.join("ns/mnt")) else { return false };
         *keeping.entry(namespace).or_insert_with(|| Table::of(&process).would_keep(mounts))
     };
-    let devices: Vec<Device> = mounts.iter().filter_map(|mount| workloads::parse_device(&mount.device)).collect();
+    let devices: Vec<Device> = mounts.iter().map(|mount| mount.device).collect();
     let has_file = |pid: u32| workloads::files_of(pid).iter().any(|file| devices.contains(&file.device));
     let others = workloads::all_processes().filter(|pid| *pid != std::process::id() && !is_server(*pid));
     others.filter(|pid| keeps_copy(*pid) || has_file(*pid)).filter_map(Process::read).collect()

@@ -9,8 +9,8 @@
 //! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
 
 use crate::cli::host::containers;
+use crate::cli::host::mount_table::{Device, Entry, Table};
 use crate::cli::process::children::{Daemon, Service};
-use crate::fuse::table::{FILE_SYSTEM_TYPE, unescape};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
@@ -24,13 +24,6 @@ const SHORT_ID_DIGITS: usize = 12;
 /// The unit of times in `/proc`.
 const TICK: Duration = Duration::from_millis(10);
 const DOCKER_CONTAINERS: &str = "/var/lib/docker/containers";
-/// These services may be listed for their order at boot, but are no workloads.
-const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
-                       podman-restart rke2-agent rke2-server snap.docker.dockerd";
-const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty ssh sshd user";
-
-/// The major and minor number of a mounted file system.
-pub type Device = (u32, u32);
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Workload {
@@ -59,18 +52,6 @@ impl Workload {
         Hierarchy::find()?.workload_of(pid, &containers::units()).filter(|workload| !workload.is_protected())
     }
 
-    pub fn is_container(&self) -> bool {
-        self.container_id().is_some()
-    }
-
-    /// All 64 digits.
-    pub fn container_id(&self) -> Option<&str> {
-        match &self.kind {
-            Kind::Container { id } => Some(id),
-            Kind::Service { .. } => None,
-        }
-    }
-
     /// The unit of a listed service.
     pub fn unit(&self) -> Option<&str> {
         match &self.kind {
@@ -93,20 +74,6 @@ impl Workload {
     /// The start of the main process, as time since the boot (`CLOCK_BOOTTIME`).
     pub fn began(&self) -> Option<Duration> {
         self.processes().into_iter().filter_map(start_of).min()
-    }
-
-    pub fn is_empty(&self) -> bool {
-        self.processes().is_empty()
-    }
-
-    /// Whether it has a volume, an open file, a mapping or a working directory on this file system. A service sees all
-    /// mounts of the machine, and these are not its volumes.
-    pub fn uses(&self, device: Device) -> bool {
-        let own = mounts_seen_by(Path::new("/proc/thread-self"));
-        let is_volume = |mount: &Use| mount.device == device && (self.is_container() || !mount.mirrors(&own));
-        self.processes()
-            .into_iter()
-            .any(|pid| mounts_of(pid).iter().any(is_volume) || files_of(pid).iter().any(|file| file.device == device))
     }
 
     /// Send SIGKILL to all its processes, also to those of the containers inside it. Does not wait.
@@ -181,7 +148,7 @@ struct Hierarchy {
 impl Hierarchy {
     /// A mount from outside our cgroup namespace does not count: it does not tell where our cgroups are.
     fn find() -> Option<Hierarchy> {
-        let mut mounts = mount_table(Path::new("/proc/thread-self"));
+        let Table(mut mounts) = Table::own();
         mounts.retain(|mount| mount.fs_type == "cgroup2");
         mounts.retain(|mount| !mount.root.starts_with("/..") && device_of(&mount.path) == Some(mount.device));
         let widest = mounts.into_iter().min_by_key(|mount| mount.root.components().count())?;
@@ -224,7 +191,7 @@ fn container_id(name: &str) -> Option<&str> {
 fn is_listed_service(unit: &str, listed: &[String]) -> bool {
     let Some(name) = unit.strip_suffix(".service") else { return false };
     let stem = name.split_once('@').map_or(name, |(stem, _)| stem);
-    if stem == "keelfs" || ENGINES.split(' ').chain(LOGINS.split(' ')).any(|spared| spared == stem) {
+    if containers::must_keep_running(unit) {
         return false;
     }
     let template = name.contains('@').then(|| format!("{stem}@.service"));
@@ -279,15 +246,12 @@ pub fn program_of(pid: u32) -> Option<String> {
 
 /// The keelfs mounts that a process sees, dead or alive.
 pub fn mounts_of(pid: u32) -> Vec<Use> {
-    mounts_seen_by(&directory_of(pid))
-}
-
-fn mounts_seen_by(process: &Path) -> Vec<Use> {
-    let as_use = |mount: MountLine| {
+    let process = &directory_of(pid);
+    let as_use = |mount: Entry| {
         let link = process.join("root").join(mount.path.strip_prefix("/").ok()?);
         Some(Use { device: mount.device, link, mount_point: Some(mount.path) })
     };
-    mount_table(process).into_iter().filter(|mount| mount.fs_type == FILE_SYSTEM_TYPE).filter_map(as_use).collect()
+    Table::of(process).0.into_iter().filter(Entry::is_keelfs).filter_map(as_use).collect()
 }
 
 /// The root, the working directory, the open files and the mappings of a process, on all file systems.
@@ -339,35 +303,8 @@ fn start_of(pid: u32) -> Option<Duration> {
 
 /// Whether the process or this machine has mounted the device with another type than keelfs.
 pub fn is_other_file_system(pid: u32, device: Device) -> bool {
-    let tables = [directory_of(pid), "/proc/thread-self".into()].map(|process| mount_table(&process));
-    tables.iter().flatten().any(|mount| mount.device == device && mount.fs_type != FILE_SYSTEM_TYPE)
-}
-
-/// `major:minor`
-pub fn parse_device(text: &str) -> Option<Device> {
-    let (major, minor) = text.split_once(':')?;
-    Some((major.parse().ok()?, minor.parse().ok()?))
-}
-
-struct MountLine {
-    device: Device,
-    root: PathBuf,
-    path: PathBuf,
-    fs_type: String,
-}
-
-/// The mounts that a process sees: `36 35 0:98 /root /mount/point rw master:1 - TYPE source rw`
-fn mount_table(process: &Path) -> Vec<MountLine> {
-    let parse = |line: &[u8]| {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let device = parse_device(str::from_utf8(fields.nth(2)?).ok()?)?;
-        let root = unescape(fields.next()?);
-        let path = unescape(fields.next()?);
-        fields.find(|field| *field == b"-")?;
-        Some(MountLine { device, root, path, fs_type: String::from_utf8_lossy(fields.next()?).into() })
-    };
-    let text = fs::read(process.join("mountinfo")).unwrap_or_default();
-    text.split(|byte| *byte == b'\n').filter_map(parse).collect()
+    let tables = [Table::of(&directory_of(pid)), Table::own()];
+    tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_keelfs())
 }
 
 #[cfg(test)]

@@ -8,7 +8,8 @@
 
 use super::overlap::announced_devices;
 use crate::cli::host::dead_mounts::{self, RECORDS, Search};
-use crate::cli::host::workloads::{self, Device, Workload};
+use crate::cli::host::mount_table::Device;
+use crate::cli::host::workloads::{self, Workload};
 use crate::cli::host::{fstab, manager};
 use crate::client::Client;
 use crate::fs::{Harm, HitProgram};

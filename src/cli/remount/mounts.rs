@@ -81,10 +81,10 @@ impl Mounts {
     /// What is mounted at these points now, and all other places that show the same mounts. The latest comes last.
     pub fn entries(&self) -> Vec<Entry> {
         let Table(mut entries) = Table::own();
-        entries.retain(|entry| entry.is_keelfs);
+        entries.retain(Entry::is_keelfs);
         let points = self.points();
         let at_points = entries.iter().filter(|entry| points.contains(&entry.path.as_path()));
-        let devices: Vec<String> = at_points.map(|entry| entry.device.clone()).collect();
+        let devices: Vec<_> = at_points.map(|entry| entry.device).collect();
         entries.retain(|entry| devices.contains(&entry.device));
         entries
     }

@@ -5,6 +5,7 @@
 
 use super::mounts::Mounts;
 use crate::cli::error::{CliResult, ExitError};
+use crate::cli::host::containers::must_keep_running;
 use crate::cli::host::engines::{Container, Engine};
 use crate::cli::host::manager::{self, NODE_UNIT};
 use crate::cli::host::mount_users::{self, Process};
@@ -12,11 +13,6 @@ use crate::cli::host::units::{self, Unit};
 use crate::cli::output::Output;
 use std::time::Duration;
 
-/// Units that start after the mount and must keep running: engines, logins, and parts of keelfs and of the system.
-const KEPT_UNITS: &str = "\
-    containerd.service crio.service docker.service k3s.service k3s-agent.service kubelet.service podman.service \
-    podman-restart.service rke2-agent.service rke2-server.service snap.docker.dockerd.service ssh.service sshd.service";
-const KEPT_PREFIXES: [&str; 4] = ["keelfs", "systemd-", "user@", "user-runtime-dir@"];
 /// How long all services may take to stop, or to start. Each has its own limit too.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// While a slow container stops, Swarm may replace a fast one.
@@ -86,7 +82,7 @@ fn services(mounts: &Mounts) -> CliResult<Vec<Unit>> {
 }
 
 fn is_kept(unit: &str) -> bool {
-    KEPT_UNITS.split(' ').any(|kept| kept == unit) || KEPT_PREFIXES.iter().any(|prefix| unit.starts_with(prefix))
+    must_keep_running(unit) || unit.starts_with("systemd-")
 }
 
 /// By its sources, a container also counts if its volume is on an earlier mount.
