@@ -14,6 +14,11 @@ pub fn depends_on_clock(why: &str) -> bool {
     why.contains(BY_THE_CLOCK)
 }
 
+/// Whether this machine finds keys expired. Usually they are, and the clock is right.
+pub fn has_expired(why: &str) -> bool {
+    why.contains(&format!("has expired, {BY_THE_CLOCK} this machine"))
+}
+
 pub(super) fn describe(error: &TlsError) -> String {
     match error {
         TlsError::InvalidMessage(_) => "the other end does not speak TLS, but this one has keys (--tls): it is a node \

@@ -12,7 +12,7 @@ use crate::client;
 use crate::fs::{FileKind, Ino};
 use crate::fuse::{Mount, MountOptions, Namespace, Retry, Unserved};
 use crate::net::keys::reload_on_sighup;
-use crate::net::{Keys, depends_on_clock};
+use crate::net::{Keys, depends_on_clock, has_expired};
 use crate::node::signals::Signals;
 use crate::volume::{Failure, Freshness, Volume, ask};
 use std::path::Path;
@@ -179,7 +179,9 @@ impl Waiting<'_> {
     /// An attempt has failed. Each reason is reported once. Returns the error if no attempt may follow.
     fn report(&mut self, why: ExitError, parent: &Parent) -> CliResult {
         let is_about_clock = depends_on_clock(&why.message);
-        let may_pass = is_about_clock || why.exit == Exit::NoMajority;
+        // A user who waits for the mount must learn at once that the keys have expired.
+        let is_attended = self.limits.foreground == Duration::MAX && self.limits.total <= Some(FOREGROUND_TIMEOUT);
+        let may_pass = (is_about_clock && !(is_attended && has_expired(&why.message))) || why.exit == Exit::NoMajority;
         let is_over = |total| !may_pass || self.started.elapsed() + self.delay > total;
         if self.limits.total.is_some_and(is_over) {
             return Err(why);

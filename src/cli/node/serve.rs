@@ -15,7 +15,7 @@ use crate::cli::remote::remedy;
 use crate::cli::runtime::block_on_one_thread;
 use crate::fs::Query;
 use crate::monitor;
-use crate::net::{Keys, depends_on_clock, keys};
+use crate::net::{Keys, depends_on_clock, has_expired, keys};
 use crate::node::signals::Signals;
 use crate::node::{Claim, DataDirectory, InitOptions, NodeOptions, notify};
 use crate::raft::Timing;
@@ -130,12 +130,13 @@ fn run(args: &ServeArgs) -> CliResult {
 
 /// Load the keys, as soon as they are valid by this machine's clock.
 ///
-/// Expired keys cannot be told from a clock that is far ahead, so the node waits for either to be corrected. systemd
-/// would never start a node again that ends here.
+/// Expired keys cannot be told from a clock that is far ahead. Under systemd, which would never start the node again, the
+/// node waits for either to be corrected. Anybody else gets the error at once.
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> CliResult<Keys> {
+    let is_worth_waiting = |why: &str| depends_on_clock(why) && (notify::is_wanted() || !has_expired(why));
     let mut why = match Keys::load(directory) {
         Ok(keys) => return Ok(keys),
-        Err(why) if depends_on_clock(&why.to_string()) => why,
+        Err(why) if is_worth_waiting(&why.to_string()) => why,
         Err(why) => return Err(ExitError::new(Exit::Setup, why.to_string())),
     };
     // The first process of a container ignores signals unless it listens for them.

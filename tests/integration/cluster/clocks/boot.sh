@@ -12,9 +12,15 @@ mount_with_clock() {
     "${WITH_CLOCK[@]}" keelfs mount "$NODE2" "$1" --tls "$2" --background --log "$PWD/$1.log" -o bg,retry=3
 }
 
-# The clock is so far ahead that the keys look expired. A reload does not end the wait, but a stop does.
+# The clock is so far ahead that the keys look expired. A user gets the error at once.
 set_clock +20y
 start_node --tls keys
+exits_with 78 wait "$SERVER"
+mkdir attended
+refused 'has expired' "${WITH_CLOCK[@]}" keelfs mount "$NODE2" attended
+
+# Under systemd, the node waits. A reload does not end the wait, but a stop does.
+NOTIFY_SOCKET=$PWD/no-systemd start_node --tls keys
 soon grep 'waiting for the clock.*has expired.*new keys' node.log
 kill -HUP "$SERVER"
 set_clock -5y
