@@ -6,7 +6,7 @@
 //! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount
 //! holds an abstract socket whose name says it. Nobody sends to the socket.
 
-use crate::cli::host::workloads::{Device, parse_device};
+use crate::cli::host::mount_table::{Device, parse_device};
 use crate::fuse::table;
 use std::collections::BTreeSet;
 use std::os::linux::net::SocketAddrExt;
