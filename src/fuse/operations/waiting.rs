@@ -29,8 +29,8 @@ pub const UNCHECKED: u64 = 1 << 60;
 pub const FOREVER: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// A call that takes so long makes the mount look for the majority.
 const SUSPICION_TIME: Duration = Duration::from_secs(1);
-/// A call waits at least so long for a current answer. That is longer than `keelfs doctor` waits for a mount, so an
-/// outage does not look healthy.
+/// The first call of a thread waits at least so long for a current answer. That is longer than `keelfs doctor` waits for
+/// a mount, so an outage does not look healthy.
 const CURRENT_TIME: Duration = Duration::from_secs(3);
 /// How often a request checks whether the processes that wait for it are ending.
 const EXIT_POLL: Duration = Duration::from_millis(500);
@@ -159,12 +159,13 @@ impl Call {
     ) -> Result<T, Errno> {
         let Some(outage) = &self.mounted.outage else { return current.await };
         let substitute = async {
-            sleep_until((self.arrived + CURRENT_TIME).into()).await;
-            outage.begun().await;
-            match substitute(outage).await {
-                Some(result) => result,
-                None => pending().await,
+            if !outage.has_just_answered(self.tid) {
+                sleep_until((self.arrived + CURRENT_TIME).into()).await;
             }
+            outage.begun().await;
+            let Some(result) = substitute(outage).await else { return pending().await };
+            outage.note_answered(self.tid);
+            result
         };
         tokio::select! {
             biased;

@@ -18,6 +18,8 @@ const PROBE_TIME: Duration = Duration::from_secs(4);
 const CAPACITIES_MAX: usize = 1024;
 /// How long a thread may wait between a check of permissions and its lookup. The kernel may need an access list first.
 const UNCHECKED_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
+/// Requests of one thread that follow each other so closely belong to one command, such as `df`.
+const COMMAND_TIME: Duration = Duration::from_secs(1);
 
 pub struct Outage {
     mount_point: PathBuf,
@@ -30,6 +32,8 @@ pub struct Outage {
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
     /// Directory and thread: the kernel may have checked this search with the last known permissions.
     unchecked: Mutex<Expiring<(Ino, u32), ()>>,
+    /// The threads that have just got a last known answer.
+    answered: Mutex<Expiring<u32, ()>>,
 }
 
 impl Outage {
@@ -42,6 +46,7 @@ impl Outage {
             root_list: Mutex::default(),
             capacities: Mutex::default(),
             unchecked: Mutex::default(),
+            answered: Mutex::default(),
         })
     }
 
@@ -82,6 +87,14 @@ impl Outage {
     pub async fn begun(&self) {
         // The sender is a part of `self`, so it is not dropped meanwhile.
         let _ = self.is_on.subscribe().wait_for(|is_on| *is_on).await;
+    }
+
+    pub fn note_answered(&self, tid: u32) {
+        self.answered.lock().insert(tid, (), Instant::now() + COMMAND_TIME);
+    }
+
+    pub fn has_just_answered(&self, tid: u32) -> bool {
+        self.answered.lock().get(&tid).is_some()
     }
 
     pub fn note_root_list(&self, list: &Result<Bytes, Errno>) {
