@@ -85,6 +85,9 @@ remount_under_users() {
     old=$(mount_process "$1")
     innocent=$(on "$1" docker inspect --format '{{.State.StartedAt}}' innocent)
     prints 'used by .*sh \(process' "$1" sh -c 'cd /var/my-www; keelfs remount; true'
+    on "$1" docker pause direct >>installation
+    prints 'container direct .* is paused' "$1" sh -c 'keelfs remount; true'
+    on "$1" docker unpause direct >>installation
     on "$1" sed -i 's/^options = \[/&"notify", /; /fuse.keelfs/s/_netdev/&,notify/' /etc/keelfs/keelfs.toml /etc/fstab
     on "$1" keelfs remount >>installation
     on "$1" test ! -e "/proc/$old" || violation "the old mount of $1 still runs"

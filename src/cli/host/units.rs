@@ -57,6 +57,20 @@ pub fn show(names: &[String]) -> CliResult<Vec<Unit>> {
     Ok(text.split("\n\n").filter_map(Unit::parse).collect())
 }
 
+/// Those of these units that run, and the running units that systemd would stop together with them.
+pub fn running_with_dependents(mut names: Vec<String>) -> CliResult<Vec<Unit>> {
+    let mut running: Vec<Unit> = Vec::new();
+    while !names.is_empty() {
+        for unit in show(&std::mem::take(&mut names))? {
+            if unit.runs() && running.iter().all(|known| known.name != unit.name) {
+                names.extend_from_slice(&unit.dependents);
+                running.push(unit);
+            }
+        }
+    }
+    Ok(running)
+}
+
 /// Run `systemctl VERB`. All units are one transaction, so their order holds. After the limit, the jobs continue.
 pub fn order(verb: &str, names: &[String], limit: Duration) -> CliResult {
     if names.is_empty() {

@@ -29,7 +29,11 @@ pub fn check(mounts: &Mounts) -> CliResult {
         return Err(ExitError::failed(why));
     }
     let mut users = mount_users::find(&mounts.entries());
-    let containers = containers(mounts, &users)?;
+    if let Some(paused) = containers("paused", mounts, &users)?.first() {
+        let why = format!("the container {} uses the mount, and is paused: unpause or stop it", paused.name);
+        return Err(ExitError::failed(why));
+    }
+    let containers = containers("running", mounts, &users)?;
     // A service may have started such a container, and would stop it.
     if services.is_empty() {
         check_restartable(&containers)?;
@@ -69,16 +73,7 @@ fn services(mounts: &Mounts) -> CliResult<Vec<Unit>> {
     providers.extend(mounts.has_node().then(|| NODE_UNIT.into()));
     let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
     names.retain(|name| name.ends_with(".service") && !is_kept(name));
-    let mut services: Vec<Unit> = Vec::new();
-    while !names.is_empty() {
-        for unit in units::show(&std::mem::take(&mut names))? {
-            if unit.runs() && services.iter().all(|known| known.name != unit.name) {
-                names.extend_from_slice(&unit.dependents);
-                services.push(unit);
-            }
-        }
-    }
-    Ok(services)
+    units::running_with_dependents(names)
 }
 
 fn is_kept(unit: &str) -> bool {
@@ -86,11 +81,11 @@ fn is_kept(unit: &str) -> bool {
 }
 
 /// By its sources, a container also counts if its volume is on an earlier mount.
-fn containers(mounts: &Mounts, users: &[Process]) -> CliResult<Vec<Container>> {
+fn containers(status: &str, mounts: &Mounts, users: &[Process]) -> CliResult<Vec<Container>> {
     let points = mounts.points();
     let mut containers = Vec::new();
     for engine in Engine::running()? {
-        containers.extend(engine.containers("running")?);
+        containers.extend(engine.containers(status)?);
     }
     containers.retain(|container| {
         users.iter().any(|user| is_part_of(user, container))
@@ -128,7 +123,7 @@ impl Stopped {
         units::order("stop", &names, SERVICES_TIMEOUT)?;
         for _ in 0..ROUNDS_MAX {
             may_continue()?;
-            let containers = containers(mounts, &mount_users::find(&mounts.entries()))?;
+            let containers = containers("running", mounts, &mount_users::find(&mounts.entries()))?;
             if containers.is_empty() {
                 break;
             }
