@@ -48,6 +48,9 @@ take_lock() {
     local holder=$1/$2-holder taker log
     taker=$(observer "$1")
     log=$volumes/$holder/log
+    if [ "$2" = unit ]; then
+        on "$1" systemctl start companion@holder
+    fi
     rest_idlers "$1"
     expect_lost_session "$1"
     disconnect "$1"
@@ -57,6 +60,10 @@ take_lock() {
     await "$holder is restarted" has_grown "$holder/starts" "${known_starts[$holder]}"
     on "$taker" cmp "$log" /records/taken || violation "$holder has written without its lock"
     on "$taker" systemctl stop taker
+    if [ "$2" = unit ]; then
+        await "the unit that is bound to $holder runs again" on "$1" systemctl is-active companion@holder
+        on "$1" systemctl stop companion@holder
+    fi
     await_services
 }
 
@@ -79,7 +86,8 @@ end_long_cut() {
     if [ $((SECONDS - cut_at)) -lt $((session_seconds - 30)) ] && is_absent_session_over >/dev/null; then
         violation "the session of $machine has ended early, although nobody needed it"
     fi
-    patience_seconds=$((60 + patience_seconds)) await "the session of $machine has ended" is_absent_session_over
+    # The time begins anew if another event has restarted the leader or taken the majority.
+    patience_seconds=$((session_seconds + patience_seconds)) await "the session of $machine has ended" is_absent_session_over
     echo "the session of $machine has ended within $((SECONDS - cut_at)) s"
     expect_lost_session "$machine"
     reconnect "$machine"

@@ -7,10 +7,11 @@
 //! Nothing is killed before a new start can succeed: a majority must answer, and the bind mounts must be back.
 
 use super::overlap::announced_devices;
+use crate::cli::error::CliResult;
 use crate::cli::host::dead_mounts::{self, RECORDS, Search};
 use crate::cli::host::mount_table::Device;
 use crate::cli::host::workloads::{self, Workload};
-use crate::cli::host::{fstab, manager};
+use crate::cli::host::{fstab, manager, units};
 use crate::client::Client;
 use crate::fs::{Harm, HitProgram};
 use crate::fuse::FencedProcess;
@@ -54,8 +55,8 @@ pub struct Restarts {
     killed: BTreeMap<Workload, Duration>,
     /// The warnings of the last search are not repeated.
     warned: BTreeSet<Workload>,
-    /// The killed services that may need a start, each with a deadline.
-    stopping: BTreeMap<String, Instant>,
+    /// The killed services that may need a start.
+    stopping: Vec<KilledService>,
 }
 
 impl Restarts {
@@ -83,7 +84,7 @@ impl Restarts {
             predecessors: Predecessors::of(path, device),
             killed: BTreeMap::new(),
             warned: BTreeSet::new(),
-            stopping: BTreeMap::new(),
+            stopping: Vec::new(),
         }
     }
 
@@ -155,36 +156,62 @@ impl Restarts {
     fn kill(&mut self, workload: Workload, harm: Harm) -> Option<HitProgram> {
         let name = workload.to_string();
         let is_new = self.killed.insert(workload.clone(), since_boot()).is_none();
+        let service = workload.unit().filter(|_| is_new && manager::has_systemd()).map(KilledService::before_kill);
         if let Err(why) = workload.kill() {
             if is_new {
                 tracing::warn!("cannot kill {name}: {why}; restart it, because it {}", harm.describe());
             }
             return None;
         }
-        if let Some(unit) = workload.unit().filter(|_| is_new && manager::has_systemd()) {
-            self.stopping.insert(unit.into(), Instant::now() + SERVICE_TIMEOUT);
-        }
+        self.stopping.extend(service);
         if is_new {
             tracing::warn!("killed {name}, so that it starts anew: it {}", harm.describe());
         }
         is_new.then_some(HitProgram { name, harm })
     }
 
-    /// A service without `Restart=` would stay dead, although it starts after a power failure.
     fn start_services(&mut self) {
         let killed = &self.killed;
-        self.stopping.retain(|unit, deadline| {
+        self.stopping.retain(|service| {
+            let unit = &service.unit;
             let has_processes = killed.keys().any(|workload| workload.unit() == Some(unit));
-            let started = if has_processes { Ok(false) } else { manager::start_after_kill(unit) };
+            let started = if has_processes { Ok(false) } else { service.start() };
             let why = match started {
                 Ok(true) => return false,
-                Ok(false) if Instant::now() < *deadline => return true,
+                Ok(false) if Instant::now() < service.deadline => return true,
                 Ok(false) => "it has not stopped".into(),
                 Err(why) => why.message,
             };
             tracing::warn!("cannot start {unit} again: {why}; see `systemctl status {unit}`");
             false
         });
+    }
+}
+
+/// After a kill, systemd leaves down what a power failure would not: a service without `Restart=`, and the units that
+/// are bound to it.
+struct KilledService {
+    unit: String,
+    /// Those that ran before the kill.
+    dependents: Vec<String>,
+    deadline: Instant,
+}
+
+impl KilledService {
+    fn before_kill(unit: &str) -> KilledService {
+        // The kill matters more than the dependents, so it does not need an answer.
+        let running = units::running_with_dependents(vec![unit.into()]).unwrap_or_default();
+        let dependents = running.into_iter().map(|other| other.name).filter(|name| name != unit).collect();
+        KilledService { unit: unit.into(), dependents, deadline: Instant::now() + SERVICE_TIMEOUT }
+    }
+
+    /// `false`: the service is still stopping, so call again later.
+    fn start(&self) -> CliResult<bool> {
+        if !manager::start_after_kill(&self.unit)? {
+            return Ok(false);
+        }
+        self.dependents.iter().try_for_each(|name| units::begin_anew(name))?;
+        Ok(true)
     }
 }
 
