@@ -36,7 +36,7 @@ impl Call {
     }
 
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
-        if self.mounted.outage.as_ref().is_some_and(|outage| outage.take_unchecked(directory, self.tid)) {
+        if self.take_unchecked(directory) {
             return Box::pin(self.check_current_access(directory, EXECUTE)).await;
         }
         let recheck = self.mounted.rechecks.lock().remove(&(directory, self.tid, self.credentials.uid));

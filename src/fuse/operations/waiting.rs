@@ -2,7 +2,7 @@
 //!
 //! `df` must answer meanwhile, and it opens and examines each mount point before it asks for the capacity. So during an
 //! outage, these requests get what the mount has last known. The kernel uses the same attributes to check permissions.
-//! Therefore the lookup or the listing that follows checks them again, once the majority is back.
+//! Therefore the lookup, listing or read of an attribute that follows checks them again, once the majority is back.
 //!
 //! A killed process must end meanwhile, although its exit releases locks and writes pages back.
 
@@ -11,6 +11,7 @@ use super::contents::Reported;
 use super::names::Opened;
 use super::permissions::ACCESS_LIST;
 use crate::abi::errno::{Kind, of_failure};
+use crate::callers::rights::READ;
 use crate::callers::{mounts, proc};
 use crate::state::outage::Outage;
 use bytes::Bytes;
@@ -19,6 +20,7 @@ use keelfs_fs::{Attributes, Credentials, FileKind, Ino, Space};
 use keelfs_volume::{Capacity, ask};
 use std::ffi::OsStr;
 use std::future::pending;
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, sleep_until};
@@ -86,12 +88,19 @@ impl Call {
             let open = self.mounted.handles.open(attributes.ino)?;
             Some(Opened { attributes, flags: 0, open, tid: self.tid, is_unchecked: true })
         };
-        self.or_in_outage(self.open_checked(self.ino(inode), 0), last_known).await
+        let current = async {
+            let opened = self.open_checked(self.ino(inode), 0).await?;
+            Ok(Opened { is_unchecked: self.take_unchecked(self.ino(inode)), ..opened })
+        };
+        self.or_in_outage(current, last_known).await
     }
 
     /// `getxattr`. The kernel needs the access list of the root before it lets another user open the mount point.
     pub async fn get_xattr(&self, inode: INodeNo, name: &OsStr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
+        if name.as_bytes().starts_with(b"user.") && self.take_unchecked(ino) {
+            Box::pin(self.check_current_access(ino, READ)).await?;
+        }
         let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT && name == ACCESS_LIST)
         else {
             return self.xattr(ino, name).await;
@@ -149,6 +158,11 @@ impl Call {
     /// `false`: the next lookup of the caller in this directory cannot be checked again.
     fn note_unchecked(&self, outage: &Outage, directory: Ino) -> bool {
         self.credentials.uid == 0 || outage.note_unchecked(directory, self.tid)
+    }
+
+    /// Whether the kernel may have checked this call with the last known permissions. The outage may be over by now.
+    pub(super) fn take_unchecked(&self, directory: Ino) -> bool {
+        self.mounted.outage.as_ref().is_some_and(|outage| outage.take_unchecked(directory, self.tid))
     }
 
     /// The `current` result, unless there is an outage and a `substitute`.

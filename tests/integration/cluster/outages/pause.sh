@@ -8,6 +8,7 @@ mounted_behind_cable hard,write-behind,timeout=2s
 chmod 755 .
 mkdir away/app away/private bound
 echo secret >away/private/file
+setfattr -n user.secret -v yes away/private
 mount --bind away/private bound
 mounts+=("$PWD/bound")
 services=(sqlite flock plain unlinked)
@@ -39,13 +40,16 @@ timeout 60 df bound
 wait "$listing"
 
 # The last known permissions of a mount point grant nothing.
-"${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" "$(mktemp -d -p . near.XXX)" --background --log near.log
-mounts+=("$PWD"/near.???)
-chmod 700 near.???/private
+mkdir near
+"${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" near --background --log near.log
+mounts+=("$PWD/near")
+chmod 700 near/private
 as_nobody cat bound/file >read.out 2>&1 &
 reader=$!
 as_nobody ls bound >list.out 2>&1 &
 lister=$!
+as_nobody getfattr -n user.secret bound >attribute.out 2>&1 &
+getter=$!
 
 sleep $((cut + 40 > SECONDS ? cut + 40 - SECONDS : 15))
 cable up
@@ -55,11 +59,12 @@ for kind in "${services[@]}"; do
 done
 exits_with 1 wait "$reader"
 exits_with 2 wait "$lister"
-is 2 grep -c 'Permission denied' <(cat read.out list.out)
+exits_with 1 wait "$getter"
+is 3 grep -c 'Permission denied' <(cat read.out list.out attribute.out)
 soon grep -q 'continues after' away.log
 is 1 sqlite3 away/app/killed-sqlite "select count(*) >= $(wc -l <killed-sqlite.out) from t"
 says healthy "${IN_NETWORK[@]}" keelfs status
-exits_with 1 flock --nonblock near.???/app/flock true
+exits_with 1 flock --nonblock near/app/flock true
 
 # The mount ends although it is cut off again, and its programs wait.
 umount bound
