@@ -53,8 +53,8 @@ second_step() {
     wait "$stepper"
 }
 
-# mounted_behind_cable OPTIONS: starts a node in a network of its own, and mounts it at `away` from a second network, with the
-# process $mount. `cable down` and `cable up` cut and restore the link. "${IN_NETWORK[@]}" COMMAND… runs a command beside the node.
+# mounted_behind_cable OPTIONS: starts a node in a network of its own, and mounts it at `away` from a second network.
+# `cable down` and `cable up` cut and restore the link. "${IN_NETWORK[@]}" COMMAND… runs a command beside the node.
 mounted_behind_cable() {
     private_network
     local in_far_network=("${IN_NETWORK[@]}")
@@ -70,7 +70,6 @@ mounted_behind_cable() {
     mkdir away
     mounts+=("$PWD/away")
     "${in_far_network[@]}" keelfs mount "$KEELFS_NODES" away --background --log away.log -o "$1"
-    mount=$(mount_process away)
 }
 
 cable() {

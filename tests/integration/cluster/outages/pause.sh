@@ -5,6 +5,7 @@ as_nobody() {
 }
 
 mounted_behind_cable hard,write-behind,timeout=2s
+mount=$(mount_process away)
 chmod 755 .
 mkdir away/app away/private bound
 echo secret >away/private/file

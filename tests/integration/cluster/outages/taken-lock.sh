@@ -1,6 +1,7 @@
 # Another machine takes a lock of a mount that is cut off. That ends all locks of the mount, but the other programs see no error.
 
 mounted_behind_cable hard
+mount=$(mount_process away)
 mkdir away/app near
 "${IN_NETWORK[@]}" keelfs mount "$KEELFS_NODES" near --background --log near.log
 mounts+=("$PWD/near")
