@@ -12,6 +12,9 @@ const TICK: Duration = Duration::from_millis(10);
 const PF_WQ_WORKER: u32 = 0x20;
 const PF_FORKNOEXEC: u32 = 0x40;
 const PF_KTHREAD: u32 = 0x0020_0000;
+/// The session of all threads of the kernel, which is named after their parent `kthreadd`. `/proc` shows 0 for them, but
+/// also for all that process 1 starts without `setsid`.
+const KERNEL_SESSION: u32 = 2;
 /// So many characters of a cgroup's name are shown. That of a container has an id of 64 digits.
 const CGROUP_CHARACTERS_SHOWN: usize = 48;
 
@@ -46,14 +49,15 @@ impl Process {
         // The name may contain anything.
         let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
         let fields: Vec<&str> = rest.split_whitespace().collect();
+        let flags: u32 = fields.get(6)?.parse().ok()?;
         Some(Process {
             pid,
             name: name.into(),
             started: Ticks(fields.get(19)?.parse().ok()?),
-            session: fields.get(3)?.parse().ok()?,
+            session: if flags & PF_KTHREAD != 0 { KERNEL_SESSION } else { fields.get(3)?.parse().ok()? },
             is_zombie: *fields.first()? == "Z",
             parent: fields.get(1)?.parse().ok()?,
-            flags: fields.get(6)?.parse().ok()?,
+            flags,
             stack: fields.get(25)?.parse().ok()?,
         })
     }

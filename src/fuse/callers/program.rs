@@ -47,9 +47,9 @@ impl Program {
         self.heads.iter().map(|head| head.session)
     }
 
-    /// Whether the program is the same for all threads of the caller's session.
-    pub fn has_leader(&self) -> bool {
-        self.heads.first().is_some_and(|head| head.pid == head.session && head.pid != 0)
+    /// The caller's session, if its leader runs. Then the program is the same for all threads of that session.
+    pub fn session_with_leader(&self) -> Option<u32> {
+        self.heads.first().filter(|head| head.pid == head.session && head.pid != 0).map(|head| head.session)
     }
 
     pub fn is_kernel_worker(&self) -> bool {
@@ -91,5 +91,13 @@ mod tests {
         assert!(unknown.may_have_run(Ticks::default(), |_| false));
         assert!(!own.may_have_run(Ticks::now(), |_| false));
         assert!(own.may_have_run(Ticks::now(), |session| session == proc::session_of(std::process::id())));
+    }
+
+    #[test]
+    fn a_thread_of_the_kernel_shares_no_session_with_the_children_of_process_1() {
+        let Some(thread) = proc::processes().filter_map(Process::read).find(Process::is_kernel_thread) else {
+            return eprintln!("SKIPPED: kernel: its threads are hidden in this pid namespace");
+        };
+        assert!(Program::of_thread(thread.pid).sessions().all(|session| session != 0));
     }
 }

@@ -188,8 +188,10 @@ impl Losses {
         }
         let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
         let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
-        let session = program.sessions().next().unwrap_or_else(|| proc::session_of(thread));
-        let key = (session, Some(thread).filter(|_| !program.has_leader()));
+        let key = match program.session_with_leader() {
+            Some(session) => (session, None),
+            None => (proc::session_of(thread), Some(thread)),
+        };
         let (program, now) = (Arc::new(program), Instant::now());
         self.programs.lock().insert(key, (program.clone(), now), now + KEPT_TIME);
         program
@@ -204,7 +206,7 @@ impl Losses {
 
 /// The first process of each program that the loss names. Blocks as [`Process::read`] does.
 fn running_writers(loss: &Loss) -> Vec<Process> {
-    // The session 0 stands for unknown ones, and is that of all threads of the kernel.
+    // The session 0 stands for unknown ones.
     let is_named = |session| session != 0 && loss.writers.sessions.contains(&session);
     let members = proc::processes().filter(|pid| is_named(proc::session_of(*pid))).filter_map(Process::read);
     let mut writers = Vec::new();

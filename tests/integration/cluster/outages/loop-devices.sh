@@ -15,6 +15,10 @@ if [ ! -e /dev/loop-control ]; then
     echo "SKIPPED: kernel: no loop devices" >&2
     exit
 fi
+if [ "$(cat /proc/2/comm)" != kthreadd ]; then
+    echo "SKIPPED: kernel: its threads are hidden in this pid namespace" >&2
+    exit
+fi
 devices=()
 trap 'losetup --detach "${devices[@]}"; end_mounts_and_processes' EXIT
 mounted away "$NODE1" -o write-behind=10s,timeout=5min
