@@ -150,8 +150,9 @@ impl Starter {
         }
     }
 
+    /// A mount that comes during a look counts from the next look on, which would otherwise repeat the starts.
     fn all_work(&mut self, paths: &[PathBuf]) -> bool {
-        paths.iter().all(|path| self.probes.works(path))
+        paths.iter().all(|path| self.probes.works(path)) && identities() == self.identities
     }
 }
 

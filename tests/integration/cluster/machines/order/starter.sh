@@ -29,7 +29,12 @@ pids+=($!)
 soon has_looked 1
 is '' cat "$MOCKS/orders"
 
+# The mount comes in the middle of a look.
+touch "$MOCKS/hold"
+soon test -e "$MOCKS/held"
 systemctl restart keelfs
+soon test -d /srv/shared/app
+rm "$MOCKS/hold"
 soon runs linked
 soon has_looked $(($(grep -c inspect "$MOCKS/questions") + 2))
 is 'broken dependent.service failed failed.service linked' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
