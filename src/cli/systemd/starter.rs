@@ -1,7 +1,7 @@
 //! Starts the containers, listed services and bind mounts that could not start for want of the mount, once the mount
 //! works. Docker tries only once, and systemd gives up after a few tries, or if a required unit has failed.
 //!
-//! Each failure gets one start while the mount works, so a failure with another cause is not repeated for ever.
+//! The starts for one failure are limited while the mount works, so a failure with another cause is not repeated for ever.
 
 use super::probes::Probes;
 use crate::cli::error::CliResult;
@@ -18,6 +18,9 @@ use std::time::{Duration, Instant};
 const INTERVAL: Duration = Duration::from_secs(10);
 /// For this long after a mount has changed, the failure of a unit still counts as a result of that change.
 const SETTLING_TIME: Duration = Duration::from_secs(15);
+/// A start may fail because of a short stall of the mount, which has passed when the mount is asked. systemd repeats
+/// the start of a unit by itself.
+const CONTAINER_STARTS_MAX: u32 = 3;
 /// As in the kernel.
 const LINKS_MAX: usize = 40;
 
@@ -42,8 +45,8 @@ struct Starter {
     judged: BTreeMap<String, String>,
     /// The units that are down for want of a mount.
     waiting: BTreeSet<String>,
-    /// The containers whose failure has had its start, with [`Container::started_at`].
-    tried: BTreeMap<String, String>,
+    /// By the id of a container and [`Container::started_at`]: the starts that have failed although the mount worked.
+    failed_starts: BTreeMap<(String, String), u32>,
     /// Those of the current look. A problem that lasts is logged only once.
     problems: BTreeSet<String>,
 }
@@ -54,7 +57,7 @@ impl Starter {
         if identities != self.identities {
             self.identities = identities;
             self.changed_at = Some(Instant::now());
-            self.tried.clear();
+            self.failed_starts.clear();
             // If a required unit fails, the state of a unit does not change.
             self.judged.retain(|_, changed_at| changed_at != "inactive");
         }
@@ -128,7 +131,7 @@ impl Starter {
         }
         // A container that somebody has stopped has no error.
         failed.retain(|container| container.has_restart_policy && !container.error.is_empty());
-        self.tried.retain(|id, _| failed.iter().any(|container| container.id == *id));
+        self.failed_starts.retain(|key, _| failed.iter().any(|container| key_of(container) == *key));
         for container in &failed {
             self.start_container(container, points);
         }
@@ -137,15 +140,15 @@ impl Starter {
 
     fn start_container(&mut self, container: &Container, points: &[PathBuf]) {
         let needed = points_of(container, points);
-        let is_tried = self.tried.get(&container.id) == Some(&container.started_at);
-        if needed.is_empty() || is_tried || !self.all_work(&needed) {
+        let is_given_up = self.failed_starts.get(&key_of(container)) == Some(&CONTAINER_STARTS_MAX);
+        if needed.is_empty() || is_given_up || !self.all_work(&needed) {
             return;
         }
         tracing::warn!("the container {} could not start without the mount: starting it", container.name);
         if let Err(why) = container.start() {
             tracing::warn!("{why}");
             if self.all_work(&needed) {
-                self.tried.insert(container.id.clone(), container.started_at.clone());
+                *self.failed_starts.entry(key_of(container)).or_default() += 1;
             }
         }
     }
@@ -154,6 +157,11 @@ impl Starter {
     fn all_work(&mut self, paths: &[PathBuf]) -> bool {
         paths.iter().all(|path| self.probes.works(path)) && identities() == self.identities
     }
+}
+
+/// Stays the same until the container has run again.
+fn key_of(container: &Container) -> (String, String) {
+    (container.id.clone(), container.started_at.clone())
 }
 
 /// These differ after a mount has come or gone. The device alone would not do, because the kernel reuses its number.

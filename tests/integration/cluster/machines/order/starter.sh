@@ -36,7 +36,8 @@ systemctl restart keelfs
 soon test -d /srv/shared/app
 rm "$MOCKS/hold"
 soon runs linked
+soon is 3 grep -c broken "$MOCKS/orders"
 soon has_looked $(($(grep -c inspect "$MOCKS/questions") + 2))
-is 'broken dependent.service failed failed.service linked' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
+is 'broken broken broken dependent.service failed failed.service linked' on_one_line sh -c "sed -n 's/^start //p' $MOCKS/orders | sort"
 docker stop failed
 docker stop linked
