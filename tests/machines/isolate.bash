@@ -5,10 +5,9 @@ set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")
 name=${1##*/}
 
-hierarchy=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET) || {
-    echo "SKIPPED: machines: kernel: no cgroup2 is mounted"
-    exit 0
-}
+if ! hierarchy=$(findmnt --noheadings --first-only --types cgroup2 --output TARGET); then
+    exec unshare --mount sh -c 'mount -t cgroup2 cgroup2 /sys/fs/cgroup && exec "$@"' sh "$0" "$@"
+fi
 RECORDS=$(mktemp -d -t "keelfs-machines-$name-XXXX")
 export RECORDS
 if [[ $1 =~ ^(outages-)?[0-9]+$ ]]; then
