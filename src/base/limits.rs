@@ -113,6 +113,13 @@ pub const INCIDENTS_MAX: usize = 256;
 /// One report of a mount has so many programs of each of these kinds, with names of at most so many bytes.
 pub const REPORTED_PROGRAMS_MAX: usize = 64;
 pub const PROGRAM_NAME_BYTES_MAX: usize = 255;
+/// The release and the options that a mount tells have at most so many bytes together.
+pub const MOUNT_PROFILE_BYTES_MAX: usize = 512;
+/// A report of the activity has so many of the busiest clients and paths.
+pub const ACTIVE_CLIENTS_MAX: usize = 500;
+pub const ACTIVE_PATHS_MAX: usize = 30;
+/// The search for the users of deleted files examines so many orphans of each mount.
+pub const ORPHANS_EXAMINED_MAX: usize = 10_000;
 /// How long such a mount may be silent, in nanoseconds. A shorter time could pass during an election.
 pub const DELEGATION_LIFETIMES_NS: RangeInclusive<u64> = 10_000_000_000..=3_600_000_000_000;
 
@@ -179,6 +186,8 @@ pub const FRAME_BODY_BYTES_MAX: usize = 8 << 20;
 pub const APPEND_BYTES_MAX: usize = 4 << 20;
 /// Highest number of concurrent clients of a node's own protocol, mounts included. Other nodes do not count.
 pub const CLIENTS_MAX: usize = 10_000;
+/// A node accepts one client for so many files that it may open. The others are for its log, its peers and its ports.
+pub const OPEN_FILES_PER_CLIENT: usize = 4;
 
 /// Longest first line of a cs733 request, in bytes, without its CRLF. The original specifies "less than 500".
 pub const CS733_LINE_BYTES_MAX: usize = 499;

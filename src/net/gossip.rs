@@ -10,6 +10,9 @@ use keelfs_base::codec::{self, CodecError};
 use serde::{Deserialize, Serialize};
 use std::time::Instant;
 
+/// Nodes of earlier releases tell only by these words that they do not know the requests.
+const UNKNOWN_KIND: &str = "message kind";
+
 /// The body of a message, because it can be larger than a header.
 #[derive(Serialize, Deserialize)]
 enum Request {
@@ -58,7 +61,8 @@ pub async fn tell(link: &Link, entry: Entry, deadline: Instant) -> Result<(), Go
 async fn call(link: &Link, request: &Request, deadline: Instant) -> Result<Response, GossipError> {
     match link.call(message(request)?, deadline).await {
         Ok(response) => Ok(codec::decode("ledger", &response.body)?),
-        Err(NetError::Refused { .. }) => Err(GossipError::Unsupported),
+        Err(NetError::Refused { why, .. }) if why.contains(UNKNOWN_KIND) => Err(GossipError::Unsupported),
+        Err(NetError::Refused { why, .. }) => Err(GossipError::Failed(why)),
         Err(why) => Err(GossipError::NoResponse(why.to_string())),
     }
 }

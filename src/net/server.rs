@@ -12,7 +12,7 @@ use super::tls;
 use super::wire::{Listener, Wire};
 use futures_util::FutureExt;
 use futures_util::future::{Either, ready};
-use keelfs_base::limits::{BODY_BYTES_MAX, CLIENTS_MAX, COMMAND_BYTES_MAX, within_open_files};
+use keelfs_base::limits::{BODY_BYTES_MAX, CLIENTS_MAX, COMMAND_BYTES_MAX, OPEN_FILES_PER_CLIENT, within_open_files};
 use keelfs_base::telemetry::repeated::Repeated;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, Result};
@@ -117,7 +117,7 @@ impl<H: Handler> Server<H> {
         Server {
             own,
             handler,
-            clients: Arc::new(Semaphore::new(within_open_files(CLIENTS_MAX, 4))),
+            clients: Arc::new(Semaphore::new(within_open_files(CLIENTS_MAX, OPEN_FILES_PER_CLIENT))),
             crowded: Notify::new(),
             client_bytes: Arc::new(Semaphore::new(CLIENT_BYTES_MAX)),
             large_arriving: Arc::new(Semaphore::new(LARGE_ARRIVING_MAX)),

@@ -57,7 +57,7 @@ use uuid::Uuid;
 
 /// The version of this build; in the profile `dist` with the commit.
 pub const VERSION: &str = env!("KEELFS_VERSION");
-/// Enough for the most clients. With a lower limit, a node accepts fewer.
+/// Enough for 5,000 clients, which is half of the most. With a lower limit, a node warns.
 pub const OPEN_FILES_WANTED: u64 = 20_000;
 /// For a node with keys that also serves the cs733 protocol.
 pub const CS733_WARNING: &str = "the cs733 protocol checks neither keys nor permissions: whoever reaches its port, such as any user of \

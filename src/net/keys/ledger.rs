@@ -129,7 +129,7 @@ impl Ledger {
         if !self.trust.has_signed(&certificate) {
             return Err(BadEntry::Untrusted);
         }
-        let expires = self.trust.expiry(&certificate);
+        let expires = self.trust.expiry(&certificate).or(Err(BadEntry::Untrusted))?;
         self.invited_bytes = grown(self.invited_bytes, &invitation.name, &certificate)?;
         self.invited.insert(holder.serial.clone(), Invited { invitation, holder, expires });
         Ok(true)

@@ -171,7 +171,7 @@ impl Keys {
         let server = server_config(provider, trust.verifier.clone(), chain.clone(), key);
         let inner = Inner {
             holder,
-            expires: trust.expiry(&chain[0]),
+            expires: trust.expiry(&chain[0])?,
             ledger: Arc::new(Ledger::new(trust, lists)),
             reload_failed: false,
             client_config: Arc::new(client.map_err(mismatch)?),
@@ -316,7 +316,10 @@ impl Peer {
             if let Err(why) = trust.verify(&self.chain, SystemTime::now()) {
                 return why.to_string();
             }
-            let invalid_from = trust.expiry(&self.chain[0]) + Duration::from_secs(1);
+            let invalid_from = match trust.expiry(&self.chain[0]) {
+                Ok(last) => last + Duration::from_secs(1),
+                Err(why) => return why.to_string(),
+            };
             let expired = async {
                 while let Ok(left) = invalid_from.duration_since(SystemTime::now()) {
                     tokio::time::sleep(CLOCK_CHECK.min(left)).await;

@@ -47,19 +47,21 @@ impl Trust {
         self.verify(chain, SystemTime::now()).map_err(|why| KeysError(format!("{file} is not valid: {why}")))
     }
 
-    /// The certificate may have expired.
-    pub(super) fn has_signed(&self, certificate: &CertificateDer) -> bool {
-        self.verify(std::slice::from_ref(certificate), self.expiry(certificate)).is_ok()
+    /// The last second in which a certificate is valid.
+    pub(super) fn expiry(&self, certificate: &CertificateDer) -> Result<SystemTime> {
+        // The library tells the time only in this error, which comes before all other checks.
+        let last = match self.verifier.verify_client_cert(certificate, &[], UnixTime::since_unix_epoch(LAST_TIME)) {
+            Ok(_) => LAST_TIME,
+            Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
+                Duration::from_secs(not_after.as_secs())
+            }
+            Err(why) => return Err(KeysError(format!("cannot tell when the certificate expires: {}", describe(&why)))),
+        };
+        Ok(UNIX_EPOCH + last)
     }
 
-    /// The last second in which a certificate is valid.
-    pub(super) fn expiry(&self, certificate: &CertificateDer) -> SystemTime {
-        // The library tells the time only in this error, which comes before all other checks.
-        match self.verifier.verify_client_cert(certificate, &[], UnixTime::since_unix_epoch(LAST_TIME)) {
-            Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-                UNIX_EPOCH + Duration::from_secs(not_after.as_secs())
-            }
-            _ => UNIX_EPOCH + LAST_TIME,
-        }
+    /// The certificate may have expired.
+    pub(super) fn has_signed(&self, certificate: &CertificateDer) -> bool {
+        self.expiry(certificate).and_then(|last| self.verify(std::slice::from_ref(certificate), last)).is_ok()
     }
 }

@@ -7,6 +7,7 @@ use crate::base::pauses::until_next;
 use crate::repair::bodies::repair_body;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::wear::{Judge, Room, Survey};
 use keelfs_fs::{Command, CopiedExtent, LogIndex, REWRITES_FORMAT, Request, Rewrite};
 use keelfs_log::{Log, StorageError};
@@ -62,6 +63,7 @@ impl Replica {
         Box::pin(async move {
             let is_eager = mode == Rewriting::Always;
             let mut rewriter = None;
+            let warnings = Repeated::default();
             loop {
                 until_next(if is_eager { EAGER_INTERVAL } else { INTERVAL }).await;
                 if mode == Rewriting::Off || self.leading().is_err() || self.state().format() < REWRITES_FORMAT {
@@ -69,8 +71,12 @@ impl Replica {
                     continue;
                 }
                 let rewriter = rewriter.get_or_insert_with(|| Rewriter::new(self, is_eager));
-                if let Err(error) = rewriter.round().await {
-                    tracing::debug!("a rewrite must wait: {error}");
+                // A rewrite that ends with the leadership has not failed.
+                if let Err(error) = rewriter.round().await
+                    && self.leading().is_ok()
+                {
+                    self.failed_rewrites.fetch_add(1, Relaxed);
+                    warnings.warn("failed", format!("cannot rewrite a worn file, trying again later: {error}"));
                 }
             }
         })
@@ -79,6 +85,11 @@ impl Replica {
     /// What this node has rewritten since it started.
     pub fn rewritten_bytes(&self) -> u64 {
         self.rewritten_bytes.load(Relaxed)
+    }
+
+    /// How many of its rewrites have failed since it started.
+    pub fn failed_rewrites(&self) -> u64 {
+        self.failed_rewrites.load(Relaxed)
     }
 }
 
