@@ -56,4 +56,7 @@ pub struct IssueArgs {
     pub authority: PathBuf,
     /// Directory for the keys; created if it is missing. No file is overwritten
     pub dir: PathBuf,
+    /// The name under which `keelfs invite` lists and revokes the keys [default: that of their directory]
+    #[arg(long, value_parser = super::setup::key_name)]
+    pub name: Option<String>,
 }

@@ -50,7 +50,7 @@ pub struct SetupArgs {
 #[derive(Debug, Args)]
 pub struct InviteArgs {
     /// The name under which the keys are listed and revoked, such as that of the machine [default: key-2, key-3, …]
-    #[arg(value_parser = name)]
+    #[arg(value_parser = key_name)]
     pub name: Option<String>,
     /// The machine gets only the mount, and stores no data
     #[arg(long)]
@@ -74,7 +74,7 @@ pub struct InviteArgs {
     pub remote: RemoteArgs,
 }
 
-fn name(text: &str) -> Result<String, String> {
+pub fn key_name(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".-_".contains(&byte));
     let is_valid = is_plain && text.len() <= NAME_BYTES_MAX && text.starts_with(char::is_alphanumeric);
     let rule =

@@ -3,15 +3,21 @@
 //! Arguments name only directories, never a secret, because other users of the machine can read the arguments of a
 //! process.
 
-use crate::cli::args::{IssueArgs, KeysCommand};
-use crate::cli::error::{CliResult, ExitError};
-use crate::cli::output::Output;
+use crate::cli::args::{IssueArgs, KeysCommand, key_name};
+use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::output::{Output, warn};
+use crate::cli::remote::paths;
 use crate::client::TreePath;
+use crate::durable;
 use crate::limits::KEY_PATH_BYTES_MAX;
 use crate::net::keys::{CERTIFICATE_TIME, KeysError, create_authority, issue, issue_limited, revoke};
 use crate::net::{Limit, Role};
 use serde_json::json;
+use std::fs;
 use std::path::{Path, PathBuf};
+
+/// The directory of an authority that has the certificates of the keys, as `NAME/ID.pem`.
+pub const INVITED: &str = "invited";
 
 pub fn run(subcommand: KeysCommand, output: Output) -> CliResult {
     match subcommand {
@@ -37,25 +43,56 @@ fn create(dir: &Path, output: Output) -> CliResult {
 }
 
 /// `keelfs keys node` and `keelfs keys client`
-fn issue_keys(IssueArgs { authority, dir }: &IssueArgs, role: Role, limit: Option<Limit>, output: Output) -> CliResult {
+fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output) -> CliResult {
+    let IssueArgs { authority, dir, name } = args;
     match &limit {
         Some(limit) => issue_limited(authority, dir, limit)?,
         None => issue(authority, dir, role)?,
+    }
+    let name = name.clone().unwrap_or_else(|| name_of(dir));
+    // The keys work without the record.
+    if let Err(why) = record(authority, &name, dir) {
+        warn(&format!("{why}; only `keelfs keys revoke` can revoke them"));
     }
     let (shown, days) = (dir.display(), CERTIFICATE_TIME.as_secs() / 86_400);
     let then = match role {
         Role::Node => format!("keelfs serve --tls {shown} …"),
         Role::Client => format!("keelfs mount --tls {shown} …"),
     };
-    output.show(&json!({ "keys": dir.to_string_lossy(), "role": role.to_string(), "days": days }), || {
+    output.show(&json!({ "keys": dir.to_string_lossy(), "name": name, "role": role.to_string(), "days": days }), || {
         format!(
             "{shown} contains the keys of a {role}, valid for ten years. Copy it there over a secure connection, then: {then}"
         )
     })
 }
 
+/// The last name of the directory, as far as it is a valid name of keys.
+fn name_of(dir: &Path) -> String {
+    let last = dir.canonicalize().ok().and_then(|dir| Some(dir.file_name()?.to_string_lossy().into_owned()));
+    last.and_then(|last| key_name(&last).ok()).unwrap_or("unnamed".into())
+}
+
+/// Keep the certificate of new keys in the authority, where `keelfs invite` finds it. Returns its path.
+pub fn record(authority: &Path, name: &str, keys: &Path) -> CliResult<PathBuf> {
+    let all = authority.join(INVITED);
+    let directory = all.join(name);
+    let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
+    let write = || {
+        fs::create_dir_all(&directory)?;
+        durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
+        durable::sync_name(&directory)?;
+        durable::sync_name(&all)
+    };
+    write().context(|| format!("cannot record the keys in {}", authority.display()))?;
+    Ok(file)
+}
+
 /// `None`: the client may use everything.
 pub fn limit(path: Option<&TreePath>, read_only: bool) -> CliResult<Option<Limit>> {
+    // The directory may be created later, so a wrong path causes no error.
+    if let Some(hint) = path.and_then(|path| paths::hint(std::slice::from_ref(path))) {
+        warn(&format!("--path begins at the root of the tree, not of this machine; {hint}"));
+    }
     let path = path.map_or(&b"/"[..], TreePath::as_bytes).to_vec();
     if path.len() > KEY_PATH_BYTES_MAX {
         return Err(ExitError::usage(format!(

@@ -2,6 +2,7 @@
 
 use super::invitation::NAME;
 use crate::cli::error::{CliResult, Context};
+use crate::cli::node::keys::{INVITED, record};
 use crate::durable;
 use crate::net::keys::Ledger;
 use crate::net::{Limit, Role, keys};
@@ -12,7 +13,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-const INVITED: &str = "invited";
 const DRAFT: &str = ".keelfs-draft";
 
 pub struct Authority<'a>(pub &'a Path);
@@ -36,19 +36,10 @@ impl Authority<'_> {
             Some(limit) => keys::issue_limited(self.0, to, limit)?,
             None => keys::issue(self.0, to, role)?,
         }
-        self.record(name, to).context(|| format!("cannot record the keys in {}", self.0.display()))
-    }
-
-    fn record(&self, name: &str, keys: &Path) -> io::Result<PathBuf> {
-        let all = self.0.join(INVITED);
-        let directory = all.join(name);
-        fs::create_dir_all(&directory)?;
-        let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
-        durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
-        durable::sync_name(&directory)?;
-        durable::sync_name(&all)?;
-        durable::replace(&keys.join(NAME), name.as_bytes(), 0o600)?;
-        Ok(file)
+        let certificate = record(self.0, name, to)?;
+        durable::replace(&to.join(NAME), name.as_bytes(), 0o600)
+            .context(|| format!("cannot write to {}", to.display()))?;
+        Ok(certificate)
     }
 
     /// The names with their certificates. A name has several if it was invited again.

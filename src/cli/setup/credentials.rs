@@ -41,7 +41,7 @@ impl<'a> Credentials<'a> {
         }
         if own.role() != invited.role() || own.limit() != invited.limit() {
             let advice = "To keep the role and limit, invite the machine again with the --client, --path and --read-only \
-                          that `keelfs invite --list` shows";
+                          that `keelfs invite --list` shows. A node can become a client (docs/membership.md)";
             return Err(ExitError::failed(format!("{}. {advice}", mismatch("another role or limit").message)));
         }
         if replace {

@@ -19,30 +19,41 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: &RemoteArgs, 
         Err(error) => Err(error.clone()),
     };
     let (mut registry, unreached) = match of_cluster {
+        Ok(registry) if registry.nodes.is_empty() => {
+            (registry, Some("no node was asked, because this command has no keys".into()))
+        }
         Ok(registry) => (registry, None),
         // The authority may be kept on a machine that knows no cluster.
-        Err(error) if error.exit == Exit::Usage => (Registry::of_authority(authority).await?, None),
-        Err(error) if error.exit == Exit::NoMajority => (Registry::of_authority(authority).await?, Some(error)),
+        Err(ExitError { exit: Exit::Usage | Exit::NoMajority, message }) => {
+            (Registry::of_authority(authority).await?, Some(message))
+        }
         Err(error) => return Err(error),
     };
-    if let Some(error) = &unreached {
-        warn(&error.message);
+    if let Some(cause) = &unreached {
+        warn(cause);
     }
     let serials = keys_named(&registry.ledger, name);
     let own = remote.as_ref().ok().and_then(Remote::keys).map(|keys| keys.serial());
     check(&registry, &serials, own).map_err(|why| ExitError::failed(format!("cannot revoke {name}: {why}")))?;
     let (list, count) = revoke_serials(authority.0, &serials, &registry.ledger)?;
+    let undelivered = || {
+        let why =
+            format!("no node has the revocation. {}; or repeat this when you reach them", how_to_install(&list, count));
+        Err(ExitError::new(Exit::NoMajority, why))
+    };
     if unreached.is_some() {
-        let why = format!("no node has the revocation. {}; or repeat this when they run", how_to_install(&list, count));
-        return Err(ExitError::new(Exit::NoMajority, why));
+        return undelivered();
     }
     warn_of_running_nodes(&registry, &serials);
     registry.import(authority).await?;
     check_delivery(&registry)?;
 
     let refusing: Vec<_> = registry.nodes.iter().filter(|node| node.contact.is_ok()).map(|node| &*node.name).collect();
+    if refusing.is_empty() {
+        return undelivered();
+    }
     output.show(&json!({ "list": list.to_string_lossy(), "revoked": count, "nodes": refusing }), || {
-        if registry.nodes.is_empty() || registry.has_old_nodes() {
+        if registry.has_old_nodes() {
             format!("Not all nodes refuse {name} yet. {}", how_to_install(&list, count))
         } else {
             format!("{name} is revoked. These nodes refuse its keys: {}", refusing.join(", "))
@@ -108,7 +119,7 @@ fn check_delivery(registry: &Registry) -> CliResult {
             }
         }
     }
-    if !registry.nodes.is_empty() && !registry.is_majority(runs) {
+    if !registry.is_majority(runs) {
         let why = "only a minority of the nodes has the revocation. The others may run behind a broken link, and accept \
                    the keys until they reach one of these";
         return Err(ExitError::new(Exit::NoMajority, why));

@@ -44,6 +44,20 @@ says '"key-2"' keelfs invite --json --authority first-day
 keelfs keys create foreign
 refused 'does not trust' keelfs invite --authority foreign
 
+# Keys that were made by hand are listed and revoked by the name of their directory.
+keelfs keys client "$authority" by-hand --path /app
+keelfs invite --list --authority "$authority" | grep -E '^by-hand +client +/app'
+
+# A revocation that reaches no node is a failure, also if the command knows no cluster.
+(
+    unset KEELFS_NODES
+    cd by-hand
+    exits_with 5 keelfs invite --revoke by-hand --authority "../$authority" 2>said
+    has_said 'no node has the revocation'
+)
+keelfs invite --revoke by-hand --authority "$authority"
+is_refused by-hand "$NODE1"
+
 # The running nodes refuse at once, and the absent one when it is back.
 keelfs cluster kill 3
 refused 'majority depends' keelfs invite --revoke "$NODE2" --authority "$authority"
