@@ -127,6 +127,7 @@ impl State {
             ("schedules", self.snapshots.schedules.sum_is_correct()),
             ("lifetimes", self.lifetimes.sum_is_correct()),
             ("courtesies", self.outages.courtesies.sum_is_correct()),
+            ("mounts", self.outages.mounts.sum_is_correct()),
             ("ended sessions", self.outages.ended.sum_is_correct()),
             ("incidents", self.outages.incidents.sum_is_correct()),
         ];
@@ -313,6 +314,8 @@ impl State {
         ensure("I20", stray.is_none(), || format!("lifetime of a missing session: {stray:?}"))?;
         let stray = self.outages.courtesies.iter().find(|(id, _)| !self.session_exists(**id));
         ensure("I20", stray.is_none(), || format!("courtesy of a missing session: {stray:?}"))?;
+        let stray = self.outages.mounts.iter().find(|(id, _)| !self.session_exists(**id));
+        ensure("I20", stray.is_none(), || format!("mount of a missing session: {stray:?}"))?;
         let mut fenced = self.outages.incidents.iter().filter(|(_, incident)| !incident.is_restarted);
         let stray = fenced.find(|(_, incident)| !self.session_exists(incident.session));
         ensure("I20", stray.is_none(), || format!("fenced program of a missing session: {stray:?}"))?;

@@ -40,6 +40,7 @@ pub mod wear;
 
 pub use commands::members::RejectionReason;
 pub use commands::xattrs::CAPABILITIES;
+pub use interface::activity::*;
 pub use interface::command::*;
 pub use interface::delegation::*;
 pub use interface::event::*;

@@ -24,7 +24,7 @@ use crate::state::outage::Outage;
 use crate::state::overlay::Overlay;
 use crate::state::refusals::Refusals;
 use fuser::{Config, Session, SessionACL};
-use keelfs_fs::Ino;
+use keelfs_fs::{Ino, MountProfile};
 use keelfs_volume::{Freshness, OnDrop, Volume, WriteBehind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
@@ -117,7 +117,10 @@ impl Unserved {
         let writes_behind = self.options.write_behind.is_some();
         let refusals = Arc::new(Refusals::default());
         let losses = Losses::new(cluster, &self.at.path, writes_behind, inodes.clone(), refusals.clone());
-        volume.request_courtesy();
+        volume.register_mount(MountProfile {
+            release: env!("CARGO_PKG_VERSION").into(),
+            options: self.options.summary(),
+        });
         // The replay process of `notify` must get other answers than programs do.
         let caches_names = self.options.freshness == Freshness::Linearizable && !self.options.notify;
         let mounted = Arc::new(Mounted {

@@ -146,6 +146,7 @@ impl Replica {
             repairing: Default::default(),
             proposed_bytes: Arc::new(Semaphore::new(PROPOSED_BYTES_MAX)),
             rewritten_bytes: Default::default(),
+            failed_rewrites: Default::default(),
             leader,
             compared,
             scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second),

@@ -55,7 +55,8 @@ use client::cache::Cache;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use keelfs_fs::{
-    Answer, Command, Credentials, DirectoryEntry, Ino, LogIndex, Query, Refusal, Reply, Request, SessionId,
+    Answer, Command, Credentials, DirectoryEntry, Ino, LogIndex, MountProfile, Query, Refusal, Reply, Request,
+    SessionId,
 };
 use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
 use session::shared::Shared;
@@ -161,10 +162,10 @@ impl Volume {
         self.shared.submit(Some(session), Credentials::default(), sign, Bytes::new(), deadline).await.map(drop)
     }
 
-    /// Let the sessions of this volume outlast a silence of up to ten minutes, unless another client needs what they
-    /// hold. Call this before the first command.
-    pub fn request_courtesy(&self) {
-        self.shared.current.wants_courtesy.store(true, Relaxed);
+    /// Tell the cluster that this volume is a mount. Its sessions then outlast a silence of up to ten minutes, unless
+    /// another client needs what they hold. Call this before the first command.
+    pub fn register_mount(&self, profile: MountProfile) {
+        self.shared.current.mount.get_or_init(|| profile);
     }
 
     /// From now on, a command may complete before it is durable. Its reply then has a lower version, change index or

@@ -485,7 +485,7 @@ impl Start {
                 let addresses = [network::address(self.host)].into_iter().chain(others).collect();
                 let client = Client::new(addresses, cluster_id()).unwrap_or_else(|e| panic!("{e}"));
                 let volume = client.volume(&format!("mount on node {node}"));
-                volume.request_courtesy();
+                volume.register_mount(Default::default());
                 volume.enable_cache(MEMORY_BYTES, Box::new(|_| ()));
                 volume
             }

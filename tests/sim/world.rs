@@ -167,7 +167,7 @@ impl World {
         let (history, rng) = (self.environment.history.clone(), Rng::new(self.environment.seed, 500 + host));
         let volume = machine.within(&self.environment.network, 0, || {
             let volume = client.volume(&format!("client machine {host}"));
-            volume.request_courtesy();
+            volume.register_mount(Default::default());
             volume.enable_cache(node::MEMORY_BYTES, Box::new(|_| ()));
             clients::start(&volume, host * 10, PROGRAMS, &history, &rng);
             tokio::spawn(crate::keepers::run(

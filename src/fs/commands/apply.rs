@@ -183,7 +183,7 @@ impl State {
                 self.put_file(entry, source, (*parent, name), *expected, *expiry, *mode)
             }
             Command::ReportLoss { session, changes } => self.report_loss(entry, *session, *changes),
-            Command::RequestCourtesy => self.request_courtesy(entry),
+            Command::RegisterMount(profile) => self.register_mount(entry, profile),
             Command::ReportPrograms { fenced, restarted } => self.report_programs(entry, fenced, restarted),
             Command::Barrier => Ok(Reply::Done),
             Command::Snapshot(_) if command.is_for_nodes() => Err(Refusal::Invalid),

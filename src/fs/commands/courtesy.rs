@@ -4,12 +4,15 @@
 
 use crate::state::outages::Courtesy;
 use crate::state::{Entry, State};
-use crate::{Blocked, COURTESY_FORMAT, Cause, Ino, LockHolder, LogIndex, Outcome, Reply, SessionId};
+use crate::{
+    Blocked, COURTESY_FORMAT, Cause, Ino, LockHolder, LogIndex, MountProfile, Outcome, Refusal, Reply, SessionId,
+};
+use keelfs_base::limits::MOUNT_PROFILE_BYTES_MAX;
 
 impl State {
     /// Whether this is the session of a mount, and nobody waits for its inodes, its locks or its ephemeral files.
     pub fn deserves_courtesy(&self, session: SessionId) -> bool {
-        // Mounts of earlier releases request no courtesy, but get it while they have a delegation.
+        // Mounts of earlier releases do not register, but get courtesy while they have a delegation.
         let is_granted = match self.delegations.active.get(&session) {
             Some(delegation) => self.format >= COURTESY_FORMAT && !delegation.is_awaited(),
             None => self.outages.courtesies.get(&session) == Some(&Courtesy::Granted),
@@ -24,7 +27,11 @@ impl State {
         self.sessions.get(&id).is_some_and(|session| self.deadline_of(id, session) <= self.cluster)
     }
 
-    pub(super) fn request_courtesy(&mut self, entry: &Entry) -> Outcome {
+    pub(super) fn register_mount(&mut self, entry: &Entry, profile: &MountProfile) -> Outcome {
+        if profile.release.len().saturating_add(profile.options.len()) > MOUNT_PROFILE_BYTES_MAX {
+            return Err(Refusal::Invalid);
+        }
+        self.outages.mounts.insert(entry.session, profile.clone());
         self.outages.courtesies.insert(entry.session, Courtesy::Granted);
         Ok(Reply::Done)
     }

@@ -11,6 +11,8 @@ use crate::{Ino, Location, Name, Refusal};
 use keelfs_base::limits::LINKS_MAX;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// From this format on, a file also stays if it is an earlier restore's copy, and was rewritten since.
+const FINGERPRINTS_FORMAT: u32 = 13;
 /// The most work of one merge, in the units below. All other changes of the cluster wait for it.
 const WORK_MAX: usize = 16_000_000;
 /// The work for an entry in either directory of a pair. Comparing an extent or an extended attribute takes 1.
@@ -164,6 +166,11 @@ impl State {
         let guards_a_command = self.locks.held(file.live).any(|lock| self.lifetimes.contains(&lock.session));
         if guards_a_command || !self.have_same_attributes(plan, file)? {
             return Ok(false);
+        }
+        if self.format >= FINGERPRINTS_FORMAT {
+            self.extents_of(file.live).try_for_each(|_| plan.spend(1))?;
+            self.extents_of(file.restored).try_for_each(|_| plan.spend(1))?;
+            return Ok(self.data_fingerprint(file.live) == self.data_fingerprint(file.restored));
         }
         // A snapshot in which the file has its current version may have it from before a rewrite.
         let version = |tree: &State| tree.inodes.get(&file.live).map(|inode| inode.version);

@@ -141,6 +141,7 @@ impl State {
 
     fn end_session(&mut self, entry: &Entry, id: SessionId) {
         self.outages.courtesies.remove(&id);
+        self.outages.mounts.remove(&id);
         self.remove_fenced_programs(id);
         self.revoke_delegation(id, LossCause::SessionEnded);
         self.delegations.queues.remove(&id);

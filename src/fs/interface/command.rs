@@ -5,6 +5,7 @@
 //! [`Refusal::Raced`](crate::Refusal::Raced). The data bytes of a command (its *body*) are stored beside it; the
 //! command holds only their length.
 
+use super::activity::MountProfile;
 use super::delegation::{Blocked, Grant};
 use super::outage::HitProgram;
 use super::rewrite::Rewrite;
@@ -311,7 +312,7 @@ pub enum Command {
 
     // --- since format 13
     /// The session of this request is that of a mount: it may outlive its lifetime while nobody needs anything of it.
-    RequestCourtesy,
+    RegisterMount(MountProfile),
     /// A mount tells all programs that it refuses now, and those that it has restarted since its last report.
     ReportPrograms {
         fenced: Vec<HitProgram>,

@@ -426,7 +426,7 @@ impl Command {
                 effort: Effort::Nothing,
                 event: Follows::Nothing,
             },
-            Command::RequestCourtesy | Command::ReportPrograms { .. } => Description {
+            Command::RegisterMount(_) | Command::ReportPrograms { .. } => Description {
                 format: OUTAGES_FORMAT,
                 senders: Senders::Readers,
                 operands: Vec::new(),

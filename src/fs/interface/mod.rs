@@ -1,6 +1,7 @@
 //! The interface of the state machine, as plain data: basic types, commands, replies, queries, events, and the
 //! syntax of virtual attributes.
 
+pub mod activity;
 pub mod command;
 pub mod delegation;
 pub mod description;

@@ -119,7 +119,7 @@ impl Command {
             | Command::Barrier
             | Command::Queued(_)
             | Command::ReportLoss { .. }
-            | Command::RequestCourtesy
+            | Command::RegisterMount(_)
             | Command::ReportPrograms { .. }
             | Command::Recall(_)
             | Command::Rewrite(_)

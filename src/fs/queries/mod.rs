@@ -1,5 +1,6 @@
 //! How the state is read. [`answers`] calls the file for each query.
 
+pub mod activity;
 pub mod answers;
 pub mod delegated;
 pub mod differences;

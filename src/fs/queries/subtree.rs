@@ -94,7 +94,7 @@ impl State {
                 | Command::KeepAlive { .. }
                 | Command::SetLifetime { .. }
                 | Command::ReportLoss { .. }
-                | Command::RequestCourtesy
+                | Command::RegisterMount(_)
                 | Command::ReportPrograms { .. }
                 | Command::CloseSession,
             ) => Dependent { value: Ok(command.clone()), dependencies: Some(Vec::new()) },
@@ -447,7 +447,7 @@ fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::CloseSession
         | Command::SetLifetime { .. }
         | Command::ReportLoss { .. }
-        | Command::RequestCourtesy
+        | Command::RegisterMount(_)
         | Command::ReportPrograms { .. }
         | Command::Stage { .. }
         | Command::Barrier => false,
@@ -514,7 +514,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         // `KeepAlive` names orphans that this session does not have open. It can release only its own.
         Command::OpenSession { .. } | Command::KeepAlive { .. } | Command::CloseSession => Vec::new(),
         Command::SetLifetime { .. } | Command::Stage { .. } | Command::Barrier | Command::Snapshot(_) => Vec::new(),
-        Command::RequestCourtesy | Command::ReportPrograms { .. } => Vec::new(),
+        Command::RegisterMount(_) | Command::ReportPrograms { .. } => Vec::new(),
         Command::Closed { inodes } => inodes.iter_mut().collect(),
         // The state machine accepts only pieces of the same session.
         Command::Transaction(transaction) => transaction.directories_mut(),

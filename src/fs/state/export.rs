@@ -2,8 +2,8 @@
 //!
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
-//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Courtesies*, Ended*, Incidents*, Schedules?,
-//! (Snapshot, Older*)*, End
+//! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Courtesies*, Ended*, Incidents*, Mounts*,
+//! Schedules?, (Snapshot, Older*)*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -22,10 +22,11 @@ use super::outages::{Courtesy, Outages};
 use super::records::{Dentry, Extent, NodeRecord, Session};
 use super::snapshots::{Counters, Record, Snapshots};
 use crate::{
-    Broken, ClusterTime, FORMAT, FORMAT_MIN, Incident, Ino, LogIndex, Loss, Name, Outcome, Quota, Reply,
+    Broken, ClusterTime, FORMAT, FORMAT_MIN, Incident, Ino, LogIndex, Loss, MountProfile, Name, Outcome, Quota, Reply,
     SNAPSHOTS_FORMAT, Schedule, Sequence, SessionId, Timestamp,
 };
 use bytes::Bytes;
+use keelfs_base::limits::MOUNT_PROFILE_BYTES_MAX;
 use serde::{Deserialize, Serialize};
 use std::iter::{Peekable, once};
 
@@ -67,10 +68,11 @@ pub enum Item {
     Losses(Vec<Loss>),
     /// Since format 12.
     Corrections(Vec<(Ino, u128)>),
-    /// These three since format 13.
+    /// These four since format 13.
     Courtesies(Vec<(SessionId, Courtesy)>),
     Ended(Vec<(SessionId, Session)>),
     Incidents(Vec<((LogIndex, u32), Incident)>),
+    Mounts(Vec<(SessionId, MountProfile)>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -146,15 +148,17 @@ impl State {
     }
 }
 
-fn outage_items(Outages { courtesies, ended, incidents }: &Outages) -> impl Iterator<Item = Item> + '_ {
+fn outage_items(Outages { courtesies, mounts, ended, incidents }: &Outages) -> impl Iterator<Item = Item> + '_ {
     let courtesies = courtesies.iter().map(|(id, courtesy)| (*id, *courtesy));
     let ended = ended.iter().map(|(id, session)| (*id, session.clone()));
     let incidents = incidents.iter().map(|(key, incident)| (*key, incident.clone()));
+    let mounts = mounts.iter().map(|(id, profile)| (*id, profile.clone()));
     let incident_bytes = |incident: &Incident| incident.label.len().saturating_add(incident.program.name.len());
     batches(courtesies, |_| 0)
         .map(Item::Courtesies)
         .chain(batches(ended, |(_, session)| session.label.len()).map(Item::Ended))
         .chain(batches(incidents, move |(_, incident)| incident_bytes(incident)).map(Item::Incidents))
+        .chain(batches(mounts, |_| MOUNT_PROFILE_BYTES_MAX).map(Item::Mounts))
 }
 
 /// Upper estimate of the encoded size of one lock, in bytes.
@@ -317,6 +321,7 @@ impl State {
             Item::Courtesies(items) => self.outages.courtesies.extend(items.into_iter()),
             Item::Ended(items) => self.outages.ended.extend(items.into_iter()),
             Item::Incidents(items) => self.outages.incidents.extend(items.into_iter()),
+            Item::Mounts(items) => self.outages.mounts.extend(items.into_iter()),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

@@ -75,7 +75,7 @@ use totals::{Counted, Total, Totals};
 /// I17 Every allocated node id is below `next_node`, which only rises.
 /// I18 No two regular files have the same version.
 /// I19 Quotas belong to existing directories, and limit something.
-/// I20 Lifetimes, courtesies and fenced programs belong to existing sessions.
+/// I20 Lifetimes, mounts, courtesies and fenced programs belong to existing sessions.
 /// I21 Queues belong to existing sessions, delegations to queues, and shares to delegations, which count them. At most
 ///     one session holds an inode.
 /// I22 Snapshots have different names and numbers. The tree of each has the hash that it had when it was taken, and

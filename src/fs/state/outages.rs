@@ -2,13 +2,14 @@
 
 use super::hashed_map::HashedMap;
 use super::records::Session;
-use crate::{Incident, LogIndex, SessionId};
+use crate::{Incident, LogIndex, MountProfile, SessionId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Default)]
 pub(crate) struct Outages {
     /// The sessions of mounts.
     pub courtesies: HashedMap<SessionId, Courtesy>,
+    pub mounts: HashedMap<SessionId, MountProfile>,
     /// The latest of them that have expired. Their replies are kept.
     pub ended: HashedMap<SessionId, Session>,
     /// By the entry of the report, and the position in the report.
@@ -23,7 +24,7 @@ pub enum Courtesy {
 }
 
 impl Outages {
-    pub fn digests(&self) -> [(u64, u128); 3] {
-        [self.courtesies.digest(), self.ended.digest(), self.incidents.digest()]
+    pub fn digests(&self) -> [(u64, u128); 4] {
+        [self.courtesies.digest(), self.mounts.digest(), self.ended.digest(), self.incidents.digest()]
     }
 }

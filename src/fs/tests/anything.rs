@@ -256,7 +256,7 @@ fn sessions_and_nodes() -> Vec<BoxedStrategy<Command>> {
         Just(Command::OpenSession { label: "x".into() }).boxed(),
         proptest::collection::vec(ino(), 0..5).prop_map(|closed| Command::KeepAlive { closed }).boxed(),
         Just(Command::CloseSession).boxed(),
-        Just(Command::RequestCourtesy).boxed(),
+        Just(Command::RegisterMount(MountProfile::default())).boxed(),
         (0..3_usize, 0..3_usize).prop_map(|(fenced, restarted)| super::outages::report(fenced, restarted)).boxed(),
         number().prop_map(|seconds| Command::SetLifetime { ns: seconds.saturating_mul(SECOND) }).boxed(),
         proptest::collection::vec(ino(), 0..5).prop_map(|inodes| Command::Closed { inodes }).boxed(),

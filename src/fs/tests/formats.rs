@@ -20,7 +20,7 @@ const ITEMS_10: &str = include_str!("items-10.hex");
 const ITEMS_11: &str = include_str!("items-11.hex");
 const ITEMS_12: &str = include_str!("items-12.hex");
 const ITEMS_13: &str = include_str!("items-13.hex");
-const STATE_HASH_13: &str = "9b03393bfb936d2028e4332566b93200";
+const STATE_HASH_13: &str = "d18223f5ee8fc8a60010a1a1eddedb1f";
 const STATE_HASH_12: &str = "c57d98b31e293c30ecf953185d14a8aa";
 const STATE_HASH_11: &str = "243565eed368738d52c7b0586b441e84";
 const STATE_HASH_10: &str = "5fec21d1d724572e39ddfa0c62d743f1";
@@ -247,7 +247,8 @@ fn rewrite(ino: Ino, index: LogIndex) -> Command {
 fn since_format_13() -> Vec<Command> {
     let hit = |harm| HitProgram { name: "a".into(), harm };
     let fenced = vec![hit(Harm::LostLock), hit(Harm::LostChanges)];
-    vec![Command::RequestCourtesy, Command::ReportPrograms { fenced, restarted: vec![hit(Harm::DeadMount)] }]
+    let mount = Command::RegisterMount(MountProfile { release: "1".into(), options: "hard".into() });
+    vec![mount, Command::ReportPrograms { fenced, restarted: vec![hit(Harm::DeadMount)] }]
 }
 
 #[test]
@@ -378,7 +379,7 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     apply(raise(13));
     let opened = apply(Request::sessionless(Command::OpenSession { label: "expired".into() }));
     let (expired, last_seen) = (SessionId(opened.applied().0), opened.cluster_time());
-    apply(request(expired, 1, 1, USER, Command::RequestCourtesy));
+    apply(request(expired, 1, 1, USER, since_format_13().remove(0)));
     (112..).zip(since_format_13()).for_each(|(sequence, command)| drop(apply(as_root(sequence, command))));
     let ended = apply(Request::sessionless(Command::EndSession { session: expired, last_seen }));
     assert_eq!(ended.outages.ended.len(), 1);

@@ -29,7 +29,7 @@ impl TestFs {
     fn begin_mount(&mut self) -> SessionId {
         self.propose(Command::OpenSession { label: "mount".into() }).unwrap();
         self.session = SessionId(self.state.applied().0);
-        self.run(Command::RequestCourtesy).unwrap();
+        self.run(Command::RegisterMount(MountProfile::default())).unwrap();
         self.session
     }
 

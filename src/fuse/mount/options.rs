@@ -302,6 +302,30 @@ impl MountOptions {
         self.take(&known)
     }
 
+    /// The options that change what programs meet, for `keelfs sessions`. It has no paths and no addresses.
+    pub(crate) fn summary(&self) -> String {
+        let timeout = format!("timeout={}s", self.timeout.as_secs_f64());
+        let options = [
+            (self.read_only, "ro"),
+            (self.write_behind.is_some(), "write-behind"),
+            (self.hard, "hard"),
+            (self.restart, "restart"),
+            (self.timeout != MountOptions::default().timeout, &timeout),
+            (self.freshness == Freshness::Nearest, "consistency=local"),
+            (self.freshness == Freshness::Confirmed, "consistency=quorum"),
+            (self.snapshots == SnapshotAccess::Root, "snapshots=root"),
+            (self.snapshots == SnapshotAccess::All, "snapshots=all"),
+            (self.snapshots == SnapshotAccess::Off, "snapshots=off"),
+            (self.pages, "pages"),
+            (self.notify, "notify"),
+            (self.read_only_attributes, "ro_attributes"),
+            (self.devices, "allow_dev"),
+            (self.setuid, "allow_suid"),
+            (!self.execute, "noexec"),
+        ];
+        options.iter().filter(|(is_set, _)| *is_set).map(|(_, name)| *name).collect::<Vec<_>>().join(",")
+    }
+
     fn set(&mut self, option: &str) -> Result<(), BadOption> {
         if let Some((why, _)) = WITHOUT_EFFECT.iter().find(|(_, options)| has(options, option)) {
             self.without_effect.push((option.to_owned(), why));

@@ -43,6 +43,12 @@ pub struct StoredMembers {
     nodes: BTreeMap<u64, Member>,
 }
 
+impl StoredMembers {
+    pub(crate) fn ids(&self) -> Vec<u64> {
+        self.nodes.keys().copied().collect()
+    }
+}
+
 /// A vote as the log stores it. A greater one may replace a smaller one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StoredVote {

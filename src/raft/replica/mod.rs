@@ -1,5 +1,6 @@
 //! One node's replica, as the modules `volume` and `node` use it.
 
+pub mod activity;
 pub mod formats;
 pub mod gauges;
 pub mod membership;
@@ -102,6 +103,7 @@ pub struct Inner {
     pub(super) last_judged: parking_lot::Mutex<Option<((SessionId, Sequence), SnapshotCommand)>>,
     pub(super) proposed_bytes: Arc<Semaphore>,
     pub(super) rewritten_bytes: AtomicU64,
+    pub(super) failed_rewrites: AtomicU64,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
     pub(super) compared: Arc<parking_lot::Mutex<Comparison>>,
     pub(super) scrub: ScrubHandle,

@@ -223,6 +223,22 @@ impl Client {
         crate::ask::typed(self.ask_member(node, address, query, deadline).await?.ok()?).ok()
     }
 
+    /// The mounts, and the changes of the last seconds. `None`: the member does not answer, runs an earlier release, or
+    /// does not tell this key.
+    pub async fn activity_of(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<fs::Activity> {
+        self.ask_member(node, address, GetActivity {}, deadline).await
+    }
+
+    /// The same from the node in use. Nodes of earlier releases refuse this as [`Refusal::Unsupported`].
+    pub async fn activity(&self, deadline: Instant) -> Result<fs::Activity, Failure> {
+        self.ask(|_| GetActivity {}, deadline).await
+    }
+
+    /// The labels of the mounts that may still use files which were deleted at this place. Not for limited keys.
+    pub async fn users_of_deleted(&self, place: &fs::FormerPlace, deadline: Instant) -> Result<Vec<String>, Failure> {
+        self.ask(|wait_ms| GetUsersOfDeleted { place: place.clone(), wait_ms }, deadline).await
+    }
+
     /// Ask one member, once. The node of this process answers through memory.
     async fn ask_member<C: Call>(
         &self,
@@ -287,7 +303,7 @@ impl Client {
         let is_harmless = matches!(
             request.command,
             Command::OpenSession { .. }
-                | Command::RequestCourtesy
+                | Command::RegisterMount(_)
                 | Command::KeepAlive { .. }
                 | Command::CloseSession
                 | Command::Barrier

@@ -10,7 +10,9 @@ use super::results::{Capacity, Failure};
 use super::status::NodeStatus;
 use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
-use keelfs_base::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PATH_BYTES_MAX};
+use keelfs_base::limits::{
+    ACTIVE_CLIENTS_MAX, ACTIVE_PATHS_MAX, BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX, PATH_BYTES_MAX,
+};
 use keelfs_fs::{
     self as fs, Answer, ClusterTime, Command, Ino, LogIndex, Object, Outcome, Query, Queued, Receipt, Refusal,
     Sequence, SessionId,
@@ -37,6 +39,10 @@ const BORROWED: &[u8] = b"inode borrowed";
 const WAIT_MAX: Duration = Duration::from_secs(60);
 /// The most bytes that one response to [`ReadFile`] contains.
 pub(super) const READ_BYTES_MAX: u32 = FRAME_BODY_BYTES_MAX as u32 / 2;
+/// A report of the activity has a label and a profile for each client, and the paths.
+const ACTIVITY_BYTES_MAX: usize = ACTIVE_CLIENTS_MAX * 1024 + ACTIVE_PATHS_MAX * PATH_BYTES_MAX;
+/// The most inodes that name the place of deleted files.
+const FORMER_INODES_MAX: usize = 8;
 /// The rest of a response, beside the data that was asked for.
 const RESPONSE_HEAD_BYTES: usize = 256;
 
@@ -227,6 +233,10 @@ requests! {
         -> Receipt(Result<Box<Receipt>, Refusal>);
     /// A read that does not recall the delegation of this session.
     HolderRead { holder: SessionId, read: Read };
+    /// The mounts, and the changes of the last seconds, as far as this node has applied them.
+    GetActivity {} -> Activity(fs::Activity);
+    /// The labels of the mounts that may still use files which were deleted at this place.
+    GetUsersOfDeleted { place: fs::FormerPlace, wait_ms: u32 } -> Labels(Vec<String>);
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -299,6 +309,8 @@ pub(super) enum Response {
     Events(Result<Events, Gap>),
     Format(u32),
     Receipt(Result<Box<Receipt>, Refusal>),
+    Activity(fs::Activity),
+    Labels(Vec<String>),
 }
 
 /// The response to [`Submit`] on the wire.
@@ -458,6 +470,7 @@ impl Request {
             Request::ReadFile(ReadFile { range, .. })
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
+            Request::GetActivity(_) | Request::GetUsersOfDeleted(_) => ACTIVITY_BYTES_MAX,
             Request::FetchBody(FetchBody { part }) => (part.length as usize).min(BODY_BYTES_MAX),
             Request::RunQuery(RunQuery { query, .. })
             | Request::LeasedQuery(LeasedQuery { query, .. })
@@ -481,6 +494,9 @@ impl Request {
             }
             Request::AwaitEvents(AwaitEvents { path, .. }) if path.len() > PATH_BYTES_MAX => {
                 Err("the path is too long")
+            }
+            Request::GetUsersOfDeleted(request) if request.place.within.len() > FORMER_INODES_MAX => {
+                Err("the place has too many inodes")
             }
             Request::Propose(_) | Request::Submit(_) | Request::TimelyPropose(_) | Request::TimelySubmit(_) => Ok(()),
             Request::Flush(_) => Ok(()),

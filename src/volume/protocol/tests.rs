@@ -163,7 +163,9 @@ fn requests() -> Vec<Request> {
         query(Query::Delegations).with_holder(SessionId(7)),
         Flush { session: SessionId(7), first_outstanding: Sequence(3), entries: Vec::new(), wait_ms }.into(),
     ];
-    requests.into_iter().chain(queries().into_iter().map(query)).collect()
+    let place = fs::FormerPlace { within: vec![Ino(2)], directories_in: Some(Ino(3)) };
+    let about_users = [GetActivity {}.into(), GetUsersOfDeleted { place, wait_ms }.into()];
+    requests.into_iter().chain(queries().into_iter().map(query)).chain(about_users).collect()
 }
 
 /// The remaining queries. The fields of a sample differ, so that a change of their order changes the bytes.
@@ -253,7 +255,16 @@ fn responses() -> Vec<Response> {
         Response::Format(7),
         Response::Receipt(Ok(Box::default())),
     ];
-    responses.into_iter().chain(answers().into_iter().map(Ok).map(Response::Answer)).collect()
+    let about_users = [Response::Activity(activity()), Response::Labels(vec!["c".into()])];
+    responses.into_iter().chain(answers().into_iter().map(Ok).map(Response::Answer)).chain(about_users).collect()
+}
+
+fn activity() -> fs::Activity {
+    use fs::ClientKind::*;
+    let (session, load) = (SessionId(7), fs::Load { changes: 2, bytes: 3 });
+    let kinds = [Mount(fs::MountProfile { release: "1".into(), options: "ro".into() }), OldMount, UnknownMount, Other];
+    let clients = kinds.map(|kind| fs::ClientActivity { session, label: "c".into(), kind, load }).into();
+    fs::Activity { ns: 5, clients, paths: vec![fs::PathActivity { path: Some("/a".into()), session, load }] }
 }
 
 /// The remaining answers.

@@ -134,7 +134,11 @@ impl Scope<'_> {
                 Ok(_) => return Ok(server.answer(None, read.into(), body).await),
                 Err(refusal) => respond::<ReadView>(Ok(Err(refusal))),
             },
-            Request::GetHash(_) | Request::GetMembers(_) | Request::CheckState(_) | Request::GetMetrics(_)
+            Request::GetHash(_)
+            | Request::GetMembers(_)
+            | Request::CheckState(_)
+            | Request::GetMetrics(_)
+            | Request::GetActivity(_)
                 if self.sees_all() =>
             {
                 return Ok(server.answer(None, request, body).await);
@@ -150,6 +154,8 @@ impl Scope<'_> {
             | Request::GetMetrics(_)
             | Request::GetMembers(_)
             | Request::CheckState(_)
+            | Request::GetActivity(_)
+            | Request::GetUsersOfDeleted(_)
             | Request::StartScrub(_)
             | Request::TestAddress(_)
             | Request::Propose(_)

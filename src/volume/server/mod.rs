@@ -25,7 +25,7 @@ use keelfs_fs::{
     self as fs, Blocked, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State,
 };
 use keelfs_net::{Identity, Message, NodeId, reaches};
-use keelfs_raft::{Events, Gap, MemberError, Replica, TryError};
+use keelfs_raft::{Events, Gap, MemberError, Replica, TryError, compute};
 use leader::LeaderPath;
 use reading::{Reader, Terms};
 use std::future::pending;
@@ -242,6 +242,12 @@ impl Server {
                 respond::<EndView>(Ok(Some(at)))
             }
             Request::AwaitEvents(request) => respond::<AwaitEvents>(self.await_events(request).boxed().await),
+            Request::GetActivity(_) => respond::<GetActivity>(Ok(replica.activity())),
+            Request::GetUsersOfDeleted(GetUsersOfDeleted { place, wait_ms }) => {
+                let users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), None);
+                let users = self.look(Freshness::Linearizable, deadline(wait_ms), |_| Vec::new(), users);
+                respond::<GetUsersOfDeleted>(users.boxed().await)
+            }
             Request::GetFormat(_) => respond::<GetFormat>(Ok(fs::FORMAT)),
             Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
             Request::ReadView(ReadView { at, range, wait_ms }) => {

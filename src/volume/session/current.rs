@@ -7,22 +7,23 @@ use crate::protocol::Executed;
 use crate::results::Failure;
 use bytes::Bytes;
 use keelfs_base::limits::SESSION_LABEL_BYTES_MAX;
-use keelfs_fs::{Command, Credentials, Request};
+use keelfs_fs::{Command, Credentials, MountProfile, Request};
 use parking_lot::Mutex;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
-/// How long one request for courtesy may take.
-const COURTESY_TIME: Duration = Duration::from_secs(2);
+/// How long the registration of a mount may take.
+const REGISTRATION_TIME: Duration = Duration::from_secs(2);
 
 /// The session that a volume has now, if any.
 pub(crate) struct CurrentSession {
     client: Client,
     /// Describes the session to people.
     pub(crate) label: String,
-    pub(crate) wants_courtesy: AtomicBool,
+    /// Set if this is the session of a mount.
+    pub(crate) mount: OnceLock<MountProfile>,
     state: Mutex<State>,
     /// Held while a session is being opened, so that only one is.
     opening: tokio::sync::Mutex<()>,
@@ -42,8 +43,7 @@ pub(crate) enum State {
 impl CurrentSession {
     pub(crate) fn new(client: Client, label: &str) -> CurrentSession {
         let label = label[..label.floor_char_boundary(SESSION_LABEL_BYTES_MAX)].to_string();
-        let wants_courtesy = AtomicBool::new(false);
-        CurrentSession { client, label, wants_courtesy, state: Mutex::default(), opening: Default::default() }
+        CurrentSession { client, label, mount: OnceLock::new(), state: Mutex::default(), opening: Default::default() }
     }
 
     /// The live session. If there is none, it is opened.
@@ -57,7 +57,7 @@ impl CurrentSession {
         }
         let session = self.open(deadline).await?;
         tracing::info!("opened session {}", session.id.0);
-        self.request_courtesy(&session).await;
+        self.register_mount(&session).await;
         match &mut *self.state.lock() {
             State::Closed => Err(closed()),
             state => {
@@ -77,17 +77,15 @@ impl CurrentSession {
         }
     }
 
-    /// Does nothing if the session needs no courtesy, or has it. A cluster refuses the request until its upgrade is
+    /// Does nothing unless this is a mount that has not registered. A cluster refuses the request until its upgrade is
     /// complete, so each sign of life repeats the request.
-    pub(crate) async fn request_courtesy(&self, session: &Arc<Session>) {
-        if !self.wants_courtesy.load(Relaxed) || session.has_courtesy.load(Relaxed) {
-            return;
-        }
-        let deadline = Instant::now() + COURTESY_TIME;
+    pub(crate) async fn register_mount(&self, session: &Arc<Session>) {
+        let Some(profile) = self.mount.get().filter(|_| !session.is_registered.load(Relaxed)) else { return };
+        let deadline = Instant::now() + REGISTRATION_TIME;
         let Some(ticket) = session.begin(deadline).await else { return };
-        let request = ticket.request(Credentials::default(), Command::RequestCourtesy);
+        let request = ticket.request(Credentials::default(), Command::RegisterMount(profile.clone()));
         let executed = self.client.submit(&request, &Bytes::new(), deadline).await;
-        session.has_courtesy.store(matches!(executed, Ok(Executed { outcome: Ok(_), .. })), Relaxed);
+        session.is_registered.store(matches!(executed, Ok(Executed { outcome: Ok(_), .. })), Relaxed);
         // A late copy can undo no other command.
         ticket.settled();
     }

@@ -53,7 +53,7 @@ pub(crate) async fn keep(volume: Weak<Shared>) {
             Ok(_) => {
                 last_sign = now;
                 if let State::Live(session) = shared.current.state() {
-                    shared.current.request_courtesy(&session).await;
+                    shared.current.register_mount(&session).await;
                 }
             }
             Err(_) if matches!(shared.current.state(), State::Closed) => return,

@@ -71,7 +71,7 @@ pub(super) struct Session {
     /// The session was alive after this time since the boot.
     pub(super) confirmed: Mutex<std::time::Duration>,
     /// The cluster knows that this is the session of a mount.
-    pub(super) has_courtesy: AtomicBool,
+    pub(super) is_registered: AtomicBool,
     /// Held by the first request that waits for a number. Thousands may wait, and each number is for one of them.
     front: tokio::sync::Mutex<()>,
 }
@@ -83,7 +83,7 @@ impl Session {
             window: Mutex::new(Window::new()),
             slid: Notify::new(),
             confirmed: Mutex::default(),
-            has_courtesy: AtomicBool::new(false),
+            is_registered: AtomicBool::new(false),
             front: Default::default(),
         })
     }

@@ -27,3 +27,9 @@ fn a_node_joins_on_a_slow_link_beside_a_writer_and_shows_its_progress() {
 fn a_snapshot_counts_the_dead_data_that_it_keeps() {
     run(&Cluster::start(1, [1]), include_str!("kept.sh"));
 }
+
+/// Holds [B4], [D9].
+#[test]
+fn a_rollback_keeps_a_file_that_was_only_rewritten() {
+    run(&Cluster::start(1, [1]), include_str!("rollback.sh"));
+}

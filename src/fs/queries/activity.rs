@@ -1,0 +1,126 @@
+//! Which clients change what, and which mounts still use deleted files. Both are for people, and no command depends on
+//! them.
+
+use crate::interface::description::Operand;
+use crate::state::State;
+use crate::{
+    Activity, ClientActivity, ClientKind, Command, FormerPlace, Ino, Load, OUTAGES_FORMAT, PathActivity, Queued,
+    QueuedStep, Request, SessionId,
+};
+use bytes::Bytes;
+use keelfs_base::limits::{ACTIVE_CLIENTS_MAX, ACTIVE_PATHS_MAX, ORPHANS_EXAMINED_MAX};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// In a ranking, a change counts as much as so many bytes.
+const CHANGE_BYTES: u64 = 4096;
+/// Mounts before 0.7.0 show only by this part of their label.
+const MOUNT_LABEL: &str = ", mount ";
+
+impl State {
+    /// Sum up requests that were made within `ns` nanoseconds.
+    pub fn activity(&self, requests: &[Request], ns: u64) -> Activity {
+        let mut by_inode = BTreeMap::<(SessionId, Ino), Load>::new();
+        for request in requests.iter().filter(|request| request.session != SessionId(0)) {
+            for command in commands_in(&request.command) {
+                let load = Load { changes: 1, bytes: command.body_length() };
+                if let Some(ino) = subject(command) {
+                    by_inode.entry((request.session, ino)).or_default().add(load);
+                }
+            }
+        }
+        let mut by_session: BTreeMap<SessionId, Load> = self.mounts().map(|id| (id, Load::default())).collect();
+        let mut by_path = BTreeMap::<(SessionId, Option<Bytes>), Load>::new();
+        for ((session, ino), load) in by_inode {
+            let path = self.path_to(ino).map(|path| if path.is_empty() { "/".into() } else { path.into() });
+            by_session.entry(session).or_default().add(load);
+            by_path.entry((session, path)).or_default().add(load);
+        }
+        let client = |(session, load)| {
+            let label = self.session_label(session).unwrap_or_default().into();
+            ClientActivity { session, label, kind: self.kind_of_client(session), load }
+        };
+        let path = |((session, path), load)| PathActivity { path, session, load };
+        let clients = busiest(by_session, ACTIVE_CLIENTS_MAX).map(client).collect();
+        Activity { ns, clients, paths: busiest(by_path, ACTIVE_PATHS_MAX).map(path).collect() }
+    }
+
+    /// The labels of the mounts that may have a file open which was deleted at this place. A mount holds each deleted
+    /// file until it has answered that it does not use the file.
+    pub fn users_of_deleted(&self, place: &FormerPlace) -> Vec<String> {
+        let is_user = |session: &SessionId| {
+            let mut orphans = self.holds_of(*session, Ino(0)).take(ORPHANS_EXAMINED_MAX);
+            orphans.any(|orphan| self.was_at(orphan, place))
+        };
+        let users = self.mounts().filter(is_user).take(ACTIVE_CLIENTS_MAX);
+        users.filter_map(|session| self.session_label(session).map(String::from)).collect()
+    }
+
+    fn was_at(&self, orphan: Ino, place: &FormerPlace) -> bool {
+        // The orphan, the deleted directories above it, and the first directory that still exists.
+        let chain: Vec<Ino> = [orphan].into_iter().chain(self.last_parents.above(orphan)).collect();
+        let [.., outermost, existing] = chain[..] else { return false };
+        let is_directory = outermost != orphan || self.directory(orphan).is_ok();
+        (is_directory && place.directories_in == Some(existing))
+            || chain.into_iter().chain(self.derived.upwards(existing)).any(|ino| place.within.contains(&ino))
+    }
+
+    fn mounts(&self) -> impl Iterator<Item = SessionId> + '_ {
+        self.sessions.iter().map(|(id, _)| *id).filter(|id| self.kind_of_client(*id) != ClientKind::Other)
+    }
+
+    fn kind_of_client(&self, session: SessionId) -> ClientKind {
+        if let Some(profile) = self.outages.mounts.get(&session) {
+            return ClientKind::Mount(profile.clone());
+        }
+        match self.sessions.get(&session) {
+            Some(session) if session.label.contains(MOUNT_LABEL) => {
+                if self.format >= OUTAGES_FORMAT {
+                    ClientKind::OldMount
+                } else {
+                    ClientKind::UnknownMount
+                }
+            }
+            _ => ClientKind::Other,
+        }
+    }
+}
+
+impl Load {
+    fn add(&mut self, more: Load) {
+        self.changes = self.changes.saturating_add(more.changes);
+        self.bytes = self.bytes.saturating_add(more.bytes);
+    }
+}
+
+/// One entry of a mount with write-behind has many commands.
+fn commands_in(command: &Command) -> Vec<&Command> {
+    match command {
+        Command::Queued(Queued { step: QueuedStep::Changes(changes), .. }) => {
+            changes.iter().map(|change| &change.command).collect()
+        }
+        _ => vec![command],
+    }
+}
+
+/// The file that a command changes or locks, or the directory whose entries it changes. `None`: it changes no file.
+fn subject(command: &Command) -> Option<Ino> {
+    // The contents of a transaction have no file yet.
+    if matches!(command, Command::Stage { .. }) {
+        return Some(Ino(0));
+    }
+    command.describe().operands.into_iter().rev().find_map(|operand| match operand {
+        Operand::Inode(ino)
+        | Operand::Name(ino, _)
+        | Operand::WithDirectories(ino)
+        | Operand::Tree(ino)
+        | Operand::Read(ino) => Some(ino),
+        Operand::CheckedName(..) | Operand::Released(_) | Operand::Mentioned(_) | Operand::Granted(_) => None,
+    })
+}
+
+fn busiest<K>(loads: BTreeMap<K, Load>, count: usize) -> impl Iterator<Item = (K, Load)> {
+    let mut loads: Vec<_> = loads.into_iter().collect();
+    loads.sort_by_key(|(_, load)| Reverse(load.changes.saturating_mul(CHANGE_BYTES).saturating_add(load.bytes)));
+    loads.into_iter().take(count)
+}
