@@ -7,6 +7,8 @@ use crate::cli::remote::Remote;
 use crate::client::Client;
 use crate::fs::{DelegationEntry, Refusal, SessionEntry, SessionId};
 use crate::limits::SESSION_FILES_COUNTED_MAX;
+use crate::monitor::health::clients::{self, ChangeRates, ClientReport};
+use crate::text::size;
 use crate::volume::{Failure, ask};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -19,9 +21,17 @@ pub async fn sessions(args: RemoteArgs, output: Output) -> CliResult {
     let tree = Remote::new(&args)?.tree().await?;
     let sessions = all(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
     let lent = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
-    output.show(&sessions.iter().map(|entry| object(entry, &lent)).collect::<Vec<_>>(), || {
-        if sessions.is_empty() { "no client is connected".into() } else { table(&sessions, &lent) }
+    // Nodes of earlier releases do not tell.
+    let active = clients::clients(&tree.volume.nodes().activity(tree.deadline()).await.unwrap_or_default());
+    output.show(&sessions.iter().map(|entry| object(entry, &lent, &active)).collect::<Vec<_>>(), || {
+        if sessions.is_empty() { "no client is connected".into() } else { table(&sessions, &lent, &active) }
     })
+}
+
+/// The changes and the bytes of a second.
+pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: bytes }: ChangeRates) -> [String; 2] {
+    let digits = usize::from(changes > 0.0 && changes < 10.0);
+    [format!("{changes:.digits$}"), size(bytes as u64)]
 }
 
 /// All sessions, the oldest first.
@@ -47,7 +57,9 @@ pub fn cannot_list(what: &str, failure: &Failure) -> ExitError {
     }
 }
 
-fn object(entry: &SessionEntry, lent: &[DelegationEntry]) -> Value {
+fn object(entry: &SessionEntry, lent: &[DelegationEntry], active: &[ClientReport]) -> Value {
+    let report = active.iter().find(|client| client.session == entry.session.0);
+    let rates = report.map(|report| report.rates).unwrap_or_default();
     let borrowed = lent.iter().find(|delegation| delegation.session == entry.session).map(|delegation| {
         let awaited = delegation.awaited.as_deref().map(String::from_utf8_lossy);
         json!({ "inodes": delegation.inodes, "path": String::from_utf8_lossy(&delegation.path), "awaited": awaited })
@@ -55,11 +67,14 @@ fn object(entry: &SessionEntry, lent: &[DelegationEntry]) -> Value {
     json!({
         "session": entry.session.0, "client": entry.label, "idle_seconds": entry.idle_ns as f64 / 1e9,
         "locked_files": entry.locked, "ephemeral_files": entry.ephemeral, "deleted_files": entry.nameless,
-        "borrowed": borrowed,
+        "borrowed": borrowed, "machine": clients::parts_of(&entry.label).0,
+        "release": report.and_then(|report| report.release.as_ref()),
+        "options": report.and_then(|report| report.options.as_ref()),
+        "changes_per_second": rates.changes_per_second, "bytes_per_second": rates.bytes_per_second,
     })
 }
 
-fn table(sessions: &[SessionEntry], lent: &[DelegationEntry]) -> String {
+fn table(sessions: &[SessionEntry], lent: &[DelegationEntry], active: &[ClientReport]) -> String {
     let number = |files: u32| match files {
         0 => "-".into(),
         many if many as usize >= SESSION_FILES_COUNTED_MAX => format!("{many} or more"),
@@ -67,6 +82,9 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry]) -> String {
     };
     let row = |entry: &SessionEntry| {
         let borrowed = lent.iter().find(|delegation| delegation.session == entry.session);
+        let report = active.iter().find(|client| client.session == entry.session.0);
+        let [changes, bytes] = report.map_or(["-".into(), "-".into()], |report| rate_cells(report.rates));
+        let told = |text: Option<&String>| text.filter(|text| !text.is_empty()).map_or("-".into(), String::clone);
         [
             entry.session.0.to_string(),
             format!("{} ago", humantime::format_duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
@@ -78,6 +96,10 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry]) -> String {
                 all => format!("{} and {} more", for_stdout(&delegation.path), all - 1),
             }),
             borrowed.and_then(|delegation| delegation.awaited.as_deref()).map_or("-".into(), for_stdout),
+            changes,
+            bytes,
+            told(report.and_then(|report| report.release.as_ref())),
+            told(report.and_then(|report| report.options.as_ref())),
             for_stdout(entry.label.as_bytes()),
         ]
     };
@@ -89,6 +111,10 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry]) -> String {
         "DELETED FILES",
         "BORROWED",
         "OTHERS WAIT FOR",
+        "CHANGES/S",
+        "WRITTEN/S",
+        "RELEASE",
+        "OPTIONS",
         "CLIENT",
     ];
     columns(heads, sessions.iter().map(row).collect())
@@ -108,7 +134,7 @@ mod tests {
             ephemeral: 0,
             nameless: 0,
         };
-        let shown = table(&[entry(9, 0), entry(12, 1000)], &[]);
+        let shown = table(&[entry(9, 0), entry(12, 1000)], &[], &[]);
         let lines: Vec<_> = shown.lines().collect();
         assert_eq!(lines[0], "SESSION  LAST SEEN  LOCKED FILES  CLIENT");
         assert_eq!(lines[2], "12       2s ago     1000 or more  keel1, process 7, mount");

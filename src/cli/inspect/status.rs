@@ -5,13 +5,15 @@ use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, warn};
 use crate::cli::remote::{Remote, is_revocation};
 use crate::monitor::health::{
-    NodeReport, Severity, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup, summary,
+    NodeReport, Severity, clients, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup, summary,
 };
 use std::collections::BTreeSet;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// How long a majority may take to respond. This is longer than an election.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the leader may take to list the mounts.
+const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Format the reports as a table. Columns without values are left out.
 pub fn table(reports: &[NodeReport]) -> String {
@@ -79,6 +81,10 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
     problems.retain(|problem| majority && problem.severity != Severity::Notice);
     problems.extend(reports.iter().flat_map(damage));
     problems.extend([setup(&reports), of_snapshots(&reports), of_losses(&reports), of_clocks(&reports)].concat());
+    if let Some(leader) = reports.iter().find(|report| Some(report.id) == leader(&reports)) {
+        let activity = remote.client().activity_of(leader.id, leader.address, Instant::now() + ACTIVITY_TIMEOUT).await;
+        problems.extend(clients::old_mounts(&clients::clients(&activity.unwrap_or_default()), &reports));
+    }
     for problem in problems {
         warn(&problem.with_label(|id| reports.iter().find(|report| report.id == id).map(NodeReport::label)));
     }

@@ -11,6 +11,7 @@
 //! | `losses` | changes that mounts with write-behind have lost |
 //! | `incidents` | programs that mounts refuse, or have restarted |
 //! | `catching_up` | nodes that copy the data of the others |
+//! | `clients` | the mounts, their releases, and who changes what |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
 //!
@@ -18,6 +19,7 @@
 //! and the answer is right also while the nodes disagree.
 
 mod catching_up;
+pub mod clients;
 mod clock_offset;
 mod clocks;
 mod incidents;

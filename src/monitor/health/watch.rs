@@ -1,10 +1,12 @@
 //! Looks at a cluster again and again.
 
+use super::clients::{self, ClientReport, PathReport};
 use super::problem::{Problem, Severity};
 use super::problems::{free_bytes, problems, summary, tolerance};
 use super::report::{NodeReport, gather_members, leader, tree_snapshots};
 use super::snapshots::SnapshotsReport;
 use super::work::{Rates, Work, value};
+use crate::fs::Activity;
 use crate::net::NodeId;
 use crate::raft::Roster;
 use crate::volume::Client;
@@ -37,6 +39,11 @@ pub struct Overview {
     /// `None`: not known yet, or the nodes run an earlier release.
     pub rates: Option<Rates>,
     pub nodes: Vec<Member>,
+    /// All mounts, and the other clients that make changes. Empty without a leader, and for a limited key.
+    pub clients: Vec<ClientReport>,
+    /// Only [on request](Watch::with_paths), because not everybody may see all names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paths: Option<Vec<PathReport>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -79,6 +86,7 @@ pub struct Watch {
     last: Sample,
     /// Since when each node without a response is down.
     down: BTreeMap<NodeId, Instant>,
+    shows_paths: bool,
 }
 
 #[derive(Clone)]
@@ -95,7 +103,13 @@ struct Sample {
 
 impl Watch {
     pub fn new(client: Client) -> Watch {
-        Watch { client, known: None, last: Sample { at: Instant::now(), work: BTreeMap::new() }, down: BTreeMap::new() }
+        let last = Sample { at: Instant::now(), work: BTreeMap::new() };
+        Watch { client, known: None, last, down: BTreeMap::new(), shows_paths: false }
+    }
+
+    /// Whether to include the busiest paths.
+    pub fn with_paths(self, shows_paths: bool) -> Watch {
+        Watch { shows_paths, ..self }
     }
 
     /// The released name.
@@ -113,14 +127,16 @@ impl Watch {
         let (mut reports, metrics) = gather_members(&self.client, &roster, addresses.clone()).await;
         // Only the leader knows which nodes it reaches.
         let leader = leader(&reports).and_then(|leader| Some((leader, *addresses.get(&leader)?)));
-        if let Some((leader, address)) = leader
-            && let Some(newer) = self.client.roster_of(leader, address, Instant::now() + MEMBERS_TIMEOUT).await
-        {
-            roster = newer;
+        let mut activity = Activity::default();
+        if let Some((leader, address)) = leader {
+            let deadline = Instant::now() + MEMBERS_TIMEOUT;
+            roster = self.client.roster_of(leader, address, deadline).await.unwrap_or(roster);
+            activity = self.client.activity_of(leader, address, deadline).await.unwrap_or_default();
         }
         self.keep_down_times(&mut reports);
         let rates = self.rates(&metrics);
-        Some(overview(reports, &roster, &metrics, &rates))
+        let paths = self.shows_paths.then(|| clients::paths(&activity));
+        Some(Overview { paths, ..overview(reports, &roster, &metrics, &rates, clients::clients(&activity)) })
     }
 
     async fn members(&self) -> Option<Members> {
@@ -162,8 +178,10 @@ fn overview(
     roster: &Roster,
     metrics: &BTreeMap<NodeId, String>,
     rates: &BTreeMap<NodeId, Rates>,
+    clients: Vec<ClientReport>,
 ) -> Overview {
-    let problems = problems(&reports, roster);
+    let mut problems = problems(&reports, roster);
+    problems.extend(clients::old_mounts(&clients, &reports));
     let state = match problems.first().map(|problem| problem.severity) {
         Some(Severity::Critical) => State::Unavailable,
         Some(Severity::Warning) => State::Attention,
@@ -203,5 +221,7 @@ fn overview(
         rates: total,
         nodes: reports.into_iter().map(member).collect(),
         state,
+        clients,
+        paths: None,
     }
 }

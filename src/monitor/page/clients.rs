@@ -5,6 +5,7 @@ use super::files::{Denied, is_listed_for_all};
 use super::json::{encoded, json};
 use crate::client::Client;
 use crate::fs::{Ino, LockEntry, LockMode, LockStatus, SessionId};
+use crate::monitor::health;
 use crate::text::printable;
 use crate::volume::ask::{self, LockedFiles};
 use axum::extract::State;
@@ -44,8 +45,16 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         // The check of a path would wait for a holder that hangs.
         borrowed.push(json!({ "client": client(it.session), "inodes": it.inodes, "awaited": it.awaited.is_some() }));
     }
+    let active = health::clients::clients(&tree.volume.nodes().activity(tree.deadline()).await.unwrap_or_default());
     let clients = sessions.iter().map(|session| {
-        json!({ "client": client(session.session), "idle_seconds": session.idle_ns / 1_000_000_000, "locked_files": session.locked })
+        let report = active.iter().find(|client| client.session == session.session.0);
+        let rates = report.map(|report| report.rates).unwrap_or_default();
+        json!({
+            "client": client(session.session), "idle_seconds": session.idle_ns / 1_000_000_000, "locked_files": session.locked,
+            "release": report.and_then(|report| report.release.as_ref()),
+            "options": report.and_then(|report| report.options.as_ref()),
+            "changes_per_second": rates.changes_per_second, "bytes_per_second": rates.bytes_per_second,
+        })
     });
     let (clients, locks, quotas) =
         (table(clients.collect(), false), table(locks, next.is_some()), table(limited, false));

@@ -147,10 +147,12 @@ const list = (title, { rows, more }, command, heads, cells) => !rows.length ? []
 const users = () => {
   if (!clients?.clients) return [];
   const path = row => row.path ?? '(not visible for everybody)';
+  const release = row => [row.release ?? '–', ...row.options ? row.options.split(',') : []].join(', ');
+  const changes = row => `${few(row.changes_per_second)}/s, ${bytes(row.bytes_per_second)}/s`;
   const share = (used, limit, unit) => limit == null ? unit(used) : `${unit(used)} of ${unit(limit)} (${number(100 * used / limit)}%)`;
   return [
-    ...list('Mounts and other clients', clients.clients, 'sessions', ['Client', 'Last seen', 'Locked files'],
-      row => [row.client, `${number(row.idle_seconds)} s ago`, number(row.locked_files)]),
+    ...list('Mounts and other clients', clients.clients, 'sessions', ['Client', 'Release', 'Changes', 'Last seen', 'Locked files'],
+      row => [row.client, release(row), changes(row), `${number(row.idle_seconds)} s ago`, number(row.locked_files)]),
     ...(clients.borrowed.rows.length ? list('Writing behind', clients.borrowed, 'sessions', ['Client', 'Borrowed files', 'Others wait'],
       row => [row.client, number(row.inodes), row.awaited ? 'Yes' : 'No']) : []),
     ...list('Locks', clients.locks, 'locks', ['File', 'Client', 'Lock'],

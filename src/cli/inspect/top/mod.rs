@@ -1,13 +1,15 @@
-//! `keelfs top`: the state of all nodes, live. It shows the same as the status page.
+//! `keelfs top`: the state of all nodes and mounts, live. It shows the same as the status page.
 //!
 //! Without a terminal it prints one report, for a mail or a ticket; with `--json`, one line for each look.
 
 mod screen;
 
+use super::sessions::rate_cells;
 use crate::cli::args::TopArgs;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, raw};
 use crate::cli::remote::Remote;
+use crate::monitor::health::clients::{ClientReport, PathReport};
 use crate::monitor::health::{Member, Overview, Rate, State, Watch};
 use crate::node::signals::Signals;
 use crate::text::size;
@@ -27,7 +29,7 @@ const INTERVAL_MIN: Duration = Duration::from_millis(200);
 pub async fn top(args: TopArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
     remote.check_access().await?;
-    let watch = Watch::new(remote.client().clone());
+    let watch = Watch::new(remote.client().clone()).with_paths(args.paths);
     let live = stdout().is_terminal();
     let interval = if live || output.json { args.interval.max(INTERVAL_MIN) } else { SINGLE_INTERVAL };
     let overviews = look_again(watch, interval);
@@ -98,7 +100,13 @@ fn report(overview: &Overview) -> Vec<Line> {
         State::Unavailable => Colour::Bad,
     };
     let mut lines = vec![Line { text: overview.summary.clone(), colour }, Line::plain(work(overview)), Line::plain("")];
-    lines.extend(table(overview).lines().map(Line::plain));
+    let tables = match &overview.paths {
+        Some(paths) if paths.is_empty() => "no file is being changed".into(),
+        Some(paths) => table_of_paths(paths),
+        None if overview.clients.is_empty() => table(overview),
+        None => format!("{}\n\n{}", table(overview), table_of_clients(&overview.clients)),
+    };
+    lines.extend(tables.lines().map(Line::plain));
     if !overview.problems.is_empty() {
         lines.push(Line::plain(""));
     }
@@ -118,13 +126,32 @@ fn work(Overview { rates, storage, .. }: &Overview) -> String {
     rates.into_iter().flatten().chain(stored).collect::<Vec<_>>().join("; ")
 }
 
+fn table_of_clients(clients: &[ClientReport]) -> String {
+    let row = |ClientReport { machine, purpose, release, options, rates, .. }: &ClientReport| {
+        let [changes, bytes] = rate_cells(*rates);
+        [machine.clone(), purpose.clone(), or_dash(release.clone()), or_dash(options.clone()), changes, bytes]
+    };
+    columns(["MACHINE", "CLIENT", "RELEASE", "OPTIONS", "CHANGES/S", "WRITTEN/S"], clients.iter().map(row).collect())
+}
+
+fn table_of_paths(paths: &[PathReport]) -> String {
+    let row = |PathReport { path, machine, purpose, rates }: &PathReport| {
+        let [changes, bytes] = rate_cells(*rates);
+        [changes, bytes, machine.clone(), purpose.clone(), path.clone().unwrap_or("(files without a name)".into())]
+    };
+    columns(["CHANGES/S", "WRITTEN/S", "MACHINE", "CLIENT", "PATH"], paths.iter().map(row).collect())
+}
+
+fn or_dash(text: Option<String>) -> String {
+    text.filter(|text| !text.is_empty()).unwrap_or("-".into())
+}
+
 fn table(Overview { nodes, .. }: &Overview) -> String {
     let heads = ["NODE", "ADDRESS", "NAME", "ROLE", "LAG", "USED", "FREE", "CHANGES/S", "READS/S", "BYTES/S"];
     columns(heads, nodes.iter().map(row).collect())
 }
 
 fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
-    let or_dash = |text: Option<String>| text.filter(|text| !text.is_empty()).unwrap_or("-".into());
     let rate = |rate: Option<Rate>| or_dash(rate.map(|rate| format!("{:.0}", rate.per_second)));
     let free = match report.storage_full {
         Some(true) => Some("full".into()),

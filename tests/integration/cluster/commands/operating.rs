@@ -63,3 +63,8 @@ fn a_removal_prints_how_many_more_nodes_may_fail() {
     let expected = "voters left: 3, of which none may fail; node 4 does not respond: start or replace it";
     assert!(removed.stdout.contains(expected), "{}", removed.stdout);
 }
+
+#[test]
+fn busy_mounts_and_paths_are_shown() {
+    crate::cluster::shell::script(&Cluster::start_with(3, [1], &["--tls"]), include_str!("activity.sh"));
+}
