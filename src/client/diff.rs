@@ -45,23 +45,27 @@ impl Snapshot {
     /// What differs in another snapshot, or with `None` in the live tree as of one moment. Sorted by path. The work
     /// grows with the changes, and not with the tree.
     pub async fn diff(&self, other: Option<&Snapshot>) -> Result<Vec<Difference>> {
+        let old = self.client.root;
         let names = match other {
-            Some(other) => differing(self.client.clone(), other.client.root).await,
-            None => self.client.at_one_moment(|client, _| differing(client, Ino::ROOT)).await,
+            Some(other) => self.client.differing(old, other.client.root).await,
+            None => self.client.at_one_moment(|client, _| async move { client.differing(old, Ino::ROOT).await }).await,
         };
         names.map(paired).map_err(|error| error.during("compare the snapshot", &quoted(self.name())))
     }
 }
 
-async fn differing(client: Client, new: Ino) -> Result<Vec<DifferingName>> {
-    let mut names = Vec::new();
-    let mut next = Some((Ino(0), 0));
-    while let Some(from) = next {
-        let page = client.ask(ask::differences(client.root, new, from)).await.map_err(of_view)?;
-        names.extend(page.names);
-        next = page.next;
+impl Client {
+    /// The names at and below two inodes, of the inodes that differ between their trees.
+    pub(crate) async fn differing(&self, old: Ino, new: Ino) -> Result<Vec<DifferingName>> {
+        let mut names = Vec::new();
+        let mut next = Some((Ino(0), 0));
+        while let Some(from) = next {
+            let page = self.ask(ask::differences(old, new, from)).await.map_err(of_view)?;
+            names.extend(page.names);
+            next = page.next;
+        }
+        Ok(names)
     }
-    Ok(names)
 }
 
 /// Each name joins at most one pair, so the order of the passes matters: the closest match comes first.

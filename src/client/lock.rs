@@ -57,6 +57,7 @@ pub struct LockOptions {
     is_shared: bool,
     wait: Option<Duration>,
     ttl: Option<Duration>,
+    is_of_root: bool,
 }
 
 impl LockOptions {
@@ -146,6 +147,12 @@ impl Client {
         .await
     }
 
+    /// Lock the root directory, and wait for it. That needs no file, and so no space. It excludes no program, because
+    /// the kernel does not pass on the locks of directories.
+    pub(crate) async fn lock_root(&self) -> Result<Lock> {
+        self.lock("/", LockOptions { is_of_root: true, ..LockOptions::new() }).await
+    }
+
     async fn lock_path(&self, path: &TreePath, options: LockOptions) -> Result<Lock> {
         let ttl = options.ttl.unwrap_or(Duration::from_nanos(SESSION_TTL_NS));
         if !u64::try_from(ttl.as_nanos()).is_ok_and(|ns| SESSION_LIFETIMES_NS.contains(&ns)) {
@@ -154,7 +161,7 @@ impl Client {
         let until = options.wait.and_then(|wait| Instant::now().checked_add(wait));
         let (has_time, mut has_queued) = (|| until.is_none_or(|until| Instant::now() < until), false);
         loop {
-            match self.try_lock(path, (options.is_shared, ttl), until, &mut has_queued).await {
+            match self.try_lock(path, (options, ttl), until, &mut has_queued).await {
                 Ok(Some(lock)) => return Ok(lock),
                 Ok(None) => {}
                 // A waiter outlasts any failure of the cluster.
@@ -171,7 +178,7 @@ impl Client {
     async fn try_lock(
         &self,
         path: &TreePath,
-        (is_shared, ttl): (bool, Duration),
+        (LockOptions { is_shared, is_of_root, .. }, ttl): (LockOptions, Duration),
         until: Option<Instant>,
         has_queued: &mut bool,
     ) -> Result<Option<Lock>> {
@@ -182,7 +189,8 @@ impl Client {
         let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
         let _keeper = Keeper { client: holder.client.clone(), _renewing };
         holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
-        let Some(ino) = holder.client.lock_file(path).await? else { return Ok(None) };
+        let file = if is_of_root { Some(Ino::ROOT) } else { holder.client.lock_file(path).await? };
+        let Some(ino) = file else { return Ok(None) };
         let Some(_in_use) = holder.client.volume.keep_open(ino) else { return Ok(None) };
         let mode = if is_shared { LockMode::Shared } else { LockMode::Exclusive };
         let wait = until.is_none_or(|until| Instant::now() < until);

@@ -59,7 +59,7 @@ pub use transaction::{Committed, Transaction};
 pub use watch::{Event, EventKind, WatchOptions, Watcher};
 pub use write::WriteOptions;
 
-pub(crate) use calls::{Pages, own_credentials};
+pub(crate) use calls::own_credentials;
 pub(crate) use connect::{KEYS_VARIABLE, NODES_VARIABLE, keys_directory, load_keys, look_up, nodes_of_environment};
 pub(crate) use path::TreePath;
 pub(crate) use read::ATTEMPTS;

@@ -74,9 +74,9 @@ impl TreePath {
         self.0 == b"/"
     }
 
-    /// The path of an entry in this directory.
+    /// The path of an entry in or below this directory. With the empty path, that of the directory itself.
     pub fn join(&self, name: &[u8]) -> TreePath {
-        let slash: &[u8] = if self.is_root() { b"" } else { b"/" };
+        let slash: &[u8] = if self.is_root() || name.is_empty() { b"" } else { b"/" };
         TreePath([&self.0, slash, name].concat(), Spelling::default())
     }
 

@@ -9,13 +9,21 @@
 //! | `tasks`, `upload` | many of them at a time, and their order |
 //! | `staging` | the hidden directory, and how it becomes visible |
 //! | `snapshot` | the same from a snapshot, whose data is shared |
+//! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
+//! | `missing`, `journals` | which of the missing names come back, and which would damage a database |
 
+mod effects;
+mod journals;
+mod missing;
+mod preview;
 mod snapshot;
 mod staging;
 mod steps;
 mod tasks;
 mod upload;
 
+pub use effects::{Effect, EffectKind};
+pub use preview::Preview;
 pub use staging::{Observer, Plan, Staging};
 pub use tasks::Failed;
 pub use upload::{Top, Upload};

@@ -2,14 +2,15 @@
 //!
 //! Decision: a restore copies, and never rolls back. So versions, inode numbers and fencing tokens keep rising.
 
+use super::effects::{Comparison, Effect, EffectKind, Tree, list, of_replacement};
+use super::journals::Journals;
+use super::missing::{Missing, Target};
 use super::staging::{Observer, Plan, Staging};
 use super::steps::Steps;
 use super::tasks::{Failed, shortened};
 use super::upload::{Metadata, Top, Upload};
-use crate::backup::save::{in_task, join};
-use crate::client::{
-    Client, Error, ErrorKind, Existing, OptionNames, Pages, RestoreOptions, Result, Snapshot, TreePath,
-};
+use crate::backup::save::in_task;
+use crate::client::{Client, Error, ErrorKind, Existing, OptionNames, RestoreOptions, Result, Snapshot, TreePath};
 use crate::fs::*;
 use crate::text::printable;
 use crate::volume::{Failure, ask};
@@ -21,6 +22,8 @@ use std::path::Path;
 
 /// Inodes whose attributes are read ahead.
 const INODES_AHEAD: usize = 64;
+/// Warnings name so many of the journals that are left out.
+const LEFT_OUT_SHOWN_MAX: usize = 10;
 
 const METHODS: OptionNames =
     OptionNames { to: "RestoreOptions::to", missing: "RestoreOptions::missing", replace: "RestoreOptions::replace" };
@@ -38,9 +41,32 @@ impl Observer for Unattended {
     }
 }
 
+/// A restore that has passed its checks, and has changed nothing yet.
+pub struct Restore {
+    live: Client,
+    /// For messages.
+    origin: String,
+    to: TreePath,
+    source: Attributes,
+    /// What is at the target now.
+    found: Option<Attributes>,
+    existing: Existing,
+    /// All names at and below the source.
+    names: Tree<Attributes>,
+    /// Set if the source is a directory, and can have its place.
+    plan: Option<Plan>,
+    /// Set if what exists is kept.
+    pub missing: Option<Missing>,
+    /// See [`Plan::former_place`].
+    pub former_place: FormerPlace,
+}
+
 impl Snapshot {
     /// Put a file or a directory of this snapshot into the live tree, and return the number of its names. It appears in
     /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be left.
+    ///
+    /// A database and its journal are restored only together. With [`RestoreOptions::missing`], a journal is left out
+    /// if its database still exists, and the reverse.
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
         let parsed = |path: &Path| {
             TreePath::new(path.as_os_str().as_bytes()).map_err(|error| error.during("restore", &path.display()))
@@ -48,65 +74,254 @@ impl Snapshot {
         let from = parsed(path.as_ref())?;
         let to = parsed(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
-        self.restore_for(&mut Unattended, (&from, &to), existing, &METHODS, |_| ()).await
+        let restore = Box::pin(self.prepare_restore((&from, &to), existing, &METHODS)).await?;
+        restore.warnings(&METHODS).iter().for_each(|warning| Unattended::warn(warning));
+        Box::pin(restore.run(&mut Unattended, |_| ())).await
     }
 
-    /// `progress` gets the number of names so far.
-    pub(crate) async fn restore_for<O: Observer>(
+    pub(crate) async fn prepare_restore(
         &self,
-        observer: &mut O,
         (from, to): (&TreePath, &TreePath),
         existing: Existing,
         options: &OptionNames,
-        progress: impl FnMut(u64),
-    ) -> Result<u64> {
+    ) -> Result<Restore> {
+        let failed = |error: Error| error.during("restore", to);
         let mut live = self.client.as_root();
         live.root = Ino::ROOT;
         let origin = format!("{from} of the snapshot '{}'", self.name());
-        let source = self.client.resolve(from).await.map_err(|failure| Error::call("restore", &origin, &failure))?;
+        let unreadable = |failure| Error::call("restore", &origin, &failure);
+        let source = self.client.resolve(from).await.map_err(unreadable)?;
         if let Some((above, _)) = to.split()
             && live.find(&above).await.is_ok_and(|found| found.is_none())
         {
             let why = format!("{above} does not exist; restore or create that directory");
-            return Err(Error::new(ErrorKind::NotFound, why).during("restore", to));
+            return Err(failed(Error::new(ErrorKind::NotFound, why)));
         }
-        let found = live.find(to).await.map_err(|failure| Error::call("restore", to, &failure))?;
-        let kept = if existing == Existing::Keep { found } else { None };
-        if kept.is_some_and(|kept| !are_directories(&kept, &source)) {
-            return Ok(0);
-        }
-        if source.kind != FileKind::Directory {
-            let replace = existing == Existing::Replace;
-            if replace && source.kind == FileKind::Symlink && found.is_some_and(|old| old.kind == FileKind::File) {
-                check_link_over_file(&live, source, (from, to)).await.map_err(|error| error.during("restore", to))?;
+        let found = live.find(to).await.map_err(|failure| failed(failure.into()))?;
+        let since = (from == to).then_some(self.entry.index);
+        let is_occupied = existing == Existing::Keep && found.is_some_and(|found| found.kind != FileKind::Directory);
+        let plan = if source.kind == FileKind::Directory && !is_occupied {
+            Some(Plan::new(&live, to, true).await?)
+        } else {
+            None
+        };
+        match &plan {
+            _ if existing == Existing::Keep => {}
+            Some(plan) => check_directory(plan, (from, to), existing, options).map_err(failed)?,
+            None => {
+                check_file(&live, (source, found), (from, to), existing, options).await.map_err(failed)?;
+                check_journals(&live, source, to, since, options).await.map_err(failed)?;
             }
-            let steps = Steps { client: live, is_known: true };
-            restore_file(&steps, source, to, replace, options).await.map_err(|error| error.during("restore", to))?;
-            return Ok(1);
         }
-        let plan = Plan::new(&live, to, true).await?;
-        let is_above_source = from != to && from.as_ref().starts_with(to);
-        if is_above_source && !plan.old_names.is_empty() && kept.is_none() {
+        let names = list(&live, Some(source)).await.map_err(unreadable)?;
+        let mut missing = None;
+        if existing == Existing::Keep {
+            let target = Target { client: &live, path: to, found, since };
+            missing = Some(Missing::of(&names, target).await.map_err(failed)?);
+        }
+        let mut former_place = plan.as_ref().map(|plan| plan.former_place(from == to)).unwrap_or_default();
+        former_place.within.extend(found.map(|found| found.ino));
+        former_place.within.extend(since.map(|_| source.ino.live()));
+        Ok(Restore { live, origin, to: to.clone(), source, found, existing, names, plan, missing, former_place })
+    }
+}
+
+impl Restore {
+    /// What the user must know of the result.
+    pub fn warnings(&self, options: &OptionNames) -> Vec<String> {
+        let Some(Missing { left_out, is_mixed, .. }) = &self.missing else { return Vec::new() };
+        let shown = left_out.iter().take(LEFT_OUT_SHOWN_MAX);
+        let mut warnings: Vec<_> = shown.map(|(path, why)| format!("{path} is left out: {why}")).collect();
+        if left_out.len() > LEFT_OUT_SHOWN_MAX {
+            warnings.push(format!("{} more names are left out", left_out.len() - LEFT_OUT_SHOWN_MAX));
+        }
+        if !left_out.is_empty() {
+            warnings.push(format!("to get an old database back, restore its whole directory with {}", options.replace));
+        }
+        if *is_mixed {
+            warnings.push(format!(
+                "{} has also changed in other ways since the snapshot, so old and new files are mixed there. That can \
+                 confuse a database, a repository or a mail folder: restore only what was deleted",
+                self.to
+            ));
+        }
+        warnings
+    }
+
+    /// What [`Restore::run`] would change, sorted by path.
+    pub async fn effects(&self) -> Result<Vec<Effect>> {
+        if let Some(Missing { restored, .. }) = &self.missing {
+            let appear = |(path, file): (&Vec<u8>, &Attributes)| Effect {
+                path: self.to.join(path),
+                kind: EffectKind::Appear,
+                file: file.kind,
+            };
+            return Ok(restored.iter().map(appear).collect());
+        }
+        let failed = |error: Error| error.during("compare", &self.to);
+        let live = list(&self.live, self.found).await.map_err(|failure| failed(failure.into()))?;
+        let comparison = Comparison::of(&self.live, &self.source, self.found.as_ref()).await.map_err(failed)?;
+        let restored = self.names.iter().map(|(path, source)| {
+            let is_unchanged = live.get(path).is_some_and(|found| comparison.is_unchanged(path, source, found));
+            (path.clone(), (source.kind, is_unchanged))
+        });
+        Ok(of_replacement(&self.to, &live, &restored.collect()))
+    }
+
+    /// The number of the names that are restored.
+    pub fn count(&self) -> u64 {
+        self.missing.as_ref().map_or(&self.names, |missing| &missing.restored).len() as u64
+    }
+
+    /// Returns [`Restore::count`]. `progress` gets the number of names so far.
+    pub async fn run<O: Observer>(mut self, observer: &mut O, progress: impl FnMut(u64)) -> Result<u64> {
+        let count = self.count();
+        let restored = match self.plan.take() {
+            _ if count == 0 => Ok(()),
+            Some(plan) => self.restore_directory(plan, observer, progress).await,
+            None => self.restore_file().await.map_err(|error| error.during("restore", &self.to)),
+        };
+        match (restored, &self.missing) {
+            (Err(error), Some(missing)) if error.kind() == ErrorKind::QuotaExceeded => {
+                let full = missing.full_quota(&self.live, &self.to).await;
+                Err(full.map_or(error.clone(), |full| error.and(&format!("raise the quota of {full}"))))
+            }
+            (restored, _) => restored.map(|()| count),
+        }
+    }
+
+    async fn restore_directory<O: Observer>(&self, plan: Plan, observer: &mut O, progress: impl FnMut(u64)) -> Result {
+        let staging = Staging::create(&self.live, plan, self.existing, O::warn).await?;
+        let upload = staging.upload(self.missing.is_none() || self.found.is_none());
+        let load = async { self.load(upload, progress).await.map_err(|error| error.in_archive(&self.origin)) };
+        Box::pin(staging.complete(load, observer)).await.map(drop)
+    }
+
+    /// The upload creates the directories above a missing name. Those in the live tree keep their attributes.
+    async fn load(&self, mut upload: Upload, mut progress: impl FnMut(u64)) -> Result<(u64, Top), Failed> {
+        let names = self.missing.as_ref().map_or(&self.names, |missing| &missing.restored);
+        let sources: Vec<Attributes> = names.values().copied().collect();
+        let client = self.live.clone();
+        let reads = stream::iter(sources).map(move |source| in_task(describe(client.clone(), source)));
+        let mut ahead = reads.buffered(INODES_AHEAD);
+        let mut first_names = HashMap::<Ino, &[u8]>::new();
+        for (done, (path, source)) in (1..).zip(names) {
+            let Some(described) = ahead.next().await else { break };
+            let (node, metadata) =
+                described.map_err(|failure| Failed { path: shortened(path), why: failure.into() })?;
+            match (self.live_link(source), first_names.get(&source.ino)) {
+                (Some(ino), _) => upload.link_to_live(path, ino, source.allocated).await?,
+                (None, Some(first)) => upload.link(path, first).await?,
+                (None, None) => upload.share(path.clone(), *source, node, metadata).await?,
+            }
+            if source.kind != FileKind::Directory && source.nlink > 1 {
+                first_names.entry(source.ino).or_insert(path);
+            }
+            progress(done);
+        }
+        upload.end_archive().await?;
+        Ok((self.count(), upload.finish().await?))
+    }
+
+    fn live_link(&self, source: &Attributes) -> Option<Ino> {
+        self.missing.as_ref()?.links.get(&source.ino).copied()
+    }
+
+    /// Anything but a directory is built beside its place and renamed, as an editor does it.
+    async fn restore_file(&self) -> Result {
+        let (steps, source) = (Steps { client: self.live.clone(), is_known: true }, self.source);
+        if let Some(old) = self.found.filter(|old| (old.size, old.mtime) == (source.size, source.mtime))
+            && Comparison::of(&self.live, &source, Some(&old)).await?.is_unchanged(b"", &source, &old)
+        {
+            return Ok(());
+        }
+        let Location { parent: directory, name: to } = self.live.locate(&self.to).await?;
+        if let Some(ino) = self.live_link(&source) {
+            return Ok(steps.submit(Command::Link { ino, parent: directory, name: to }).await?);
+        }
+        let (node, metadata) = describe(self.live.clone(), source).await?;
+        let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());
+        let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
+        let hidden = Location { parent: directory, name: name.clone() };
+        let made = steps.make(hidden.clone(), node, AttributeChanges::default(), Bytes::new()).await?;
+        let placed = async {
+            let inner = made.ino;
+            steps.disinherit(&made).await?;
+            steps.share(&source, inner).await?;
+            metadata.apply(&steps, inner).await?;
+            let step = if self.existing == Existing::Replace {
+                RestoreStep::Replace { directory, name, inner, to }
+            } else {
+                RestoreStep::Rename { directory, name, inner, to }
+            };
+            steps.submit(Command::Restore(step)).await
+        };
+        let Err(failure) = placed.await else { return Ok(()) };
+        // The first error matters more.
+        let _ = steps.unlink(hidden).await;
+        Err(failure.into())
+    }
+}
+
+fn check_directory(
+    plan: &Plan,
+    (from, to): (&TreePath, &TreePath),
+    existing: Existing,
+    options: &OptionNames,
+) -> Result {
+    let Some(first) = plan.old_names.first() else { return Ok(()) };
+    if from != to && from.as_ref().starts_with(to) {
+        let why = format!(
+            "everything beside {from} would be deleted; {} names the copy itself, not its directory",
+            options.to
+        );
+        return Err(Error::new(ErrorKind::AlreadyExists, why));
+    }
+    if existing == Existing::Refuse {
+        return Err(taken(&format!("it is not empty, it contains {}", printable(first.as_bytes())), options));
+    }
+    Ok(())
+}
+
+async fn check_file(
+    live: &Client,
+    (source, found): (Attributes, Option<Attributes>),
+    paths: (&TreePath, &TreePath),
+    existing: Existing,
+    options: &OptionNames,
+) -> Result {
+    match found.map(|old| old.kind) {
+        Some(FileKind::Directory) => {
             let why = format!(
-                "everything beside {from} would be deleted; {} names the copy itself, not its directory",
+                "it is a directory, and that of the snapshot is none; give the new path of the file with {}",
                 options.to
             );
-            return Err(Error::new(ErrorKind::AlreadyExists, why).during("restore", to));
+            Err(Error::new(ErrorKind::IsADirectory, why))
         }
-        if existing == Existing::Refuse
-            && let Some(first) = plan.old_names.first()
-        {
-            return Err(taken(&format!("it is not empty, it contains {}", printable(first.as_bytes())), options)
-                .during("restore", to));
-        }
-        let staging = Staging::create(&live, plan, existing, O::warn).await?;
-        let load = async {
-            load(&live, (source, kept), staging.upload(kept.is_none()), progress)
-                .await
-                .map_err(|error| error.in_archive(&origin))
-        };
-        Box::pin(staging.complete(load, observer)).await
+        Some(_) if existing == Existing::Refuse => Err(taken("it exists", options)),
+        Some(FileKind::File) if source.kind == FileKind::Symlink => check_link_over_file(live, source, paths).await,
+        _ => Ok(()),
     }
+}
+
+/// `since`: as in [`Target`].
+async fn check_journals(
+    live: &Client,
+    source: Attributes,
+    to: &TreePath,
+    since: Option<LogIndex>,
+    options: &OptionNames,
+) -> Result {
+    if source.kind != FileKind::File {
+        return Ok(());
+    }
+    let Some(conflict) = Journals::new(live).conflict_of_file(to, since.unwrap_or_default()).await? else {
+        return Ok(());
+    };
+    Err(Error::other(format!(
+        "{conflict}. Restore both together: their whole directory with {}, or after you have deleted both, with {}",
+        options.replace, options.missing
+    )))
 }
 
 fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error {
@@ -114,58 +329,6 @@ fn taken(why: &str, OptionNames { to, missing, replace }: &OptionNames) -> Error
         ErrorKind::AlreadyExists,
         format!("{why}; name a new path with {to}, keep what is there with {missing}, or delete it with {replace}"),
     )
-}
-
-fn are_directories(one: &Attributes, other: &Attributes) -> bool {
-    one.kind == FileKind::Directory && other.kind == FileKind::Directory
-}
-
-/// `kept`: the files that this live directory has are left out.
-async fn load(
-    client: &Client,
-    (top, kept): (Attributes, Option<Attributes>),
-    mut upload: Upload,
-    mut progress: impl FnMut(u64),
-) -> Result<(u64, Top), Failed> {
-    let failed = |path: &[u8], failure: Failure| Failed { path: shortened(path), why: failure.into() };
-    let (node, metadata) = describe(client.clone(), top).await.map_err(|failure| failed(b"", failure))?;
-    upload.share(Vec::new(), top, node, metadata).await?;
-    let mut left = vec![(Vec::new(), top.ino, kept)];
-    let mut first_names = HashMap::<Ino, Vec<u8>>::new();
-    let mut names = u64::from(kept.is_none());
-    while let Some((directory, ino, kept)) = left.pop() {
-        let mut present = HashMap::new();
-        if let Some(kept) = kept {
-            let entries = client.entries(kept.ino, usize::MAX).await.map_err(|failure| failed(&directory, failure))?;
-            present.extend(entries.into_iter().map(|entry| (entry.name, entry.attributes)));
-        }
-        let mut pages = Pages::of(ino);
-        while let Some(mut page) = client.next_page(&mut pages).await.map_err(|failure| failed(&directory, failure))? {
-            page.retain(|entry| present.get(&entry.name).is_none_or(|live| are_directories(live, &entry.attributes)));
-            let reads: Vec<_> = page.iter().map(|entry| in_task(describe(client.clone(), entry.attributes))).collect();
-            let mut ahead = stream::iter(reads).buffered(INODES_AHEAD).zip(stream::iter(page));
-            while let Some((described, entry)) = ahead.next().await {
-                let path = join(&directory, &entry);
-                let source = entry.attributes;
-                let (node, metadata) = described.map_err(|failure| failed(&path, failure))?;
-                match first_names.get(&source.ino) {
-                    Some(first) => upload.link(&path, first).await?,
-                    None => upload.share(path.clone(), source, node, metadata).await?,
-                }
-                if source.kind == FileKind::Directory {
-                    left.push((path, source.ino, present.get(&entry.name).copied()));
-                } else if source.nlink > 1 {
-                    first_names.entry(source.ino).or_insert(path);
-                }
-                if !present.contains_key(&entry.name) {
-                    names += 1;
-                }
-                progress(names);
-            }
-        }
-    }
-    upload.end_archive().await?;
-    Ok((names, upload.finish().await?))
 }
 
 /// A link that replaces the file to which it leads would destroy that file.
@@ -188,50 +351,6 @@ async fn check_link_over_file(live: &Client, link: Attributes, (from, to): (&Tre
         printable(&target)
     );
     Err(Error::new(ErrorKind::WrongKind, why))
-}
-
-/// Anything but a directory is built beside its place and renamed, as an editor does it.
-async fn restore_file(
-    steps: &Steps,
-    source: Attributes,
-    path: &TreePath,
-    replace: bool,
-    options: &OptionNames,
-) -> Result {
-    match steps.client.find(path).await? {
-        Some(old) if old.kind == FileKind::Directory => {
-            let why = format!(
-                "it is a directory, and that of the snapshot is none; give the new path of the file with {}",
-                options.to
-            );
-            return Err(Error::new(ErrorKind::IsADirectory, why));
-        }
-        Some(_) if !replace => return Err(taken("it exists", options)),
-        Some(old) if old.ino == source.ino.live() && old.change == source.change => return Ok(()),
-        _ => {}
-    }
-    let Location { parent: directory, name: to } = steps.client.locate(path).await?;
-    let (node, metadata) = describe(steps.client.clone(), source).await?;
-    let name = format!(".keelfs-copy-{}", uuid::Uuid::new_v4().simple());
-    let name = Name::new(name.as_bytes()).map_err(|why| Error::other(why.to_string()))?;
-    let hidden = Location { parent: directory, name: name.clone() };
-    let made = steps.make(hidden.clone(), node, AttributeChanges::default(), Bytes::new()).await?;
-    let placed = async {
-        let inner = made.ino;
-        steps.disinherit(&made).await?;
-        steps.share(&source, inner).await?;
-        metadata.apply(steps, inner).await?;
-        let step = if replace {
-            RestoreStep::Replace { directory, name, inner, to }
-        } else {
-            RestoreStep::Rename { directory, name, inner, to }
-        };
-        steps.submit(Command::Restore(step)).await
-    };
-    let Err(failure) = placed.await else { return Ok(()) };
-    // The first error matters more.
-    let _ = steps.unlink(hidden).await;
-    Err(failure.into())
 }
 
 /// What a copy of an inode needs, beside its data.

@@ -7,7 +7,7 @@
 
 use super::steps::{self, Steps};
 use super::upload::{ABOVE_QUOTA, Budget, Metadata, TOO_MANY_NAMES, Top, Upload};
-use crate::client::{Client, Error, Existing, TreePath, remove_entry};
+use crate::client::{Client, Error, ErrorKind, Existing, TreePath, remove_entry};
 use crate::fs::*;
 use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
 use crate::volume::{Failure, ask};
@@ -103,6 +103,15 @@ impl Plan {
             None => None,
         };
         Ok(Plan { path: path.clone(), old_names, way, parent, parent_path, space, is_backup })
+    }
+
+    /// Where the files were that programs may use in place of the restored ones. `is_return`: the tree was saved at
+    /// this path, so a deleted directory may have had it.
+    pub fn former_place(&self, is_return: bool) -> FormerPlace {
+        match self.way {
+            Way::Exchange { .. } => FormerPlace { within: vec![self.parent.ino], directories_in: None },
+            Way::Rename(_) => FormerPlace { within: Vec::new(), directories_in: is_return.then_some(self.parent.ino) },
+        }
     }
 }
 
@@ -207,6 +216,11 @@ impl Staging {
                 "some nodes run a release before 0.6.0; upgrade them"
             }
             Err(Failure::Refused(Refusal::TooManyLinks)) => TOO_MANY_NAMES,
+            // Also the quotas of the target and below it count.
+            Err(Failure::Refused(Refusal::QuotaExceeded)) if self.only_adds() => {
+                let why = "the missing files would exceed a quota (see `keelfs quota`)";
+                return Err(self.refused(Error::new(ErrorKind::QuotaExceeded, why).during("restore", path)));
+            }
             Err(Failure::Refused(Refusal::QuotaExceeded)) => ABOVE_QUOTA,
             Err(failure) => {
                 return Err(Unpublished {

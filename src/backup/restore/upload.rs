@@ -32,7 +32,7 @@ pub const ABOVE_QUOTA: &str =
 const TOO_DEEP: &str =
     "the directories that the archive lacks for it have a path of more than 4095 bytes; pack them too";
 /// What a backup notes for an inode that lived only with a session.
-const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
+pub const EPHEMERAL: Option<ExpiryChange> = Some(ExpiryChange::At { unix_seconds: 1 });
 
 /// The number of an inode, once it was created.
 type Created = Arc<SetOnce<Ino>>;
@@ -199,6 +199,12 @@ impl Upload {
         Ok(())
     }
 
+    /// Add another name of a file in the live tree.
+    pub async fn link_to_live(&mut self, path: &[u8], ino: Ino, bytes: u64) -> Result<(), Failed> {
+        self.files.push(File { ino: Arc::new(SetOnce::from(ino)), last_task: 0, bytes, expiry: None });
+        self.add_name(path, self.files.len() - 1).await
+    }
+
     /// Wait until everything is created. The next archive then changes the tree.
     pub async fn end_archive(&mut self) -> Result<(), Failed> {
         self.close_file().await?;
@@ -309,6 +315,10 @@ impl Upload {
         if to.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/")) {
             return Err(Failed::because(path, "it is a link to a file in the directory that it replaces"));
         }
+        self.add_name(path, file).await
+    }
+
+    async fn add_name(&mut self, path: &[u8], file: usize) -> Result<(), Failed> {
         let (vacancy, ino, steps) =
             (self.name_file(path, file).await?, self.files[file].ino.clone(), self.steps.clone());
         let task = async move { steps.link(*ino.wait().await, vacancy.cleared(&steps).await?).await };

@@ -27,7 +27,8 @@ pub enum SnapshotCommand {
     )]
     Diff(DiffArgs),
     /// Put a file or a directory back as it is in a snapshot: in one step, and without copying data
-    #[command(after_help = "Examples:\n  keelfs snapshot restore before-upgrade /app --replace\n  \
+    #[command(after_help = "Examples:\n  keelfs snapshot restore before-upgrade /app/photos --missing --dry-run\n  \
+        keelfs snapshot restore before-upgrade /app --replace\n  \
         keelfs snapshot restore before-upgrade /app/config.toml --to /app/config.old")]
     Restore(SnapshotRestoreArgs),
     /// Have the cluster take snapshots regularly; prints all schedules
@@ -67,9 +68,12 @@ pub struct SnapshotRestoreArgs {
     /// Delete or replace what has changed since
     #[arg(long)]
     pub replace: bool,
-    /// Put back only what is missing, and change nothing that exists
+    /// Put back only what is missing, and change nothing that exists. Journals of existing databases are left out
     #[arg(long, conflicts_with = "replace")]
     pub missing: bool,
+    /// Only list what would appear, change and disappear
+    #[arg(long)]
+    pub dry_run: bool,
 }
 
 #[derive(Debug, Args)]

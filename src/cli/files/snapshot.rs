@@ -1,9 +1,9 @@
 //! `keelfs snapshot` and `keelfs history`.
 
-use super::restore::RESTART;
+use super::restore::report;
 use super::stat::{kind, rfc3339};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
-use crate::cli::error::{CliResult, ExitError};
+use crate::cli::error::CliResult;
 use crate::cli::output::{self, Output, Progress, columns, for_stdout, with_path};
 use crate::cli::remote::{Remote, paths};
 use crate::client::{
@@ -136,18 +136,35 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
         paths::check_file(&snapshot.client, &args.path).await?;
         paths::check_file(tree, args.to.as_ref().unwrap_or(&args.path)).await?;
     }
-    let mut signals = Signals::listen()?;
-    let mut progress = Progress::new();
-    let show = move |names| progress.count("restoring", names, 0);
-    let existing = Existing::of(args.replace, args.missing);
-    let restored = snapshot.restore_for(&mut signals, (from, to), existing, &FLAGS, show).await;
-    let names = restored.map_err(|error| with_hint(&args.path, error))?;
+    let restore = snapshot.prepare_restore((from, to), Existing::of(args.replace, args.missing), &FLAGS).await?;
+    let effects = if args.dry_run || args.missing { Some(restore.effects().await?) } else { None };
+    let mut warnings = restore.warnings(&FLAGS);
     if source == Some(FileKind::Symlink) {
-        output::warn(&format!("{from} is a symbolic link; what it leads to is not restored"));
-    } else if args.replace {
-        output::warn(RESTART);
+        warnings.push(format!("{from} is a symbolic link; what it leads to is not restored"));
     }
-    let object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
+    let (names, former_place) = (restore.count(), restore.former_place.clone());
+    let mut object = json!({ "snapshot": snapshot.name(), "entry": snapshot.index(), "members": names });
+    if let Some(missing) = &restore.missing {
+        object["left_out"] =
+            missing.left_out.iter().map(|(path, why)| with_path(path, json!({ "why": why }))).collect();
+        object["mixed"] = missing.is_mixed.into();
+    }
+    if !args.dry_run {
+        let mut progress = Progress::new();
+        restore.run(&mut Signals::listen()?, move |names| progress.count("restoring", names, 0)).await?;
+    }
+    match &effects {
+        Some(effects) if output.json => object["changes"] = report::objects(effects),
+        Some(effects) => report::print(effects)?,
+        None => {}
+    }
+    warnings.iter().for_each(|warning| output::warn(warning));
+    if args.dry_run {
+        object["dry_run"] = true.into();
+        return output.show(&with_path(to, object), || report::summary(&effects.unwrap_or_default()));
+    }
+    let has_replaced = args.replace && source != Some(FileKind::Symlink);
+    object["still_used_by"] = report::warn_of_users(tree, &former_place, has_replaced).await.into();
     output.show(&with_path(to, object), || {
         let to = for_stdout(to.as_bytes());
         let name = snapshot.name();
@@ -176,15 +193,6 @@ async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs)
     Ok((restored.clone(), restored))
 }
 
-fn with_hint(path: &TreePath, error: Error) -> ExitError {
-    if error.kind() == ErrorKind::NotFound
-        && let Some(hint) = paths::hint(path)
-    {
-        return error.and(&hint).into();
-    }
-    error.into()
-}
-
 async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> CliResult {
     match (&args.name, args.every.zip(args.keep)) {
         (Some(name), Some((every, keep))) => with_first_warning(tree, tree.set_schedule(name, every, keep)).await?,
@@ -205,10 +213,7 @@ async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> CliResu
 /// `keelfs history`
 pub async fn history(args: PathArgs, output: Output) -> CliResult {
     let tree = Remote::new(&args.remote)?.tree().await?;
-    let all = match tree.versions(args.path.as_ref(), true).await {
-        Ok(all) => all,
-        Err(error) => return Err(with_hint(&args.path, error)),
-    };
+    let all = tree.versions(args.path.as_ref(), true).await?;
     let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
         json!({
             "version": file.version(), "size": file.size(), "mtime": rfc3339(file.0.mtime), "kind": kind(file.kind()),

@@ -1,15 +1,16 @@
 //! `keelfs restore`: load a backup, or any other tar archive, into the tree.
 //!
-//! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, and [`guard`] refuses calls that
-//! would delete more than their user can mean.
+//! [`crate::backup::restore`] does the work. [`sources`] opens and reads the archives, [`guard`] refuses calls that
+//! would delete more than their user can mean, and [`report`] tells the effects.
 
 mod guard;
+pub mod report;
 mod sources;
 
-use crate::archive::Item;
-use crate::backup::restore::{Failed, Observer, Plan, Staging, Top, Upload};
+use crate::archive::{Item, SavedSchedule};
+use crate::backup::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload};
 use crate::cli::args::RestoreArgs;
-use crate::cli::error::CliResult;
+use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, Progress};
 use crate::cli::remote::Remote;
 use crate::client::TreePath;
@@ -17,39 +18,75 @@ use crate::client::{Client, Error, Existing};
 use crate::node::signals::Signals;
 use serde_json::json;
 use sources::Source;
-
-pub const RESTART: &str = "restart the programs that have replaced files open: they still use the old ones, and what they write there is lost";
+use std::time::Duration;
 
 pub async fn restore(args: RestoreArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
     let sources = sources::open_all(&args)?;
     let path = args.path.clone().unwrap_or_else(TreePath::root);
-    let entry = sources.last().and_then(|last| Some(last.start.as_ref()?.entry));
-    let members = remote.with_tree(async |tree| run(&remote, tree, (&args, &path), sources).await).await?;
-    output.show(&output::with_path(&path, json!({ "entry": entry, "members": members })), || {
-        let as_of = entry.map(|entry| format!(" as of entry {entry}")).unwrap_or_default();
-        format!("{} is restored{as_of}: {members} names", output::for_stdout(path.as_bytes()))
-    })
+    remote.with_tree(async |tree| Box::pin(run(&remote, tree, (&args, &path), sources, output)).await).await
 }
 
-/// Returns the number of members.
 async fn run(
     remote: &Remote,
     tree: &Client,
     (args, path): (&RestoreArgs, &TreePath),
     sources: Vec<Source>,
-) -> CliResult<u64> {
-    let start = sources.first().and_then(|first| first.start.clone());
-    let plan = Plan::new(tree, path, start.is_some()).await?;
-    guard::check(remote, args, (path, &plan.old_names), start.as_ref()).await?;
+    output: Output,
+) -> CliResult {
+    let [first, last] = [sources.first(), sources.last()].map(|source| source?.start.clone());
+    let entry = last.as_ref().map(|last| last.entry);
+    let plan = Plan::new(tree, path, first.is_some()).await?;
+    guard::check(remote, args, (path, &plan.old_names), first.as_ref()).await?;
+    if args.dry_run {
+        return dry_run(tree, path, entry, sources, output).await;
+    }
     let mut signals = Signals::listen()?;
+    let former_place = plan.former_place(first.is_some_and(|first| first.path == remote.whole_path(path)));
     let replaces = !plan.old_names.is_empty();
     let staging = Staging::create(tree, plan, Existing::of(args.replace, false), output::warn).await?;
     let members = Box::pin(staging.complete(load(staging.upload(sources.len() == 1), sources), &mut signals)).await?;
-    if replaces {
-        output::warn(RESTART);
+    let users = report::warn_of_users(tree, &former_place, replaces).await;
+    if args.schedules {
+        restore_schedules(tree, path, &last.map(|last| last.schedules).unwrap_or_default()).await?;
     }
-    Ok(members)
+    output.show(&output::with_path(path, json!({ "entry": entry, "members": members, "still_used_by": users })), || {
+        let as_of = entry.map(|entry| format!(" as of entry {entry}")).unwrap_or_default();
+        format!("{} is restored{as_of}: {members} names", output::for_stdout(path.as_bytes()))
+    })
+}
+
+async fn dry_run(
+    tree: &Client,
+    path: &TreePath,
+    entry: Option<u64>,
+    sources: Vec<Source>,
+    output: Output,
+) -> CliResult {
+    let mut preview = Preview::default();
+    for source in sources {
+        let mut items = source.read();
+        while let Some(item) = items.next().await? {
+            preview.add(item);
+        }
+    }
+    let effects = preview.effects(tree, path).await.map_err(|failure| ExitError::call("compare", path, &failure))?;
+    if !output.json {
+        report::print(&effects)?;
+    }
+    let object = json!({ "entry": entry, "dry_run": true, "changes": report::objects(&effects) });
+    output.show(&output::with_path(path, object), || report::summary(&effects))
+}
+
+async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSchedule]) -> CliResult {
+    if schedules.is_empty() {
+        output::warn("the archive has no schedules of snapshots");
+    }
+    for SavedSchedule { name, every_ns, keep } in schedules {
+        let set = tree.set_schedule(name, Duration::from_nanos(*every_ns), *keep).await;
+        set.map_err(|error| error.and(&format!("{path} is restored")))?;
+    }
+    Ok(())
 }
 
 impl Observer for Signals {

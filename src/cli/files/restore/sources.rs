@@ -4,6 +4,7 @@ use crate::archive::{Item, Kind, Member, Reader, Start};
 use crate::cli::args::RestoreArgs;
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::files::input::Input;
+use crate::cli::files::series;
 use crate::cli::output::warn;
 use crate::client::{Error, own_credentials};
 use crate::fs::AclKind;
@@ -34,8 +35,9 @@ pub struct Items {
 
 /// Open the archives, and check that each increment continues the one before.
 pub fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
-    let paths: Vec<_> = [&args.archive].into_iter().chain(&args.then).collect();
-    match paths.iter().filter(|path| **path == "-").count() {
+    let mut paths = series::chain_to(&args.archive)?.unwrap_or_else(|| vec![args.archive.clone()]);
+    paths.extend_from_slice(&args.then);
+    match paths.iter().filter(|path| *path == Path::new("-")).count() {
         2.. => {
             return Err(ExitError::usage(
                 "only one archive can come from standard input: name the files of the others",
@@ -48,9 +50,9 @@ pub fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
     }
     let mut sources: Vec<Source> = Vec::new();
     for path in paths {
-        let mut source = open(path)?;
+        let mut source = open(&path)?;
         source.reader.needs_all_files = args.replace;
-        if let Some(why) = misplaced(sources.last(), source.start.as_ref()) {
+        if let Some(why) = series::misplaced(sources.last().map(|last| last.start.as_ref()), source.start.as_ref()) {
             return Err(unusable(&source.name, &why).into());
         }
         sources.push(source);
@@ -66,28 +68,6 @@ fn open(path: &Path) -> CliResult<Source> {
 
 fn unusable(name: &str, why: &str) -> Error {
     Error::other(format!("cannot restore {name}: {why}"))
-}
-
-/// Why this archive cannot follow the one before.
-fn misplaced(last: Option<&Source>, next: Option<&Start>) -> Option<String> {
-    let increment = next.and_then(|next| Some((next, next.since?)));
-    match (last.map(|last| last.start.as_ref()), increment) {
-        (None, None) => None,
-        (None, Some((_, since))) => Some(format!(
-            "it has only the changes since entry {since}: restore the backup before it, and name this one with --then"
-        )),
-        (Some(_), None) => Some("it is no increment, and --then needs a backup that was made with --since".into()),
-        (Some(None), _) => Some("it is an increment, and the archive before it is no backup".into()),
-        (Some(Some(last)), Some((next, _))) if last.cluster != next.cluster || last.path != next.path => Some(format!(
-            "it is a backup of {} in cluster {}, and the one before is of {} in cluster {}",
-            next.path, next.cluster, last.path, last.cluster
-        )),
-        (Some(Some(last)), Some((next, since))) if since > last.entry || next.entry < last.entry => Some(format!(
-            "it has the changes from entry {since} to {}, and the archive before ends at entry {}",
-            next.entry, last.entry
-        )),
-        _ => None,
-    }
 }
 
 impl Source {

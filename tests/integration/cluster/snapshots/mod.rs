@@ -33,6 +33,23 @@ fn a_rollback_leaves_alone_what_has_not_changed() {
     run(&Cluster::start_with(1, [1], &["-o", "notify"]), include_str!("rollback.sh"));
 }
 
+/// Holds [B5].
+#[test]
+fn missing_names_come_back_without_harm_to_databases_and_hard_links() {
+    run(&Cluster::start(1, [1]), include_str!("missing.sh"));
+}
+
+#[test]
+fn a_dry_run_lists_what_a_restore_would_do() {
+    run(&Cluster::start(1, [1]), include_str!("dry-run.sh"));
+}
+
+/// Holds [B6].
+#[test]
+fn a_restore_names_the_mounts_that_use_old_files() {
+    run(&Cluster::start(1, [1]), include_str!("users.sh"));
+}
+
 #[test]
 fn history_read_and_restore_follow_links_alike() {
     run(&Cluster::start(1, [1]), include_str!("links.sh"));

@@ -19,7 +19,7 @@ pids+=($!)
 soon grep established ready
 
 # The restore undoes the changes on both mounts.
-says 'restart the programs' keelfs snapshot restore s /app --replace
+keelfs snapshot restore s /app --replace
 is good cat /proc/$$/fd/3/page
 test /proc/$$/fd/5 -ef mnt1/app/data/link
 for mount in mnt1 behind; do
@@ -38,7 +38,7 @@ is $'good\nlater' cat mnt1/app/data/log
 rm -r behind/app/data/{a,b/file,two} behind/app/html
 echo new >behind/app/conf/settings
 set_attribute quota 1 mnt1/app/data/b
-refused quota keelfs snapshot restore s /app --missing
+refused 'quota of /app/data/b' keelfs snapshot restore s /app --missing
 test ! -e mnt1/app/html
 set_attribute quota 1M mnt1/app/data/b
 says ': 6' keelfs snapshot restore s /app --missing
@@ -48,4 +48,4 @@ is 'created /app/conf/later modified /app/conf/settings modified /app/data/b mod
 keelfs check
 
 # The restore of a backup also advises to restart programs. The archive is compressed with a very large window.
-keelfs backup /app | zstd --long=31 | says 'restart the programs' keelfs restore - /app --replace
+keelfs backup /app | zstd --long=31 | says 'restart those programs' keelfs restore - /app --replace

@@ -1,0 +1,111 @@
+//! Recognizes the journals of databases by their names.
+//!
+//! A database applies the journal that it finds. If one of the two is older than the other, commits are lost or pages
+//! are mixed, and no error tells.
+
+use crate::client::{Client, TreePath};
+use crate::fs::{Attributes, FileKind, LogIndex};
+use crate::volume::Failure;
+use std::collections::HashMap;
+
+/// SQLite and DuckDB add these to the name of the database.
+const SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
+/// SQLite's index of the journal. It has no data of its own.
+const INDEX_SUFFIX: &str = "-shm";
+
+/// Looks at the live tree.
+pub struct Journals<'a> {
+    client: &'a Client,
+    found: HashMap<Vec<u8>, Option<Attributes>>,
+    /// A directory of which `found` has all names, at any depth.
+    listed: Option<TreePath>,
+}
+
+impl<'a> Journals<'a> {
+    pub fn new(client: &'a Client) -> Journals<'a> {
+        Journals { client, found: HashMap::new(), listed: None }
+    }
+
+    /// The same without requests about the paths below `top`, which are all given.
+    pub fn knowing<'t>(
+        client: &'a Client,
+        top: &TreePath,
+        names: impl Iterator<Item = (&'t Vec<u8>, &'t Attributes)>,
+    ) -> Journals<'a> {
+        let found = names.map(|(path, found)| (top.join(path).as_bytes().to_vec(), Some(*found))).collect();
+        Journals { client, found, listed: Some(top.clone()) }
+    }
+
+    /// Why a regular file from the entry `since` must not be put at this path: it is the journal of a database in one
+    /// file, or such a database.
+    pub async fn conflict_of_file(&mut self, path: &TreePath, since: LogIndex) -> Result<Option<String>, Failure> {
+        let Some((directory, name)) = path.split() else { return Ok(None) };
+        let databases =
+            SUFFIXES.iter().chain([&INDEX_SUFFIX]).filter_map(|suffix| name.strip_suffix(suffix.as_bytes()));
+        for database in databases.map(|name| directory.join(name)) {
+            if self.file(&database).await?.is_some() {
+                return Ok(Some(format!("it is a journal of the database {database}, which still exists")));
+            }
+        }
+        for journal in SUFFIXES.map(|suffix| directory.join(&[name, suffix.as_bytes()].concat())) {
+            if self.file(&journal).await?.is_some_and(|found| found.size > 0 && found.version > since) {
+                return Ok(Some(format!("it is a database, and its newer journal {journal} still exists")));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Why nothing old must be put at this path: it is in the journal of a database that has a directory.
+    pub async fn conflict_of_directory(&mut self, path: &TreePath) -> Result<Option<String>, Failure> {
+        let mut at = path.clone();
+        while let Some((directory, name)) = at.split() {
+            if let Some(marker) = str::from_utf8(name).ok().and_then(marker_beside)
+                && self.find(&directory.join(marker.as_bytes())).await?.is_some()
+            {
+                return Ok(Some(format!(
+                    "it belongs to the journal of the database in {directory}, which still exists"
+                )));
+            }
+            at = directory;
+        }
+        Ok(None)
+    }
+
+    async fn file(&mut self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
+        Ok(self.find(path).await?.filter(|found| found.kind == FileKind::File))
+    }
+
+    async fn find(&mut self, path: &TreePath) -> Result<Option<Attributes>, Failure> {
+        let is_listed = self.listed.as_ref().is_some_and(|top| path.as_ref().starts_with(top));
+        let known = self.found.get(path.as_bytes()).copied();
+        if is_listed || known.is_some() {
+            return Ok(known.flatten());
+        }
+        let found = match self.client.resolve(path).await {
+            // Also if the name is too long.
+            Err(Failure::Refused(_)) => None,
+            found => Some(found?),
+        };
+        self.found.insert(path.as_bytes().into(), found);
+        Ok(found)
+    }
+}
+
+/// If this is the name of a journal: the name beside it that shows its database.
+fn marker_beside(name: &str) -> Option<&str> {
+    let is_numbered_log = name.strip_suffix(".log").is_some_and(|number| number.parse::<u64>().is_ok());
+    match name {
+        // PostgreSQL
+        "pg_wal" | "pg_xlog" => Some("PG_VERSION"),
+        // MySQL and MariaDB
+        "#innodb_redo" | "ib_logfile0" | "ib_logfile1" => Some("ibdata1"),
+        _ if name.starts_with("aria_log.") => Some("aria_log_control"),
+        // MongoDB
+        "journal" => Some("WiredTiger"),
+        // LevelDB and RocksDB
+        _ if is_numbered_log => Some("CURRENT"),
+        // InfluxDB, Prometheus, etcd and Redis keep this directory, and delete old files in it.
+        "wal" | "appendonlydir" => Some(name),
+        _ => None,
+    }
+}

@@ -1,0 +1,165 @@
+//! What the restore of archives would change. The tree is built in memory, with a hash in place of each content.
+
+use super::effects::{Effect, Tree, list, of_replacement, parent_of};
+use super::steps;
+use super::upload::EPHEMERAL;
+use crate::archive::{Content, Item, Kind, Listed, Member, Segment};
+use crate::backup::source::PIECE_BYTES;
+use crate::client::{Client, TreePath};
+use crate::fs::{Attributes, FileKind};
+use crate::volume::{Failure, ask};
+use std::collections::HashSet;
+use std::sync::Arc;
+use xxhash_rust::xxh3::Xxh3;
+
+#[derive(Default)]
+pub struct Preview {
+    /// `None`: a directory that no member describes.
+    names: Tree<Option<Described>>,
+    /// The file whose data is being read.
+    open: Option<(Vec<u8>, Box<Xxh3>)>,
+}
+
+#[derive(Clone)]
+struct Described {
+    member: Arc<Member>,
+    /// Of the data, without the holes.
+    hash: u128,
+}
+
+impl Preview {
+    pub fn add(&mut self, item: Item) {
+        match item {
+            Item::Data { bytes, .. } => self.hash(&bytes),
+            Item::Member(member, data) => {
+                self.close_file();
+                self.add_member(member);
+                self.hash(&data.unwrap_or_default());
+            }
+        }
+    }
+
+    fn hash(&mut self, data: &[u8]) {
+        if let Some((_, hash)) = &mut self.open {
+            hash.update(data);
+        }
+    }
+
+    fn close_file(&mut self) {
+        if let Some((path, hash)) = self.open.take()
+            && let Some(Some(file)) = self.names.get_mut(&path)
+        {
+            file.hash = hash.digest128();
+        }
+    }
+
+    fn add_member(&mut self, mut member: Member) {
+        let path = std::mem::take(&mut member.path);
+        for parent in std::iter::successors(parent_of(&path), |path| parent_of(path)) {
+            if self.names.contains_key(parent) {
+                break;
+            }
+            self.names.insert(parent.into(), None);
+        }
+        match &mut member.kind {
+            Kind::Directory { names } => names.take().into_iter().for_each(|names| self.keep_only(&path, &names)),
+            _ => self.keep_only(&path, &[]),
+        }
+        if matches!(member.kind, Kind::File(_)) {
+            self.open = Some((path.clone(), Box::default()));
+        }
+        let described = match &member.kind {
+            Kind::Link { to } => self.names.get(to).cloned().flatten(),
+            _ => Some(Described { member: Arc::new(member), hash: 0 }),
+        };
+        self.names.insert(path, described);
+    }
+
+    /// Remove the other entries of a directory, with all below them.
+    fn keep_only(&mut self, directory: &[u8], names: &[Listed]) {
+        let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
+        let prefix = if directory.is_empty() { Vec::new() } else { [directory, b"/"].concat() };
+        let below =
+            self.names.range(prefix.clone()..).map_while(|(path, _)| Some((path, path.strip_prefix(&prefix[..])?)));
+        let is_kept =
+            |rest: &[u8]| rest.is_empty() || rest.split(|byte| *byte == b'/').take(1).any(|name| kept.contains(name));
+        let deleted: Vec<_> = below.filter(|(_, rest)| !is_kept(rest)).map(|(path, _)| path.clone()).collect();
+        for path in deleted {
+            self.names.remove(&path);
+        }
+    }
+
+    /// After the last archive. Reads the live files that have the size, the time and the owner of the restored ones.
+    pub async fn effects(mut self, client: &Client, top: &TreePath) -> Result<Vec<Effect>, Failure> {
+        self.close_file();
+        self.names.entry(Vec::new()).or_default();
+        let live = list(client, client.find(top).await?).await?;
+        let mut restored = Tree::new();
+        for (path, described) in self.names {
+            let kind = described.as_ref().map_or(FileKind::Directory, |described| kind_of(&described.member.kind));
+            let is_ephemeral =
+                described.as_ref().is_some_and(|file| steps::expiry(&file.member.xattrs) == Ok(EPHEMERAL));
+            if is_ephemeral && kind != FileKind::Directory {
+                continue;
+            }
+            let is_unchanged = match (&described, live.get(&path).filter(|found| found.kind == kind)) {
+                (Some(described), Some(found)) => match described.is_equal(client, found).await {
+                    // A program has deleted it meanwhile.
+                    Err(Failure::Refused(_)) => false,
+                    is_equal => is_equal?,
+                },
+                (_, found) => found.is_some(),
+            };
+            restored.insert(path, (kind, is_unchanged));
+        }
+        Ok(of_replacement(top, &live, &restored))
+    }
+}
+
+impl Described {
+    /// The entries and the times of a directory do not count.
+    async fn is_equal(&self, client: &Client, live: &Attributes) -> Result<bool, Failure> {
+        let Member { kind, mode, uid, gid, mtime, xattrs, .. } = &*self.member;
+        let has_same_time = *mtime == live.mtime || live.kind == FileKind::Directory;
+        if (*mode, *uid, *gid) != (live.mode, live.uid, live.gid) || !has_same_time {
+            return Ok(false);
+        }
+        let live_xattrs = client.ask(ask::details(live.ino)).await?.xattrs;
+        if live_xattrs.iter().collect::<HashSet<_>>() != xattrs.iter().collect() {
+            return Ok(false);
+        }
+        Ok(match kind {
+            Kind::File(content) => {
+                content.size == live.size && hash_of(client, live, content).await? == Some(self.hash)
+            }
+            Kind::Symlink { target } => client.ask(ask::read_link(live.ino)).await? == *target,
+            Kind::CharDevice { rdev } | Kind::BlockDevice { rdev } => *rdev == live.rdev,
+            Kind::Directory { .. } | Kind::Fifo | Kind::Link { .. } => true,
+        })
+    }
+}
+
+/// Of the ranges of a live file in which `content` has data. `None`: the file has more data.
+async fn hash_of(client: &Client, file: &Attributes, content: &Content) -> Result<Option<u128>, Failure> {
+    let (data, mut hash) = (content.data(), Box::new(Xxh3::new()));
+    if file.allocated > data.iter().map(|segment| segment.length).sum() {
+        return Ok(None);
+    }
+    for Segment { offset, length } in data {
+        for start in (offset..offset + length).step_by(PIECE_BYTES as usize) {
+            hash.update(&client.bytes(file.ino, start, PIECE_BYTES.min(offset + length - start) as u32).await?);
+        }
+    }
+    Ok(Some(hash.digest128()))
+}
+
+fn kind_of(kind: &Kind) -> FileKind {
+    match kind {
+        Kind::File(_) | Kind::Link { .. } => FileKind::File,
+        Kind::Directory { .. } => FileKind::Directory,
+        Kind::Symlink { .. } => FileKind::Symlink,
+        Kind::Fifo => FileKind::Fifo,
+        Kind::CharDevice { .. } => FileKind::CharDevice,
+        Kind::BlockDevice { .. } => FileKind::BlockDevice,
+    }
+}

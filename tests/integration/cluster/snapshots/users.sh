@@ -1,0 +1,45 @@
+# A restore names the mounts whose programs still use deleted or replaced files below its target, and no other mount.
+
+mounted user "$NODE1"
+mounted behind "$NODE1" -o write-behind
+mkdir -p mnt1/{app/html,other}
+echo old | tee mnt1/app/{db,html/page} mnt1/other/file
+keelfs snapshot create s
+keelfs backup /app --to full.tar
+
+# names_only MOUNT COMMAND…
+names_only() {
+    says "mount $PWD/$1) still use deleted or replaced files" "${@:2}"
+    has_said restart
+    is 1 grep -c 'still use' said
+}
+
+# A deleted file outside the target does not count.
+exec 3<mnt1/other/file
+rm mnt1/other/file
+
+# A program keeps writing to its deleted database.
+for mount in user behind; do
+    exec 4>>"$mount/app/db"
+    rm -r mnt1/app
+    echo lost >&4
+    names_only "$mount" keelfs snapshot restore s /app --missing
+    exec 4>&-
+done
+
+# A server has a deleted directory open.
+exec 4<user/app/html
+rm -r mnt1/app/html
+names_only user keelfs snapshot restore s /app --missing
+exec 4<&-
+
+# The restore itself replaces the file.
+for restore in 'snapshot restore s /app/db' 'snapshot restore s /app' 'restore full.tar /app'; do
+    exec 4>>user/app/db
+    echo new >&4
+    # shellcheck disable=SC2086 # several words
+    names_only user keelfs $restore --replace
+    exec 4>&-
+done
+
+says '"still_used_by": []' keelfs restore full.tar /app --replace --json
