@@ -36,5 +36,5 @@ mod writer;
 
 pub use compression::Compression;
 pub use reader::{Item, Reader};
-pub use types::{Content, FORMAT, Kind, Listed, Member, Segment, Start};
+pub use types::{Content, FORMAT, Kind, Listed, Member, SavedSchedule, Segment, Start};
 pub use writer::Writer;

@@ -31,6 +31,7 @@ const GLOBAL_KEYS: [&[u8]; 4] = [b"uid", b"gid", b"mtime", b"atime"];
 /// A message shows at most so much of a member's name, in bytes.
 const SHOWN_BYTES_MAX: usize = 500;
 
+#[derive(Debug, PartialEq, Eq)]
 pub enum Item {
     /// With the content of a small file without holes. The data of other files follows.
     Member(Member, Option<Bytes>),

@@ -56,6 +56,8 @@ fn a_size_that_no_file_can_have_is_refused() {
         entry: 1,
         since: None,
         of_snapshot: false,
+        of_disk: false,
+        schedules: Vec::new(),
     };
     let mut archive = Vec::new();
     let (mut writer, time) = (Writer::new(&mut archive, &start).unwrap(), Timestamp::default());

@@ -30,9 +30,23 @@ pub struct Start {
     pub entry: u64,
     /// The archive contains only what later entries have changed.
     pub since: Option<u64>,
-    /// It is of a snapshot, and so lacks the files that expire. Earlier releases ignore this.
+    /// It is of a snapshot, and so lacks the files that expire. Earlier releases ignore this field, and the later ones.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub of_snapshot: bool,
+    /// It is of a stopped node, whose last entries the cluster may never have committed. So it has no increments.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub of_disk: bool,
+    /// Those of the cluster, if the whole tree was saved.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub schedules: Vec<SavedSchedule>,
+}
+
+/// A schedule of snapshots.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedSchedule {
+    pub name: String,
+    pub every_ns: u64,
+    pub keep: u32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -2,10 +2,12 @@
 //!
 //! | part | contents |
 //! |---|---|
-//! | [`save`] | from a [view](crate::volume::View) or a snapshot to an archive |
+//! | [`source`] | a [view](crate::volume::View), a snapshot, or the disk of a stopped node |
+//! | [`save`] | from a source to an archive |
 //! | [`restore`] | from archives or a snapshot to a hidden directory, which one log entry makes visible |
 //!
 //! Deliberately absent: arguments, files of this machine, signals and the terminal. The command line has them.
 
 pub mod restore;
 pub mod save;
+pub mod source;

@@ -9,9 +9,11 @@
 //! * Everything below a directory that was moved, because the inodes there have not changed ([`Details::moved`]).
 //! * Each directory with such names, with the list of its entries. So a restore finds what was deleted.
 
+use super::source::{PIECE_BYTES, Source};
 use crate::archive::{Content, Kind, Listed, Member, Segment, Writer};
-use crate::client::{Client, Pages, TreePath};
+use crate::client::TreePath;
 use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
+use crate::limits::NAME_BYTES_MAX;
 use crate::volume::{Failure, ask};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
@@ -24,9 +26,18 @@ use tokio_util::task::AbortOnDropHandle;
 const FILES_AHEAD: usize = 64;
 /// Files up to this size are read ahead.
 const SMALL_BYTES: u64 = 128 << 10;
-/// Larger files are read in pieces of this size, some of them at a time.
-const PIECE_BYTES: u64 = 1 << 20;
+/// Larger files are read in pieces, so many at a time.
 const PIECES_AHEAD: usize = 8;
+/// The intact parts of a damaged file get another name, so that no program takes them for the file.
+pub const DAMAGED_SUFFIX: &str = ".keelfs-damaged";
+
+/// What an archive lacks.
+#[derive(Default)]
+pub struct Omitted {
+    /// An archive cannot contain them.
+    pub sockets: u64,
+    pub damaged: Vec<TreePath>,
+}
 
 pub enum Error {
     Archive(io::Error),
@@ -41,13 +52,12 @@ impl From<io::Error> for Error {
 }
 
 struct Walk<'a, 'w> {
-    /// Answers as of a view or a snapshot.
-    client: &'a Client,
+    source: &'a Source,
     writer: &'a mut Writer<'w>,
     since: Option<LogIndex>,
     /// The first name of each file that may have more.
     linked: HashMap<Ino, First>,
-    sockets: u64,
+    omitted: Omitted,
     /// Gets the members and the bytes so far.
     progress: &'a mut dyn FnMut(u64, u64),
     /// The saved directory.
@@ -66,7 +76,9 @@ struct Level {
     path: Vec<u8>,
     /// Everything below counts as changed.
     all: bool,
-    pages: Pages,
+    ino: Ino,
+    /// The cookie of the last entry that was read.
+    after: u64,
     subdirectories: IntoIter<DirectoryEntry>,
 }
 
@@ -76,25 +88,26 @@ struct Found {
     details: Details,
     target: Bytes,
     content: Option<Bytes>,
+    /// See [`Source::remains`].
+    remains: Option<Vec<Segment>>,
 }
 
-/// Write the directory `top` of a view or a snapshot, or what has changed there `since` an entry. Returns the number of sockets,
-/// which an archive cannot contain.
+/// Write the directory `top`, or what has changed there `since` an entry.
 pub async fn save(
-    client: &Client,
+    source: &Source,
     (top, since): (&TreePath, Option<LogIndex>),
     writer: &mut Writer<'_>,
     progress: &mut dyn FnMut(u64, u64),
-) -> Result<u64, Error> {
-    let mut walk = Walk { client, writer, since, linked: HashMap::new(), sockets: 0, progress, top };
+) -> Result<Omitted, Error> {
+    let mut walk = Walk { source, writer, since, linked: HashMap::new(), omitted: Omitted::default(), progress, top };
     walk.run().await?;
-    Ok(walk.sockets)
+    Ok(walk.omitted)
 }
 
 impl Walk<'_, '_> {
     async fn run(&mut self) -> Result<(), Error> {
         let failed = |failure| Error::Call(self.top.clone(), failure);
-        let top = self.client.resolve(self.top).await.map_err(failed)?;
+        let top = self.source.resolve(self.top).await.map_err(failed)?;
         if top.kind != FileKind::Directory {
             return Err(Error::NotDirectory);
         }
@@ -107,7 +120,7 @@ impl Walk<'_, '_> {
                 open.push(level);
                 continue;
             }
-            let page = self.client.next_page(&mut level.pages).await;
+            let page = self.source.next_page(level.ino, &mut level.after).await;
             let Some(page) = page.map_err(|failure| self.failed(&level.path, failure))? else {
                 open.pop();
                 continue;
@@ -123,7 +136,7 @@ impl Walk<'_, '_> {
     /// Write a directory, if it belongs to the backup.
     async fn open(&mut self, found: Attributes, path: Vec<u8>, all: bool) -> Result<Level, Error> {
         let failed = |failure| self.failed(&path, failure);
-        let details = self.client.ask(ask::details(found.ino)).await.map_err(failed)?;
+        let details = self.source.ask(ask::details(found.ino)).await.map_err(failed)?;
         let all = all || self.since.is_none_or(|since| details.moved > since);
         let mut is_changed = all || self.is_newer(&found) || path.is_empty();
         let names = match self.since {
@@ -138,13 +151,13 @@ impl Walk<'_, '_> {
             let member = member(path.clone(), &found, &details, Kind::Directory { names });
             self.writer.member(&member)?;
         }
-        Ok(Level { path, all, pages: Pages::of(found.ino), subdirectories: Vec::new().into_iter() })
+        Ok(Level { path, all, ino: found.ino, after: 0, subdirectories: Vec::new().into_iter() })
     }
 
     /// All names in a directory, and whether files among them have changed.
     async fn names(&self, ino: Ino) -> Result<(Vec<Listed>, bool), Failure> {
-        let (mut names, mut has_changed, mut pages) = (Vec::new(), false, Pages::of(ino));
-        while let Some(page) = self.client.next_page(&mut pages).await? {
+        let (mut names, mut has_changed, mut after) = (Vec::new(), false, 0);
+        while let Some(page) = self.source.next_page(ino, &mut after).await? {
             for DirectoryEntry { name, attributes, .. } in page.iter().filter(|entry| !is_socket(entry)) {
                 let is_directory = attributes.kind == FileKind::Directory;
                 has_changed |= !is_directory && self.is_included(attributes);
@@ -159,7 +172,7 @@ impl Walk<'_, '_> {
     async fn files(&mut self, level: &Level, mut page: Vec<DirectoryEntry>) -> Result<(), Error> {
         let before = page.len();
         page.retain(|entry| !is_socket(entry));
-        self.sockets += (before - page.len()) as u64;
+        self.omitted.sockets += (before - page.len()) as u64;
         let mut wanted = Vec::new();
         for entry in page {
             if level.all || self.is_included(&entry.attributes) {
@@ -169,8 +182,8 @@ impl Walk<'_, '_> {
                 self.linked.entry(entry.attributes.ino).or_insert(first);
             }
         }
-        let client = self.client;
-        let find = |entry| in_task(find(client.clone(), entry));
+        let source = self.source;
+        let find = |entry| in_task(find(source.clone(), entry));
         let mut ahead = stream::iter(wanted).map(find).buffered(FILES_AHEAD);
         while let Some((entry, found)) = ahead.next().await {
             let path = join(&level.path, &entry);
@@ -184,6 +197,9 @@ impl Walk<'_, '_> {
 
     async fn file(&mut self, path: Vec<u8>, found: Found) -> Result<(), Error> {
         let attributes = found.entry.attributes;
+        if let Some(remains) = &found.remains {
+            return self.damaged_file(path, &found, remains).await;
+        }
         if let Some(first) = self.linked.get(&attributes.ino) {
             let mut link = member(path, &attributes, &found.details, Kind::Link { to: first.path.clone() });
             link.xattrs.clear();
@@ -199,7 +215,8 @@ impl Walk<'_, '_> {
             FileKind::CharDevice => Kind::CharDevice { rdev },
             FileKind::BlockDevice => Kind::BlockDevice { rdev },
             _ => {
-                let segments = self.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;
+                let segments =
+                    self.source.segments(&attributes).await.map_err(|failure| self.failed(&path, failure))?;
                 Kind::File(Content { size: attributes.size, segments })
             }
         };
@@ -216,15 +233,29 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
+    /// Write the intact parts of a file, with holes between them.
+    async fn damaged_file(&mut self, path: Vec<u8>, found: &Found, remains: &[Segment]) -> Result<(), Error> {
+        let DirectoryEntry { name, attributes, .. } = &found.entry;
+        self.omitted.damaged.push(self.top.join(&path));
+        if remains.is_empty() || name.as_bytes().len() + DAMAGED_SUFFIX.len() > NAME_BYTES_MAX {
+            return Ok(());
+        }
+        let content = Content { size: attributes.size, segments: Some(remains.into()) };
+        let new_path = [&path[..], DAMAGED_SUFFIX.as_bytes()].concat();
+        self.writer.member(&member(new_path, attributes, &found.details, Kind::File(content.clone())))?;
+        self.content(attributes.ino, &content, &path).await?;
+        Ok(self.writer.pad()?)
+    }
+
     async fn content(&mut self, ino: Ino, content: &Content, path: &[u8]) -> Result<(), Error> {
-        let client = self.client;
+        let source = self.source;
         let pieces = content.blocks().into_iter().flat_map(|Segment { offset, length }| {
             let starts = (offset..offset + length).step_by(PIECE_BYTES as usize);
             starts.map(move |start| (start, (offset + length - start).min(PIECE_BYTES) as u32))
         });
         let read = |(offset, length)| {
-            let client = client.clone();
-            in_task(async move { client.bytes(ino, offset, length).await })
+            let source = source.clone();
+            in_task(async move { source.bytes(ino, offset, length).await })
         };
         let mut pieces = stream::iter(pieces).map(read).buffered(PIECES_AHEAD);
         while let Some(piece) = pieces.next().await {
@@ -233,20 +264,6 @@ impl Walk<'_, '_> {
             self.show_progress();
         }
         Ok(())
-    }
-
-    /// Where a file with holes has data.
-    async fn segments(&self, file: &Attributes) -> Result<Option<Vec<Segment>>, Failure> {
-        if file.allocated == file.size {
-            return Ok(None);
-        }
-        let (mut segments, ino) = (Vec::new(), file.ino);
-        let mut at = 0;
-        while let Some(offset) = self.client.ask(ask::seek(ino, at, false)).await? {
-            at = self.client.ask(ask::seek(ino, offset, true)).await?.unwrap_or(file.size);
-            segments.push(Segment { offset, length: at - offset });
-        }
-        Ok(Some(segments))
     }
 
     /// Whether a file belongs to the backup wherever it is: it has changed, or another name of it is already there.
@@ -263,18 +280,18 @@ impl Walk<'_, '_> {
         let Some(since) = self.since else { return Ok(false) };
         let mut at = top;
         loop {
-            if self.client.ask(ask::details(at)).await?.moved > since {
+            if self.source.ask(ask::details(at)).await?.moved > since {
                 return Ok(true);
             }
-            if at == self.client.root {
+            if at == self.source.root() {
                 return Ok(false);
             }
-            at = self.client.ask(ask::parent(at)).await?.ino;
+            at = self.source.ask(ask::parent(at)).await?.ino;
         }
     }
 
     fn failed(&self, path: &[u8], failure: Failure) -> Error {
-        Error::Call(if path.is_empty() { self.top.clone() } else { self.top.join(path) }, failure)
+        Error::Call(self.top.join(path), failure)
     }
 
     fn show_progress(&mut self) {
@@ -289,21 +306,23 @@ pub(super) async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + S
 }
 
 /// Read ahead what is needed to write this entry.
-async fn find(client: Client, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
+async fn find(source: Source, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
     let found = async {
         let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
         let target = match kind {
-            FileKind::Symlink => client.ask(ask::read_link(ino)).await?,
+            FileKind::Symlink => source.ask(ask::read_link(ino)).await?,
             _ => Bytes::new(),
         };
+        let remains = if kind == FileKind::File { source.remains(&entry.attributes).await? } else { None };
         let content = match kind {
+            _ if remains.is_some() => None,
             FileKind::File if size == 0 => Some(Bytes::new()),
             FileKind::File if size <= SMALL_BYTES && allocated == size => {
-                Some(client.bytes(ino, 0, size as u32).await?)
+                Some(source.bytes(ino, 0, size as u32).await?)
             }
             _ => None,
         };
-        Ok(Found { entry: entry.clone(), details: client.ask(ask::details(ino)).await?, target, content })
+        Ok(Found { entry: entry.clone(), details: source.ask(ask::details(ino)).await?, target, content, remains })
     };
     let found = found.await;
     (entry, found)

@@ -75,10 +75,11 @@ pub use space::FreeSpace;
 #[doc(hidden)]
 pub use {FreeSpace as Room, disk::read_only as untouched};
 
+use disk::read_only::ReadOnlyDisk;
 use disk::{Disk, RealDisk};
 use keelfs_base::telemetry::timings::Timings;
 use memory::queue::{Job, Memory, Shared};
-use writer::Writer;
+use writer::{Tail, Writer};
 
 /// Longest vote, in bytes.
 pub const VOTE_BYTES_MAX: usize = 1024;
@@ -145,6 +146,17 @@ impl Log {
         fetch: &FetchEntries,
     ) -> Result<Log, StorageError> {
         let (memory, tail) = recovery::recover(&*disk, &options, fetch)?;
+        Log::start(disk, options, memory, tail)
+    }
+
+    /// Open what is left of a log that is too damaged to be opened, only to read it. Also returns the damage.
+    pub fn salvage(disk: ReadOnlyDisk, options: Options) -> Result<(Log, Vec<StorageError>), StorageError> {
+        let mut damage = Vec::new();
+        let (memory, tail) = recovery::salvage(&disk, &options, &mut damage)?;
+        Ok((Log::start(Arc::new(disk), options, memory, tail)?, damage))
+    }
+
+    fn start(disk: Arc<dyn Disk>, options: Options, memory: Memory, tail: Tail) -> Result<Log, StorageError> {
         let threading = options.threading;
         let shared = Arc::new(Shared::new(disk, options, memory));
         let writer = Writer::new(shared.clone(), tail);
@@ -218,7 +230,7 @@ impl Log {
         self.shared.memory.lock().vote.clone()
     }
 
-    /// Record how far the log is known to be committed; `None` if nothing is. TargetRole durable with a later sync.
+    /// Record how far the log is known to be committed; `None` if nothing is. Becomes durable with a later sync.
     pub fn save_committed(&self, committed: Option<EntryId>) {
         let mut memory = self.shared.memory.lock();
         memory.set_committed(committed);

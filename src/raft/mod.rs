@@ -13,7 +13,7 @@
 //! | 7 | `repair` | damaged data is replaced with copies of peers; replicas are compared |
 //! | 8 | `transport` | the requests of Raft that a node sends, and the entries that it receives |
 //! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, rewrite worn files |
-//! | 10 | `start` `recover` | the start of a replica; a new cluster from the log of a lost one |
+//! | 10 | `start` `recover` `stored` | the start of a replica; a new cluster from the log of a lost one; the files of a stopped node |
 //!
 //! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request
 //! (`volume::client`).
@@ -36,6 +36,7 @@ mod repair;
 mod replica;
 mod start;
 mod storage;
+mod stored;
 mod transport;
 
 pub use base::blocking::compute;
@@ -61,6 +62,7 @@ pub use replica::gauges::Gauges;
 pub use replica::rewriter::Rewriting;
 pub use replica::{Replica, ReplicaStatus};
 pub use storage::entries::supply;
+pub use stored::StoredTree;
 
 // Released names.
 #[doc(hidden)]

@@ -1,4 +1,4 @@
-//! The arguments of `backup` and `restore`.
+//! The arguments of `backup`, `restore` and `verify`.
 
 use super::remote::RemoteArgs;
 use crate::client::TreePath;
@@ -23,6 +23,9 @@ pub struct BackupArgs {
     /// Save the directory as it is in this snapshot
     #[arg(long, value_name = "NAME")]
     pub snapshot: Option<String>,
+    /// Read the data directory of a stopped node, instead of a cluster. Changes nothing there
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["since", "node", "dir", "tls"])]
+    pub data: Option<PathBuf>,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
@@ -52,7 +55,8 @@ impl fmt::Display for Since {
 
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// A backup or any other tar archive, also compressed with gzip, zstd or xz; `-` is standard input
+    /// A backup or any other tar archive, also compressed with gzip, zstd or xz; `-` is standard input. Of a
+    /// directory of nightly backups, the newest one is restored
     pub archive: PathBuf,
     /// The directory that becomes the top of the archive. It is created if it does not exist [default: /]
     pub path: Option<TreePath>,
@@ -65,6 +69,19 @@ pub struct RestoreArgs {
     /// Do so even if the backup is of only a part of that directory
     #[arg(long, requires = "replace")]
     pub force: bool,
+    /// Only list what would appear, change and disappear
+    #[arg(long)]
+    pub dry_run: bool,
+    /// Also set the schedules of snapshots that the cluster had, if this is a backup of its whole tree
+    #[arg(long)]
+    pub schedules: bool,
     #[command(flatten)]
     pub remote: RemoteArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct VerifyArgs {
+    /// Archives, or directories of nightly backups; `-` is standard input
+    #[arg(required = true)]
+    pub archives: Vec<PathBuf>,
 }

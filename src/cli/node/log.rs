@@ -19,7 +19,7 @@ const BYTES_FIELDS: [&str; 5] = ["name", "schedule", "target", "value", "acl"];
 /// `keelfs log`
 pub fn log(args: LogArgs, output: Output) -> CliResult {
     let directory = DataDirectory::open(&args.data)?;
-    let _locked = DirectoryLock::acquire(&directory.path)?;
+    let _locked = DirectoryLock::acquire_shared(&directory.path)?;
     let log = open(&directory)?;
     let committed = log.committed().map(|id| id.index);
     let end =

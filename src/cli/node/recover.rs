@@ -26,7 +26,8 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     let local = Local::of(&args.local)?;
     let mut directory = local.open_node()?;
     directory.check_member()?;
-    let _locked = DirectoryLock::acquire(&directory.path)?;
+    let lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
+    let _locked = lock(&directory.path)?;
     let data = local.data.display();
     let log_end = log_end(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
     let Some(log_end) = log_end else {
@@ -39,7 +40,7 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     if !args.yes {
         output.print_text(&text(&directory, &log_end))?;
         let question = "create a new cluster from this node? Newer changes on lost nodes are lost, and nodes of the old \
-                        cluster stop when they reach this one";
+                        cluster stop when they reach this one. To get only the files, use `keelfs backup --data`";
         match confirm(question)? {
             Some(true) => {}
             Some(false) => return Err(ExitError::failed(format!("{data} was not changed"))),

@@ -1,7 +1,7 @@
 //! The lock that admits one process per data directory.
 
 use std::fs::{File, OpenOptions};
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
@@ -11,7 +11,7 @@ use crate::error::StorageError;
 /// Holds the lock on a data directory until it is dropped or the process ends in any way.
 #[derive(Debug)]
 pub struct DirectoryLock {
-    _file: File,
+    _file: Option<File>,
 }
 
 impl DirectoryLock {
@@ -32,7 +32,24 @@ impl DirectoryLock {
         }
         // Overwritten in place with a fixed length: on a full disk, a truncated file could not get its block back.
         write!(file, "{:<20}", std::process::id()).map_err(io("write"))?;
-        Ok(DirectoryLock { _file: file })
+        Ok(DirectoryLock { _file: Some(file) })
+    }
+
+    /// The same for a process that only reads. It admits other readers, and works on a read-only file system.
+    pub fn acquire_shared(directory: &Path) -> Result<DirectoryLock, StorageError> {
+        let path = directory.join("lock");
+        let io = |operation, source| StorageError::Io { operation, file: path.display().to_string(), source };
+        let mut file = match File::open(&path) {
+            Ok(file) => file,
+            // No node has run here, or this is a copy without that file.
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(DirectoryLock { _file: None }),
+            Err(error) => return Err(io("open", error)),
+        };
+        match flock(&file, FlockOperation::NonBlockingLockShared) {
+            Ok(()) => Ok(DirectoryLock { _file: Some(file) }),
+            Err(rustix::io::Errno::WOULDBLOCK) => Err(in_use(directory, &mut file)),
+            Err(error) => Err(io("lock", error.into())),
+        }
     }
 }
 

@@ -25,9 +25,11 @@
 mod controls;
 mod cut;
 mod replay;
+mod salvage;
 mod tail;
 
 pub use replay::FetchEntries;
+pub use salvage::salvage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

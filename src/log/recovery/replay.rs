@@ -1,7 +1,7 @@
 //! Rebuilds the index from the records of all segments, and fills in entries that are missing because of damage.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Range, RangeInclusive};
 
 use super::super::disk::Disk;
 use super::super::entry::{Body, Entry, EntryId};
@@ -153,6 +153,22 @@ impl Replay {
             recorded.last = later(recorded.last, moved);
         }
         Ok((self.build(recorded), moved))
+    }
+
+    /// Build the index of the entries that follow this snapshot without a gap. Also returns the range of the others.
+    pub fn into_salvaged_index(self, snapshot: Option<EntryId>) -> (Index, RecordedState, Option<RangeInclusive<u64>>) {
+        let mut recorded = RecordedState { purged: snapshot, last: snapshot, ..RecordedState::default() };
+        let contradicts = |last: EntryId| self.entries.get(&last.index).is_some_and(|entry| entry.id != last);
+        if snapshot.is_some_and(contradicts) {
+            return (self.build(&recorded), recorded, None);
+        }
+        let mut next = snapshot.map_or(0, |last| last.index + 1);
+        while let Some(entry) = self.entries.get(&next) {
+            recorded.last = Some(entry.id);
+            next += 1;
+        }
+        let unusable = self.entries.range(next..).next_back().map(|(last, _)| next..=*last);
+        (self.build(&recorded), recorded, unusable)
     }
 
     /// The last entry of a snapshot that covers the missing entry `index`; an error if there is none.

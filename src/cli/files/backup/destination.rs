@@ -74,10 +74,17 @@ impl Destination {
 
     /// The archive is complete.
     pub fn keep(self) -> CliResult {
+        self.keep_if(|_| Ok(()))
+    }
+
+    /// The same, but a file gets its name only if it passes a check, which gets its temporary path.
+    pub fn keep_if(self, check: impl FnOnce(&Path) -> CliResult) -> CliResult {
         let Destination::File(mut unfinished) = self else { return Ok(()) };
         let Unfinished { file, temporary, path, is_kept } = &mut unfinished;
         let what = || format!("cannot create {}", path.display());
-        file.sync_all().and_then(|()| fs::rename(&*temporary, &*path)).context(what)?;
+        file.sync_all().context(what)?;
+        check(temporary)?;
+        fs::rename(&*temporary, &*path).context(what)?;
         *is_kept = true;
         // A user may be allowed to write to a directory, and not to open it.
         let directory = std::path::absolute(&*path).ok().and_then(|path| File::open(path.parent()?).ok());

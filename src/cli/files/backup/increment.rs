@@ -15,6 +15,11 @@ pub fn entry(since: &Since, new: &Start) -> CliResult<u64> {
     let entry = match since {
         Since::Entry(entry) => *entry,
         Since::Archive(file) => match start_of(file) {
+            Ok(old) if old.of_disk => {
+                return refused(
+                    "that is of a stopped node, whose last changes may differ; make a complete backup first".into(),
+                );
+            }
             Ok(old) if old.of_snapshot && !new.of_snapshot => {
                 return refused("that is of a snapshot, and lacks the expiring files; use --snapshot here too".into());
             }
@@ -59,7 +64,7 @@ pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> CliResult {
     }
 }
 
-fn start_of(archive: &Path) -> Result<Start, String> {
+pub fn start_of(archive: &Path) -> Result<Start, String> {
     let file = File::open(archive).map_err(|why| plain(&why))?;
     Reader::open(Box::new(file))?.start.ok_or_else(|| "`keelfs backup` has not written it".into())
 }

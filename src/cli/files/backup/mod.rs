@@ -7,35 +7,33 @@
 //! ends with a checksum, which `keelfs restore` demands.
 
 mod destination;
+mod disk;
 mod increment;
+mod job;
 
-use crate::archive::{Compression, FORMAT, Start, Writer};
-use crate::backup::save;
+pub use destination::Destination;
+pub use increment::start_of;
+pub use job::Job;
+
+use crate::archive::{Compression, Start};
+use crate::backup::save::Omitted;
+use crate::backup::source::Source;
 use crate::cli::args::BackupArgs;
-use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::output::{self, Output, Progress};
+use crate::cli::error::{CliResult, ExitError};
+use crate::cli::output::{self, Output};
 use crate::cli::remote::Remote;
-use crate::client::Client;
-use crate::fs::{LogIndex, Refusal};
-use crate::text::plain;
+use crate::client::{Client, TreePath};
+use crate::fs::Refusal;
 use crate::volume::{Failure, View};
-use destination::Destination;
-use serde_json::json;
-use std::io::{BufWriter, Write, stderr};
+use disk::Disk;
+use job::Saved;
+use serde_json::{Value, json};
+use std::io::{Write, stderr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// How often the node is reminded of the view. The reader of the archive may be slow.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
-const BUFFER_BYTES: usize = 1 << 20;
-
-/// What the backup contains.
-struct Saved {
-    start: Start,
-    members: u64,
-    bytes: u64,
-    sockets: u64,
-}
 
 pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
     let compression = args.to.as_deref().map_or(Ok(Compression::None), Compression::of_name).map_err(|program| {
@@ -44,37 +42,49 @@ pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
         ))
     })?;
     let destination = Destination::open(args.to.as_deref())?;
-    let remote = Remote::new(&args.remote)?;
-    let cluster = remote.cluster().await?;
-    let tree = remote.tree().await?;
-    let save = async |tree: &Client, entry| {
-        let (path, of_snapshot) = (remote.whole_path(&args.path), args.snapshot.is_some());
-        let mut start = Start { format: FORMAT, cluster, path, entry, since: None, of_snapshot };
-        start.since = args.since.as_ref().map(|since| increment::entry(since, &start)).transpose()?;
-        if let (Some(file), Some(since)) = (destination.file(), &args.since) {
-            increment::check_replaced(file, since, &start)?;
+    let (snapshot, since) = (args.snapshot.as_deref(), args.since.as_ref());
+    let job = Job { path: &args.path, snapshot, since, destination: &destination, compression };
+    let (saved, disk) = match &args.data {
+        Some(data) => {
+            let disk = Disk::open(data)?;
+            (disk.save(job).await?, Some(disk))
         }
-        write(&args, tree, start, (destination.writer(), compression)).await
+        None => (of_cluster(&Remote::new(&args.remote)?, job).await?, None),
     };
-    let saved = if let Some(name) = &args.snapshot {
-        let snapshot = tree.snapshot(name).await?;
-        tree.volume.nodes().learn_members(tree.deadline()).await;
-        save(&snapshot.client, snapshot.index()).await
-    } else {
-        let view = Arc::new(keep_view(&tree, &args).await?);
-        let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
-        let saved = save(&tree.as_of(view.clone()), view.at().0).await;
-        renewing.abort();
-        view.end().await;
-        saved
-    };
-    let (saved, is_on_stdout) = (saved?, matches!(destination, Destination::StandardOutput));
+    let is_on_stdout = matches!(destination, Destination::StandardOutput);
     destination.keep()?;
-    report(&args, &saved, is_on_stdout, output)
+    let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
+    report(&args.path, &saved, details, is_on_stdout, output)?;
+    disk.map_or(Ok(()), |disk| disk.conclude(&saved))
 }
 
-async fn keep_view(tree: &Client, args: &BackupArgs) -> CliResult<View> {
-    let path = &args.path;
+/// The caller keeps the archive.
+pub async fn of_cluster(remote: &Remote, job: Job<'_>) -> CliResult<Saved> {
+    let cluster = remote.cluster().await?;
+    let tree = remote.tree().await?;
+    let save = async |tree: Client, entry| {
+        let source = Source::Cluster(tree);
+        let mut start = job.start(&source, cluster, remote.whole_path(job.path), entry).await?;
+        start.since = job.since.map(|since| increment::entry(since, &start)).transpose()?;
+        if let (Some(file), Some(since)) = (job.destination.file(), job.since) {
+            increment::check_replaced(file, since, &start)?;
+        }
+        job.write(&source, start).await
+    };
+    if let Some(name) = job.snapshot {
+        let snapshot = tree.snapshot(name).await?;
+        tree.volume.nodes().learn_members(tree.deadline()).await;
+        return save(snapshot.client.clone(), snapshot.index()).await;
+    }
+    let view = Arc::new(keep_view(&tree, job.path).await?);
+    let renewing = tokio::spawn(renew(view.clone(), remote.timeout));
+    let saved = save(tree.as_of(view.clone()), view.at().0).await;
+    renewing.abort();
+    view.end().await;
+    saved
+}
+
+async fn keep_view(tree: &Client, path: &TreePath) -> CliResult<View> {
     match tree.volume.view(tree.deadline()).await {
         Ok(Some(view)) => Ok(view),
         Ok(None) => Err(ExitError::failed(format!(
@@ -97,58 +107,21 @@ async fn renew(view: Arc<View>, timeout: Duration) {
     }
 }
 
-async fn write(
-    args: &BackupArgs,
-    tree: &Client,
-    start: Start,
-    (out, compression): (Box<dyn Write + Send + '_>, Compression),
-) -> CliResult<Saved> {
-    let unwritten = |error: std::io::Error| ExitError::failed(format!("cannot write the archive: {}", plain(&error)));
-    let failed = |error: save::Error| match error {
-        save::Error::Archive(error) => unwritten(error),
-        save::Error::Call(path, Failure::Refused(Refusal::SessionEnded)) => ExitError::new(
-            Exit::NoMajority,
-            format!(
-                "cannot read {path}: the node no longer keeps entry {}, because it was restarted, its disk is full, or the \
-                 backup stood still for a minute; the archive is incomplete: start again",
-                start.entry
-            ),
-        ),
-        save::Error::Call(path, Failure::NoMajority) if args.snapshot.is_none() => ExitError::new(
-            Exit::NoMajority,
-            format!(
-                "cannot read {path}: the node that keeps entry {} does not respond; the archive is incomplete: start again",
-                start.entry
-            ),
-        ),
-        save::Error::Call(path, Failure::Refused(Refusal::NoSuchInode)) if args.snapshot.is_some() => ExitError::new(
-            Exit::NotFound,
-            format!("cannot read {path}: the snapshot was deleted; the archive is incomplete"),
-        ),
-        save::Error::Call(path, failure) => ExitError::call("back up", path, &failure),
-        save::Error::NotDirectory => ExitError::failed(format!("cannot back up {}: it is not a directory", args.path)),
-    };
-    let mut out = BufWriter::with_capacity(BUFFER_BYTES, compression.encoder(out).map_err(unwritten)?);
-    let (mut writer, mut progress) = (Writer::new(&mut out, &start).map_err(unwritten)?, Progress::new());
-    let show = &mut |members, bytes| progress.count("saving", members, bytes);
-    let sockets = save::save(tree, (&args.path, start.since.map(LogIndex)), &mut writer, show).await.map_err(failed)?;
-    let (members, bytes) = (writer.members, writer.bytes);
-    let finished = writer.finish().and_then(|()| out.into_inner()?.finish()?.flush());
-    finished.map_err(unwritten)?;
-    Ok(Saved { start, members, bytes, sockets })
-}
-
-fn report(args: &BackupArgs, saved: &Saved, is_on_stdout: bool, output: Output) -> CliResult {
-    let Saved { start: Start { entry, since, .. }, members, bytes, sockets } = *saved;
+/// `details`: further fields of the JSON object.
+fn report(path: &TreePath, saved: &Saved, mut details: Value, is_on_stdout: bool, output: Output) -> CliResult {
+    let Saved { start: Start { entry, since, .. }, members, bytes, omitted: Omitted { sockets, .. } } = *saved;
     if sockets > 0 {
         output::warn(&format!("{sockets} sockets were left out, because tar archives cannot contain them"));
     }
-    let value =
-        output::with_path(&args.path, json!({ "entry": entry, "since": since, "members": members, "bytes": bytes }));
+    for (key, number) in [("entry", Some(entry)), ("since", since), ("members", Some(members)), ("bytes", Some(bytes))]
+    {
+        details[key] = number.into();
+    }
+    let value = output::with_path(path, details);
     if !is_on_stdout {
         return output.show(&value, || entry.to_string());
     }
-    let text = format!("keelfs: saved {} as of entry {entry}: {members} names, {bytes} bytes", args.path);
+    let text = format!("keelfs: saved {path} as of entry {entry}: {members} names, {bytes} bytes");
     let _ = writeln!(stderr(), "{}", if output.json { value.to_string() } else { text });
     Ok(())
 }

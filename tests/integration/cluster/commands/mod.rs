@@ -3,6 +3,7 @@
 pub mod archives;
 pub mod backup;
 pub mod directory;
+pub mod disk;
 pub mod operating;
 pub mod paths;
 pub mod tools;

@@ -42,7 +42,7 @@ MAINPID=$(cat /var/lib/keelfs.pid 2>/dev/null)
 while [ "${1#-}" != "$1" ]; do
     shift
 done
-if [ "$2" = -- ]; then
+if [ "$2" = -- ] || [ "$2" = --now ]; then
     set -- "$1" "$3"
 fi
 # The other units of the package do nothing here.
@@ -64,7 +64,13 @@ case $1 in
         stop
         start
         ;;
-    start) mount "$2" ;;
+    start)
+        if [ "$2" = keelfs ]; then
+            start
+        else
+            mount "$2"
+        fi
+        ;;
     disable | stop) stop ;;
     *) exit 1 ;;
 esac

@@ -13,7 +13,9 @@ use bytes::Bytes;
 use commands::Maker;
 use keelfs::fs::{Answer, Command, Credentials, Ino, Query, Reply};
 use keelfs::volume::{Client, Failure, Volume};
+use keelfs_archive::{Item, Reader};
 use manifest::{Detail, Manifest};
+use std::fs::File;
 use std::path::Path;
 use std::time::Instant;
 use tokio::runtime::Runtime;
@@ -81,12 +83,59 @@ fn random_trees_are_restored_and_extracted_exactly() {
     cluster.expect_agreement();
 }
 
+/// Holds [B7].
+#[test]
+fn the_disk_of_a_stopped_or_killed_node_gives_the_same_archive() {
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can take snapshots");
+    }
+    let (cluster, first) = (Cluster::start(1, []), rounds("KEELFS_SEED", 1));
+    let scratch = tempfile::tempdir().expect("a directory");
+    let keelfs = |line: &str| run_in(scratch.path(), line);
+    let (online, directory) = (format!("--node {}", cluster.address(1)), cluster.directory());
+    let directory = directory.to_str().expect("a path");
+    for seed in first..first + rounds("KEELFS_TREES", 20) / 5 {
+        println!("seed {seed}");
+        let tree = Tree::of(&cluster);
+        keelfs(&format!("mkdir /tree {online}"));
+        let mut maker = Maker::new(&tree, "/tree", Rng::with_seed(seed as u64));
+        maker.change(60);
+        keelfs(&format!("snapshot create {seed} {online}"));
+        maker.change(50);
+
+        let choices = [("live", String::new()), ("snapshot", format!("--snapshot {seed}"))];
+        for (name, choice) in &choices {
+            keelfs(&format!("backup /tree {choice} --to {name}-online.tar {online}"));
+        }
+        let (end, start) = if seed % 2 == 0 { ("stop", "start") } else { ("kill 1", "restart 1") };
+        keelfs(&format!("cluster {end} --dir {directory}"));
+        for (name, choice) in &choices {
+            keelfs(&format!("backup /tree {choice} --to {name}-disk.tar --data {directory}/node-1"));
+        }
+        keelfs(&format!("cluster {start} --dir {directory}"));
+        for (name, _) in &choices {
+            let [online, of_disk] =
+                ["online", "disk"].map(|way| items(&scratch.path().join(format!("{name}-{way}.tar"))));
+            assert!(online == of_disk, "the archives of the {name} tree differ");
+        }
+        keelfs(&format!("rm --recursive /tree {online}"));
+    }
+}
+
+/// All that an archive has between its start and its checksum.
+fn items(archive: &Path) -> Vec<Item> {
+    let mut reader = Reader::open(Box::new(File::open(archive).expect("an archive"))).expect("a start");
+    std::iter::from_fn(|| reader.next_item().expect("an item")).collect()
+}
+
+/// Returns what keelfs prints.
+fn run_in(directory: &Path, line: &str) -> String {
+    let finished = run(keelfs().args(line.split_whitespace()).current_dir(directory), None, PATIENCE);
+    finished.expect_success().stdout.trim().to_owned()
+}
+
 fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path) {
-    let keelfs = |line: &str| {
-        let mut command = keelfs();
-        command.args(line.split(' ')).args(["--node", &cluster.address(1)]).current_dir(scratch);
-        run(&mut command, None, PATIENCE).expect_success().stdout.trim().to_owned()
-    };
+    let keelfs = |line: &str| run_in(scratch, &format!("{line} --node {}", cluster.address(1)));
     let expect = |what: &str, saved: &Manifest, path: &str| {
         saved.without_ephemeral().expect(what, &Manifest::of_tree(tree, path), Detail::All)
     };

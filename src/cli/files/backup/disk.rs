@@ -1,0 +1,113 @@
+//! `keelfs backup --data`: the files of a stopped node, from its disk alone.
+
+use super::job::{Job, Saved};
+use crate::backup::save::DAMAGED_SUFFIX;
+use crate::backup::source::Source;
+use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::files::stat::rfc3339;
+use crate::cli::output::{warn, with_path};
+use crate::fs::{Ino, LogIndex};
+use crate::log::DirectoryLock;
+use crate::node::DataDirectory;
+use crate::raft::StoredTree;
+use crate::text::{plain, printable};
+use crate::volume::ask;
+use serde_json::{Value, json};
+use std::io::ErrorKind;
+use std::path::Path;
+use std::sync::Arc;
+
+pub struct Disk {
+    directory: DataDirectory,
+    tree: Arc<StoredTree>,
+    _lock: DirectoryLock,
+}
+
+impl Disk {
+    pub fn open(data: &Path) -> CliResult<Disk> {
+        let shown = data.display();
+        let refused = |exit, why: &str| ExitError::new(exit, format!("cannot back up from {shown}: {why}"));
+        match data.read_dir() {
+            Err(why) if why.kind() == ErrorKind::PermissionDenied => {
+                return Err(refused(Exit::Failed, "permission denied; use sudo"));
+            }
+            Ok(_) if DataDirectory::exists(data) => {}
+            _ => {
+                let why = "it is no data directory of a node; name the one that contains identity.toml, such as var/lib/keelfs";
+                return Err(refused(Exit::Failed, why));
+            }
+        }
+        let directory = DataDirectory::open(data)?;
+        let _lock = DirectoryLock::acquire_shared(data).map_err(|why| {
+            let ExitError { exit, message } = why.into();
+            let advice = if exit == Exit::InUse { "; stop that node, or leave out --data" } else { "" };
+            ExitError::new(exit, message + advice)
+        })?;
+        let tree = StoredTree::open(&directory.log()).map_err(|why| refused(Exit::Damaged, &plain(&why)))?;
+        if tree.state.applied() == LogIndex(0) {
+            return Err(match tree.damage.first() {
+                Some(damage) => refused(Exit::Damaged, &format!("the names of the files are lost: {damage}")),
+                None => refused(Exit::Failed, "the node has never received any data"),
+            });
+        }
+        Ok(Disk { directory, tree: Arc::new(tree), _lock })
+    }
+
+    pub async fn save(&self, job: Job<'_>) -> CliResult<Saved> {
+        let source = |root| Source::Disk { tree: self.tree.clone(), root };
+        let (root, entry) = match job.snapshot {
+            Some(name) => self.snapshot(&source(Ino::ROOT), name).await?,
+            None => (Ino::ROOT, self.tree.state.applied()),
+        };
+        let (source, path) = (source(root), job.path.as_bytes().escape_ascii().to_string());
+        let start = job.start(&source, self.directory.cluster, path, entry.0).await?;
+        job.write(&source, start).await
+    }
+
+    async fn snapshot(&self, live: &Source, name: &str) -> CliResult<(Ino, LogIndex)> {
+        let what = format!("the snapshot '{}'", printable(name.as_bytes()));
+        let all = live.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await;
+        let all = all.map_err(|failure| ExitError::call("read", &what, &failure))?;
+        if let Some(snapshot) = all.iter().find(|snapshot| snapshot.name.as_bytes() == name.as_bytes()) {
+            return Ok((snapshot.directory.ino, snapshot.index));
+        }
+        let names: Vec<_> = all.iter().map(|snapshot| printable(snapshot.name.as_bytes())).collect();
+        let names = if names.is_empty() { "none".into() } else { names.join(", ") };
+        Err(ExitError::new(
+            Exit::NotFound,
+            format!("cannot read {what}: there is none of this name; the node has {names}"),
+        ))
+    }
+
+    /// The time of the last entry, by the clock of its leader.
+    fn time(&self) -> String {
+        rfc3339(self.tree.state.wall_time())
+    }
+
+    pub fn details(&self, saved: &Saved) -> Value {
+        let files: Value = saved.omitted.damaged.iter().map(|path| with_path(path, json!({}))).collect();
+        json!({ "node": self.directory.node, "changed": self.time(), "damage": self.tree.damage, "damaged_files": files })
+    }
+
+    /// Tell how recent the data is. Fails if the archive lacks something.
+    pub fn conclude(&self, saved: &Saved) -> CliResult {
+        let (node, entry) = (self.directory.node, self.tree.state.applied().0);
+        warn(&format!(
+            "the data of node {node} ends at entry {entry}, from {}; other nodes may have later changes",
+            self.time()
+        ));
+        self.tree.damage.iter().for_each(|damage| warn(damage));
+        saved.omitted.damaged.iter().for_each(|path| warn(&format!("damaged: {path}")));
+        let mut lacks = Vec::new();
+        if let files @ 1.. = saved.omitted.damaged.len() {
+            lacks.push(format!("lacks {files} damaged files; their intact parts are in it as NAME{DAMAGED_SUFFIX}"));
+        }
+        if !self.tree.damage.is_empty() {
+            lacks.push(format!("may lack changes that the node had after entry {entry}"));
+        }
+        if lacks.is_empty() {
+            return Ok(());
+        }
+        Err(ExitError::new(Exit::Damaged, format!("the archive can be restored, but it {}", lacks.join(". It also "))))
+    }
+}

@@ -1,0 +1,48 @@
+//! Opens a log that recovery refuses, with all that can still be read. Acknowledged entries may be missing, so no node
+//! may run on the result.
+
+use std::collections::BTreeMap;
+
+use super::open_segment;
+use super::replay::Replay;
+use crate::disk::Disk;
+use crate::error::StorageError;
+use crate::memory::queue::Memory;
+use crate::options::Options;
+use crate::segment::seal::readable_rows;
+use crate::segment::segment_sequence;
+use crate::snapshots::file::newest_snapshot;
+use crate::writer::Tail;
+use crate::writer::create::create_segment;
+
+/// The log continues the newest intact snapshot, and ends before the first missing entry. `damage` gets what is lost.
+pub fn salvage(
+    disk: &dyn Disk,
+    options: &Options,
+    damage: &mut Vec<StorageError>,
+) -> Result<(Memory, Tail), StorageError> {
+    let names = disk.list().map_err(|e| disk.io_error("list", "", e))?;
+    let mut sequences: Vec<u32> = names.iter().filter_map(|name| segment_sequence(name)).collect();
+    sequences.sort_unstable();
+    let (mut replay, mut segments) = (Replay::default(), BTreeMap::new());
+    for sequence in &sequences {
+        match open_segment(disk, *sequence).and_then(|segment| Ok((readable_rows(&segment)?, segment))) {
+            Ok((rows, segment)) => {
+                replay.apply(&rows);
+                segments.insert(*sequence, segment);
+            }
+            Err(error) => damage.push(error),
+        }
+    }
+    let (index, recorded, unusable) = replay.into_salvaged_index(newest_snapshot(disk)?);
+    if let Some(unusable) = unusable {
+        let what = format!("this entry is missing, so the later ones up to {} cannot be used", unusable.end());
+        damage.push(StorageError::Damaged { file: disk.path_of(""), offset: 0, index: Some(*unusable.start()), what });
+    }
+    // Every log has a segment for appending.
+    let sequence = sequences.last().map_or(1, |last| last.saturating_add(1));
+    let (segment, end) = create_segment(disk, options, None, sequence, &recorded)?;
+    segments.insert(sequence, segment.clone());
+    let tail = Tail { segment, end, marked: end, controls: 1, rows: Vec::new(), recorded };
+    Ok((Memory::new(index, segments, sequence, options), tail))
+}

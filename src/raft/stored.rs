@@ -1,0 +1,106 @@
+//! The files in the log of a stopped node, without Raft and without a change on its disk.
+//!
+//! All entries are applied, as by [`recover`](super::recover): after a crash, the log does not know that its last ones
+//! were committed. Nothing is applied after a lost entry, because the later ones may mean other inodes without it.
+
+use super::base::blocking::io_error;
+use super::base::errors::storage_error;
+use super::base::payload::{Recorded, recorded};
+use super::base::types::body_length;
+use super::storage::snapshot;
+use bytes::{Bytes, BytesMut};
+use keelfs_fs::{Answer, FORMAT, Ino, LogIndex, Piece, Query, Stamp, State};
+use keelfs_log::disk::read_only::ReadOnlyDisk;
+use keelfs_log::{Entry, Log, Options, StorageError, Threading};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The newest state of a stopped node, and the data of its files.
+pub struct StoredTree {
+    pub state: State,
+    /// Why the state may lack changes that the node has had. Damaged data of files shows only when it is read.
+    pub damage: Vec<String>,
+    log: Log,
+}
+
+impl StoredTree {
+    /// `directory` is that of the log. No node may use it meanwhile.
+    pub fn open(directory: &Path) -> io::Result<StoredTree> {
+        let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
+        let opened = Log::open_on(Arc::new(ReadOnlyDisk::open(directory)?), options.clone()).map_err(io_error);
+        let refusal = match opened.and_then(|log| StoredTree::replay(log, Vec::new())) {
+            Err(error) if is_damage(&error) => error.to_string(),
+            result => return result,
+        };
+        let (log, found) = Log::salvage(ReadOnlyDisk::open(directory)?, options).map_err(io_error)?;
+        let found = found.iter().map(StorageError::to_string).filter(|damage| *damage != refusal);
+        StoredTree::replay(log, [refusal.clone()].into_iter().chain(found).collect())
+    }
+
+    fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
+        let (mut state, first) = match snapshot::load(&log)? {
+            None => (State::new(), 0),
+            // The node was installing this snapshot of a peer, and its own entries are from another history.
+            Some((meta, state)) if log.entry_id(meta.last.index) != Some(meta.last) => (state, u64::MAX),
+            Some((meta, state)) => (state, meta.last.index + 1),
+        };
+        let end = log.state().last.map_or(0, |last| last.index + 1);
+        for index in first..end {
+            match log.entries(index, index + 1, 0, false) {
+                Ok(entries) => entries.iter().try_for_each(|entry| apply(&mut state, entry))?,
+                Err(error) => {
+                    damage.push(format!("{error}, so the later entries up to {} cannot be used", end - 1));
+                    break;
+                }
+            }
+        }
+        Ok(StoredTree { state, damage, log })
+    }
+
+    /// Up to `length` bytes of a file from `offset`. Fails if any of them is damaged.
+    pub fn read(&self, ino: Ino, offset: u64, length: u32) -> io::Result<Bytes> {
+        let query = Query::Content { ino, offset, length: length.into() };
+        let Answer::Content(content) = self.state.answer(&query).map_err(io_error)? else {
+            return Err(io::Error::other("the state does not tell where the data is"));
+        };
+        let mut bytes = BytesMut::new();
+        for piece in content.pieces {
+            match piece {
+                Piece::Hole { length } => bytes.resize(bytes.len() + length as usize, 0),
+                Piece::Body { index, offset, length } => {
+                    bytes.extend_from_slice(&self.log.read_body(index.0, offset, length).map_err(io_error)?);
+                }
+            }
+        }
+        Ok(bytes.freeze())
+    }
+}
+
+fn is_damage(error: &io::Error) -> bool {
+    match storage_error(error) {
+        Some(StorageError::Damaged { .. }) => true,
+        Some(StorageError::Io { source, .. }) => source.kind() != io::ErrorKind::PermissionDenied,
+        _ => false,
+    }
+}
+
+fn apply(state: &mut State, entry: &Entry) -> io::Result<()> {
+    let index = LogIndex(entry.id.index);
+    match recorded(&entry.command).map_err(io_error)? {
+        Recorded::Blank => state.skip(index),
+        Recorded::Membership(members) => state.set_members(index, &members.ids()),
+        Recorded::Command(stamped) => {
+            let stamp = Stamp { index, cluster: stamped.cluster, wall: stamped.wall };
+            // A refusal is a result like any other.
+            let _ = state.apply(stamp, &stamped.request, body_length(&entry.body).into());
+        }
+    }
+    if state.format() > FORMAT {
+        let found = state.format();
+        return Err(io::Error::other(format!(
+            "it has format {found}, and this build reads up to {FORMAT}: upgrade keelfs"
+        )));
+    }
+    Ok(())
+}
