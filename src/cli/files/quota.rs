@@ -1,9 +1,9 @@
 //! `keelfs quota`: the quotas in a part of the tree, and how much of them is used.
 
 use crate::cli::args::QuotaArgs;
-use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, columns, for_stdout};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::remote::Remote;
 use crate::client::Client;
 use crate::client::TreePath;
 use crate::fs::{Ino, QuotaUse, Refusal};
@@ -40,15 +40,7 @@ fn failed(path: &TreePath, failure: &Failure) -> ExitError {
         Failure::Refused(Refusal::Unsupported) => {
             ExitError::failed("cannot list quotas: the nodes run an earlier release, which has none; upgrade them")
         }
-        _ => {
-            let mut error = ExitError::call("list the quotas in", path, failure);
-            if error.exit == Exit::NotFound
-                && let Some(hint) = paths::hint(path)
-            {
-                error.message += &format!("; {hint}");
-            }
-            error
-        }
+        _ => ExitError::call("list the quotas in", path, failure),
     }
 }
 

@@ -79,10 +79,12 @@ pub async fn check_unambiguous(tree: &Client, path: &TreePath) -> CliResult {
     Ok(())
 }
 
-/// For a path that was not found. Nobody should think that a file is gone, because its path was given through a mount.
-pub fn hint(path: &TreePath) -> Option<String> {
-    let meant = in_mount(path.as_ref()).filter(|meant| meant != path)?;
-    Some(format!("did you mean {meant}?"))
+/// For the paths of a subcommand that has failed. Nobody should think that a file is gone, because its path was given
+/// through a mount.
+pub fn hint(paths: &[TreePath]) -> Option<String> {
+    let meant = paths.iter().filter_map(|path| in_mount(path.as_ref()).filter(|meant| meant != path));
+    let meant: Vec<String> = meant.map(|meant| meant.to_string()).collect();
+    (!meant.is_empty()).then(|| format!("did you mean {}?", meant.join(" and ")))
 }
 
 /// What follows the mount point in a path of this machine, if it leads into a mount of keelfs.
