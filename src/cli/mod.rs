@@ -38,7 +38,7 @@ use args::{CommandLine, Subcommand};
 use clap::{CommandFactory, FromArgMatches};
 use coordinate::{guard, lock, txn, watch};
 use error::{CliResult, Context};
-use files::{backup, contents, cp, names, quota, restore, snapshot, stat};
+use files::{backup, contents, cp, names, nightly, quota, restore, snapshot, stat, verify};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
 use node::{generate, join, keys, log, member, recover, reload, serve};
 use output::Output;
@@ -64,6 +64,11 @@ pub fn main() -> ExitCode {
             // Only a supervisor needs this code.
             if error.exit == Exit::Setup && !serves {
                 error.exit = Exit::Failed;
+            }
+            if matches!(error.exit, Exit::NotFound | Exit::Failed)
+                && let Some(hint) = remote::paths::hint(&args::tree_paths::tree_paths(&matches))
+            {
+                error.message += &format!("; {hint}");
             }
             output.error(&error);
             error.exit.into()
@@ -106,6 +111,8 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
         Subcommand::Stat(args) => block_on(stat::stat(args, output)),
         Subcommand::Backup(args) => block_on(backup::backup(args, output)),
         Subcommand::Restore(args) => block_on(restore::restore(args, output)),
+        Subcommand::Verify(args) => verify::verify(args, output),
+        Subcommand::Nightly(subcommand) => block_on(nightly::run(subcommand, output)),
         Subcommand::Snapshot(subcommand) => block_on(snapshot::run(subcommand, output)),
         Subcommand::History(args) => block_on(snapshot::history(args, output)),
         Subcommand::Ttl(args) => block_on(stat::ttl(args, output)),

@@ -68,6 +68,11 @@ lose() {
 
 reinstall() {
     lose "$1"
+    replace_disk "$1"
+}
+
+# The machine is off, and then boots from the new disk.
+replace_disk() {
     umount "/run/$1/disk"
     rm -r "/run/$1/work"
     # The mount point in it is immutable.

@@ -30,6 +30,8 @@ source "$here/databases.bash"
 source "$here/outages.bash"
 # shellcheck source=tests/machines/order.bash
 source "$here/order.bash"
+# shellcheck source=tests/machines/nightly.bash
+source "$here/nightly.bash"
 
 cd "$RECORDS"
 mapfile -t events <events

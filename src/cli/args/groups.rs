@@ -7,7 +7,7 @@ const GROUPS: [(&str, &str); 7] = [
     ("Get started", "setup invite mount umount remount cluster"),
     ("Use files without a mount", "ls read write cas cp mv rm mkdir stat ttl quota"),
     ("Coordinate machines", "lock watch txn"),
-    ("Undo and back up", "snapshot history backup restore"),
+    ("Undo and back up", "snapshot history backup nightly verify restore"),
     ("Inspect", "status top doctor check sessions locks metrics bench log"),
     ("Change the cluster", "member leave recover"),
     ("Set up step by step", "keys init join serve reload"),

@@ -13,6 +13,7 @@ pub mod groups;
 mod keys;
 mod member;
 mod mount;
+mod nightly;
 mod quota;
 mod remote;
 mod serve;
@@ -20,6 +21,7 @@ mod setup;
 mod snapshot;
 mod systemd;
 mod top;
+pub mod tree_paths;
 pub mod values;
 
 pub use backup::*;
@@ -31,6 +33,7 @@ pub use files::*;
 pub use keys::*;
 pub use member::*;
 pub use mount::*;
+pub use nightly::*;
 pub use quota::*;
 pub use remote::*;
 pub use serve::*;
@@ -109,7 +112,7 @@ pub enum Subcommand {
     /// Create a new cluster from the data of one node, when a majority of the old one is lost for good
     #[command(
         after_help = "Stop all remaining nodes first. Use the node with the highest term, and among those the one with the \
-        highest entry: it has every\nchange that any of them has.\n\n\
+        highest entry: it has every\nchange that any of them has. To get only the files out of a disk, use `keelfs backup --data`.\n\n\
         Examples:\n  keelfs recover --data /var/lib/keelfs --dry-run\n  keelfs recover --data /var/lib/keelfs"
     )]
     Recover(RecoverArgs),
@@ -160,10 +163,10 @@ pub enum Subcommand {
         keelfs doctor --data /srv/keelfs --json"
     )]
     Doctor(DoctorArgs),
-    /// Show the state of all nodes live: leader, lag, disks, rates, problems
+    /// Show the state of all nodes and mounts live: leader, lag, disks, rates, problems
     #[command(
         after_help = "In a terminal, q or Ctrl-C ends it. If the output is not a terminal, one report is printed.\n\nExamples:\n  \
-        keelfs top\n  keelfs top --json --interval 10s >> nodes.jsonl"
+        keelfs top\n  keelfs top --paths\n  keelfs top --json --interval 10s >> nodes.jsonl"
     )]
     Top(TopArgs),
     /// Compare all replicas and check their invariants: names, links, contents, locks
@@ -281,7 +284,7 @@ pub enum Subcommand {
     #[command(
         after_help = "The archive is an ordinary one, which tar extracts too. It ends with a checksum.\n\nExamples:\n  \
         keelfs backup --to full.tar\n  keelfs backup /projects --to projects.tar.zst\n  \
-        keelfs backup --since full.tar --to changes.tar"
+        keelfs backup --since full.tar --to changes.tar\n  keelfs backup --data /mnt/old-disk/var/lib/keelfs --to rescued.tar"
     )]
     Backup(BackupArgs),
     /// Load a backup or another tar archive into a new directory, or in place of an old one
@@ -292,6 +295,13 @@ pub enum Subcommand {
         keelfs restore projects.tar.zst /projects --replace\n  git archive main | keelfs restore - /src"
     )]
     Restore(RestoreArgs),
+    /// Check that archives are intact; needs no cluster
+    #[command(after_help = "Reads each archive to its end. The exit code is 75 if one cannot be restored.\n\n\
+        Examples:\n  keelfs verify full.tar\n  keelfs verify /mnt/nas/keelfs")]
+    Verify(VerifyArgs),
+    /// Make a backup each night: on, off, run
+    #[command(subcommand)]
+    Nightly(NightlyCommand),
     /// Keep the tree as it is now, and get old files back: create, schedule, list, diff, restore, delete
     #[command(subcommand)]
     Snapshot(SnapshotCommand),

@@ -1,4 +1,4 @@
-//! Questions and orders to systemd. No call waits for a job.
+//! Questions and orders to systemd. No call waits for the job of a service or a mount.
 
 use super::programs::{self, ANSWER_TIMEOUT};
 use crate::cli::error::CliResult;
@@ -31,6 +31,15 @@ pub fn disable_node() -> CliResult {
         return Ok(());
     }
     run("systemctl", &["--quiet", "disable", NODE_UNIT]).map(drop)
+}
+
+/// Now, and at each boot.
+pub fn enable(timer: &str) -> CliResult {
+    programs::run(Command::new("systemctl").args(["--quiet", "enable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
+}
+
+pub fn disable(timer: &str) -> CliResult {
+    programs::run(Command::new("systemctl").args(["--quiet", "disable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
 }
 
 pub fn node_property(name: &str) -> CliResult<String> {

@@ -1,8 +1,10 @@
 //! The checks of this machine. They may block.
 
 use super::finding::{Check, Finding};
+use crate::cli::files::nightly::{self, Health};
 use crate::cli::mount::points::check_fuse;
 use crate::fuse::kernel;
+use crate::limits::{CLIENTS_MAX, OPEN_FILES_PER_CLIENT};
 use crate::net::Keys;
 use crate::net::keys::{EXPIRY_WARNING, valid_for};
 use crate::node::{OPEN_FILES_WANTED, memory};
@@ -63,10 +65,24 @@ fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
 /// The hard limit, which a node raises its own limit to.
 pub fn open_files() -> Finding {
     let limit = getrlimit(Resource::Nofile).maximum;
-    let found = limit.map_or("no limit".into(), |files| format!("a process may open {files} files"));
+    let found = limit.map_or("no limit".into(), |files| {
+        let clients = CLIENTS_MAX.min(files as usize / OPEN_FILES_PER_CLIENT);
+        format!("a process may open {files} files, enough for {clients} clients")
+    });
     let advice =
         format!("a node needs {OPEN_FILES_WANTED}: set LimitNOFILE=524288 in its service, or raise `ulimit -Hn`");
     Check::OpenFiles.judge(limit.is_none_or(|files| files >= OPEN_FILES_WANTED), found, &advice)
+}
+
+/// `None`: this machine makes no nightly backups.
+pub fn backup() -> Option<Finding> {
+    const ADVICE: &str = "see `journalctl -u keelfs-nightly`, mend the cause, and run `keelfs nightly run`";
+    Some(match nightly::health().transpose()? {
+        Ok(Health::Good(found)) => Check::Backup.good(found),
+        Ok(Health::Bad(found)) => Check::Backup.bad(found, ADVICE),
+        Err(why) if rustix::process::geteuid().is_root() => Check::Backup.bad(why.message, ADVICE),
+        Err(why) => Check::Backup.skipped(why.message),
+    })
 }
 
 pub fn keys(directory: Option<&Path>) -> Finding {

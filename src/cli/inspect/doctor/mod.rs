@@ -67,7 +67,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (check, Box::new(move || vec![data.map_or_else(|| check.skipped(none), |data| run(&data))]))
     };
     let for_mounts = local.clone();
-    let checks: [LocalCheck; 9] = [
+    let checks: [LocalCheck; 10] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::DiskSpace, machine::disk_space),
         with_data(Check::OpenFiles, |_| machine::open_files()),
@@ -75,6 +75,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
         (Check::Mounts, Box::new(|| volumes::check().into_iter().collect())),
+        (Check::Backup, Box::new(|| machine::backup().into_iter().collect())),
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),
     ];

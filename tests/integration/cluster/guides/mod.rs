@@ -43,6 +43,12 @@ fn three_nodes_and_a_client_are_set_up_from_the_package() {
     follow("setup", 5);
 }
 
+/// Holds [B8].
+#[test]
+fn nightly_backups_survive_their_faults_and_lead_to_a_new_cluster() {
+    follow("nightly", 3);
+}
+
 #[test]
 #[ignore = "needs Podman; scripts/check --long runs it"]
 fn a_container_moves_and_loses_no_commit() {

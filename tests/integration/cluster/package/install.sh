@@ -3,5 +3,5 @@
 dpkg -i keelfs.deb
 dpkg --verify keelfs
 bash -n /usr/share/bash-completion/completions/keelfs
-systemd-analyze verify --man=no /usr/lib/systemd/system/keelfs*.service
+systemd-analyze verify --man=no /usr/lib/systemd/system/keelfs*.service /usr/lib/systemd/system/keelfs*.timer
 [ ! -e /var/lib/keelfs.pid ]

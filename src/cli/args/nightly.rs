@@ -1,0 +1,38 @@
+//! The arguments of `nightly`.
+
+use super::remote::RemoteArgs;
+use super::values;
+use clap::{Args, value_parser};
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Debug, clap::Subcommand)]
+pub enum NightlyCommand {
+    /// Let this machine back up all files each night
+    #[command(
+        after_help = "Run it as root on several machines, with the same directory: then one of them makes the backup.\n\n\
+        Example:\n  keelfs nightly on /mnt/nas/keelfs"
+    )]
+    On(NightlyArgs),
+    /// Make no further backups on this machine; the archives stay
+    #[command(after_help = "Example:\n  keelfs nightly off")]
+    Off,
+    /// Make the backup now, as the timer does, unless another machine has just made it
+    #[command(after_help = "Example:\n  keelfs nightly run")]
+    Run(RemoteArgs),
+}
+
+#[derive(Debug, Args)]
+pub struct NightlyArgs {
+    /// Where the archives go, such as a directory on a mount of another machine. It must exist
+    pub directory: PathBuf,
+    /// How many full backups stay, each with its increments
+    #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u32).range(1..=10_000))]
+    pub keep: u32,
+    /// How many increments follow a full backup
+    #[arg(long, value_name = "COUNT", default_value_t = 6, value_parser = value_parser!(u32).range(..=500))]
+    pub increments: u32,
+    /// The time between two backups, if you have changed it with `systemctl edit keelfs-nightly.timer`
+    #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = values::duration)]
+    pub every: Duration,
+}

@@ -1,0 +1,76 @@
+//! `keelfs nightly`: a backup of the whole tree into a [directory](super::series), started by a timer of systemd.
+//!
+//! Decision: the directory is the only record of which backups exist. The cluster gives only a lock. So machines with
+//! the same directory share the work, and a full cluster is still backed up.
+
+mod round;
+mod settings;
+
+pub use settings::{Health, health};
+
+use super::series::Series;
+use crate::cli::args::{NightlyArgs, NightlyCommand};
+use crate::cli::error::{CliResult, Context, ExitError};
+use crate::cli::host::manager;
+use crate::cli::output::{Output, shell_word};
+use crate::cli::remote::local::Local;
+use crate::cli::remote::{Remote, paths};
+use serde_json::json;
+use settings::Settings;
+use std::time::Duration;
+
+const TIMER: &str = "keelfs-nightly.timer";
+const ANSWER_TIME: Duration = Duration::from_secs(30);
+
+pub async fn run(subcommand: NightlyCommand, output: Output) -> CliResult {
+    if !rustix::process::geteuid().is_root() {
+        return Err(ExitError::failed("only root can manage the nightly backup: use sudo"));
+    }
+    match subcommand {
+        NightlyCommand::On(args) => turn_on(args, output).await,
+        NightlyCommand::Off => turn_off(output),
+        NightlyCommand::Run(remote) => Box::pin(round::run(&remote, output)).await,
+    }
+}
+
+async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs, output: Output) -> CliResult {
+    let what = format!("cannot keep backups in {}", directory.display());
+    let refused = |why: &str| Err(ExitError::failed(format!("{what}: {why}")));
+    if !directory.is_dir() {
+        return refused("it is no directory; mount its file system, and create it");
+    }
+    let directory = directory.canonicalize().context(|| what.clone())?;
+    if paths::in_mount(&directory).is_some() {
+        return refused("it is in keelfs, so it would be lost with the files; name a directory on another disk");
+    }
+    if let Some(point) = settings::missing_mount(&directory) {
+        return refused(&format!("{} is not mounted", point.display()));
+    }
+    // The service has no arguments, so this is the cluster that it will find.
+    let cluster = Remote::of_machine(&Local::of_package()?, None, ANSWER_TIME)?.cluster().await?;
+    Series::create(&directory)?;
+    round::check_cluster(&Series::open(&directory)?, cluster)?;
+    Settings { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) }.save()?;
+    let has_timer = manager::has_systemd();
+    if has_timer {
+        manager::enable(TIMER)?;
+    }
+    output.show(&json!({ "directory": directory.to_string_lossy(), "timer": has_timer.then_some(TIMER) }), || {
+        let directory = shell_word(&directory);
+        if has_timer {
+            format!("{TIMER} saves all files in {directory}. To make the first backup now, run `keelfs nightly run`")
+        } else {
+            format!(
+                "{directory} is ready. This machine has no systemd, so let cron run `keelfs nightly run` each night"
+            )
+        }
+    })
+}
+
+fn turn_off(output: Output) -> CliResult {
+    if manager::has_systemd() {
+        manager::disable(TIMER)?;
+    }
+    Settings::remove()?;
+    output.show(&json!({ "directory": null }), || "this machine makes no nightly backups".into())
+}
