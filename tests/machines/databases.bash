@@ -1,5 +1,5 @@
 # PostgreSQL and InfluxDB from Debian, as listed units with their data on keelfs. stubborn.bash checks them like its own services.
-# shellcheck shell=bash disable=SC2154 # run.bash sources the files that set the variables
+# shellcheck shell=bash disable=SC2034,SC2154 # run.bash sources the files that share the variables
 
 # run_databases MACHINE
 run_databases() {

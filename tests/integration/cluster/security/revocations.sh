@@ -49,12 +49,8 @@ keelfs keys client "$authority" by-hand --path /app
 keelfs invite --list --authority "$authority" | grep -E '^by-hand +client +/app'
 
 # A revocation that reaches no node is a failure, also if the command knows no cluster.
-(
-    unset KEELFS_NODES
-    cd by-hand
-    exits_with 5 keelfs invite --revoke by-hand --authority "../$authority" 2>said
-    has_said 'no node has the revocation'
-)
+exits_with 5 env --unset KEELFS_NODES --chdir by-hand keelfs invite --revoke by-hand --authority "../$authority" 2>said
+has_said 'no node has the revocation'
 keelfs invite --revoke by-hand --authority "$authority"
 is_refused by-hand "$NODE1"
 

@@ -2,7 +2,7 @@
 
 # with_journal DATABASE SQL: runs the statements, and is killed, so that the journal stays.
 with_journal() {
-    exits_with 137 sqlite3 "$1" 'pragma journal_mode = wal' "$2" '.shell kill -KILL $PPID'
+    exits_with 137 sqlite3 "$1" 'pragma journal_mode = wal' "$2" ".shell kill -KILL \$PPID"
     test -s "$1-wal"
 }
 
@@ -11,10 +11,8 @@ insert() {
 }
 
 mkdir -p mnt1/app/{photos,pg/pg_wal,level}
-cd mnt1/app
-with_journal db "create table rows(data); $(insert 100)"
-touch photos/{cat,dog} pg/{PG_VERSION,pg_wal/0001} level/{CURRENT,000003.log} notes-journal
-cd ../..
+with_journal mnt1/app/db "create table rows(data); $(insert 100)"
+touch mnt1/app/{photos/{cat,dog},pg/{PG_VERSION,pg_wal/0001},level/{CURRENT,000003.log},notes-journal}
 keelfs snapshot create s
 
 # The databases go on, and delete their journals. Then somebody deletes other files.
