@@ -13,7 +13,15 @@ const SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
 /// SQLite's index of the journal. It has no data of its own.
 const INDEX_SUFFIX: &str = "-shm";
 
-/// Looks at the live tree.
+/// Which names count as the directories of journals.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Names {
+    All,
+    /// Not those that show no database beside them, such as `wal`: any directory may have such a name.
+    Certain,
+}
+
+/// Looks at one tree.
 pub struct Journals<'a> {
     client: &'a Client,
     found: HashMap<Vec<u8>, Option<Attributes>>,
@@ -36,6 +44,11 @@ impl<'a> Journals<'a> {
         Journals { client, found, listed: Some(top.clone()) }
     }
 
+    /// This file will be at this path.
+    pub fn assume(&mut self, path: &TreePath, file: Attributes) {
+        self.found.insert(path.as_bytes().into(), Some(file));
+    }
+
     /// Why a regular file from the entry `since` must not be put at this path: it is the journal of a database in one
     /// file, or such a database.
     pub async fn conflict_of_file(&mut self, path: &TreePath, since: LogIndex) -> Result<Option<String>, Failure> {
@@ -47,19 +60,27 @@ impl<'a> Journals<'a> {
                 return Ok(Some(format!("it is a journal of the database {database}, which still exists")));
             }
         }
+        let journal = self.journal_of(path, since).await?;
+        Ok(journal.map(|journal| format!("it is a database, and its newer journal {journal} still exists")))
+    }
+
+    /// The journal of a database in one file, if it has data from after the entry `since`.
+    pub async fn journal_of(&mut self, database: &TreePath, since: LogIndex) -> Result<Option<TreePath>, Failure> {
+        let Some((directory, name)) = database.split() else { return Ok(None) };
         for journal in SUFFIXES.map(|suffix| directory.join(&[name, suffix.as_bytes()].concat())) {
             if self.file(&journal).await?.is_some_and(|found| found.size > 0 && found.version > since) {
-                return Ok(Some(format!("it is a database, and its newer journal {journal} still exists")));
+                return Ok(Some(journal));
             }
         }
         Ok(None)
     }
 
     /// Why nothing old must be put at this path: it is in the journal of a database that has a directory.
-    pub async fn conflict_of_directory(&mut self, path: &TreePath) -> Result<Option<String>, Failure> {
+    pub async fn conflict_of_directory(&mut self, path: &TreePath, names: Names) -> Result<Option<String>, Failure> {
         let mut at = path.clone();
         while let Some((directory, name)) = at.split() {
             if let Some(marker) = str::from_utf8(name).ok().and_then(marker_beside)
+                && (names == Names::All || marker.as_bytes() != name)
                 && self.find(&directory.join(marker.as_bytes())).await?.is_some()
             {
                 return Ok(Some(format!(

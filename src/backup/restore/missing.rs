@@ -1,7 +1,7 @@
 //! Chooses the names of a snapshot that come back if only the missing ones are wanted.
 
 use super::effects::{Comparison, Tree, list, parent_of};
-use super::journals::Journals;
+use super::journals::{Journals, Names};
 use crate::client::{Client, Result, TreePath};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
 use crate::volume::{Failure, ask};
@@ -42,7 +42,7 @@ impl Missing {
                 continue;
             }
             let whole = top.join(path);
-            let mut conflict = journals.conflict_of_directory(&whole).await?;
+            let mut conflict = journals.conflict_of_directory(&whole, Names::All).await?;
             if conflict.is_none() && source.kind == FileKind::File {
                 conflict = journals.conflict_of_file(&whole, since.unwrap_or_default()).await?;
             }
@@ -64,14 +64,17 @@ impl Missing {
                 None => missing.is_mixed = true,
             }
         }
-        if since.is_some() {
-            missing.find_originals(client).await?;
+        if let Some(since) = since {
+            let newer = missing.find_originals(client, since).await?;
+            missing.keep_journals_from(&newer, journals, top, since).await?;
         }
         Ok(missing)
     }
 
-    /// The original of a file may have changed since, and its other names may be outside the target.
-    async fn find_originals(&mut self, client: &Client) -> Result<(), Failure> {
+    /// The other names of a file may be outside the target. Returns the live files that have changed since the snapshot,
+    /// by their inodes in the snapshot.
+    async fn find_originals(&mut self, client: &Client, since: LogIndex) -> Result<HashMap<Ino, Attributes>, Failure> {
+        let mut newer = HashMap::new();
         for source in self.restored.values().filter(|source| has_links(source)) {
             if self.links.contains_key(&source.ino) {
                 continue;
@@ -79,9 +82,38 @@ impl Missing {
             match client.ask(ask::attributes(source.ino.live())).await {
                 Ok(original) if original.nlink > 0 => {
                     self.links.insert(source.ino, original.ino);
+                    newer.extend((original.version > since).then_some((source.ino, original)));
                 }
                 Ok(_) | Err(Failure::Refused(Refusal::NoSuchInode | Refusal::NotPermitted)) => {}
                 Err(failure) => return Err(failure),
+            }
+        }
+        Ok(newer)
+    }
+
+    /// A database that comes back as a link to a newer file still exists, and so does such a journal.
+    async fn keep_journals_from(
+        &mut self,
+        newer: &HashMap<Ino, Attributes>,
+        mut journals: Journals<'_>,
+        top: &TreePath,
+        since: LogIndex,
+    ) -> Result<(), Failure> {
+        if newer.is_empty() {
+            return Ok(());
+        }
+        self.is_mixed |= self.restored.len() > 1;
+        let mut copies = Vec::new();
+        for (path, source) in self.restored.iter().filter(|(_, source)| source.kind == FileKind::File) {
+            match newer.get(&source.ino) {
+                Some(original) => journals.assume(&top.join(path), *original),
+                None => copies.push(path.clone()),
+            }
+        }
+        for path in copies {
+            if let Some(why) = journals.conflict_of_file(&top.join(&path), since).await? {
+                self.restored.remove(&path);
+                self.left_out.push((top.join(&path), why));
             }
         }
         Ok(())

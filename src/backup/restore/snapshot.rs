@@ -3,7 +3,7 @@
 //! Decision: a restore copies, and never rolls back. So versions, inode numbers and fencing tokens keep rising.
 
 use super::effects::{Comparison, Effect, EffectKind, Tree, list, of_replacement};
-use super::journals::Journals;
+use super::journals::{Journals, Names};
 use super::missing::{Missing, Target};
 use super::staging::{Observer, Plan, Staging};
 use super::steps::Steps;
@@ -57,6 +57,8 @@ pub struct Restore {
     plan: Option<Plan>,
     /// Set if what exists is kept.
     pub missing: Option<Missing>,
+    /// Set if the source is a database that has this journal in the snapshot.
+    journal: Option<TreePath>,
     /// See [`Plan::former_place`].
     pub former_place: FormerPlace,
 }
@@ -108,10 +110,14 @@ impl Snapshot {
         match &plan {
             _ if existing == Existing::Keep => {}
             Some(plan) => check_directory(plan, (from, to), existing, options).map_err(failed)?,
-            None => {
-                check_file(&live, (source, found), (from, to), existing, options).await.map_err(failed)?;
-                check_journals(&live, source, to, since, options).await.map_err(failed)?;
-            }
+            None => check_file(&live, (source, found), (from, to), existing, options).await.map_err(failed)?,
+        }
+        if existing != Existing::Keep {
+            check_journals(&live, source, to, since, options).await.map_err(failed)?;
+        }
+        let mut journal = None;
+        if source.kind == FileKind::File {
+            journal = Journals::new(&self.client).journal_of(from, LogIndex(0)).await.map_err(unreadable)?;
         }
         let names = list(&live, Some(source)).await.map_err(unreadable)?;
         let mut missing = None;
@@ -122,16 +128,36 @@ impl Snapshot {
         let mut former_place = plan.as_ref().map(|plan| plan.former_place(from == to)).unwrap_or_default();
         former_place.within.extend(found.map(|found| found.ino));
         former_place.within.extend(since.map(|_| source.ino.live()));
-        Ok(Restore { live, origin, to: to.clone(), source, found, existing, names, plan, missing, former_place })
+        Ok(Restore {
+            live,
+            origin,
+            to: to.clone(),
+            source,
+            found,
+            existing,
+            names,
+            plan,
+            missing,
+            journal,
+            former_place,
+        })
     }
 }
 
 impl Restore {
     /// What the user must know of the result.
     pub fn warnings(&self, options: &OptionNames) -> Vec<String> {
-        let Some(Missing { left_out, is_mixed, .. }) = &self.missing else { return Vec::new() };
+        let mut warnings = Vec::new();
+        if let Some(journal) = self.journal.as_ref().filter(|_| self.count() > 0) {
+            warnings.push(format!(
+                "the snapshot also has the journal {journal}, without which this database may lack commits or be \
+                 damaged: restore their whole directory, for example to a new path with {}",
+                options.to
+            ));
+        }
+        let Some(Missing { left_out, is_mixed, .. }) = &self.missing else { return warnings };
         let shown = left_out.iter().take(LEFT_OUT_SHOWN_MAX);
-        let mut warnings: Vec<_> = shown.map(|(path, why)| format!("{path} is left out: {why}")).collect();
+        warnings.extend(shown.map(|(path, why)| format!("{path} is left out: {why}")));
         if left_out.len() > LEFT_OUT_SHOWN_MAX {
             warnings.push(format!("{} more names are left out", left_out.len() - LEFT_OUT_SHOWN_MAX));
         }
@@ -312,15 +338,16 @@ async fn check_journals(
     since: Option<LogIndex>,
     options: &OptionNames,
 ) -> Result {
-    if source.kind != FileKind::File {
-        return Ok(());
+    let mut journals = Journals::new(live);
+    let mut conflict = journals.conflict_of_directory(to, Names::Certain).await?;
+    if conflict.is_none() && source.kind == FileKind::File {
+        conflict = journals.conflict_of_file(to, since.unwrap_or_default()).await?;
     }
-    let Some(conflict) = Journals::new(live).conflict_of_file(to, since.unwrap_or_default()).await? else {
-        return Ok(());
-    };
+    let Some(conflict) = conflict else { return Ok(()) };
     Err(Error::other(format!(
-        "{conflict}. Restore both together: their whole directory with {}, or after you have deleted both, with {}",
-        options.replace, options.missing
+        "{conflict}. Restore the whole directory of the database with {}. If this is no database, choose another name \
+         with {}",
+        options.replace, options.to
     )))
 }
 

@@ -23,6 +23,10 @@ rm -r mnt1/app/{photos,notes-journal}
 # A journal does not come back beside its database, neither alone nor with its directory.
 refused 'journal of the database /app/db' keelfs snapshot restore s /app/db-wal
 says 'is left out' keelfs snapshot restore s /app/db-wal --missing
+for journal in pg/pg_wal pg/pg_wal/0001 level/000003.log; do
+    refused 'journal of the database' keelfs snapshot restore s "/app/$journal" --replace
+done
+says 'also has the journal /app/db-wal' keelfs snapshot restore s /app/db --to /alone
 keelfs snapshot restore s /app --missing >printed 2>said
 is 'appear /app/notes-journal appear /app/photos appear /app/photos/cat appear /app/photos/dog' on_one_line grep ^appear printed
 for journal in db-wal db-shm pg/pg_wal/0001 level/000003.log; do
@@ -44,6 +48,16 @@ rm -r mnt1/app/{db-*,pg}
 keelfs snapshot restore s /app --missing
 test -e mnt1/app/pg/pg_wal/0001
 is 100 sqlite3 mnt1/app/db 'select count(*) from rows'
+
+# A database also still exists if only a hard link of it is left.
+mkdir mnt1/linked
+with_journal mnt1/linked/db "create table rows(data); $(insert 1)"
+ln mnt1/linked/db mnt1/survivor
+keelfs snapshot create one-row
+sqlite3 mnt1/linked/db "$(insert 999)"
+rm -r mnt1/linked
+says '/linked/db-wal is left out' keelfs snapshot restore one-row /linked --missing
+is 1000 sqlite3 mnt1/linked/db 'select count(*) from rows'
 
 # Hard links stay one file: those that were all deleted, and those of which one is left, even elsewhere.
 mkdir -p mnt1/links/{a,b} mnt1/outside
