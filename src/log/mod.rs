@@ -55,6 +55,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
+use tracing::subscriber::NoSubscriber;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -147,6 +148,17 @@ impl Log {
     ) -> Result<Log, StorageError> {
         let (memory, tail) = recovery::recover(&*disk, &options, fetch)?;
         Log::start(disk, options, memory, tail)
+    }
+
+    /// Open a log only to read it. Also returns whether it ends in a torn write, which is left out.
+    pub fn inspect(disk: ReadOnlyDisk, options: Options) -> Result<(Log, bool), StorageError> {
+        let disk = Arc::new(disk);
+        let newest_cut =
+            || disk.list().unwrap_or_default().iter().filter_map(|name| recovery::torn_position(name)).max();
+        let before = newest_cut();
+        // The repairs stay in memory, so their messages would be untrue.
+        let log = tracing::subscriber::with_default(NoSubscriber::new(), || Log::open_on(disk.clone(), options))?;
+        Ok((log, newest_cut() != before))
     }
 
     /// Open what is left of a log that is too damaged to be opened, only to read it. Also returns the damage.

@@ -14,13 +14,14 @@ use keelfs_log::disk::read_only::ReadOnlyDisk;
 use keelfs_log::{Entry, Log, Options, StorageError, Threading};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 
 /// The newest state of a stopped node, and the data of its files.
 pub struct StoredTree {
     pub state: State,
     /// Why the state may lack changes that the node has had. Damaged data of files shows only when it is read.
     pub damage: Vec<String>,
+    /// The log ends in an incomplete write, as after a crash. A disk that has lost the end of the log looks the same.
+    pub is_torn: bool,
     log: Log,
 }
 
@@ -28,8 +29,9 @@ impl StoredTree {
     /// `directory` is that of the log. No node may use it meanwhile.
     pub fn open(directory: &Path) -> io::Result<StoredTree> {
         let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
-        let opened = Log::open_on(Arc::new(ReadOnlyDisk::open(directory)?), options.clone()).map_err(io_error);
-        let refusal = match opened.and_then(|log| StoredTree::replay(log, Vec::new())) {
+        let opened = Log::inspect(ReadOnlyDisk::open(directory)?, options.clone()).map_err(io_error);
+        let replay = |(log, is_torn)| Ok(StoredTree { is_torn, ..StoredTree::replay(log, Vec::new())? });
+        let refusal = match opened.and_then(replay) {
             Err(error) if is_damage(&error) => error.to_string(),
             result => return result,
         };
@@ -55,7 +57,7 @@ impl StoredTree {
                 }
             }
         }
-        Ok(StoredTree { state, damage, log })
+        Ok(StoredTree { state, damage, is_torn: false, log })
     }
 
     /// Up to `length` bytes of a file from `offset`. Fails if any of them is damaged.

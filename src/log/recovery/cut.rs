@@ -100,7 +100,7 @@ fn keep_copy(disk: &dyn Disk, name: &str, bytes: &[u8]) -> Result<(), StorageErr
 }
 
 /// Segment and offset in the name of a copy; `None` for other files.
-fn torn_position(name: &str) -> Option<(u32, u64)> {
+pub fn torn_position(name: &str) -> Option<(u32, u64)> {
     let (segment, offset) = name.strip_prefix("torn-")?.split_once('-')?;
     Some((segment.parse().ok()?, offset.parse().ok()?))
 }

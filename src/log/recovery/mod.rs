@@ -28,6 +28,7 @@ mod replay;
 mod salvage;
 mod tail;
 
+pub use cut::torn_position;
 pub use replay::FetchEntries;
 pub use salvage::salvage;
 

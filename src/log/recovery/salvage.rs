@@ -2,6 +2,7 @@
 //! may run on the result.
 
 use std::collections::BTreeMap;
+use std::io;
 
 use super::open_segment;
 use super::replay::Replay;
@@ -9,8 +10,9 @@ use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::memory::queue::Memory;
 use crate::options::Options;
+use crate::segment::format::{HEADER_BYTES, SegmentHeader};
 use crate::segment::seal::readable_rows;
-use crate::segment::segment_sequence;
+use crate::segment::{segment_name, segment_sequence};
 use crate::snapshots::file::newest_snapshot;
 use crate::writer::Tail;
 use crate::writer::create::create_segment;
@@ -26,7 +28,12 @@ pub fn salvage(
     sequences.sort_unstable();
     let (mut replay, mut segments) = (Replay::default(), BTreeMap::new());
     for sequence in &sequences {
-        match open_segment(disk, *sequence).and_then(|segment| Ok((readable_rows(&segment)?, segment))) {
+        let opened = open_segment(disk, *sequence).or_else(|error| {
+            damage.push(error);
+            fill_up(disk, *sequence).map_err(|e| disk.io_error("read", &segment_name(*sequence), e))?;
+            open_segment(disk, *sequence)
+        });
+        match opened.and_then(|segment| Ok((readable_rows(&segment)?, segment))) {
             Ok((rows, segment)) => {
                 replay.apply(&rows);
                 segments.insert(*sequence, segment);
@@ -34,6 +41,7 @@ pub fn salvage(
             Err(error) => damage.push(error),
         }
     }
+    damage.dedup_by_key(|error| error.to_string());
     let (index, recorded, unusable) = replay.into_salvaged_index(newest_snapshot(disk)?);
     if let Some(unusable) = unusable {
         let what = format!("this entry is missing, so the later ones up to {} cannot be used", unusable.end());
@@ -45,4 +53,11 @@ pub fn salvage(
     segments.insert(sequence, segment.clone());
     let tail = Tail { segment, end, marked: end, controls: 1, rows: Vec::new(), recorded };
     Ok((Memory::new(index, segments, sequence, options), tail))
+}
+
+/// Give a truncated segment its length again. The checksums of its records tell what is left.
+fn fill_up(disk: &dyn Disk, sequence: u32) -> io::Result<()> {
+    let (file, mut header) = (disk.open(&segment_name(sequence))?, [0; HEADER_BYTES]);
+    file.read_at(0, &mut header)?;
+    SegmentHeader::decode(&header).map_or(Ok(()), |header| file.preallocate(header.bytes))
 }

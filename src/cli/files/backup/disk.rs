@@ -47,7 +47,7 @@ impl Disk {
         if tree.state.applied() == LogIndex(0) {
             return Err(match tree.damage.first() {
                 Some(damage) => refused(Exit::Damaged, &format!("the names of the files are lost: {damage}")),
-                None => refused(Exit::Failed, "the node has never received any data"),
+                None => refused(Exit::Failed, "its log is empty: the node has never received data, or the log is lost"),
             });
         }
         Ok(Disk { directory, tree: Arc::new(tree), _lock })
@@ -86,7 +86,10 @@ impl Disk {
 
     pub fn details(&self, saved: &Saved) -> Value {
         let files: Value = saved.omitted.damaged.iter().map(|path| with_path(path, json!({}))).collect();
-        json!({ "node": self.directory.node, "changed": self.time(), "damage": self.tree.damage, "damaged_files": files })
+        json!({
+            "node": self.directory.node, "changed": self.time(), "torn": self.tree.is_torn, "damage": self.tree.damage,
+            "damaged_files": files,
+        })
     }
 
     /// Tell how recent the data is. Fails if the archive lacks something.
@@ -96,11 +99,19 @@ impl Disk {
             "the data of node {node} ends at entry {entry}, from {}; other nodes may have later changes",
             self.time()
         ));
+        if self.tree.is_torn {
+            warn(
+                "its log ends in an incomplete write. After a crash, that loses nothing. If the node was stopped in \
+                 order, or has worked after that time, the disk has lost the later changes",
+            );
+        }
         self.tree.damage.iter().for_each(|damage| warn(damage));
         saved.omitted.damaged.iter().for_each(|path| warn(&format!("damaged: {path}")));
         let mut lacks = Vec::new();
         if let files @ 1.. = saved.omitted.damaged.len() {
-            lacks.push(format!("lacks {files} damaged files; their intact parts are in it as NAME{DAMAGED_SUFFIX}"));
+            lacks.push(format!(
+                "lacks damaged files ({files}); any intact parts of them are in it as NAME{DAMAGED_SUFFIX}"
+            ));
         }
         if !self.tree.damage.is_empty() {
             lacks.push(format!("may lack changes that the node had after entry {entry}"));
