@@ -17,9 +17,9 @@ pub enum NightlyCommand {
     /// Make no further backups on this machine; the archives stay
     #[command(after_help = "Example:\n  keelfs nightly off")]
     Off,
-    /// Make the backup now, as the timer does, unless another machine has just made it
+    /// Make a backup now
     #[command(after_help = "Example:\n  keelfs nightly run")]
-    Run(RemoteArgs),
+    Run(NightlyRunArgs),
 }
 
 #[derive(Debug, Args)]
@@ -35,4 +35,13 @@ pub struct NightlyArgs {
     /// The time between two backups, if you have changed it with `systemctl edit keelfs-nightly.timer`
     #[arg(long, value_name = "DURATION", default_value = "1d", value_parser = values::duration)]
     pub every: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct NightlyRunArgs {
+    /// As the timer does: make none if another machine has just made one
+    #[arg(long)]
+    pub if_due: bool,
+    #[command(flatten)]
+    pub remote: RemoteArgs,
 }

@@ -29,7 +29,7 @@ pub async fn run(subcommand: NightlyCommand, output: Output) -> CliResult {
     match subcommand {
         NightlyCommand::On(args) => turn_on(args, output).await,
         NightlyCommand::Off => turn_off(output),
-        NightlyCommand::Run(remote) => Box::pin(round::run(&remote, output)).await,
+        NightlyCommand::Run(args) => Box::pin(round::run(&args, output)).await,
     }
 }
 
@@ -43,11 +43,15 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     if paths::in_mount(&directory).is_some() {
         return refused("it is in keelfs, so it would be lost with the files; name a directory on another disk");
     }
+    let local = Local::of_package()?;
+    if local.data.canonicalize().is_ok_and(|data| directory.starts_with(data)) {
+        return refused("it is in the data directory of this node; name a directory on another disk");
+    }
     if let Some(point) = settings::missing_mount(&directory) {
         return refused(&format!("{} is not mounted", point.display()));
     }
     // The service has no arguments, so this is the cluster that it will find.
-    let cluster = Remote::of_machine(&Local::of_package()?, None, ANSWER_TIME)?.cluster().await?;
+    let cluster = Remote::of_machine(&local, None, ANSWER_TIME)?.cluster().await?;
     Series::create(&directory)?;
     round::check_cluster(&Series::open(&directory)?, cluster)?;
     Settings { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) }.save()?;
@@ -61,7 +65,7 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
             format!("{TIMER} saves all files in {directory}. To make the first backup now, run `keelfs nightly run`")
         } else {
             format!(
-                "{directory} is ready. This machine has no systemd, so let cron run `keelfs nightly run` each night"
+                "{directory} is ready. This machine has no systemd, so let cron run `keelfs nightly run --if-due` each night"
             )
         }
     })

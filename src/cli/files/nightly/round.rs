@@ -2,7 +2,7 @@
 
 use super::settings::{LastRun, Settings};
 use crate::archive::{Compression, Start};
-use crate::cli::args::{RemoteArgs, Since};
+use crate::cli::args::{NightlyRunArgs, Since};
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::files::backup::{self, Destination, Job, start_of};
 use crate::cli::files::series::{Archive, Series, misplaced};
@@ -25,36 +25,37 @@ struct Done {
     deleted: usize,
 }
 
-pub async fn run(remote: &RemoteArgs, output: Output) -> CliResult {
+pub async fn run(args: &NightlyRunArgs, output: Output) -> CliResult {
     let Some(settings) = Settings::load()? else {
         return Err(ExitError::failed("the nightly backup is off on this machine: see `keelfs nightly on --help`"));
     };
     let mut last_run = LastRun::load();
-    let done = with_lock(remote, &settings, &mut last_run).await;
+    let done = with_lock(args, &settings, &mut last_run).await;
     last_run.failure = done.as_ref().err().map(|error| error.message.clone());
     let recorded = last_run.save();
     let Done { newest, is_own, deleted } = done?;
     recorded?;
     output.show(&json!({ "archive": newest.to_string_lossy(), "made": is_own, "deleted": deleted }), || {
         match (is_own, deleted) {
-            (false, _) => format!("another machine has made {}", newest.display()),
+            (false, _) => format!("no backup is due after {}", newest.display()),
             (true, 0) => format!("saved and verified {}", newest.display()),
             (true, _) => format!("saved and verified {}; deleted {deleted} old archives", newest.display()),
         }
     })
 }
 
-async fn with_lock(remote: &RemoteArgs, settings: &Settings, last_run: &mut LastRun) -> CliResult<Done> {
+async fn with_lock(args: &NightlyRunArgs, settings: &Settings, last_run: &mut LastRun) -> CliResult<Done> {
     // A machine whose directory hangs must not keep the others waiting.
     Series::open(&settings.directory)?;
-    let remote = Remote::new(remote)?;
+    let remote = Remote::new(&args.remote)?;
     let work = async |tree: &crate::client::Client| {
         let lock = tree.lock_root().await?;
-        let done = Round { remote: &remote, settings, lock: &lock }.run(last_run).await;
+        let done = Round { remote: &remote, settings, lock: &lock }.run(last_run, args.if_due).await;
         lock.unlock().await;
-        done
+        // As an error of the tree, a full directory would get the advice for a full cluster.
+        Ok(done)
     };
-    remote.with_all_nodes(work).await
+    remote.with_all_nodes(work).await?
 }
 
 struct Round<'a> {
@@ -64,11 +65,12 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    async fn run(&self, last_run: &mut LastRun) -> CliResult<Done> {
+    async fn run(&self, last_run: &mut LastRun, if_due: bool) -> CliResult<Done> {
         let mut series = Series::open(&self.settings.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
         if let Some(newest) = series.archives.last()
+            && if_due
             && last_run.archive.as_ref() != Some(&newest.path)
             && self.is_recent(newest)
         {

@@ -1,6 +1,7 @@
 //! What this machine knows of its nightly backup: the settings, the last run, and whether both are well.
 
 use crate::cli::error::{CliResult, Context};
+use crate::cli::files::backup::start_of;
 use crate::cli::files::series::Series;
 use crate::cli::host::fstab::{FSTAB, Line};
 use crate::durable;
@@ -99,6 +100,9 @@ pub fn health() -> CliResult<Option<Health>> {
     let directory = settings.directory.display();
     let (since, found) = match series.archives.last() {
         Some(newest) => {
+            if let Err(why) = start_of(&newest.path) {
+                return Ok(Some(Health::Bad(format!("{} is unusable: {why}", newest.path.display()))));
+            }
             let time = humantime::format_rfc3339_seconds(newest.time);
             (newest.time, format!("the newest backup in {directory} is from {time}"))
         }

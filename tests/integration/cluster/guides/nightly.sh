@@ -38,6 +38,7 @@ ssh keel1 keelfs snapshot schedule hourly --every 1h --keep 24
 
 refused 'is off' ssh keel1 keelfs nightly run
 refused '/mnt/nas is not mounted' ssh keel1 keelfs nightly on /mnt/nas
+refused 'data directory' ssh keel1 keelfs nightly on /var/lib/keelfs
 refused 'it is in keelfs' ssh keel1 keelfs nightly on /srv/shared
 for machine in keel1 keel2 keel3; do
     connect_nas "$machine"
@@ -47,20 +48,20 @@ doctor_finds 'good .*no backup yet'
 
 # The machines make one backup together.
 for machine in keel1 keel2 keel3; do
-    ssh "$machine" keelfs nightly run >"$machine.said" &
+    ssh "$machine" keelfs nightly run --if-due >"$machine.said" &
     pids+=($!)
 done
 for pid in "${pids[@]}"; do
     wait "$pid"
 done
-cat keel?.said | is 2 grep -c 'another machine has made'
+cat keel?.said | is 2 grep -c 'no backup is due'
 has_archives 1-full
 run_example 2
+has_archives '1-full 2-changes'
 doctor_finds 'good .*the newest backup'
 
 # --- old backups
 
-# From here on, each run is due.
 rm nas/keelfs/*.zst
 for machine in keel1 keel2; do
     ssh "$machine" keelfs nightly on $backups --keep 2 --increments 1 --every 1s
@@ -83,11 +84,12 @@ refused 'not mounted' ssh keel1 keelfs nightly run
 is '' ssh keel1 ls $backups
 doctor_finds '.*has failed'
 ssh keel1 "mount -t tmpfs -o size=1M tmpfs /mnt/nas && cp -a $PWD/nas/keelfs /mnt/nas"
-ssh keel1 'head -c 2M /dev/urandom >/srv/shared/large'
+ssh keel1 'keelfs snapshot create manual && head -c 2M /dev/urandom >/srv/shared/medium'
 refused 'no space left' ssh keel1 keelfs nightly run
+no_match snapshot said
 doctor_finds '.*no space left'
 ssh keel1 diff -r "$PWD/nas" /mnt/nas
-ssh keel1 'rm /srv/shared/large && umount /mnt/nas'
+ssh keel1 'rm /srv/shared/medium && umount /mnt/nas'
 connect_nas keel1
 
 # Nothing is deleted for the sake of a chain whose full backup has lost its end.
