@@ -61,7 +61,7 @@ fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output
     };
     output.show(&json!({ "keys": dir.to_string_lossy(), "name": name, "role": role.to_string(), "days": days }), || {
         format!(
-            "{shown} contains the keys of a {role}, valid for ten years. Copy it there over a secure connection, then: {then}"
+            "{shown} contains the keys of a {role}, named {name} and valid for ten years. Copy it there over a secure connection, then: {then}"
         )
     })
 }

@@ -101,7 +101,7 @@ fn report(overview: &Overview) -> Vec<Line> {
     };
     let mut lines = vec![Line { text: overview.summary.clone(), colour }, Line::plain(work(overview)), Line::plain("")];
     let tables = match &overview.paths {
-        Some(paths) if paths.is_empty() => "no file is being changed".into(),
+        Some(paths) if paths.is_empty() => "no changes are known: there are none, or the key is limited".into(),
         Some(paths) => table_of_paths(paths),
         None if overview.clients.is_empty() => table(overview),
         None => format!("{}\n\n{}", table(overview), table_of_clients(&overview.clients)),

@@ -30,5 +30,5 @@ keelfs status 2>&1 | no_match remount
 keelfs keys client cluster/keys/authority limited --path /app
 for flags in --timeout=1min --paths; do
     says healthy keelfs top $flags --tls limited
-    no_match -e busy -e log said
+    no_match -e busy -e /app said
 done
