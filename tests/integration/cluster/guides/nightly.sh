@@ -108,7 +108,7 @@ ssh keel1 'systemctl stop keelfs && keelfs umount --lazy /srv/shared'
 soon says 'saved and verified' ssh keel2 keelfs nightly run
 night keel2
 for machine in keel2 keel3; do
-    ssh "$machine" 'keelfs umount /srv/shared && systemctl stop keelfs'
+    ssh "$machine" 'systemctl stop keelfs && keelfs umount --lazy /srv/shared'
 done
 rm -r keel?/lib/keelfs keel?/etc/keelfs/keys keel1/etc/keelfs/authority
 nodes 3
