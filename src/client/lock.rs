@@ -149,8 +149,8 @@ impl Client {
 
     /// Lock the root directory, and wait for it. That needs no file, and so no space. It excludes no program, because
     /// the kernel does not pass on the locks of directories.
-    pub(crate) async fn lock_root(&self) -> Result<Lock> {
-        self.lock("/", LockOptions { is_of_root: true, ..LockOptions::new() }).await
+    pub(crate) async fn lock_root(&self, wait: Duration) -> Result<Lock> {
+        self.lock("/", LockOptions { is_of_root: true, ..LockOptions::new().wait(wait) }).await
     }
 
     async fn lock_path(&self, path: &TreePath, options: LockOptions) -> Result<Lock> {

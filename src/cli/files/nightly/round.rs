@@ -14,13 +14,16 @@ use crate::net::lineage;
 use serde_json::json;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 use uuid::Uuid;
+
+/// How long another machine may take for its backup. Its service ends earlier.
+const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// What a run has done.
 struct Done {
     newest: PathBuf,
-    /// If not, another machine has made it.
+    /// This run has made it. If not, no backup was due.
     is_own: bool,
     deleted: usize,
 }
@@ -49,7 +52,7 @@ async fn with_lock(args: &NightlyRunArgs, settings: &Settings, last_run: &mut La
     Series::open(&settings.directory)?;
     let remote = Remote::new(&args.remote)?;
     let work = async |tree: &crate::client::Client| {
-        let lock = tree.lock_root().await?;
+        let lock = tree.lock_root(LOCK_WAIT).await?;
         let done = Round { remote: &remote, settings, lock: &lock }.run(last_run, args.if_due).await;
         lock.unlock().await;
         // As an error of the tree, a full directory would get the advice for a full cluster.
