@@ -270,12 +270,13 @@ fn no_option_takes_a_secret() {
     let alone = [
         "init", "serve", "join", "leave", "mount", "umount", "status", "check", "bench", "log", "read", "write", "cas",
         "rm", "ls", "mkdir", "mv", "stat", "ttl", "recover", "sessions", "locks", "doctor", "top", "metrics", "cp",
-        "backup", "restore", "quota",
+        "backup", "restore", "verify", "quota",
     ];
     let mut all: Vec<Vec<&str>> = alone.iter().map(|subcommand| vec![*subcommand]).collect();
     all.extend(of("cluster", &["start", "status", "kill", "restart", "stop", "destroy"]));
     all.extend(of("member", &["list", "add", "remove", "promote", "replace", "move"]));
     all.extend(of("keys", &["create", "node", "client", "revoke"]));
+    all.extend(of("nightly", &["on", "off", "run"]));
     for mut words in all {
         words.push("--help");
         let text = String::from_utf8(keelfs(&here, &words).stdout).unwrap();

@@ -16,8 +16,9 @@ const INDEX_SUFFIX: &str = "-shm";
 /// Which names count as the directories of journals.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Names {
+    /// Also `wal` and `appendonlydir`, which an ordinary directory may be called too.
     All,
-    /// Not those that show no database beside them, such as `wal`: any directory may have such a name.
+    /// Only those that have a file of their database beside them.
     Certain,
 }
 

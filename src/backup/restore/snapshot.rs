@@ -67,8 +67,8 @@ impl Snapshot {
     /// Put a file or a directory of this snapshot into the live tree, and return the number of its names. It appears in
     /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be left.
     ///
-    /// A database and its journal are restored only together. With [`RestoreOptions::missing`], a journal is left out
-    /// if its database still exists, and the reverse.
+    /// An old journal is never put beside its database, nor an old database beside a newer journal. That is an error,
+    /// or with [`RestoreOptions::missing`], the file is left out.
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
         let parsed = |path: &Path| {
             TreePath::new(path.as_os_str().as_bytes()).map_err(|error| error.during("restore", &path.display()))
@@ -330,7 +330,7 @@ async fn check_file(
     }
 }
 
-/// `since`: as in [`Target`].
+/// Refuse to put only one of a database and its journal beside the other. `since`: as in [`Target`].
 async fn check_journals(
     live: &Client,
     source: Attributes,

@@ -28,6 +28,11 @@ pub async fn sessions(args: RemoteArgs, output: Output) -> CliResult {
     })
 }
 
+/// For a cell of a table.
+pub fn or_dash(text: Option<String>) -> String {
+    text.filter(|text| !text.is_empty()).unwrap_or("-".into())
+}
+
 /// The changes and the bytes of a second.
 pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: bytes }: ChangeRates) -> [String; 2] {
     let digits = usize::from(changes > 0.0 && changes < 10.0);
@@ -84,7 +89,6 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry], active: &[ClientRe
         let borrowed = lent.iter().find(|delegation| delegation.session == entry.session);
         let report = active.iter().find(|client| client.session == entry.session.0);
         let [changes, bytes] = report.map_or(["-".into(), "-".into()], |report| rate_cells(report.rates));
-        let told = |text: Option<&String>| text.filter(|text| !text.is_empty()).map_or("-".into(), String::clone);
         [
             entry.session.0.to_string(),
             format!("{} ago", humantime::format_duration(Duration::from_secs(entry.idle_ns / 1_000_000_000))),
@@ -98,8 +102,8 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry], active: &[ClientRe
             borrowed.and_then(|delegation| delegation.awaited.as_deref()).map_or("-".into(), for_stdout),
             changes,
             bytes,
-            told(report.and_then(|report| report.release.as_ref())),
-            told(report.and_then(|report| report.options.as_ref())),
+            or_dash(report.and_then(|report| report.release.clone())),
+            or_dash(report.and_then(|report| report.options.clone())),
             for_stdout(entry.label.as_bytes()),
         ]
     };

@@ -4,7 +4,7 @@
 
 mod screen;
 
-use super::sessions::rate_cells;
+use super::sessions::{or_dash, rate_cells};
 use crate::cli::args::TopArgs;
 use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, raw};
@@ -140,10 +140,6 @@ fn table_of_paths(paths: &[PathReport]) -> String {
         [changes, bytes, machine.clone(), purpose.clone(), path.clone().unwrap_or("(files without a name)".into())]
     };
     columns(["CHANGES/S", "WRITTEN/S", "MACHINE", "CLIENT", "PATH"], paths.iter().map(row).collect())
-}
-
-fn or_dash(text: Option<String>) -> String {
-    text.filter(|text| !text.is_empty()).unwrap_or("-".into())
 }
 
 fn table(Overview { nodes, .. }: &Overview) -> String {
