@@ -35,7 +35,7 @@ class Cluster:
 
     def start_node(self, cluster_id, node):
         data = self.directory / f"node-{node}"
-        keelfs = (*self.hosts[node].enter, self.program)
+        keelfs = (*self.hosts[node].enter, *self.hosts[node].disk, self.program)
         members = [f"--member={member}={address}" for member, address in self.addresses.items()]
         keys = self.new_keys("node", f"keys-{node}") or ["--insecure-no-tls"]
         # Empty settings, because this machine may have those of a real node.

@@ -12,6 +12,8 @@ class Host:
     address: str
     # The words before a command that runs on this host.
     enter: tuple = ()
+    # The further words before a server that uses this host's disk.
+    disk: tuple = ()
 
 
 LOOPBACK = Host("127.0.0.1")
