@@ -8,6 +8,7 @@ import shutil
 from pathlib import Path
 
 from processes import run
+from service import newest
 
 # The program that knows each version.
 PROGRAMS = {
@@ -19,6 +20,9 @@ PROGRAMS = {
     "git": "git",
     "SQLite": "sqlite3",
 }
+# The same for the services, below /usr, and with the option that prints the version.
+SERVERS = {"PostgreSQL": ("lib/postgresql/*/bin/initdb", "-V"), "PHP": ("bin/php-cgi[0-9]*", "-v"), "nginx": ("sbin/nginx", "-v")}
+WIKI_VERSION = Path("/usr/share/dokuwiki/VERSION")
 
 
 def measure(options):
@@ -26,6 +30,7 @@ def measure(options):
     processor = field("/proc/cpuinfo", "model name") or platform.machine()
     file_system = run("df", "--output=fstype", ".").split()[-1]
     versions = [f"{name} {version(program)}" for name, program in PROGRAMS.items() if shutil.which(program)]
+    versions += versions_of_services()
     print("## Machine\n")
     print(f"* Processors: {len(os.sched_getaffinity(0))}, {processor}; load at the start: {os.getloadavg()[0]:.1f}")
     print(f"* Memory: {memory_gib:.0f} GiB")
@@ -43,8 +48,18 @@ def field(path, name):
     return found[1] if found else None
 
 
-def version(program):
-    return re.search(r"\d+(\.\d+)+", run("sh", "-c", f"{program} --version 2>&1"))[0]
+def versions_of_services() -> list[str]:
+    versions = []
+    for name, (pattern, option) in SERVERS.items():
+        if any(Path("/usr").glob(pattern)):
+            versions.append(f"{name} {version(newest(pattern), option)}")
+    if WIKI_VERSION.exists():
+        versions.append(f"DokuWiki {WIKI_VERSION.read_text().split()[0]}")
+    return versions
+
+
+def version(program, option="--version"):
+    return re.search(r"\d+(\.\d+)+", run("sh", "-c", f"{program} {option} 2>&1"))[0]
 
 
 def build(program):

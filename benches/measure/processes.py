@@ -24,11 +24,11 @@ def run(*command, directory=None):
     words = [str(word) for word in command]
     what = f"`{' '.join(words)}` in {directory or Path.cwd()}"
     try:
-        ended = subprocess.run(words, cwd=directory, capture_output=True, text=True, timeout=COMMAND_LIMIT_S)
+        ended = subprocess.run(words, cwd=directory, capture_output=True, text=True, timeout=COMMAND_LIMIT_S, check=False)
     except subprocess.TimeoutExpired:
         raise Failure(f"{what} took over {COMMAND_LIMIT_S} s") from None
     if ended.returncode != 0:
-        raise Failure(f"{what} failed with exit code {ended.returncode}: {ended.stderr or ended.stdout}")
+        raise Failure(f"{what} failed with exit code {ended.returncode}: {ended.stderr or ended.stdout[-2000:]}")
     return ended.stdout
 
 
@@ -42,6 +42,14 @@ def seconds_of(script, directory):
     started = time.perf_counter()
     shell(script, directory)
     return time.perf_counter() - started
+
+
+def timed(*command: object) -> tuple[float, str]:
+    """Like seconds_of, for a command whose output is needed too."""
+    os.sync()
+    started = time.perf_counter()
+    output = run(*command)
+    return time.perf_counter() - started, output
 
 
 def start(log, *command):

@@ -7,6 +7,7 @@ directory in each place, and its jobs share one tree there.
 import os
 from dataclasses import dataclass
 
+import comparison
 import tree
 from processes import seconds_of, shell
 from table import Table
@@ -69,17 +70,17 @@ JOBS = {
 
 
 def measure(options):
-    os.environ.update(GIT_CONFIG_GLOBAL="/dev/null", GIT_CONFIG_SYSTEM="/dev/null")
-    os.environ.update(GIT_AUTHOR_NAME="measure", GIT_COMMITTER_NAME="measure", EMAIL="measure@example.org")
     os.environ["SOURCE"] = str(tree.create())
     points = {place.title: place.mount() for place in options.places}
+    delays = comparison.verify_delays(options.places, points)
     table = Table("Ordinary programs", "job, s")
     for run in range(options.runs):
         directories = {title: point / f"run-{run}" for title, point in points.items()}
         for directory in directories.values():
             directory.mkdir()
-        for job in options.jobs:
-            for title, directory in directories.items():
+        for job in options.jobs["programs"]:
+            for title in comparison.rotated(list(directories), run):
+                directory = directories[title]
                 shell(job.setup, directory)
                 table.add(job.title, title, seconds_of(job.script, directory))
-    table.show()
+    comparison.show(table, options.places, delays)

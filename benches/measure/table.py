@@ -27,13 +27,15 @@ class Table:
     def cell(self, row, column):
         return number(self.median(row, column)) if (row, column) in self.samples else ""
 
+    def rows(self) -> list[str]:
+        return list(dict.fromkeys(row for row, _ in self.samples))
+
     def show(self):
-        rows = dict.fromkeys(row for row, _ in self.samples)
         columns = dict.fromkeys(column for _, column in self.samples)
         print(f"## {self.title}\n")
         print(f"| {self.corner} | {' | '.join(columns)} |")
         print("|---|" + "---|" * len(columns))
-        for row in rows:
+        for row in self.rows():
             cells = [self.cell(row, column) for column in columns]
             print(f"| {row} | {' | '.join(cells)} |")
         print(flush=True)
