@@ -5,8 +5,10 @@
 use super::proc;
 use std::time::Duration;
 
-/// Such a section takes microseconds. But the kernel counts processor time in ticks of up to 4 ms.
-const RUN_TIME: Duration = Duration::from_millis(5);
+/// Such a section takes microseconds. This is also the least that a limit of processor time grants in each period.
+const SECTION_TIME: Duration = Duration::from_millis(1);
+/// While a thread runs, the kernel counts its time only in ticks of up to 4 ms.
+const RUN_TIME: Duration = SECTION_TIME.saturating_add(Duration::from_millis(4));
 
 /// A thread that runs, or waits for a processor.
 pub struct Awake {
@@ -25,7 +27,7 @@ impl Awake {
             return None;
         }
         let sleeps = field("voluntary_ctxt_switches:")?.parse().ok()?;
-        Some(Awake { tid, sleeps, run_time: run_time(tid) })
+        Some(Awake { tid, sleeps, run_time: Progress::of(tid).unwrap_or_default().run_time })
     }
 
     /// Whether the thread has neither slept nor run since this value was read.
@@ -34,12 +36,40 @@ impl Awake {
     }
 }
 
-/// Whether `/proc` shows the progress of this thread.
-pub fn is_visible(tid: u32) -> bool {
-    !run_time(tid).is_zero()
+/// How much a thread has run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    pub tid: u32,
+    run_time: Duration,
+    /// How often the thread has got a processor.
+    turns: u64,
 }
 
-fn run_time(tid: u32) -> Duration {
-    let counts = proc::read(tid, "schedstat").unwrap_or_default();
-    Duration::from_nanos(counts.split(' ').next().and_then(|time| time.parse().ok()).unwrap_or(0))
+impl Progress {
+    /// `None`: the thread has ended, or `/proc` does not show its progress.
+    pub fn of(tid: u32) -> Option<Progress> {
+        let text = proc::read(tid, "schedstat")?;
+        let count = |position| text.split_whitespace().nth(position)?.parse().ok();
+        let run_time = Duration::from_nanos(count(0)?);
+        (!run_time.is_zero()).then_some(Progress { tid, run_time, turns: count(2)? })
+    }
+
+    /// This value was read while the thread waited for a reply, which has been sent since. Returns whether the thread has
+    /// processed that reply.
+    pub fn has_processed_reply(self) -> bool {
+        Progress::of(self.tid).is_some_and(|now| now.has_run_since(self)) || Awake::of(self.tid).is_none()
+    }
+
+    fn has_run_since(self, waiting: Progress) -> bool {
+        // The time of a thread that waits is exact. But without a new turn, the thread may not have begun to wait yet.
+        let needed = if self.turns > waiting.turns { SECTION_TIME } else { RUN_TIME };
+        self.run_time >= waiting.run_time + needed
+    }
+}
+
+#[cfg(test)]
+impl Progress {
+    pub fn of_model(tid: u32) -> Progress {
+        Progress { tid, ..Progress::default() }
+    }
 }

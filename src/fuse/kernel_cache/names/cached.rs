@@ -2,7 +2,7 @@
 
 use super::grants::{Grants, Stage};
 use crate::callers::proc;
-use crate::callers::threads::{self, Awake};
+use crate::callers::threads::Progress;
 use keelfs_fs::{Attributes, Ino, Name, Object};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_getres, clock_gettime};
@@ -17,7 +17,7 @@ pub const NAME_TIME: Duration = Duration::from_micros(3900);
 const PAUSE_TIME: Duration = Duration::from_secs(1);
 /// How long a change waits for a stalled thread. This delays the renewal of the lease too.
 const CHANGE_WAIT_TIME: Duration = Duration::from_millis(50);
-/// How often the mount looks for threads that have ended or fallen asleep without another request.
+/// How often the mount looks for threads that have processed their reply without another request.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
 
@@ -58,11 +58,12 @@ impl CachedNames {
     /// Record that this thread is about to get a name that the kernel may cache. `None`: the kernel may not.
     pub fn grant(self: &Arc<Self>, parent: Attributes, name: &Name, directory: Ino, tid: u32) -> Option<UnsentGrant> {
         let is_paused = now() < self.0.lock().paused_until;
-        if is_paused || !threads::is_visible(tid) {
+        if is_paused {
             return None;
         }
+        let caller = Progress::of(tid)?;
         self.sweep();
-        let number = self.current().grants.add(parent, name.clone(), directory, tid)?;
+        let number = self.current().grants.add(parent, name.clone(), directory, caller)?;
         Some(UnsentGrant { names: self.clone(), number })
     }
 
@@ -118,16 +119,11 @@ impl CachedNames {
     }
 
     async fn expired(&self, number: u64) {
-        let mut observed: Option<Awake> = None;
         while let Some(stage) = self.stage(number) {
-            if let Stage::Sent { tid } = stage {
-                observed = match observed {
-                    None => Awake::of(tid),
-                    Some(thread) => Some(thread).filter(Awake::is_stalled),
-                };
-                if observed.is_none() {
-                    self.0.lock().grants.note_processed(number, now());
-                }
+            if let Stage::Sent { caller } = stage
+                && caller.has_processed_reply()
+            {
+                self.0.lock().grants.note_processed(number, now());
             }
             sleep(POLL_PAUSE).await;
         }
@@ -145,8 +141,8 @@ impl CachedNames {
         state.next_sweep = now() + SWEEP_INTERVAL;
         let unprocessed = state.grants.unprocessed();
         drop(state);
-        for (number, tid) in unprocessed {
-            if Awake::of(tid).is_none() {
+        for (number, caller) in unprocessed {
+            if caller.has_processed_reply() {
                 self.0.lock().grants.note_processed(number, now());
             }
         }

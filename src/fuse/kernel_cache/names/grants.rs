@@ -1,5 +1,6 @@
 //! The names that the kernel may have cached. Nothing here reads a clock, so a model can drive it.
 
+use crate::callers::threads::Progress;
 use keelfs_fs::{Attributes, Ino, Name, Object};
 use std::time::Duration;
 
@@ -21,8 +22,8 @@ struct Grant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    Unsent { tid: u32 },
-    Sent { tid: u32 },
+    Unsent { caller: Progress },
+    Sent { caller: Progress },
     Processed { expires: Duration },
 }
 
@@ -39,7 +40,7 @@ impl Grants {
     }
 
     /// Returns the number of the new grant. `None`: there are too many.
-    pub fn add(&mut self, parent: Attributes, name: Name, directory: Ino, tid: u32) -> Option<u64> {
+    pub fn add(&mut self, parent: Attributes, name: Name, directory: Ino, caller: Progress) -> Option<u64> {
         if self.grants.len() >= GRANTS_MAX {
             return None;
         }
@@ -50,7 +51,7 @@ impl Grants {
             directory,
             parent,
             is_touched: false,
-            stage: Stage::Unsent { tid },
+            stage: Stage::Unsent { caller },
         });
         Some(self.last_number)
     }
@@ -62,9 +63,9 @@ impl Grants {
 
     pub fn note_sent(&mut self, number: u64) {
         if let Some(grant) = self.find(number)
-            && let Stage::Unsent { tid } = grant.stage
+            && let Stage::Unsent { caller } = grant.stage
         {
-            grant.stage = Stage::Sent { tid };
+            grant.stage = Stage::Sent { caller };
         }
     }
 
@@ -80,7 +81,7 @@ impl Grants {
     /// A thread that sends a request has processed its last reply, even if the sender has not recorded it as sent yet.
     pub fn note_request(&mut self, tid: u32, now: Duration) {
         for grant in &mut self.grants {
-            if [Stage::Unsent { tid }, Stage::Sent { tid }].contains(&grant.stage) {
+            if matches!(grant.stage, Stage::Unsent { caller } | Stage::Sent { caller } if caller.tid == tid) {
                 grant.stage = Stage::Processed { expires: now + self.lifetime };
             }
         }
@@ -126,9 +127,9 @@ impl Grants {
     }
 
     /// The number and the thread of each reply that was sent, but may be unprocessed.
-    pub fn unprocessed(&self) -> Vec<(u64, u32)> {
+    pub fn unprocessed(&self) -> Vec<(u64, Progress)> {
         let sent = |grant: &Grant| match grant.stage {
-            Stage::Sent { tid } => Some((grant.number, tid)),
+            Stage::Sent { caller } => Some((grant.number, caller)),
             Stage::Unsent { .. } | Stage::Processed { .. } => None,
         };
         self.grants.iter().filter_map(sent).collect()

@@ -4,6 +4,7 @@
 //! a change does not wait here: that wait has a limit, and only spares the paths theirs.
 
 use super::grants::Grants;
+use crate::callers::threads::Progress;
 use keelfs_fs::{Attributes, Ino, LogIndex, Name, Object};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
@@ -205,7 +206,7 @@ impl World {
         if self.has_moved && self.has(Rule::OnlyStableNames) {
             return None;
         }
-        let number = self.grants.add(self.parents[parent], name(), DIRECTORY, at as u32)?;
+        let number = self.grants.add(self.parents[parent], name(), DIRECTORY, Progress::of_model(at as u32))?;
         self.modes_at_grant.push(self.parents[parent].mode);
         if self.place != parent && self.has(Rule::CheckAfterRecording) {
             self.grants.withdraw(number);

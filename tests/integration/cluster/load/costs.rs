@@ -1,6 +1,7 @@
 //! What saves messages and log entries, and that the results stay right. These tests count; they measure no time.
 
 use crate::cluster::monitoring::value;
+use crate::cluster::shell::script;
 use crate::common::{Cluster, PATIENCE};
 use keelfs::client::{ConnectOptions, ErrorKind};
 use std::fs::{self, File};
@@ -51,6 +52,12 @@ async fn writers_that_have_lost_to_another_of_their_client_send_no_command() {
     }
     let sent = requests(&cluster, 1, "submit") - before;
     assert!(sent < (10 * WRITERS / 2) as f64, "{sent} commands");
+}
+
+/// Holds [V12].
+#[test]
+fn no_path_waits_for_a_starved_job_that_has_finished_its_lookup() {
+    script(&Cluster::start(3, [1, 2]), r#"python3 "$SOURCES/load/starved_job.py" mnt1/app mnt2/app"#);
 }
 
 #[test]
