@@ -129,7 +129,9 @@ impl Clients {
         lease.until = lease.until.max(until);
         lease.sent = self.pending.back().map_or(0, |entry| entry.index).max(lease.dropped);
         let (dropped, through) = (lease.dropped, lease.sent);
-        let objects = after(&self.pending, dropped).try_fold(Vec::new(), |mut all, entry| {
+        // Of its own writes, the client drops less than the whole file.
+        let mut of_others = after(&self.pending, dropped).filter(|entry| !lease.is_own(entry));
+        let objects = of_others.try_fold(Vec::new(), |mut all, entry| {
             all.extend_from_slice(entry.objects.as_ref()?);
             (all.len() <= OBJECTS_MAX).then_some(all)
         });

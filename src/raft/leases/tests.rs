@@ -246,6 +246,12 @@ fn a_client_is_not_told_about_its_own_commands_after_the_one_that_it_has_named()
     node.leases.state.lock().clients.drop_through(CLIENT, through, Instant::now());
     assert_eq!(heard(&node), node.last());
 
+    node.receive(other, Command::Link { ino: Ino(2), parent: Ino::ROOT, name: name(74) });
+    node.link(2, 75);
+    let objects = node.invalidation().objects.unwrap();
+    assert!(objects.contains(&named(74)) && !objects.contains(&named(75)), "nor together with another command");
+    tell(&node);
+
     // The client cannot know what this touches.
     node.receive(SESSION, Command::SetEphemeral { ino: Ino(2), ephemeral: true });
     node.receive(SESSION, Command::CloseSession);
