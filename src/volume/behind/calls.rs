@@ -110,7 +110,7 @@ impl Behind {
     }
 
     pub async fn sync(&self, deadline: Instant) -> Result<(), Failure> {
-        self.holder.lock().policy.note_sync();
+        self.holder.lock().policy.note_sync(Instant::now());
         if !bugs::is_enabled(Bug::SyncWithoutWait) {
             // After a timeout the changes stay queued, so their outcome is unknown.
             self.all_confirmed(deadline).await.or(Err(Failure::Unknown))?;

@@ -168,6 +168,7 @@ impl Behind {
                 holder.policy.note_change(None, now);
                 for ino in shadow.uses(command) {
                     holder.walk.note_changed(ino, now);
+                    holder.policy.bursts.note_used(ino, now);
                 }
                 return self.execute(holder, credentials, (command, body), file).map(Next::Done);
             }

@@ -162,8 +162,9 @@ impl Holder {
             return;
         }
         let beside = asked.iter().flat_map(|ino| self.policy.beside(*ino, now));
+        let expected = self.policy.bursts.expected(now).unwrap_or_default();
         let mut inodes = asked.clone();
-        for ino in beside.chain(&predicted) {
+        for ino in beside.chain(&predicted).chain(expected) {
             if inodes.len() < QUEUED_ITEMS_MAX && is_new(ino) && !inodes.contains(ino) {
                 inodes.push(*ino);
             }

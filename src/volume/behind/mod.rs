@@ -9,6 +9,7 @@
 //!
 //! So the cluster has a prefix of the completed changes. [`loss`] says what happens if the rest cannot be sent.
 
+mod bursts;
 mod calls;
 mod changes;
 mod clock;

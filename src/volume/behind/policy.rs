@@ -1,5 +1,6 @@
 //! When a client asks for inodes, and for which. This decides only the speed.
 
+use super::bursts::Bursts;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
 use keelfs_fs::{Cause, DirectoryEntry, FileKind, Ino};
 use std::collections::{HashMap, VecDeque};
@@ -53,6 +54,7 @@ impl Reason {
 
 #[derive(Default)]
 pub struct Policy {
+    pub bursts: Bursts,
     streak: u32,
     credit: Duration,
     /// The times of the last change, and of the last one that found the client busy, plus the waits since.
@@ -69,14 +71,20 @@ pub struct Policy {
 
 impl Policy {
     pub fn is_idle(&self, now: Instant) -> bool {
-        self.last_busy.is_none_or(|last| now > last + IDLE_TIME)
+        self.last_busy.is_none_or(|last| now > last + IDLE_TIME) && self.bursts.expected(now).is_none()
     }
 
     /// `reason`: why the change was not queued.
     pub fn note_change(&mut self, reason: Option<Reason>, now: Instant) {
         let pause = self.last_active.map_or(Duration::MAX, |last| now.saturating_duration_since(last));
         let before = if pause > IDLE_TIME { 0 } else { self.streak };
-        self.streak = if matches!(reason, None | Some(Reason::Idle)) { STREAK.min(before + 1) } else { 0 };
+        if matches!(reason, None | Some(Reason::Idle)) {
+            self.streak = STREAK.min(before + 1);
+            self.bursts.note_change(pause, now);
+        } else {
+            self.streak = 0;
+            self.bursts.spoil(now);
+        }
         self.credit = IDLE_TIME.min(self.credit.saturating_sub(pause) + CHANGE_CREDIT);
         self.has_changed_since_sync = true;
         self.last_active = Some(now);
@@ -85,7 +93,8 @@ impl Policy {
         }
     }
 
-    pub fn note_sync(&mut self) {
+    pub fn note_sync(&mut self, now: Instant) {
+        self.bursts.spoil(now);
         if self.has_changed_since_sync {
             self.credit = self.credit.saturating_sub(SYNC_COST);
         }
@@ -94,6 +103,7 @@ impl Policy {
 
     /// A change or a sync has waited so long for the cluster. That was no pause of its program.
     pub fn note_waited(&mut self, time: Duration, now: Instant) {
+        self.bursts.note_waited(time, now);
         for last in [&mut self.last_active, &mut self.last_busy].into_iter().flatten() {
             *last = now.min(*last + time);
         }
@@ -107,14 +117,22 @@ impl Policy {
         self.streak = 0;
     }
 
-    pub fn may_ask(&self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
+    pub fn may_ask(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
         match self.stop {
             Some((since, time, reason)) if now < since + time => Err(reason),
             _ if inodes.contains(&Ino::ROOT) => Err(Reason::Root),
             _ if inodes.iter().any(|ino| self.is_paused(*ino, now)) => Err(Reason::Shared),
-            _ if self.streak < STREAK || self.is_idle(now) => Err(Reason::Idle),
+            _ if self.streak < STREAK || self.is_idle(now) => self.may_ask_while_idle(inodes, now),
             _ => Ok(()),
         }
+    }
+
+    fn may_ask_while_idle(&mut self, inodes: &[Ino], now: Instant) -> Result<(), Reason> {
+        for ino in inodes {
+            self.bursts.begin(*ino, now);
+            self.bursts.note_used(*ino, now);
+        }
+        if self.bursts.expected(now).is_some() { Ok(()) } else { Err(Reason::Idle) }
     }
 
     pub fn is_paused(&self, ino: Ino, now: Instant) -> bool {
@@ -134,6 +152,7 @@ impl Policy {
 
     /// `is_above`: the cause is a directory above what was borrowed. Pausing only that would not keep it free.
     pub fn note_recall(&mut self, cause: Cause, is_above: bool, now: Instant) {
+        self.bursts.spoil(now);
         self.stop = Some(match cause {
             Cause::Inode(ino) => {
                 let pause = self.pause(ino, now);
@@ -178,7 +197,7 @@ mod tests {
                 policy.note_waited(round, now);
             }
             if syncs {
-                policy.note_sync();
+                policy.note_sync(now);
             }
             now += Duration::from_millis(pause_ms);
         }
@@ -192,5 +211,44 @@ mod tests {
         assert!(borrows(2, true, 1), "a database");
         assert!(!borrows(1, false, 200), "five lines a second");
         assert!(!borrows(1, true, 0), "each line is synced");
+    }
+
+    /// After a rest, a program makes so many changes of these inodes. Returns whether it borrows at the first one.
+    fn visit(policy: &mut Policy, now: &mut Instant, changes: usize, inodes: &[Ino]) -> bool {
+        let round = Duration::from_millis(200);
+        *now += Duration::from_secs(100);
+        let borrows = policy.may_ask(inodes, *now).is_ok();
+        for _ in 0..changes {
+            policy.note_change(Some(Reason::Idle), *now);
+            *now += round;
+            policy.note_waited(round, *now);
+        }
+        borrows
+    }
+
+    #[test]
+    fn a_burst_borrows_at_once_where_the_last_one_has_paid() {
+        let (policy, now) = (&mut Policy::default(), &mut Instant::now());
+        let here = &[Ino(2)];
+        assert!(!visit(policy, now, 5, here));
+        assert!(!visit(policy, now, 5, &[Ino(3)]), "another place");
+        assert!(visit(policy, now, 1, here));
+        assert!(!policy.is_idle(*now) && policy.is_idle(*now + 2 * IDLE_TIME));
+        assert!(!visit(policy, now, 5, here), "one change has not paid");
+        policy.note_sync(*now);
+        assert!(!visit(policy, now, 5, here), "after a sync");
+        policy.note_recall(Cause::Inode(Ino(2)), false, *now);
+        assert!(!visit(policy, now, 5, here), "after a recall");
+        *now += Duration::from_secs(3600);
+        assert!(!visit(policy, now, 5, here), "too long ago");
+    }
+
+    #[test]
+    fn a_burst_borrows_ahead_what_the_last_two_have_used() {
+        let (policy, now) = (&mut Policy::default(), &mut Instant::now());
+        for session in 10..13 {
+            visit(policy, now, 5, &[Ino(2), Ino(session), Ino(3)]);
+        }
+        assert_eq!(policy.bursts.expected(*now), Some(&[Ino(2), Ino(3)][..]));
     }
 }

@@ -24,6 +24,11 @@ fn programs_need_few_entries_and_others_see_their_work_at_once() {
 }
 
 #[test]
+fn a_quiet_site_learns_to_borrow_at_its_first_change() {
+    run(&Cluster::start(1, [1]), include_str!("quiet-site.sh"));
+}
+
+#[test]
 fn quotas_expiry_locks_and_versions_stay_exact() {
     run(&Cluster::start_with(1, [1], &["-o", "write-behind"]), include_str!("exact.sh"));
 }
