@@ -73,10 +73,14 @@ pub enum Bug {
     SnapshotDataFreed,
     /// A rewrite also replaces what was written after the leader had read the data.
     RewriteOvertakesWrite,
+    /// A read waits for a queued write only if the write contains its first byte.
+    ReadPassesWrite,
+    /// A client's own write outdates only the first of its blocks in the cache.
+    WrittenBlockKept,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 32] = [
+    pub const ALL: [Bug; 34] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -109,6 +113,8 @@ impl Bug {
         Bug::LossIgnored,
         Bug::SnapshotDataFreed,
         Bug::RewriteOvertakesWrite,
+        Bug::ReadPassesWrite,
+        Bug::WrittenBlockKept,
     ];
 }
 

@@ -52,18 +52,18 @@ use behind::Behind;
 use bytes::{Bytes, BytesMut};
 use client::Answered;
 use client::cache::Cache;
+use client::contents::Needs;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use keelfs_fs::{
     Answer, Command, Credentials, DirectoryEntry, Ino, LogIndex, MountProfile, Query, Refusal, Reply, Request,
     SessionId,
 };
-use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedHead, LeasedQuery, LeasedRead};
+use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedQuery};
 use session::shared::Shared;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
-use tokio::time::timeout_at;
 
 /// How long closing a volume may take to end its session.
 const CLOSE_TIME: Duration = Duration::from_secs(5);
@@ -303,7 +303,18 @@ impl Volume {
     /// Up to `length` bytes of a file from `offset`, linearizable. Holes are zeros. The result is shorter only at the
     /// end of the file.
     pub async fn read(&self, ino: Ino, offset: u64, length: u32, deadline: Instant) -> Result<Bytes, Failure> {
-        Ok(self.read_as(ino, offset, length, Freshness::Linearizable, deadline).await?.1)
+        let range = FileRange { ino, offset, length };
+        let read = || self.read_confirmed(range, Freshness::Linearizable, Needs::Bytes, deadline);
+        let Some(behind) = self.behind.get() else { return Ok(read().await?.1) };
+        if behind.may_pass_queue(range) {
+            let (_, bytes) = read().await?;
+            // Otherwise a queued write may have moved the end of the file.
+            if bytes.len() == length as usize {
+                return Ok(bytes);
+            }
+        }
+        behind.before_read(ino, deadline).await?;
+        Ok(read().await?.1)
     }
 
     /// The same with a choice of freshness. Also returns the version and size of the file. All bytes are of that
@@ -322,15 +333,31 @@ impl Volume {
             if let Some(behind) = self.behind.get() {
                 behind.before_read(ino, deadline).await?;
             }
+            self.read_confirmed(FileRange { ino, offset, length }, freshness, Needs::BytesAndHead, deadline).await
+        })
+    }
+
+    /// Read what the cluster has, whatever is queued.
+    #[inline(never)]
+    fn read_confirmed(
+        &self,
+        range: FileRange,
+        freshness: Freshness,
+        needs: Needs,
+        deadline: Instant,
+    ) -> BoxFuture<'_, Result<(Head, Bytes), Failure>> {
+        let FileRange { ino, offset, length } = range;
+        Box::pin(async move {
             if freshness == Freshness::Linearizable
-                && let Some(read) = self.read_kept(FileRange { ino, offset, length }, deadline).await
+                && let Some(cache) = self.shared.cache.get()
+                && let Some(read) = self.shared.client.read_kept(cache, range, needs, deadline).await
             {
                 return Ok(read?);
             }
             let read = |offset, length| self.shared.client.read(FileRange { ino, offset, length }, freshness, deadline);
             let read_all = || async {
                 let (head, first) = read(offset, length).await?;
-                let wanted = FileRange { ino, offset, length }.bytes_in(head);
+                let wanted = range.bytes_in(head);
                 if first.len() >= wanted {
                     return Ok((head, first));
                 }
@@ -347,69 +374,13 @@ impl Volume {
             // The last attempt needs time to end. Otherwise a busy file would look like a cluster without a majority.
             let last_attempt = deadline - deadline.saturating_duration_since(Instant::now()) / 2;
             loop {
-                match read_all().await {
+                // Boxed: a read from memory does not need this large future.
+                match Box::pin(read_all()).await {
                     Err(Failure::Refused(Refusal::VersionMismatch { .. })) if Instant::now() < last_attempt => {}
                     read => return read,
                 }
             }
         })
-    }
-
-    /// Read from memory, or read whole pieces to keep them. `None`: there is no lease, or the file is too busy.
-    async fn read_kept(&self, range: FileRange, deadline: Instant) -> Option<Result<(Head, Bytes), Refusal>> {
-        let cache = self.shared.cache.get()?;
-        let mut read = cache.read(range).map(Ok);
-        if read.is_none()
-            && let fetches = cache.ahead.fetches(range)
-            && !fetches.is_empty()
-        {
-            let _ = timeout_at(deadline.into(), join_all(fetches)).await;
-            read = cache.read(range).map(Ok);
-            if read.is_none() {
-                cache.ahead.forget(range);
-            }
-        }
-        if read.is_none() {
-            read = self.read_to_keep(cache, range, deadline).await;
-        }
-        if let Some(Ok((head, _))) = &read {
-            cache.ahead.follow(range, head.size, |window| self.fetch_window(cache, window));
-        }
-        read
-    }
-
-    /// Start to read a window into the cache. `None`: it is kept already, or there is no lease.
-    fn fetch_window(&self, cache: &Arc<Cache>, window: FileRange) -> Option<BoxFuture<'static, ()>> {
-        let fill = cache.ask().filter(|_| !cache.has_piece(window.ino, window.offset))?;
-        let (client, cache) = (self.shared.client.clone(), cache.clone());
-        let task = tokio::spawn(async move {
-            let (LeasedHead { head, dependencies }, bytes) = client.read_ahead(fill.node, window).await?;
-            dependencies.map(|dependencies| cache.keep_bytes(fill, window, head, &bytes, &dependencies))
-        });
-        Some(task.map(drop).boxed())
-    }
-
-    async fn read_to_keep(
-        &self,
-        cache: &Cache,
-        range: FileRange,
-        deadline: Instant,
-    ) -> Option<Result<(Head, Bytes), Refusal>> {
-        let (fill, whole) = (cache.ask()?, Cache::whole_pieces(range));
-        let ask = |wait_ms| LeasedRead { range: whole, wait_ms };
-        let (leased, bytes) = self.shared.client.ask_at(fill.node, ask, deadline).await?;
-        let LeasedHead { head, dependencies } = match leased {
-            Ok(leased) => leased,
-            Err(Refusal::VersionMismatch { .. }) => return None,
-            Err(refusal) => return Some(Err(refusal)),
-        };
-        if let Some(dependencies) = dependencies {
-            cache.keep_bytes(fill, whole, head, &bytes, &dependencies);
-        }
-        let start = ((range.offset - whole.offset) as usize).min(bytes.len());
-        let end = (start + range.bytes_in(head)).min(bytes.len());
-        // A node sends a limited number of bytes at once.
-        (end - start == range.bytes_in(head)).then(|| Ok((head, bytes.slice(start..end))))
     }
 
     /// How much can be stored, and how much of that is free, for `statfs(2)`.

@@ -110,6 +110,7 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::HistoryWithGap => &["events: "],
         Bug::SnapshotDataFreed => &["snapshots: "],
         Bug::RewriteOvertakesWrite => &["bytes that no client wrote", "linearizability of register ", "stale read: "],
+        Bug::ReadPassesWrite | Bug::WrittenBlockKept => &["database: "],
         Bug::TornTransaction => &["half a transaction "],
         Bug::ReadWithoutRecall | Bug::GrantWithoutMarker | Bug::SyncWithoutWait | Bug::LossIgnored => {
             &["write-behind: "]

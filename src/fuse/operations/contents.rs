@@ -19,7 +19,7 @@ use keelfs_fs::{
     Reply, Space, TimeChange,
 };
 use keelfs_volume::ask::{self, Ask, Copied, Within};
-use keelfs_volume::{Capacity, Failure};
+use keelfs_volume::{Capacity, Failure, Freshness};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -101,14 +101,21 @@ impl Call {
         if page_read.is_some() {
             self.identify_mappers(ino, Some(Mapper { handle, tid: self.tid })).await;
         }
+        let failed = |failure| {
+            let errno = of_failure(&failure, Kind::Query);
+            self.note_failed_handle(ino, handle, errno);
+            errno
+        };
+        let file = self.volume_ino(ino);
+        let freshness = self.mounted.freshness;
+        // Only pages need the version of the file, which any write changes.
+        if page_read.is_none() && freshness == Freshness::Linearizable {
+            return self.volume().read(file, offset, length, self.deadline).await.map_err(failed);
+        }
         let mut tries = 0;
         loop {
-            let read = self
-                .volume()
-                .read_as(self.volume_ino(ino), offset, length, self.mounted.freshness, self.deadline)
-                .await;
-            let read = read.map_err(|failure| of_failure(&failure, Kind::Query));
-            let (head, bytes) = read.inspect_err(|errno| self.note_failed_handle(ino, handle, *errno))?;
+            let read = self.volume().read_as(file, offset, length, freshness, self.deadline).await;
+            let (head, bytes) = read.map_err(failed)?;
             let Some(page_read) = &page_read else { return Ok(bytes) };
             tries += 1;
             let is_short = bytes.len() < length as usize;

@@ -8,9 +8,11 @@
 use super::calls::{Asked, Behind};
 use super::holder::Holder;
 use super::policy::Reason;
+use super::queue::Altered;
 use super::walk::Forecast;
 use crate::ask;
 use crate::client::caller;
+use crate::client::changes::Touch;
 use crate::protocol::check_body;
 use crate::results::Failure;
 use crate::session::shared::is_about_locks;
@@ -206,7 +208,7 @@ impl Behind {
             Ok(executed) => executed,
             Err(refusal) => return Some(Err(refusal)),
         };
-        let touched = command.touched().unwrap_or_default();
+        let touched = Touch::of(command);
         if !touched.is_empty()
             && let Some(cache) = self.shared.cache.get()
         {
@@ -216,7 +218,8 @@ impl Behind {
         if changes_files && let Some(programs) = self.programs.get() {
             programs.note_queued(caller::thread().unwrap_or(0));
         }
-        holder.queue.push_change(change, body.clone(), file, touched);
+        let altered = file.map(|file| Altered::new(file, command, &reply));
+        holder.queue.push_change(change, body.clone(), altered, touched);
         if holder.queue.bytes >= BODY_BYTES_MAX {
             self.urgent.notify_one();
             self.filled.notify_one();

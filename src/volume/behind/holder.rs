@@ -7,10 +7,11 @@ use super::clock::LeaderClock;
 use super::policy::{Policy, Reason};
 use super::queue::{Load, Queue};
 use super::walk::Walk;
+use crate::client::changes::Touch;
 use keelfs_base::limits::{DELEGATION_LIFETIMES_NS, QUEUED_ITEMS_MAX};
 use keelfs_fs::{
-    Attributes, CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Object, Queued, QueuedStep, Receipt,
-    SessionId, Shadow, Timestamp,
+    Attributes, CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Queued, QueuedStep, Receipt, SessionId,
+    Shadow, Timestamp,
 };
 use keelfs_raft::since_boot;
 use std::collections::{BTreeMap, BTreeSet};
@@ -237,7 +238,7 @@ impl Holder {
     }
 
     /// Drop the queue and the delegation. Returns what the unsent entries have touched.
-    pub fn clear(&mut self) -> Vec<Object> {
+    pub fn clear(&mut self) -> Vec<Touch> {
         self.forget();
         self.queue.clear()
     }

@@ -4,7 +4,8 @@
 //! | a call | waits for |
 //! |---|---|
 //! | a change or a query that the shadow can answer | nothing, unless the delegation is being returned |
-//! | a read of contents, or another listing | the queued changes of that inode |
+//! | a read of bytes within the file, which no queued change alters | nothing |
+//! | any other read of contents, or another listing | the queued changes of that inode |
 //! | `sync`, a synchronous command, a query for what only the cluster computes | all queued changes |
 //!
 //! So the cluster has a prefix of the completed changes. [`loss`] says what happens if the rest cannot be sent.

@@ -3,11 +3,15 @@
 //! Entries have consecutive numbers, and are confirmed in that order. One that was sent never changes, because the
 //! cluster recognizes a repetition by the number alone.
 
+use crate::client::changes::Touch;
+use crate::protocol::FileRange;
 use bytes::Bytes;
+use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec;
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
-use keelfs_fs::{Change, Command, Ino, Object, Queued, QueuedStep};
+use keelfs_fs::{Change, Command, Ino, Object, Queued, QueuedStep, Reply};
 use std::collections::{HashMap, VecDeque};
+use std::ops::Range;
 use std::time::Duration;
 
 /// The most that one request has: entries, and bytes of encoded commands. It has as much data as one entry.
@@ -31,6 +35,8 @@ pub struct Queue {
     pub confirmed: u64,
     /// The last unconfirmed entry that changes each inode.
     changed: HashMap<Ino, u64>,
+    /// What the unconfirmed changes alter of contents, each with its entry, oldest first.
+    altered: VecDeque<(u64, Altered)>,
     /// The file that gets a new version from the last entry.
     file: Option<Ino>,
     pub changes: usize,
@@ -39,11 +45,29 @@ pub struct Queue {
     rate: usize,
 }
 
+/// The file that may get a new version from a change, and the bytes that may differ then.
+pub struct Altered {
+    file: Ino,
+    bytes: Range<u64>,
+}
+
+impl Altered {
+    /// `reply`: what the shadow has replied to the command.
+    pub fn new(file: Ino, command: &Command, reply: &Reply) -> Altered {
+        let bytes = match (command, reply) {
+            (Command::Write { offset, length, .. }, _) => *offset..offset + u64::from(*length),
+            (Command::Append { length, .. }, Reply::Attributes(after)) => after.size - u64::from(*length)..after.size,
+            _ => 0..u64::MAX,
+        };
+        Altered { file, bytes }
+    }
+}
+
 /// What belongs to one entry, or to those of one request.
 #[derive(Default)]
 pub struct Load {
     pub bodies: Vec<Bytes>,
-    pub touched: Vec<Object>,
+    pub touched: Vec<Touch>,
     changes: usize,
     body_bytes: usize,
     header_bytes: usize,
@@ -104,14 +128,21 @@ impl Queue {
         self.changed.get(&ino).copied().unwrap_or(0)
     }
 
+    /// Whether an unconfirmed change may alter any of these bytes.
+    pub fn alters(&self, range: FileRange) -> bool {
+        let end = if bugs::is_enabled(Bug::ReadPassesWrite) { range.offset + 1 } else { range.end() };
+        let mut of_file = self.altered.iter().filter(|(_, altered)| altered.file == range.ino);
+        of_file.any(|(_, Altered { bytes, .. })| bytes.start < end && range.offset < bytes.end)
+    }
+
     pub fn push(&mut self, step: QueuedStep) {
         self.last += 1;
         self.file = None;
         self.unsent.push_back((Queued { number: self.last, step }, Load::default()));
     }
 
-    /// `file` may get a new version.
-    pub fn push_change(&mut self, change: Change, body: Bytes, file: Option<Ino>, touched: Vec<Object>) {
+    pub fn push_change(&mut self, change: Change, body: Bytes, altered: Option<Altered>, touched: Vec<Touch>) {
+        let file = altered.as_ref().map(|altered| altered.file);
         let header_bytes = CHANGE_BYTES + codec::encode("change", &change.command).map_or(0, |encoded| encoded.len());
         let more = Load { body_bytes: body.len(), bodies: vec![body], touched, changes: 1, header_bytes };
         let continues = self.unsent.back().is_some_and(|(entry, load)| {
@@ -122,8 +153,9 @@ impl Queue {
         if !continues {
             self.push(QueuedStep::Changes(Vec::new()));
         }
-        let inodes = more.touched.iter().map(|(Object::Inode(ino) | Object::Name(ino, _))| *ino);
+        let inodes = more.touched.iter().map(Touch::object).map(|(Object::Inode(ino) | Object::Name(ino, _))| ino);
         self.changed.extend(inodes.chain(file).chain(change.made).map(|ino| (ino, self.last)));
+        self.altered.extend(altered.map(|altered| (self.last, altered)));
         self.last_change = self.last;
         self.file = self.file.or(file);
         self.changes += 1;
@@ -157,12 +189,13 @@ impl Queue {
         self.rate = if took < SLOW_TIME { self.rate.max(rate) } else { rate };
         self.confirmed = through;
         self.changed.retain(|_, number| *number > through);
+        while self.altered.pop_front_if(|(number, _)| *number <= through).is_some() {}
         self.changes -= load.changes;
         self.bytes -= load.bytes();
     }
 
     /// Returns what the unsent entries have touched.
-    pub fn clear(&mut self) -> Vec<Object> {
+    pub fn clear(&mut self) -> Vec<Touch> {
         let touched = self.unsent.drain(..).flat_map(|(_, load)| load.touched).collect();
         *self = Queue { last: self.last, confirmed: self.last, ..Queue::default() };
         touched

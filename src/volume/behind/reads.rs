@@ -5,6 +5,7 @@
 
 use super::calls::{Asked, Behind};
 use super::holder::Holder;
+use crate::protocol::{FileRange, READ_BYTES_MAX};
 use crate::results::Failure;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, LogIndex, Query, Refusal, syntax};
 use std::time::Instant;
@@ -70,6 +71,16 @@ impl Behind {
             Err(_) => {}
         }
         answer
+    }
+
+    /// Whether the file has queued changes, but none that alters these bytes. A change that is queued later is concurrent
+    /// with the read.
+    pub fn may_pass_queue(&self, range: FileRange) -> bool {
+        let queue = &self.holder.lock().queue;
+        // An empty read overlaps nothing, not even the creation of its file. A read in several responses would begin
+        // again whenever an entry arrives.
+        let has_usual_length = (1..=READ_BYTES_MAX).contains(&range.length);
+        has_usual_length && queue.last_of(range.ino) > 0 && !queue.alters(range)
     }
 
     pub async fn before_read(&self, ino: Ino, deadline: Instant) -> Result<(), Failure> {

@@ -41,7 +41,7 @@ impl ReadAhead {
 
     /// The windows on their way that contain bytes of this range.
     pub(crate) fn fetches(&self, range: FileRange) -> Vec<Fetch> {
-        let (readers, end) = (self.readers.lock(), range.offset.saturating_add(range.length.into()));
+        let (readers, end) = (self.readers.lock(), range.end());
         let windows = readers.iter().filter(|reader| reader.ino == range.ino).flat_map(|reader| &reader.windows);
         let needed = windows.filter(|(start, _)| *start < end && range.offset < start + WINDOW_BYTES);
         needed.map(|(_, fetch)| fetch.clone()).collect()

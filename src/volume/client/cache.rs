@@ -5,11 +5,13 @@
 //! found when they are next used, or replaced when the memory is needed.
 //!
 //! The node does not tell the client about its own changes. What they touch is outdated from before they are sent until
-//! after their replies ([`OwnChange`]). Their results are never kept.
+//! after their replies ([`OwnChange`]). Their results are never kept. Of the [contents](super::contents) of a file, an
+//! own write outdates only its range.
 
 use super::ahead::ReadAhead;
+use super::changes::{Changes, Touch};
 use crate::protocol::{FileRange, Head, LeasedAnswer, Renewal};
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::syntax;
@@ -17,16 +19,12 @@ use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal,
 use keelfs_raft::{Awake, Invalidation};
 use parking_lot::{RwLock, RwLockReadGuard};
 use quick_cache::{OptionsBuilder, Weighter};
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// Files are kept in pieces of this size.
-const PIECE_BYTES: u64 = 128 << 10;
 /// For so many bytes of the cache, one object is remembered as touched. Beyond that, everything counts as touched.
 const BYTES_PER_TOUCHED: u64 = 1024;
 /// About how many bytes an entry of a listing needs, and an object on which an answer depends.
@@ -49,9 +47,8 @@ pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
 pub type Delay = Box<dyn Fn() -> BoxFuture<'static, ()> + Send + Sync>;
 
 pub struct Cache {
-    lease: RwLock<Lease>,
-    kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
-    touched_max: usize,
+    pub(super) lease: RwLock<Lease>,
+    pub(super) kept: quick_cache::sync::Cache<Key, Arc<Cached>, Weight>,
     awake: Awake,
     on_drop: OnDrop,
     pub(crate) delay: OnceLock<Delay>,
@@ -62,34 +59,36 @@ pub struct Cache {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Key {
+pub(super) enum Key {
     Answer(Query),
+    /// A file, and the number of one of its [pieces](super::contents).
     Piece(Ino, u64),
+    Range(FileRange),
+    /// The last range in this piece that was fetched alone.
+    LastMiss(Ino, u64),
+    /// What the last fetch has shown of this file.
+    Head(Ino),
 }
 
-struct Cached {
-    asked: u64,
-    dependencies: Arc<[Object]>,
-    value: Value,
+pub(super) struct Cached {
+    pub(super) asked: u64,
+    pub(super) dependencies: Arc<[Object]>,
+    pub(super) value: Value,
 }
 
-enum Value {
+pub(super) enum Value {
     Answer(Result<Answer, Refusal>),
-    Piece(Head, Bytes),
+    Bytes(Head, Bytes),
+    Miss { end: u64, file_bytes: u64 },
+    Head(Head),
 }
 
-/// The lease, and what was touched. Time is counted in drops.
-#[derive(Default)]
+/// The lease, and what was touched.
 pub struct Lease {
-    node: Option<SocketAddr>,
+    pub(super) node: Option<SocketAddr>,
     /// From and to.
     time: Option<(Instant, Instant)>,
-    now: u64,
-    /// Answers that were asked for before are outdated.
-    first: u64,
-    touched: HashMap<Object, u64>,
-    /// How many own changes in flight touch each object.
-    changing: HashMap<Object, usize>,
+    pub(super) changes: Changes,
     /// No own change has begun with this request or a later one.
     next_change: Option<(SessionId, Sequence)>,
     /// An own change may still be executed, and the node would not tell. Only a new lease helps.
@@ -99,18 +98,18 @@ pub struct Lease {
 /// A command of this client that is in flight. If it is dropped before [`OwnChange::settled`], the lease ends.
 pub(crate) struct OwnChange<'a> {
     cache: &'a Cache,
-    objects: Vec<Object>,
+    touches: Vec<Touch>,
     is_settled: bool,
 }
 
 #[derive(Clone)]
-struct Weight;
+pub(super) struct Weight;
 
 /// A question to the node that gave the lease. Its answer may be kept.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CacheFill {
     pub(crate) node: SocketAddr,
-    asked: u64,
+    pub(super) asked: u64,
 }
 
 /// While this exists, nothing is dropped.
@@ -128,10 +127,10 @@ pub struct Validity {
 impl Weighter<Key, Arc<Cached>> for Weight {
     fn weight(&self, _: &Key, copy: &Arc<Cached>) -> u64 {
         let bytes = match &copy.value {
-            Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Piece(_, bytes) => bytes.len(),
+            Value::Answer(Ok(Answer::Bytes(bytes))) | Value::Bytes(_, bytes) => bytes.len(),
             Value::Answer(Ok(Answer::Directory { entries, .. })) => entries.len() * ENTRY_BYTES,
             Value::Answer(Ok(Answer::Snapshots(all))) => all.len() * 2 * ENTRY_BYTES,
-            Value::Answer(_) => 0,
+            Value::Answer(_) | Value::Miss { .. } | Value::Head(_) => 0,
         };
         (ANSWER_BYTES + copy.dependencies.len() * OBJECT_BYTES + bytes) as u64
     }
@@ -142,31 +141,18 @@ impl Lease {
         self.time.is_some_and(|(from, until)| Instant::now() < until && awake.since(from))
     }
 
-    fn is_current(&self, copy: &Cached) -> bool {
-        let is_touched = |object| self.touched.get(object).is_some_and(|touched| *touched > copy.asked);
-        let is_outdated = |object| is_touched(object) || self.changing.contains_key(object);
-        copy.asked >= self.first && !copy.dependencies.iter().any(is_outdated)
-    }
-
-    fn touch(&mut self, objects: &[Object]) {
-        self.now += 1;
-        self.touched.extend(objects.iter().map(|object| (object.clone(), self.now)));
-    }
-
-    fn touch_all(&mut self) {
-        self.now += 1;
-        self.touched.clear();
-        self.first = self.now;
+    pub(super) fn is_current(&self, copy: &Cached) -> bool {
+        self.changes.are_untouched(&copy.dependencies, copy.asked)
     }
 }
 
 impl OwnChange<'_> {
     /// The command was executed, or certainly will not be.
     pub(crate) fn settled(mut self) {
-        if !self.objects.is_empty() {
+        if !self.touches.is_empty() {
             // Again, because the shadow of a delegation may have answered for these objects meanwhile.
             let _lease = self.cache.lease.write();
-            (self.cache.on_drop)(Some(&self.objects));
+            self.cache.report(&self.touches);
         }
         self.is_settled = true;
     }
@@ -174,23 +160,14 @@ impl OwnChange<'_> {
 
 impl Drop for OwnChange<'_> {
     fn drop(&mut self) {
-        if self.objects.is_empty() {
+        if self.touches.is_empty() {
             return;
         }
         let mut lease = self.cache.lease.write();
-        for object in &self.objects {
-            if let Entry::Occupied(mut changes) = lease.changing.entry(object.clone()) {
-                *changes.get_mut() -= 1;
-                if *changes.get() == 0 {
-                    changes.remove();
-                }
-            }
-        }
+        lease.changes.end(&self.touches);
         // Without a lease, nothing else limits this.
-        if lease.touched.len() < self.cache.touched_max {
-            lease.touch(&self.objects);
-        } else {
-            lease.touch_all();
+        if lease.changes.is_full() {
+            lease.changes.touch_all();
             (self.cache.on_drop)(None);
         }
         if !self.is_settled {
@@ -228,17 +205,15 @@ impl Cache {
             .build()
             .expect("both capacities are set");
         let kept = quick_cache::sync::Cache::with_options(options, Weight, Default::default(), Default::default());
-        let (lease, awake, wanted) = (RwLock::default(), Awake::new(), Arc::default());
-        let touched_max = (bytes_max / BYTES_PER_TOUCHED) as usize;
+        let changes = Changes::new((bytes_max / BYTES_PER_TOUCHED) as usize);
         Cache {
-            lease,
+            lease: RwLock::new(Lease { node: None, time: None, changes, next_change: None, is_abandoned: false }),
             kept,
-            touched_max,
-            awake,
+            awake: Awake::new(),
             on_drop,
             delay: OnceLock::new(),
             is_used: AtomicBool::new(false),
-            wanted,
+            wanted: Arc::default(),
             ahead: ReadAhead::new(bytes_max),
         }
     }
@@ -256,11 +231,11 @@ impl Cache {
         }
         let continues = !is_new && lease.node == Some(node) && lease.is_valid(&self.awake);
         let Invalidation { objects, .. } = &renewal.invalidation;
-        let objects = objects.as_deref().filter(|_| continues && lease.touched.len() < self.touched_max);
+        let objects = objects.as_deref().filter(|_| continues && !lease.changes.is_full());
         match objects {
-            Some(objects) => lease.touch(objects),
+            Some(objects) => lease.changes.touch(objects),
             None if is_new && bugs::is_enabled(Bug::KeptFromEarlierLease) => {}
-            None => lease.touch_all(),
+            None => lease.changes.touch_all(),
         }
         (lease.node, lease.time) = (Some(node), Some((sent, until)));
         if objects.is_none_or(|objects| !objects.is_empty()) {
@@ -271,27 +246,34 @@ impl Cache {
 
     /// This request is about to be sent.
     pub(crate) fn begin_change(&self, request: &Request) -> OwnChange<'_> {
-        let (mut objects, mut lease) = (request.command.touched().unwrap_or_default(), self.lease.write());
+        let mut touches = Touch::of(&request.command);
+        let mut lease = self.lease.write();
         lease.next_change = lease.next_change.max(Some((request.session, Sequence(request.sequence.0 + 1))));
-        if !objects.is_empty() {
+        self.report(&touches);
+        lease.changes.begin(&touches);
+        if bugs::is_enabled(Bug::WriterNotInvalidated) {
+            lease.changes.end(&std::mem::take(&mut touches));
+        }
+        OwnChange { cache: self, touches, is_settled: false }
+    }
+
+    /// A queued change is in flight until [`Cache::end_queued`].
+    pub(crate) fn begin_queued(&self, touches: &[Touch]) {
+        let mut lease = self.lease.write();
+        self.report(touches);
+        lease.changes.begin(touches);
+    }
+
+    pub(crate) fn end_queued(&self, touches: Vec<Touch>) {
+        drop(OwnChange { cache: self, touches, is_settled: true });
+    }
+
+    /// Tell the front end of an own change. The caller has locked the lease.
+    fn report(&self, touches: &[Touch]) {
+        if !touches.is_empty() {
+            let objects: Vec<Object> = touches.iter().map(Touch::object).collect();
             (self.on_drop)(Some(&objects));
         }
-        if bugs::is_enabled(Bug::WriterNotInvalidated) {
-            lease.touch(&std::mem::take(&mut objects));
-        }
-        objects.iter().for_each(|object| *lease.changing.entry(object.clone()).or_default() += 1);
-        OwnChange { cache: self, objects, is_settled: false }
-    }
-
-    /// A queued change touches these objects, until [`Cache::end_queued`].
-    pub(crate) fn begin_queued(&self, objects: &[Object]) {
-        let mut lease = self.lease.write();
-        (self.on_drop)(Some(objects));
-        objects.iter().for_each(|object| *lease.changing.entry(object.clone()).or_default() += 1);
-    }
-
-    pub(crate) fn end_queued(&self, objects: Vec<Object>) {
-        drop(OwnChange { cache: self, objects, is_settled: true });
     }
 
     /// The first request of the newest session that has not begun yet.
@@ -321,7 +303,7 @@ impl Cache {
     pub(crate) fn ask(&self) -> Option<CacheFill> {
         let lease = self.lease.read();
         match (lease.node, lease.is_valid(&self.awake)) {
-            (Some(node), true) => Some(CacheFill { node, asked: lease.now }),
+            (Some(node), true) => Some(CacheFill { node, asked: lease.changes.now }),
             _ => {
                 self.wanted.notify_one();
                 None
@@ -349,7 +331,7 @@ impl Cache {
     }
 
     /// The lease, if answers may be used now.
-    fn valid_lease(&self) -> Option<RwLockReadGuard<'_, Lease>> {
+    pub(super) fn valid_lease(&self) -> Option<RwLockReadGuard<'_, Lease>> {
         self.is_used.store(true, Ordering::Relaxed);
         Some(self.lease.read()).filter(|lease| lease.is_valid(&self.awake))
     }
@@ -357,7 +339,7 @@ impl Cache {
     fn kept_answer(&self, lease: &Lease, query: &Query) -> Option<Result<Answer, Refusal>> {
         match &self.kept(lease, &Key::Answer(query.clone()))?.value {
             Value::Answer(answer) => Some(answer.clone()),
-            Value::Piece(..) => None,
+            _ => None,
         }
     }
 
@@ -369,7 +351,7 @@ impl Cache {
     pub(crate) fn keep(&self, mut fill: CacheFill, query: &Query, leased: &LeasedAnswer) {
         let Some(dependencies) = &leased.dependencies else { return };
         if bugs::is_enabled(Bug::KeptOvertaken) {
-            fill.asked = self.lease.read().now;
+            fill.asked = self.lease.read().changes.now;
         }
         let dependencies = Arc::<[Object]>::from(&dependencies[..]);
         match (&leased.answer, query) {
@@ -413,75 +395,6 @@ impl Cache {
 
     pub(crate) fn hold(&self) -> Held<'_> {
         Held { cache: self, lease: self.lease.read() }
-    }
-
-    // --- contents
-
-    /// The range that is read for this one: whole pieces.
-    pub(crate) fn whole_pieces(FileRange { ino, offset, length }: FileRange) -> FileRange {
-        let from = offset / PIECE_BYTES * PIECE_BYTES;
-        let to = offset.saturating_add(length.into()).next_multiple_of(PIECE_BYTES);
-        FileRange { ino, offset: from, length: (to - from).min(u32::MAX.into()) as u32 }
-    }
-
-    /// Bytes of a file, if all of them are kept. They are of one version: all are valid at the same time.
-    pub(crate) fn read(&self, FileRange { ino, offset, length }: FileRange) -> Option<(Head, Bytes)> {
-        let lease = self.valid_lease()?;
-        let piece = |number| match &self.kept(&lease, &Key::Piece(ino, number))?.value {
-            Value::Piece(head, bytes) => Some((*head, bytes.clone())),
-            Value::Answer(_) => None,
-        };
-        let part = |number: u64, bytes: &Bytes, end: u64| {
-            let at = |offset: u64| (offset.saturating_sub(number * PIECE_BYTES) as usize).min(bytes.len());
-            bytes.slice(at(offset)..at(end))
-        };
-        let first = offset / PIECE_BYTES;
-        let (head, bytes) = piece(first)?;
-        let end = offset.saturating_add(length.into()).min(head.size).max(offset);
-        if end <= (first + 1) * PIECE_BYTES {
-            return Some((head, part(first, &bytes, end)));
-        }
-        let mut all = BytesMut::with_capacity((end - offset) as usize);
-        all.extend_from_slice(&part(first, &bytes, end));
-        for number in first + 1..end.div_ceil(PIECE_BYTES) {
-            let (other, bytes) = piece(number)?;
-            if other != head {
-                return None;
-            }
-            all.extend_from_slice(&part(number, &bytes, end));
-        }
-        Some((head, all.freeze()))
-    }
-
-    /// Whether the byte of a file at this offset is kept.
-    pub(crate) fn has_piece(&self, ino: Ino, offset: u64) -> bool {
-        self.kept(&self.lease.read(), &Key::Piece(ino, offset / PIECE_BYTES)).is_some()
-    }
-
-    /// Keep bytes that begin at a multiple of [`PIECE_BYTES`].
-    pub(crate) fn keep_bytes(
-        &self,
-        fill: CacheFill,
-        FileRange { ino, offset, .. }: FileRange,
-        head: Head,
-        bytes: &Bytes,
-        dependencies: &[Object],
-    ) {
-        let dependencies = Arc::<[Object]>::from(dependencies);
-        let end = offset + bytes.len() as u64;
-        for number in offset / PIECE_BYTES..end.div_ceil(PIECE_BYTES).max(offset / PIECE_BYTES + 1) {
-            let from = number * PIECE_BYTES;
-            let to = (from + PIECE_BYTES).min(end);
-            // Only whole pieces, and the end of the file.
-            if to < head.size && to < from + PIECE_BYTES {
-                return;
-            }
-            // A slice would keep the whole response in memory after the other pieces are evicted.
-            let piece = Bytes::copy_from_slice(&bytes[(from - offset) as usize..(to - offset) as usize]);
-            let value = Value::Piece(head, piece);
-            let copy = Cached { asked: fill.asked, dependencies: dependencies.clone(), value };
-            self.kept.insert(Key::Piece(ino, number), Arc::new(copy));
-        }
     }
 }
 

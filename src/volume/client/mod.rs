@@ -10,11 +10,14 @@
 pub mod ahead;
 pub mod cache;
 pub mod caller;
+pub mod changes;
+pub mod contents;
 pub mod events;
 pub mod lease;
 mod liveness;
 mod members;
 pub mod nodes;
+mod reading;
 pub mod view;
 
 use super::links::{Lane, Links, To};

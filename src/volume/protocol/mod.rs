@@ -68,7 +68,7 @@ pub struct Head {
 }
 
 /// A range of a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(super) struct FileRange {
     pub(super) ino: Ino,
     pub(super) offset: u64,
@@ -76,6 +76,10 @@ pub(super) struct FileRange {
 }
 
 impl FileRange {
+    pub(super) fn end(self) -> u64 {
+        self.offset.saturating_add(self.length.into())
+    }
+
     /// How many of these bytes the file has.
     pub(super) fn bytes_in(self, file: Head) -> usize {
         file.size.saturating_sub(self.offset).min(self.length.into()) as usize

@@ -24,6 +24,11 @@ fn programs_need_few_entries_and_others_see_their_work_at_once() {
 }
 
 #[test]
+fn a_write_neither_delays_nor_outdates_the_other_pages_of_its_file() {
+    run(&Cluster::start(1, [1]), include_str!("database.sh"));
+}
+
+#[test]
 fn a_quiet_site_learns_to_borrow_at_its_first_change() {
     run(&Cluster::start(1, [1]), include_str!("quiet-site.sh"));
 }
