@@ -4,6 +4,7 @@
 //! good. So neither it nor a later one may ever be seen by others, or be confirmed by a sync. That one rule covers stale
 //! reads, false syncs, and gaps.
 
+use crate::databases::Database;
 use crate::history::History;
 use crate::network::Network;
 use crate::node::Machine;
@@ -148,15 +149,50 @@ impl Program {
             if self.goes_on(500).await {
                 writer.has_lost.store(false, Relaxed);
                 let caller = Caller { thread: 1, arrived: Instant::now(), is_killed: |_| false };
-                let _ = caller.waits_for(self.write_journal(&plain, &volume, &writer)).await;
+                let _ = caller.waits_for(self.write_file(&plain, &volume, &writer)).await;
             }
         }
     }
 
-    async fn write_journal(&mut self, plain: &Volume, volume: &Volume, writer: &Writer) -> Result<(), Failure> {
+    async fn write_file(&mut self, plain: &Volume, volume: &Volume, writer: &Writer) -> Result<(), Failure> {
         let top = ensure(plain, Ino::ROOT, "lent".into(), NewNode::Directory).await?;
         let directory = ensure(plain, top, self.rng.below(30).to_string(), NewNode::Directory).await?;
         let file = ensure(plain, directory, self.rng.any().to_string(), NewNode::File).await?;
+        if self.rng.chance(25) {
+            self.use_database(Database::new(file), plain, volume, writer).await
+        } else {
+            self.write_journal(directory, file, volume, writer).await
+        }
+    }
+
+    async fn use_database(
+        &mut self,
+        mut database: Database,
+        plain: &Volume,
+        volume: &Volume,
+        writer: &Writer,
+    ) -> Result<(), Failure> {
+        for _ in 0..self.rng.between(20, 120) {
+            if !self.goes_on(10).await {
+                break;
+            }
+            database.change(volume, plain, &mut self.rng, soon()).await?;
+            let wrong = database.wrong_read(volume, &mut self.rng, soon()).await;
+            if let Some(range) = wrong.filter(|_| !writer.has_lost.load(Relaxed)) {
+                let violation = format!("database: a writer has read wrong bytes {range:?}, at {} ms", os::now_ms());
+                self.history.with(|records| records.violations.push(violation));
+            }
+        }
+        Ok(())
+    }
+
+    async fn write_journal(
+        &mut self,
+        directory: Ino,
+        file: Ino,
+        volume: &Volume,
+        writer: &Writer,
+    ) -> Result<(), Failure> {
         let at = self.history.with(|records| {
             records.journals.push(Journal { directory, file, completed: 0, durable: 0, first_missed: u64::MAX });
             records.journals.len() - 1

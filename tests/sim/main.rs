@@ -15,6 +15,7 @@ mod linearizability;
 mod borrowers;
 mod clients;
 mod coordinators;
+mod databases;
 mod history;
 mod invariants;
 mod keepers;
