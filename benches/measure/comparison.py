@@ -44,11 +44,17 @@ def show(table: Table, places: list[Place], delays: list[str]) -> None:
 
 
 def score(table: Table, own: str, peer: str) -> str:
-    ratios = [table.median(row, peer) / table.median(row, own) for row in table.rows()]
-    ahead = sum(ratio >= NOISE_RATIO for ratio in ratios)
-    behind = sum(ratio <= 1 / NOISE_RATIO for ratio in ratios)
-    level = len(ratios) - ahead - behind
-    return f"{own} is ahead of {peer} in {ahead} of {len(ratios)} rows, level (within a quarter) in {level}, and behind in {behind}."
+    rows = table.rows()
+    ahead = sum(is_faster(table, row, own, peer) for row in rows)
+    behind = sum(is_faster(table, row, peer, own) for row in rows)
+    return f"{own} is ahead of {peer} in {ahead} of {len(rows)} rows, and behind in {behind}. The other rows are within the noise."
+
+
+def is_faster(table: Table, row: str, one: str, other: str) -> bool:
+    """Medians alone can differ by more than NOISE_RATIO when the machine changes its speed between the runs."""
+    runs = zip(table.samples[row, one], table.samples[row, other])
+    wins_each_run = all(seconds < other_seconds for seconds, other_seconds in runs)
+    return wins_each_run and table.median(row, other) >= NOISE_RATIO * table.median(row, one)
 
 
 def spread(table: Table) -> str:
