@@ -279,6 +279,8 @@ impl RaftSnapshotBuilder<Types> for Builder {
     async fn build_snapshot(&mut self) -> io::Result<Snapshot<SnapshotData>> {
         let Parts { log, endings, .. } = &*self.parts;
         let Some(meta) = self.meta.clone() else { return on_disk(log, None) };
+        // openraft may apply an entry before it is durable here, and the snapshot refers to its body.
+        durable(|done| log.append(Vec::new(), done)).await?;
         let (writing, state, stored) = (log.clone(), self.state.clone(), meta.clone());
         match in_background(move || snapshot::write(&writing, &stored, &state)).await {
             // The former snapshot remains, and so do the entries after it. A later try may find space.
