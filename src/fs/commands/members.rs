@@ -47,6 +47,7 @@ impl State {
     /// Apply a membership entry. `members` are all members, learners included.
     pub fn set_members(&mut self, index: LogIndex, members: &[u64]) {
         self.skip(index);
+        self.note_membership(index, members);
         let was_removed = |node: &u64, record: &NodeRecord| record.member && !members.contains(node);
         let removed: Vec<u64> =
             self.nodes.iter().filter(|(node, record)| was_removed(node, record)).map(|(node, _)| *node).collect();
@@ -92,7 +93,13 @@ impl State {
 
     pub(super) fn apply_node_command(&mut self, entry: &Entry, command: &NodeCommand) -> Outcome {
         match command {
-            NodeCommand::Allocate => self.allocate_node(),
+            NodeCommand::Allocate => self.allocate_node().map(Reply::Node),
+            NodeCommand::AllocateWitness => {
+                let node = self.allocate_node()?;
+                self.add_witness(node);
+                Ok(Reply::Node(node))
+            }
+            NodeCommand::Cover(coverage) => self.record_coverage(entry.index, coverage),
             NodeCommand::Start { node, start } => self.record_start(*node, start),
             NodeCommand::Holds(reports) => {
                 reports.iter().for_each(|report| self.record_durable_log(entry, report));
@@ -111,11 +118,11 @@ impl State {
         Ok(Reply::Done)
     }
 
-    fn allocate_node(&mut self) -> Outcome {
+    fn allocate_node(&mut self) -> Result<u64, Refusal> {
         let node = self.next_node;
         self.next_node = node.checked_add(1).ok_or(Refusal::Invalid)?;
         self.nodes.insert(node, NodeRecord { member: false, start: None, holds: LogIndex(0) });
-        Ok(Reply::Node(node))
+        Ok(node)
     }
 
     fn record_start(&mut self, node: u64, start: &NodeStart) -> Outcome {

@@ -28,4 +28,5 @@ pub mod rewrite;
 pub mod sessions;
 pub mod snapshots;
 pub mod transaction;
+mod witnesses;
 pub mod xattrs;

@@ -15,6 +15,7 @@ use super::types::{ClusterTime, Credentials, Ino, Location, LogIndex, Name, Sequ
 use bytes::Bytes;
 use keelfs_base::codec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
+use std::collections::BTreeMap;
 
 /// A command and what is needed to execute it exactly once (Ongaro's thesis, section 6.3).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -454,6 +455,20 @@ pub enum NodeCommand {
     Holds(Vec<NodeHolds>),
     /// Proposed by a leader once all members support this format: its rules apply from the next entry on.
     Raise { format: u32 },
+    /// As `Allocate`, for a witness.
+    AllocateWitness,
+    /// Proposed by a leader whose cluster has witnesses.
+    Cover(Coverage),
+}
+
+/// Which bodies the data nodes have, and which ones witnesses may therefore free.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Coverage {
+    /// The entry of the membership for which the horizon was computed. After a later one, the command is refused.
+    pub membership: LogIndex,
+    /// The index of the newest Raft snapshot, by data node.
+    pub snapshots: BTreeMap<u64, LogIndex>,
+    pub horizon: LogIndex,
 }
 
 /// One start of a node's process.

@@ -1,13 +1,13 @@
 //! All that is known of a command without executing it. No field has a default, so that a new command compiles only when
 //! it has answered every question. Those of write-behind are in `queueing.rs`.
 
-use super::command::{AllocateMode, Command, LockMode, Queued, QueuedStep, RenameMode, RestoreStep};
+use super::command::{AllocateMode, Command, LockMode, NodeCommand, Queued, QueuedStep, RenameMode, RestoreStep};
 use super::delegation::{Blocked, COURTESY_FORMAT, Cause, DELEGATIONS_FORMAT};
 use super::outage::OUTAGES_FORMAT;
 use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
-use super::types::{FORMAT_MIN, Ino, Location, Name};
+use super::types::{FORMAT_MIN, Ino, Location, Name, WITNESSES_FORMAT};
 use Operand::{CheckedName, Granted, Mentioned, Read, Released, Tree, WithDirectories};
 
 pub(crate) struct Description<'a> {
@@ -130,7 +130,10 @@ impl Command {
                 event: Follows::Nothing,
             },
             Command::Tick | Command::Node(_) => Description {
-                format: FORMAT_MIN,
+                format: match self {
+                    Command::Node(NodeCommand::AllocateWitness | NodeCommand::Cover(_)) => WITNESSES_FORMAT,
+                    _ => FORMAT_MIN,
+                },
                 senders: Senders::Nodes,
                 operands: Vec::new(),
                 touches_more: false,

@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines the items of an export and the rules by
 /// which entries are applied.
-pub const FORMAT: u32 = 13;
+pub const FORMAT: u32 = 14;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
 /// The first format in which the times of changes follow a clock that was set back.
 pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
+/// From this format on, a cluster can have witnesses.
+pub const WITNESSES_FORMAT: u32 = 14;
 /// Changes keep the order of their times while the clocks of leaders differ by at most so many nanoseconds. After a
 /// smaller step back, times stand still for as long, and programs that compare whole seconds miss changes.
 pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;

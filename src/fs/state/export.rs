@@ -3,7 +3,7 @@
 //! ```text
 //! Header, Inodes*, Dentries*, Extents*, Xattrs*, Sessions*, Replies*, Orphans*, Holds*, Nodes*, Locks*, Quotas*, NextToken?,
 //! Lifetimes*, Queues*, Delegations*, Shares*, Losses*, Corrections*, Courtesies*, Ended*, Incidents*, Mounts*,
-//! Schedules?, (Snapshot, Older*)*, End
+//! Witnesses?, Schedules?, (Snapshot, Older*)*, End
 //! ```
 //!
 //! Within each kind, the data is in the order of its keys. Each item is far below 1 MiB encoded, and is produced on
@@ -21,6 +21,7 @@ use super::older::Older;
 use super::outages::{Courtesy, Outages};
 use super::records::{Dentry, Extent, NodeRecord, Session};
 use super::snapshots::{Counters, Record, Snapshots};
+use super::witnesses::Witnesses;
 use crate::{
     Broken, ClusterTime, FORMAT, FORMAT_MIN, Incident, Ino, LogIndex, Loss, MountProfile, Name, Outcome, Quota, Reply,
     SNAPSHOTS_FORMAT, Schedule, Sequence, SessionId, Timestamp,
@@ -73,6 +74,8 @@ pub enum Item {
     Ended(Vec<(SessionId, Session)>),
     Incidents(Vec<((LogIndex, u32), Incident)>),
     Mounts(Vec<(SessionId, MountProfile)>),
+    /// Since format 14.
+    Witnesses(Witnesses),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,6 +133,7 @@ impl State {
             .chain(batches(losses.iter().map(|(_, loss)| loss.clone()), loss_bytes).map(Item::Losses))
             .chain(batches(self.corrections.iter().map(|(ino, it)| (*ino, *it)), |_| 0).map(Item::Corrections))
             .chain(outage_items(&self.outages))
+            .chain(self.witnesses.as_deref().cloned().map(Item::Witnesses))
             .chain((self.format >= SNAPSHOTS_FORMAT).then(|| Item::Schedules(*counters, schedules.collect())))
             .chain(snapshots)
             .chain(once(Item::End))
@@ -322,6 +326,7 @@ impl State {
             Item::Ended(items) => self.outages.ended.extend(items.into_iter()),
             Item::Incidents(items) => self.outages.incidents.extend(items.into_iter()),
             Item::Mounts(items) => self.outages.mounts.extend(items.into_iter()),
+            Item::Witnesses(witnesses) => self.witnesses = Some(witnesses.into()),
             Item::NextToken(token) => self.locks.raise_tokens(LogIndex(token)),
             Item::Locks(items) => {
                 for (ino, locks) in items {

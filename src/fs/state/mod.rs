@@ -26,6 +26,7 @@ mod times;
 pub mod totals;
 pub mod touched;
 pub mod trees;
+pub mod witnesses;
 
 use crate::{
     Attributes, ClusterTime, Credentials, FORMAT_MIN, FileKind, Ino, LogIndex, Name, Outcome, Quota, Refusal, Reply,
@@ -46,7 +47,9 @@ use locks::Locks;
 use outages::Outages;
 use records::{Dentry, Extent, NodeRecord, Session};
 use snapshots::Snapshots;
+use std::sync::Arc;
 use totals::{Counted, Total, Totals};
+use witnesses::Witnesses;
 
 /// The whole file system at one log index. Cloning copies a few references (persistent maps).
 ///
@@ -117,6 +120,8 @@ pub struct State {
     pub(super) corrections: HashedMap<Ino, u128>,
     /// Since format 13.
     pub(super) outages: Outages,
+    /// Since format 14.
+    pub(super) witnesses: Option<Arc<Witnesses>>,
     /// This is the tree of a snapshot. Its lookups find only [lasting](Inode::is_lasting) inodes.
     pub(super) is_snapshot: bool,
     pub(super) derived: Derived,
@@ -199,6 +204,7 @@ impl State {
             snapshots: Snapshots::default(),
             corrections: HashedMap::default(),
             outages: Outages::default(),
+            witnesses: None,
             is_snapshot: false,
             events: Events::default(),
             derived: Derived::default(),
@@ -234,6 +240,11 @@ impl State {
 
     /// 128-bit hash of the whole state, maintained incrementally. Replicas with equal `applied` have equal hashes.
     pub fn hash(&self) -> u128 {
+        let hash = self.hash_without_witnesses();
+        self.witnesses.as_ref().map_or(hash, |witnesses| hash_of(&(hash, witnesses)))
+    }
+
+    fn hash_without_witnesses(&self) -> u128 {
         match self.format {
             FORMAT_MIN => self.hash_of_items(),
             format @ 3..=4 => hash_of(&(self.hash_of_items(), format)),

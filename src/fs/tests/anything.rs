@@ -279,6 +279,10 @@ fn nodes() -> impl Strategy<Value = NodeCommand> {
         (0..5_u64, 0..4_u64, number()).prop_map(|(node, run, upto)| NodeHolds { node, run, upto: LogIndex(upto) });
     prop_oneof![
         Just(NodeCommand::Allocate),
+        Just(NodeCommand::AllocateWitness),
+        (0..5_u64, number().prop_map(LogIndex)).prop_map(|(node, horizon)| {
+            NodeCommand::Cover(Coverage { membership: horizon, snapshots: [(node, horizon)].into(), horizon })
+        }),
         (0..5_u64, start).prop_map(|(node, start)| NodeCommand::Start { node, start }),
         proptest::collection::vec(holds, 0..4).prop_map(NodeCommand::Holds),
         Just(NodeCommand::Raise { format: FORMAT }),

@@ -20,6 +20,8 @@ const ITEMS_10: &str = include_str!("items-10.hex");
 const ITEMS_11: &str = include_str!("items-11.hex");
 const ITEMS_12: &str = include_str!("items-12.hex");
 const ITEMS_13: &str = include_str!("items-13.hex");
+const ITEMS_14: &str = include_str!("items-14.hex");
+const STATE_HASH_14: &str = "7f7a99a415fa86dfdda33a496828bfbd";
 const STATE_HASH_13: &str = "d18223f5ee8fc8a60010a1a1eddedb1f";
 const STATE_HASH_12: &str = "c57d98b31e293c30ecf953185d14a8aa";
 const STATE_HASH_11: &str = "243565eed368738d52c7b0586b441e84";
@@ -251,6 +253,11 @@ fn since_format_13() -> Vec<Command> {
     vec![mount, Command::ReportPrograms { fenced, restarted: vec![hit(Harm::DeadMount)] }]
 }
 
+fn since_format_14() -> Vec<Command> {
+    let coverage = Coverage { membership: LogIndex(2), snapshots: [(1, LogIndex(4))].into(), horizon: LogIndex(3) };
+    vec![Command::Node(NodeCommand::AllocateWitness), Command::Node(NodeCommand::Cover(coverage))]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -270,6 +277,7 @@ fn requests_in_old_logs_can_be_read() {
         since_format_11(),
         vec![rewrite(Ino(2), LogIndex(300))],
         since_format_13(),
+        since_format_14(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -384,7 +392,10 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     let ended = apply(Request::sessionless(Command::EndSession { session: expired, last_seen }));
     assert_eq!(ended.outages.ended.len(), 1);
     compare_state(&ended, ITEMS_13, STATE_HASH_13);
-    assert_eq!(apply(raise(2)).format(), 13, "the format never falls");
+    apply(raise(14));
+    let states: Vec<_> = since_format_14().into_iter().map(|command| apply(Request::sessionless(command))).collect();
+    compare_state(&states[1], ITEMS_14, STATE_HASH_14);
+    assert_eq!(apply(raise(2)).format(), 14, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

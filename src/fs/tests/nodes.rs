@@ -93,3 +93,23 @@ fn node_ids_are_never_reused_and_a_removed_node_stays_removed() {
     assert_eq!(fs.state.fit(six, &start(1, 2, 2, 0)), Err(RejectionReason::Removed { node: six }));
     assert_eq!(fs.allocate(), 7);
 }
+
+#[test]
+fn the_horizon_never_falls_and_counts_only_for_the_current_members() {
+    let mut fs = TestFs::with_members(&[1, 2]);
+    fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })).unwrap();
+    assert_eq!(fs.propose(Command::Node(NodeCommand::AllocateWitness)), Ok(Reply::Node(3)));
+    fs.members(&[1, 2, 3]);
+    let membership = fs.state.applied();
+    let cover = |index| {
+        let horizon = LogIndex(index);
+        Command::Node(NodeCommand::Cover(Coverage { membership, snapshots: [(2, horizon)].into(), horizon }))
+    };
+    fs.propose(cover(2)).unwrap();
+    fs.propose(cover(1)).unwrap();
+    assert_eq!([1, 2, 3].map(|node| fs.state.covered_by(node)), [Some(LogIndex(0)), Some(LogIndex(2)), None]);
+    fs.members(&[1, 2]);
+    assert_eq!(fs.propose(cover(3)), Err(Refusal::Invalid));
+    assert_eq!(fs.state.horizon(), LogIndex(2));
+    assert!(fs.state.is_witness(3), "a removed witness still lacks the data");
+}
