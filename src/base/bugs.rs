@@ -77,10 +77,18 @@ pub enum Bug {
     ReadPassesWrite,
     /// A client's own write outdates only the first of its blocks in the cache.
     WrittenBlockKept,
+    /// The horizon of witnesses follows the entries that data nodes have acknowledged, not their Raft snapshots.
+    HorizonAtMatchedIndex,
+    /// A silent data node does not hold the horizon back.
+    HorizonSkipsSilentNode,
+    /// A witness tells a peer that no file refers to a body that it has freed.
+    FreedBodyCalledDead,
+    /// A witness installs a Raft snapshot without the bodies above the horizon.
+    InstallWithoutBodies,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 34] = [
+    pub const ALL: [Bug; 38] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -115,6 +123,10 @@ impl Bug {
         Bug::RewriteOvertakesWrite,
         Bug::ReadPassesWrite,
         Bug::WrittenBlockKept,
+        Bug::HorizonAtMatchedIndex,
+        Bug::HorizonSkipsSilentNode,
+        Bug::FreedBodyCalledDead,
+        Bug::InstallWithoutBodies,
     ];
 }
 

@@ -6,6 +6,7 @@
 //! incarnation     number of the last start; incremented and synced before a start does anything that others can see
 //! reserve         1 MiB, released so that a node can start on a full disk
 //! ledger          which keys were invited, used and revoked
+//! witness         empty; only a witness has it
 //! old-TIME/       the files of a node that this one has replaced, until the administrator deletes them
 //! log/            the log; created by `init`, so that a missing one means lost data and not a new node
 //! ```

@@ -4,7 +4,7 @@
 use super::exit::{Exit, ExitError};
 use super::fatal::Fatal;
 use super::identity::DataDirectory;
-use super::superseded;
+use super::{superseded, witness};
 use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
 use crate::net::{Identity, NodeAddress, NodeId, Rejection};
 use crate::raft::pauses::until_next;
@@ -76,6 +76,12 @@ async fn maintain_directory(replica: &Replica, directory: &mut DataDirectory) ->
                 tracing::warn!("cannot record the membership, which is needed only if the log is damaged: {e}");
             }
         }
+        if replica.is_witness()
+            && !witness::is_marked(&directory.path)
+            && let Err(e) = compute(|| witness::mark(&directory.path))
+        {
+            tracing::debug!("cannot mark the data directory as that of a witness yet: {e}");
+        }
         if !directory.has_reserve() {
             compute(|| directory.fill_reserve());
         }
@@ -100,8 +106,13 @@ fn handle_rejection(rejection: Rejection, mut directory: DataDirectory, fatal: &
     ));
 }
 
-/// While this node leads, complete membership changes, raise the format of the state and record the ends of the logs.
+/// Until `stop`, do what the members need from a leader or a witness.
 pub async fn maintain_membership(replica: Replica, own: Identity, stop: CancellationToken) {
+    tokio::join!(lead(&replica, &own, &stop), stop.run_until_cancelled(replica.tend_witnesses()));
+}
+
+/// While this node leads, complete membership changes, raise the format of the state and record the ends of the logs.
+async fn lead(replica: &Replica, own: &Identity, stop: &CancellationToken) {
     let mut last = LastRecord { at: Instant::now(), applied: LogIndex(0) };
     while stop.run_until_cancelled(until_next(POLL_INTERVAL)).await.is_some() {
         if replica.cluster_time().is_none() {
@@ -115,7 +126,7 @@ pub async fn maintain_membership(replica: Replica, own: Identity, stop: Cancella
         if let Some(Err(e)) = stop.run_until_cancelled(replica.raise_format()).await {
             tracing::debug!("the format of the state stays as it is: {e}");
         }
-        stop.run_until_cancelled(last.renew(&replica, &own)).await;
+        stop.run_until_cancelled(last.renew(replica, own)).await;
     }
 }
 

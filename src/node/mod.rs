@@ -25,6 +25,7 @@ pub mod notify;
 pub mod signals;
 pub mod snapshots;
 mod superseded;
+pub(crate) mod witness;
 
 #[doc(hidden)]
 pub use crate::volume::Dispatch;

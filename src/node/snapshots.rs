@@ -22,7 +22,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
         loop {
             until_next(POLL_INTERVAL).await;
             let leaders_time = replica.cluster_time();
-            if leaders_time.is_none() || !replica.are_disks_full() {
+            if leaders_time.is_none() || !replica.are_data_nodes_full() {
                 full_since = None;
             } else if full_since.get_or_insert_with(Instant::now).elapsed() >= RECLAIM_TIME {
                 relieve_disks(&replica).await;

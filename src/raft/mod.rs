@@ -6,13 +6,13 @@
 //! |---|---|---|
 //! | 1 | `base` | openraft's type parameters, formats, times, errors, the newest state, its events, and the states that backups read |
 //! | 2 | `peers` | connections to the other nodes, and the messages |
-//! | 3 | `members` | majorities, admission, the rules for changes of the membership, space on the members' disks |
+//! | 3 | `members` | majorities, admission, the rules for changes of the membership, space on the members' disks, the bodies that a node keeps |
 //! | 4 | `leases` | nodes and mounts answer reads by themselves |
 //! | 5 | `parts` | what all later layers share |
 //! | 6 | `storage` | openraft's log storage and state machine, snapshots, housekeeping |
 //! | 7 | `repair` | damaged data is replaced with copies of peers; replicas are compared |
 //! | 8 | `transport` | the requests of Raft that a node sends, and the entries that it receives |
-//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, rewrite worn files |
+//! | 9 | `replica` | the interface for other modules: propose, read, respond to peers, change the membership, replace a leader, rewrite worn files, tend witnesses |
 //! | 10 | `start` `recover` `stored` | the start of a replica; a new cluster from the log of a lost one; the files of a stopped node |
 //!
 //! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request
@@ -53,7 +53,7 @@ pub use leases::{Awake, Invalidation, LeaseHolders, Local, since_boot};
 pub use members::catching_up::CatchUp;
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{
-    FailureTolerance, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, member_name,
+    FailureTolerance, MemberChange, MemberChanged, MemberError, NodeKind, Roster, RosterEntry, member_name,
 };
 pub use recover::{LogEnd, lead_alone, log_end};
 pub use repair::compare::Comparison;

@@ -9,11 +9,16 @@ use super::members::admission::AdmissionControl;
 use super::members::catching_up::CatchingUp;
 use super::members::disks::Disks;
 use super::members::downtime::Downtime;
+use super::members::progress;
+use super::members::retention::Retention;
 use super::members::voters::Voters;
 use super::peers::Peers;
+use keelfs_fs::LogIndex;
 use keelfs_log::Log;
 use keelfs_net::NodeId;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -31,6 +36,7 @@ pub struct Parts {
     pub catching_up: CatchingUp,
     pub downtime: Downtime,
     pub views: Views,
+    pub retention: Retention,
     /// Locked while the log contains bodies to which the published state does not refer yet. Then nothing may be
     /// reclaimed.
     pub space: Arc<Mutex<()>>,
@@ -42,5 +48,24 @@ pub struct Parts {
 impl Parts {
     pub fn voters(&self) -> Voters {
         self.reports.read(|report| Voters::of(&report.membership_config))
+    }
+
+    /// The members that are witnesses.
+    pub fn witnesses(&self) -> BTreeSet<NodeId> {
+        let state = self.published.root();
+        self.reports.membership().nodes().map(|(node, _)| *node).filter(|node| state.is_witness(*node)).collect()
+    }
+
+    /// Whether this node must have the body of this entry, according to the published state.
+    pub fn needs_body(&self, index: LogIndex) -> bool {
+        let state = self.published.root();
+        index >= self.retention.first_needed(&state) && state.refers_to(index)
+    }
+
+    /// As [`progress::successor`]. A witness is the last choice.
+    pub fn successor(&self, within: Duration, able: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let (report, state) = (self.reports.now(), self.published.root());
+        let data_node = progress::successor(&report, within, |node| able(node) && !state.is_witness(node));
+        data_node.or_else(|| progress::successor(&report, within, able))
     }
 }

@@ -11,6 +11,7 @@ use super::leases::{Leases, Trust};
 use super::members::admission::AdmissionControl;
 use super::members::disks::Disks;
 use super::members::downtime::Downtime;
+use super::members::retention::Retention;
 use super::parts::Parts;
 use super::peers::Peers;
 use super::repair::install::Installer;
@@ -81,7 +82,8 @@ impl Replica {
         // A restarted voter does not know when it last heard a leader.
         let silence = log.vote().map(|_| timing.election_max);
         let trust = Trust::new(timing.election_max, silence, reports.clone());
-        let (loaded, state) = load(&log, &peers).await.context("cannot load the newest snapshot")?;
+        let retention = Retention::new(node);
+        let (loaded, state) = load(&log, &peers, &retention).await.context("cannot load the newest snapshot")?;
         let published = Arc::new(Published::new(state));
         let leases = Leases::new(trust, published.clone(), log.state().last);
         if let Some(snapshot) = loaded.last_log_id.map(entry_id) {
@@ -100,6 +102,7 @@ impl Replica {
             reports,
             leases,
             views: Views::new(published.clone()),
+            retention,
             published,
             space: Arc::default(),
             endings,
@@ -147,6 +150,8 @@ impl Replica {
             proposed_bytes: Arc::new(Semaphore::new(PROPOSED_BYTES_MAX)),
             rewritten_bytes: Default::default(),
             failed_rewrites: Default::default(),
+            horizon_lock: Arc::default(),
+            kept_bytes: Default::default(),
             leader,
             compared,
             scrub: scrub::start(raft.clone(), parts.clone(), tuning.scrub_bytes_per_second),
@@ -169,7 +174,7 @@ fn spawn<T: Future<Output: Send> + Send + 'static>(
 }
 
 /// Load the newest snapshot. If it is damaged and the log alone is not enough, replace it with the state of a peer.
-async fn load(log: &Log, peers: &Arc<Peers>) -> io::Result<(SnapshotMeta, State)> {
+async fn load(log: &Log, peers: &Arc<Peers>, retention: &Retention) -> io::Result<(SnapshotMeta, State)> {
     let load = || {
         let log = log.clone();
         blocking(move || snapshot::load(&log))
@@ -177,7 +182,7 @@ async fn load(log: &Log, peers: &Arc<Peers>) -> io::Result<(SnapshotMeta, State)
     let loaded = match load().await {
         Err(error) => match storage_error(&error) {
             Some(damage @ StorageError::Damaged { .. }) => {
-                state::fetch_snapshot(log, peers, damage).await.map_err(io_error)?;
+                state::fetch_snapshot(log, peers, retention, damage).await.map_err(io_error)?;
                 load().await?
             }
             _ => return Err(error),

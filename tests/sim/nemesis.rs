@@ -13,6 +13,7 @@ use crate::os::{self, Rng};
 use keelfs::log::disk::Disk;
 use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
 use keelfs::net::NodeId;
+use keelfs::raft::NodeKind;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// No faults happen in the first seconds, in which the cluster is founded.
@@ -24,6 +25,8 @@ const NEVER: u64 = u64::MAX;
 const ARMED_MS: u64 = 5_000;
 /// How long a hasty leader has before the network is repaired: longer than any lease.
 const HASTY_MS: u64 = 2_000;
+/// How long the first node of a relay is down. The others purge their logs meanwhile.
+const RELAY_MS: u64 = 4_000;
 /// Longer than a session lives without a request.
 const AWAY_MS: (u64, u64) = (35_000, 45_000);
 /// Where a record holds the offset up to which its segment was durable.
@@ -78,6 +81,10 @@ pub enum Fault {
     /// A follower is cut off, and the leader transfers its leadership to another one while the follower may still
     /// answer.
     HastyTransfer,
+    /// A data node is down for a while, and another one is killed as it returns. Only with witnesses.
+    Relay,
+    /// A new data node reaches only the witnesses, and one of them leads. Never planned: it follows a new node.
+    WitnessLeads,
     /// A client machine is paused or cut off for longer than its session lives. Only in long runs.
     ClientsAway,
     /// For as long, all nodes are cut off from each other, and all clients from the leader, who may lead again
@@ -164,6 +171,8 @@ enum Undo {
     SlowDisk(NodeId),
     FullDisk(NodeId),
     Strobe(NodeId, u64),
+    /// The second node of a relay.
+    Relay(NodeId),
 }
 
 /// Evidence that an armed fault had an effect. The last number is the counter's value when the fault was armed.
@@ -194,6 +203,7 @@ impl Fault {
             // There must be at least four members, and machines for the new ones.
             Fault::AddMember | Fault::RemoveMember => 1,
             Fault::ReplaceMember => 2,
+            Fault::Relay => 2,
             _ => usize::MAX,
         }
     }
@@ -214,6 +224,8 @@ enum Attempt {
     Armed(Evidence, u64),
     /// The fault is impossible now.
     Impossible,
+    /// The fault will not become possible.
+    Skipped,
 }
 
 /// What faults can affect.
@@ -234,14 +246,18 @@ pub struct Nemesis {
     hosts: Vec<Host>,
     /// In a small cluster: the nodes that knew another voter when they were last seen.
     accompanied: Option<BTreeSet<NodeId>>,
+    /// With witnesses: how many nodes there were at the last step.
+    seen_nodes: Option<usize>,
     faults: u64,
 }
 
 impl Nemesis {
     pub fn new(seed: u64, until_ms: u64, hosts: Vec<Host>, long_fault: LongFault) -> Nemesis {
-        let (mut rng, is_small) = (Rng::new(seed, 2), node::founder_count(seed) < node::NODES);
+        let (voters, has_witnesses) = (node::voter_count(seed), !node::witness_hosts(seed).is_empty());
+        let (mut rng, is_small) = (Rng::new(seed, 2), voters < node::NODES && !has_witnesses);
         let mut plan = match long_fault {
             LongFault::Splintered | LongFault::Blackout => Vec::new(),
+            _ if has_witnesses => Nemesis::plan_with_witnesses(&mut rng, voters, until_ms),
             _ if is_small => Nemesis::plan_small(&mut rng, until_ms),
             _ => Nemesis::plan(&mut rng, &ALL, until_ms),
         };
@@ -256,7 +272,18 @@ impl Nemesis {
         plan.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
         let (undo, armed) = (Vec::new(), Vec::new());
         let accompanied = is_small.then(BTreeSet::new);
-        Nemesis { rng, plan, undo, armed, happened: BTreeMap::new(), hosts, accompanied, faults: 0 }
+        let seen_nodes = has_witnesses.then_some(voters as usize);
+        Nemesis { rng, plan, undo, armed, happened: BTreeMap::new(), hosts, accompanied, seen_nodes, faults: 0 }
+    }
+
+    fn plan_with_witnesses(rng: &mut Rng, voters: u64, until_ms: u64) -> Vec<(u64, Fault)> {
+        // Three nodes have no member to spare, form no ring, and would soon have a majority of wrong clocks.
+        let of_five = [Fault::RemoveMember, Fault::Ring, Fault::ClockJump, Fault::ClockStrobe];
+        let mut possible = ALL.to_vec();
+        possible.retain(|fault| voters == node::NODES || !of_five.contains(fault));
+        // The faults that concern witnesses most get more chances.
+        possible.extend([Fault::Relay, Fault::ReplaceMember, Fault::DiskFull].repeat(3));
+        Nemesis::plan(rng, &possible, until_ms)
     }
 
     fn plan_small(rng: &mut Rng, until_ms: u64) -> Vec<(u64, Fault)> {
@@ -296,6 +323,10 @@ impl Nemesis {
         if let Some(node) = self.new_sole_voter(on.nodes) {
             self.disturb_sole_voter(on, node);
         }
+        if self.seen_nodes.is_some_and(|seen| seen < on.nodes.len()) {
+            self.seen_nodes = Some(on.nodes.len());
+            self.let_witness_lead(on);
+        }
         let due: Vec<Undo> = self.undo.extract_if(.., |(at, _)| *at <= now).map(|(_, undo)| undo).collect();
         due.into_iter().for_each(|undo| self.undo(undo, on));
         while let Some((_, fault)) = self.plan.pop_if(|(at, _)| *at <= now) {
@@ -305,6 +336,7 @@ impl Nemesis {
                     let ended = evidence.node().map_or(0, |node| node::of(on.nodes, node).ended);
                     self.armed.push(Armed { fault, evidence, until_ms, ended });
                 }
+                Attempt::Skipped => {}
                 Attempt::Impossible => {
                     self.postpone(fault);
                     break;
@@ -371,7 +403,10 @@ impl Nemesis {
             Undo::Network(fault) => on.network.repair(fault),
             Undo::SlowDisk(node) => node::of_mut(on.nodes, node).slow_ms = None,
             Undo::FullDisk(node) => node::of(on.nodes, node).disk.set_capacity(None),
-            Undo::Strobe(_, 0) => {}
+            Undo::Relay(node) if node::of(on.nodes, node).process().is_some() => {
+                node::of_mut(on.nodes, node).crash(on.network, None, os::now_ms() + RELAY_MS);
+            }
+            Undo::Relay(_) | Undo::Strobe(_, 0) => {}
             Undo::Strobe(node, left) => {
                 node::of_mut(on.nodes, node).wall_offset_ms = self.jump();
                 self.undo.push((os::now_ms() + 40, Undo::Strobe(node, left - 1)));
@@ -439,14 +474,50 @@ impl Nemesis {
                 Attempt::Done
             }
             (Fault::AddMember | Fault::ReplaceMember | Fault::RemoveMember, _) => self.order(fault, on),
+            (Fault::Relay, Some(_)) => self.relay(on, &up),
             (Fault::Resize, _) => self.resize(on),
             (Fault::HastyElection, Some(leader)) if up.len() >= 3 => self.elect_hastily(on, leader),
             (Fault::HastyTransfer, Some(leader)) if up.len() >= 3 => self.transfer_hastily(on, leader, &up),
+            // A cluster of three has lost a node for good.
+            (Fault::HastyElection | Fault::HastyTransfer | Fault::KillMajority, Some(_))
+                if on.orders.has_damaged_node() =>
+            {
+                Attempt::Skipped
+            }
             (Fault::ClientsAway, _) => self.isolate_clients(on),
             (Fault::Blackout, Some(_)) => self.black_out(on),
             (Fault::Splintered, Some(leader)) => self.splinter(on, node::of(on.nodes, leader).host),
             _ => Attempt::Impossible,
         }
+    }
+
+    fn relay(&mut self, on: &mut Targets, up: &[NodeId]) -> Attempt {
+        let mut data_nodes: Vec<NodeId> = up.iter().copied().filter(|node| !on.orders.is_witness(*node)).collect();
+        if data_nodes.is_empty() {
+            return Attempt::Impossible;
+        }
+        let first = data_nodes.swap_remove(self.rng.below(data_nodes.len() as u64) as usize);
+        let back = os::now_ms() + RELAY_MS;
+        node::of_mut(on.nodes, first).crash(on.network, Some(Survival::Nothing), back);
+        self.undo.extend(data_nodes.first().map(|second| (back, Undo::Relay(*second))));
+        Attempt::Done
+    }
+
+    /// The newest node then asks a witness for bodies that the witness has freed.
+    fn let_witness_lead(&mut self, on: &mut Targets) {
+        let [older @ .., new] = &*on.nodes else { return };
+        let witness = older.iter().find(|node| on.orders.is_witness(node.id) && node.process().is_some());
+        let (Some(witness), Some(leader)) = (witness, leader(on.nodes)) else { return };
+        if on.orders.is_witness(new.id) || witness.id == leader || self.rng.chance(50) {
+            return;
+        }
+        let fault = self.fault();
+        for data_node in older.iter().filter(|node| !on.orders.is_witness(node.id)) {
+            on.network.impair(fault, data_node.host, new.host, Impairment::Cut);
+        }
+        self.undo.push((os::now_ms() + HASTY_MS, Undo::Network(fault)));
+        node::of(on.nodes, leader).transfer_leader(on.network, witness.id);
+        self.has_happened(Fault::WitnessLeads);
     }
 
     fn pause_mount(&mut self, on: &mut Targets, until: u64) -> Attempt {
@@ -532,10 +603,16 @@ impl Nemesis {
         let staying: Vec<&Node> = on.nodes.iter().filter(|node| !on.orders.is_leaving(node.id)).collect();
         let refused = staying.iter().find(|node| matches!(node.state, NodeState::Refused)).map(|node| node.id);
         let any = self.rng.pick(&staying).id;
+        let old = refused.unwrap_or(any);
+        let remaining = staying.iter().map(|node| node.id).filter(|node| fault == Fault::AddMember || *node != old);
+        let (witnesses, data_nodes): (Vec<_>, Vec<_>) = remaining.partition(|node| on.orders.is_witness(*node));
+        let may_be_witness = self.seen_nodes.is_some() && data_nodes.len() > witnesses.len() + 1;
+        let kind = if may_be_witness && self.rng.chance(70) { NodeKind::Witness } else { NodeKind::Data };
         let order = match fault {
-            Fault::ReplaceMember => Order::Replace(refused.unwrap_or(any)),
-            Fault::RemoveMember => Order::Remove(refused.unwrap_or(any)),
-            _ => Order::Add,
+            Fault::ReplaceMember => Order::Replace(old, kind),
+            Fault::RemoveMember if data_nodes.len() <= witnesses.len() => Order::Remove(witnesses[0]),
+            Fault::RemoveMember => Order::Remove(old),
+            _ => Order::Add(kind),
         };
         give(on.orders, order)
     }
@@ -547,9 +624,10 @@ impl Nemesis {
         let staying: Vec<NodeId> =
             on.nodes.iter().map(|node| node.id).filter(|id| !on.orders.is_leaving(*id)).collect();
         let Some(any) = (!staying.is_empty()).then(|| *self.rng.pick(&staying)) else { return Attempt::Impossible };
+        let (replace, add) = (Order::Replace(any, NodeKind::Data), Order::Add(NodeKind::Data));
         let order = match staying.len() {
-            1 => *self.rng.pick(&[Order::Replace(any), Order::Add]),
-            2 => *self.rng.pick(&[Order::Replace(any), Order::Add, Order::Remove(any), Order::Remove(any)]),
+            1 => *self.rng.pick(&[replace, add]),
+            2 => *self.rng.pick(&[replace, add, Order::Remove(any), Order::Remove(any)]),
             _ => Order::Remove(any),
         };
         give(on.orders, order)

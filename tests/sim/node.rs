@@ -17,6 +17,7 @@ use keelfs::volume::{self, Client, NodeStatus};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Runtime;
@@ -54,14 +55,33 @@ pub fn is_client_machine(host: Host) -> bool {
     (NODES + 1..FIRST_NEWCOMER).contains(&host)
 }
 
-/// How many nodes found the cluster. Every fifth seed has one or two, because a single voter is a majority without any
-/// message.
-pub fn founder_count(seed: u64) -> u64 {
-    match seed % 10 {
-        5 => 1,
-        0 => 2,
-        _ => NODES,
+/// How many data nodes found the cluster, and how many witnesses join them before the first fault. Every third seed has
+/// witnesses. A fifth of the others has one or two nodes, because a single voter is a majority without any message.
+fn layout(seed: u64) -> (u64, u64) {
+    match (seed % 9, seed % 10) {
+        (2, _) => (2, 1),
+        (5, _) => (3, 2),
+        (8, 0..5) => (2, 1),
+        (8, _) => (4, 1),
+        (_, 5) => (1, 0),
+        (_, 0) => (2, 0),
+        _ => (NODES, 0),
     }
+}
+
+pub fn founder_count(seed: u64) -> u64 {
+    layout(seed).0
+}
+
+/// The hosts of the first witnesses.
+pub fn witness_hosts(seed: u64) -> Range<Host> {
+    let (founders, witnesses) = layout(seed);
+    founders + 1..founders + 1 + witnesses
+}
+
+/// The number of voters at the first fault.
+pub fn voter_count(seed: u64) -> u64 {
+    witness_hosts(seed).end - 1
 }
 
 /// The initial members.
@@ -73,7 +93,7 @@ pub fn founders(seed: u64) -> BTreeMap<NodeId, SocketAddr> {
 /// their successors, so its clients also know the machines for new nodes.
 pub fn known_addresses(seed: u64) -> Vec<SocketAddr> {
     let newcomers = (FIRST_NEWCOMER..FIRST_NEWCOMER + NEWCOMERS_MAX).filter(|_| founder_count(seed) < NODES);
-    founders(seed).into_values().chain(newcomers.map(network::address)).collect()
+    founders(seed).into_values().chain(witness_hosts(seed).chain(newcomers).map(network::address)).collect()
 }
 
 /// The node with this id.

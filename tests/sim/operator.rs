@@ -7,11 +7,12 @@
 use crate::network;
 use crate::node::{FIRST_NEWCOMER, NEWCOMERS_MAX};
 use keelfs::net::NodeId;
-use keelfs::raft::{MemberChange, MemberChanged, Roster, TargetRole};
+use keelfs::raft::{MemberChange, MemberChanged, NodeKind, Roster, TargetRole};
 use keelfs::volume::Client;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -26,9 +27,9 @@ const LOST_AFTER: Duration = Duration::from_secs(25);
 /// A change of the membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Order {
-    Add,
+    Add(NodeKind),
     /// A new node takes the place of this one, which may be dead.
-    Replace(NodeId),
+    Replace(NodeId, NodeKind),
     Remove(NodeId),
 }
 
@@ -50,6 +51,9 @@ pub struct Orders {
 struct OrdersState {
     order: Option<Order>,
     done: u64,
+    /// The machines of the first witnesses, until these vote.
+    first_witnesses: Range<network::Host>,
+    witnesses: BTreeSet<NodeId>,
     machines_given: u64,
     newcomers: VecDeque<Newcomer>,
     /// Nodes whose removal has been requested.
@@ -63,6 +67,22 @@ struct OrdersState {
 }
 
 impl Orders {
+    pub fn with_witnesses(first_witnesses: Range<network::Host>) -> Orders {
+        Orders { inner: Arc::new(Mutex::new(OrdersState { first_witnesses, ..OrdersState::default() })) }
+    }
+
+    pub fn has_set_up(&self) -> bool {
+        self.inner.lock().first_witnesses.is_empty()
+    }
+
+    pub fn is_witness(&self, node: NodeId) -> bool {
+        self.inner.lock().witnesses.contains(&node)
+    }
+
+    pub fn has_damaged_node(&self) -> bool {
+        !self.inner.lock().damaged.is_empty()
+    }
+
     /// `false` if the operator is busy, or has only the spare machine left for a new node.
     pub fn order(&self, order: Order) -> bool {
         let mut state = self.inner.lock();
@@ -117,6 +137,7 @@ impl Orders {
 /// Execute orders until the run ends.
 pub async fn run(client: Client, orders: Orders) {
     let operator = Operator { client, orders };
+    operator.add_first_witnesses().await;
     loop {
         let order = operator.orders.inner.lock().order;
         if let Some(order) = order {
@@ -136,12 +157,31 @@ struct Operator {
 }
 
 impl Operator {
+    async fn add_first_witnesses(&self) {
+        let (hosts, mut added) = (self.orders.inner.lock().first_witnesses.clone(), Vec::new());
+        if hosts.is_empty() {
+            return;
+        }
+        for host in hosts {
+            added.push(self.add_member(host, TargetRole::Voter, NodeKind::Witness).await);
+        }
+        for id in added {
+            assert!(self.is_made_voter(id).await, "witness {id} does not become a voter");
+        }
+        // Until the change is complete, no founder may fail.
+        while self.roster().await.is_none_or(|roster| roster.changing) {
+            sleep(LOOK_EVERY).await;
+        }
+        sleep(LOOK_EVERY).await;
+        self.orders.inner.lock().first_witnesses = Range::default();
+    }
+
     async fn carry_out(&self, order: Order) {
         match order {
-            Order::Add => self.add(TargetRole::Voter).await,
-            Order::Replace(old) => {
+            Order::Add(kind) => self.add(TargetRole::Voter, kind).await,
+            Order::Replace(old, kind) => {
                 self.orders.mark_leaving(old);
-                self.add(TargetRole::Instead(old)).await;
+                self.add(TargetRole::Instead(old), kind).await;
             }
             Order::Remove(node) => {
                 self.orders.mark_leaving(node);
@@ -156,28 +196,34 @@ impl Operator {
             match self.ask(MemberChange::Remove { node }).await {
                 Some(Ok(_)) => return,
                 Some(Err(why)) if why.contains("is not a member") => return,
+                // The node is needed in place of the damaged one.
+                Some(Err(why)) if why.contains("too few copies") && self.orders.has_damaged_node() => {
+                    self.orders.inner.lock().leaving.remove(&node);
+                    return;
+                }
                 _ => sleep(LOOK_EVERY).await,
             }
         }
     }
 
     /// Add nodes until one has become a voter; each gets a machine of its own.
-    async fn add(&self, becomes: TargetRole) {
+    async fn add(&self, becomes: TargetRole, mut kind: NodeKind) {
         while let Some(host) = self.orders.next_host() {
-            let id = self.add_member(host, becomes).await;
+            let id = self.add_member(host, becomes, kind).await;
             if self.is_made_voter(id).await {
                 return;
             }
             self.orders.mark_leaving(id);
             self.remove(id).await;
             self.orders.inner.lock().given_up.insert(id);
+            kind = NodeKind::Data;
         }
     }
 
     /// Repeat until there is a member with this machine's address, then have the machine set up.
-    async fn add_member(&self, host: network::Host, becomes: TargetRole) -> NodeId {
+    async fn add_member(&self, host: network::Host, becomes: TargetRole, kind: NodeKind) -> NodeId {
         let address = network::address(host);
-        let change = MemberChange::Add { address, name: String::new(), becomes };
+        let change = MemberChange::AddAs { place: address.into(), name: String::new(), becomes, kind };
         let (id, roster) = loop {
             let response = self.ask(change.clone()).await;
             if let Some(roster) = self.roster().await {
@@ -195,6 +241,9 @@ impl Operator {
             }
             sleep(LOOK_EVERY).await;
         };
+        if kind == NodeKind::Witness {
+            self.orders.inner.lock().witnesses.insert(id);
+        }
         let known = roster.nodes.iter().filter_map(|(node, entry)| Some((*node, entry.member.address.parse().ok()?)));
         let members = known.chain([(id, address)]).collect();
         self.orders.inner.lock().newcomers.push_back(Newcomer { id, host, members });
@@ -208,6 +257,8 @@ impl Operator {
             match self.roster().await.map(|roster| roster.nodes.get(&id).map(|entry| entry.voter)) {
                 Some(Some(true)) => return true,
                 Some(Some(false)) if self.orders.inner.lock().damaged.contains(&id) => {}
+                // Without the damaged node, too few data nodes may be left for this witness.
+                Some(Some(false)) if self.orders.is_witness(id) && self.orders.has_damaged_node() => {}
                 Some(Some(false)) | None => seen = Instant::now(),
                 Some(None) => {}
             }

@@ -111,6 +111,8 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::SnapshotDataFreed => &["snapshots: "],
         Bug::RewriteOvertakesWrite => &["bytes that no client wrote", "linearizability of register ", "stale read: "],
         Bug::ReadPassesWrite | Bug::WrittenBlockKept => &["database: "],
+        Bug::HorizonAtMatchedIndex | Bug::HorizonSkipsSilentNode | Bug::InstallWithoutBodies => &["have no safe copy "],
+        Bug::FreedBodyCalledDead => &["bodies: data node "],
         Bug::TornTransaction => &["half a transaction "],
         Bug::ReadWithoutRecall | Bug::GrantWithoutMarker | Bug::SyncWithoutWait | Bug::LossIgnored => {
             &["write-behind: "]

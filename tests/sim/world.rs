@@ -44,6 +44,7 @@ const ANSWER_EVERY_MS: u64 = 1_000;
 /// How much longer a run may take to become conclusive.
 const MORE_MS: u64 = 60_000;
 const ROLES_EVERY_MS: u64 = 6;
+const BODIES_EVERY_MS: u64 = 200;
 const CHECK_EVERY_MS: u64 = 2_000;
 /// How often the clients' history is checked during a run, to find violations early.
 const HISTORY_EVERY_MS: u64 = 5_000;
@@ -106,7 +107,7 @@ impl World {
         let history = History::new(trace);
         let founders = node::founders(seed);
         let long_fault = match Rng::new(seed, 5).below(100) {
-            _ if node::founder_count(seed) < NODES => LongFault::None,
+            _ if node::voter_count(seed) < NODES => LongFault::None,
             rare if rare < SPLINTERED_PERCENT => LongFault::Splintered,
             rare if rare < CLIENTS_AWAY_PERCENT => LongFault::ClientsAway,
             rare if rare < BLACKOUT_PERCENT => LongFault::Blackout,
@@ -133,7 +134,7 @@ impl World {
             client_machines: Vec::new(),
             sleeper: None,
             volumes: Vec::new(),
-            orders: Orders::default(),
+            orders: Orders::with_witnesses(node::witness_hosts(seed)),
             nemesis: Nemesis::new(seed, safety_ms, hosts, long_fault),
             invariants: Invariants::default(),
             consequences: BTreeMap::new(),
@@ -152,11 +153,11 @@ impl World {
         world
     }
 
-    /// A client that knows all founding nodes, in random order.
+    /// A client that knows the first voters, in random order.
     fn client(&mut self) -> Client {
         let mut addresses = node::known_addresses(self.environment.seed);
-        let founders = node::founder_count(self.environment.seed);
-        addresses[..founders as usize].rotate_left(self.rng.below(founders) as usize);
+        let voters = node::voter_count(self.environment.seed);
+        addresses[..voters as usize].rotate_left(self.rng.below(voters) as usize);
         Client::new(addresses, node::cluster_id()).unwrap_or_else(|e| panic!("{e}"))
     }
 
@@ -330,7 +331,7 @@ impl World {
     fn tick(&mut self, faults: bool) -> Check {
         os::set_now_ms(os::now_ms() + TICK_MS);
         self.environment.network.deliver();
-        if faults {
+        if faults && self.orders.has_set_up() {
             self.nemesis.step(&mut Targets {
                 nodes: &mut self.nodes,
                 client_machines: &mut self.client_machines,
@@ -348,6 +349,9 @@ impl World {
         }
         for number in 0..self.nodes.len() {
             self.tick_node(number)?;
+        }
+        if os::now_ms() % BODIES_EVERY_MS < TICK_MS && self.invariants.bodies.hold(&self.nodes)? {
+            self.consequences.insert("runs in which a witness freed live data".into(), 1);
         }
         self.set_up_newcomers();
         self.sleeper.iter_mut().for_each(|sleeper| sleeper.tick(&self.environment.network, TICK_MS, faults));
@@ -507,6 +511,7 @@ impl World {
         if node.corrupted && why.contains("no peer has an intact copy") {
             node.crash(&self.environment.network, None, u64::MAX);
             node.state = NodeState::Refused;
+            self.orders.note_damaged(node.id);
             self.forget_dead_clients();
             return Ok(());
         }

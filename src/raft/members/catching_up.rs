@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Instant;
 
 /// A member catches up from when it lacks so many bytes of committed entries, until it lacks less than the next number.
-const BEHIND_BYTES: u64 = 16 << 20;
+pub const BEHIND_BYTES: u64 = 16 << 20;
 pub const CLOSE_BYTES: u64 = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]

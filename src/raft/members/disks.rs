@@ -17,19 +17,23 @@
 //! reserve is left. Then it reports this instead of accepting them. It continues to vote, and catches up when it has
 //! space again.
 //!
+//! While a witness is full, a node that is far behind counts as full too. Otherwise entries would use up the reserve of
+//! the witness, and nothing could be committed until that node has caught up.
+//!
 //! The state machine never refuses a command for lack of space: it must return the same on all replicas, and their
 //! disks differ.
 //!
 //! Cost: when little space is left, a command may be refused too early, by the size of the commands in flight (64 MiB
 //! at most).
 
+use super::catching_up::BEHIND_BYTES;
 use super::voters::Voters;
 use crate::peers::messages::DiskReport;
 use keelfs_base::limits::{BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX};
 use keelfs_log::{FreeSpace, Log};
 use keelfs_net::NodeId;
 use parking_lot::Mutex;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -79,6 +83,7 @@ pub struct Disks {
 #[derive(Default)]
 struct Known {
     peers: BTreeMap<NodeId, (Instant, DiskReport)>,
+    witnesses: BTreeSet<NodeId>,
     /// When this node last refused entries.
     refused: Option<Instant>,
     /// Since when this node, as the leader, tries to transfer leadership.
@@ -114,6 +119,10 @@ impl Disks {
 
     pub fn receive(&self, node: NodeId, report: DiskReport) {
         self.known.lock().peers.insert(node, (Instant::now(), report));
+    }
+
+    pub fn note_witnesses(&self, witnesses: BTreeSet<NodeId>) {
+        self.known.lock().witnesses = witnesses;
     }
 
     pub fn is_full(&self) -> bool {
@@ -155,11 +164,23 @@ impl Disks {
     /// Decide about a command that makes the tree grow, with so many bytes in flight. For the leader. A new leader
     /// assumes that disks without a report have space.
     pub fn decide(&self, voters: &Voters, in_flight: u64) -> Decision {
+        let has_full_witness = self.free_on_witnesses(in_flight) < FULL_BYTES;
+        self.decide_by(voters, in_flight, |node, free| {
+            free < FULL_BYTES || (has_full_witness && self.is_far_behind(node))
+        })
+    }
+
+    /// The same, as if the witnesses had space.
+    pub fn decide_for_data_nodes(&self, voters: &Voters, in_flight: u64) -> Decision {
+        self.decide_by(voters, in_flight, |node, free| free < FULL_BYTES && !self.is_witness(node))
+    }
+
+    fn decide_by(&self, voters: &Voters, in_flight: u64, is_full: impl Fn(NodeId, u64) -> bool) -> Decision {
         let is_new = self.known.lock().deciding.get_or_insert_with(Instant::now).elapsed() < SILENT_AFTER;
         decide(voters, self.own, |node| match self.free_at(node, in_flight) {
             None if is_new => DiskState::HasSpace,
             None => DiskState::Silent,
-            Some(bytes) if bytes < FULL_BYTES => DiskState::Full,
+            Some(bytes) if is_full(node, bytes) => DiskState::Full,
             Some(_) => DiskState::HasSpace,
         })
     }
@@ -190,10 +211,29 @@ impl Disks {
         self.free_at(node, 0) >= Some(FULL_BYTES)
     }
 
-    /// The free bytes on the fullest disk, of this node and of those that respond.
+    /// The free bytes on the fullest disk, of this node and of the data nodes that respond.
     pub fn least_free(&self) -> u64 {
         let peers: Vec<NodeId> = self.known.lock().peers.keys().copied().collect();
-        peers.into_iter().filter_map(|node| self.free_at(node, 0)).fold(self.free_space().free, u64::min)
+        let data_nodes = peers.into_iter().filter(|node| !self.is_witness(*node));
+        data_nodes.filter_map(|node| self.free_at(node, 0)).fold(self.free_space().free, u64::min)
+    }
+
+    /// The free bytes of the fullest witness that responds; unlimited if there is none.
+    pub fn free_on_witnesses(&self, in_flight: u64) -> u64 {
+        let witnesses = self.known.lock().witnesses.clone();
+        witnesses.into_iter().filter_map(|node| self.free_at(node, in_flight)).min().unwrap_or(u64::MAX)
+    }
+
+    fn is_witness(&self, node: NodeId) -> bool {
+        self.known.lock().witnesses.contains(&node)
+    }
+
+    /// Whether this peer lacks many committed entries.
+    fn is_far_behind(&self, node: NodeId) -> bool {
+        let Some((_, DiskReport { durable, .. })) = self.known.lock().peers.get(&node).copied() else { return false };
+        let uncommitted = self.log.bytes_since(self.log.committed().map_or(0, |id| id.index));
+        let needs_snapshot = self.log.state().last_purged.is_some_and(|purged| purged.index > durable);
+        needs_snapshot || self.log.bytes_since(durable).saturating_sub(uncommitted) >= BEHIND_BYTES
     }
 
     /// The bytes that a majority has space for, as far as this node knows.

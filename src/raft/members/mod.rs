@@ -6,4 +6,5 @@ pub mod changes;
 pub mod disks;
 pub mod downtime;
 pub mod progress;
+pub mod retention;
 pub mod voters;

@@ -105,7 +105,7 @@ impl Peers {
         time: Duration,
     ) -> io::Result<(A, Bytes)> {
         // These do not wait for large messages.
-        let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE);
+        let is_urgent = matches!(kind, messages::INTRODUCE | messages::LEASE | messages::COVERED | messages::HORIZON);
         let purpose = if is_urgent { Purpose::Control } else { Purpose::Snapshot };
         call(&self.link(node, address, purpose), kind, request, Bytes::new(), time).await
     }

@@ -48,6 +48,10 @@ pub const FORMAT_READ: u8 = 14;
 pub const TIME_PASSED: u8 = 15;
 /// [`LeaseRequest`], from a node with readers to the leader. The response is [`LeaseAnswer`].
 pub const LEASE: u8 = 16;
+/// To a data node: an index that its snapshot should reach. The response is the index of its newest snapshot.
+pub const COVERED: u8 = 17;
+/// To a witness: a committed horizon. The response is empty.
+pub const HORIZON: u8 = 18;
 
 /// A message with this header.
 pub fn message<T: Serialize>(kind: u8, header: &T, body: Bytes) -> Result<Message, CodecError> {
@@ -350,7 +354,7 @@ pub fn is_sound(message: &Message) -> bool {
         TRANSFER => is::<Transfer>(message),
         SNAPSHOT_BEGIN => header::<SnapshotBegin>(message).is_ok_and(|begin| begin.meta.snapshot_meta().is_ok()),
         SNAPSHOT_ITEMS => is::<SnapshotItems>(message) && items(message.body.clone()).is_ok(),
-        SNAPSHOT_END | SNAPSHOT_PROGRESS => is::<u64>(message),
+        SNAPSHOT_END | SNAPSHOT_PROGRESS | COVERED | HORIZON => is::<u64>(message),
         FETCH_BODIES => is::<Vec<u64>>(message) || is::<Vec<FetchedBody>>(message),
         FETCH_ENTRIES => {
             let entries = header(message).and_then(|packed| unpack(packed, message.body.clone()));

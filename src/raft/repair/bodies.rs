@@ -3,14 +3,16 @@
 //! A body is identified by the index of its entry, which is the same on all nodes, so any node that has the body can
 //! send it. The checksums of the sender's log have been verified. A sender that no longer has a body says whether it is
 //! *dead at index X*: no file refers to it in the committed state at X. A receiver that applies up to X before it
-//! answers linearizable reads does not need it.
+//! answers linearizable reads does not need it. A live body that a witness has freed is unreadable there, not dead.
 
 use crate::base::blocking::{blocking, compute, durable, io_error, is_full};
 use crate::base::published::Published;
+use crate::members::retention::Retention;
 use crate::parts::Parts;
 use crate::peers::Peers;
 use crate::peers::messages::{self, FETCH_BODIES, FetchedBody};
 use bytes::Bytes;
+use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{LogIndex, State};
 use keelfs_log::{Log, StorageError};
@@ -72,11 +74,8 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
         Err(e) => {
             // The state is read after the failure: the body may have been reclaimed meanwhile.
             let state = published.root();
-            if state.applied().0 >= index && !state.refers_to(LogIndex(index)) {
-                Ok(Err(state.applied()))
-            } else {
-                Err(e)
-            }
+            let is_dead = !state.refers_to(LogIndex(index)) || bugs::is_enabled(Bug::FreedBodyCalledDead);
+            if state.applied().0 >= index && is_dead { Ok(Err(state.applied())) } else { Err(e) }
         }
     }
 }
@@ -105,21 +104,28 @@ pub struct Fetcher {
 }
 
 impl Fetcher {
-    /// Fetch every body to which `state` refers and that is missing here. At the `uncertain` indexes, which are all
+    /// Fetch every missing body that this node needs for `state`. At the `uncertain` indexes, which are all
     /// above the purge point, the log's own bodies do not count: these entries may never have been committed. Peers
     /// send only bodies of entries that they have applied ([`serve`]). `progress` gets the bytes of files that are
     /// still missing. Returns the dead bodies.
     pub async fn fetch_missing(
-        &self,
+        &mut self,
         state: &State,
+        retention: &Retention,
         uncertain: Range<u64>,
         progress: impl Fn(u64),
     ) -> io::Result<BTreeSet<u64>> {
         let mut dead = BTreeSet::new();
         let mut from = LogIndex(0);
         let bytes = |index| state.used_bytes(LogIndex(index));
-        let mut remaining: u64 = compute(|| all_missing(&self.log, state, from, uncertain.clone()).map(bytes).sum());
+        let mut remaining: u64 = 0;
         loop {
+            // The horizon may overtake a witness on a slow link.
+            let first = retention.first_needed(state);
+            if first >= from {
+                from = first;
+                remaining = compute(|| all_missing(&self.log, state, from, uncertain.clone()).map(bytes).sum());
+            }
             progress(remaining);
             let (mut wanted, mut wanted_bytes) = (Vec::new(), 0);
             for index in missing(&self.log, state, from, uncertain.clone()).await? {
@@ -137,12 +143,16 @@ impl Fetcher {
     }
 
     /// Fetch these bodies from any node that has them. Returns the dead ones.
-    pub async fn fetch(&self, mut wanted: Vec<u64>) -> io::Result<Vec<u64>> {
+    pub async fn fetch(&mut self, mut wanted: Vec<u64>) -> io::Result<Vec<u64>> {
         let mut dead = Vec::new();
         let mut why = "there is no other node".to_string();
-        for node in &self.sources {
-            match self.fetch_from(*node, &mut wanted, &mut dead).await {
-                Ok(()) if wanted.is_empty() => return Ok(dead),
+        for (position, node) in self.sources.clone().into_iter().enumerate() {
+            match self.fetch_from(node, &mut wanted, &mut dead).await {
+                Ok(()) if wanted.is_empty() => {
+                    // The nodes before this one may be witnesses, or silent.
+                    self.sources[..=position].rotate_right(1);
+                    return Ok(dead);
+                }
                 Ok(()) => why = format!("node {} cannot read it", node.0),
                 // This disk is full, whichever node sends the body.
                 Err(e) if is_full(&e) => return Err(e),
@@ -220,15 +230,15 @@ impl Fetcher {
     }
 }
 
-/// Fetch a body to which the published state refers, and which is damaged or missing here.
+/// Fetch a body that this node needs, and which is damaged or missing here.
 pub async fn fetch_body(parts: &Parts, index: LogIndex) -> io::Result<()> {
-    let unneeded = || io::Error::other(format!("no file refers to the body of entry {}", index.0));
-    if !parts.published.root().refers_to(index) {
+    let unneeded = || io::Error::other(format!("this node does not need the body of entry {}", index.0));
+    if !parts.needs_body(index) {
         return Err(unneeded());
     }
     let (mut sources, leader) = (parts.peers.others(), parts.reports.now().current_leader);
-    sources.sort_by_key(|(node, _)| Some(*node) != leader);
-    let fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
+    sources.sort_by_key(|(node, _)| (parts.published.root().is_witness(*node), Some(*node) != leader));
+    let mut fetcher = Fetcher { log: parts.log.clone(), peers: parts.peers.clone(), sources, is_repair: true };
     if fetcher.fetch(vec![index.0]).await?.is_empty() { Ok(()) } else { Err(unneeded()) }
 }
 
@@ -248,7 +258,7 @@ pub async fn repair_body(parts: &Parts, recent: &Mutex<BTreeMap<u64, Instant>>, 
             // New damage is repaired at once.
             recent.lock().remove(&index.0);
         }
-        Err(_) if !parts.published.root().refers_to(index) => {}
+        Err(_) if !parts.needs_body(index) => {}
         Err(why) => tracing::error!("cannot repair the body of entry {}: {damage}; {why}", index.0),
     }
 }

@@ -22,6 +22,7 @@ use crate::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
 use crate::storage::machine::Raft;
 use crate::storage::snapshot::{self, Received, SnapshotData};
 use bytes::Bytes;
+use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Importer, State};
 use keelfs_net::{Message, NodeId};
 use std::io;
@@ -160,12 +161,16 @@ async fn install(
     let mut sources: Vec<_> = nodes.filter(|(node, _)| *node != parts.own).collect();
     sources.sort_by_key(|(node, _)| *node != from);
     let log = parts.log.clone();
-    let fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
+    let mut fetcher = Fetcher { log: log.clone(), peers: parts.peers.clone(), sources, is_repair: false };
     let copying = parts.catching_up.begin_copy(parts.own);
     // Without an end: entries that a leader appends meanwhile may be truncated again, and their bodies with them.
     // Fetched bodies remain.
     let uncertain = parts.published.applied().0 + 1..u64::MAX;
-    let dead = fetcher.fetch_missing(&state, uncertain, |remaining| copying.note(remaining)).await?;
+    if bugs::is_enabled(Bug::InstallWithoutBodies) && state.is_witness(parts.own) {
+        parts.retention.hear(state.applied());
+    }
+    let dead = fetcher.fetch_missing(&state, &parts.retention, uncertain, |remaining| copying.note(remaining)).await?;
+    let first = parts.retention.first_needed(&state);
     let (free, needed) = log.space_for_snapshot();
     // The own snapshot may be small. The file of this one is about as long as its items.
     if free < needed.max(bytes + bytes / 8) {
@@ -173,7 +178,7 @@ async fn install(
     }
     // The lock on the space is moved along, so that the next transfer waits until this has ended.
     let staged = blocking(move || {
-        snapshot::check_bodies(&log, &state, &dead)?;
+        snapshot::check_bodies(&log, &state, first, &dead)?;
         let staged = snapshot::stage(&log, &begin.meta, &state)?;
         Ok(Received { state, dead, staged, space })
     });

@@ -176,10 +176,10 @@ impl Pass<'_> {
         Bookmark { next: Some(index), unrepaired: status.damaged - status.mended, ..*self.bookmark.lock() }
     }
 
-    /// Whether the entry is in the log, or a file refers to its body.
+    /// Whether the entry is in the log, or this node needs its body.
     fn is_needed(&self, index: u64) -> bool {
         let purged = self.parts.log.state().last_purged.map_or(0, |purged| purged.index + 1);
-        index >= purged || self.parts.published.root().refers_to(LogIndex(index))
+        index >= purged || self.parts.needs_body(LogIndex(index))
     }
 
     /// Get an intact copy from another node: of the entry if it is in the log, otherwise of the body. If no other node
@@ -278,6 +278,7 @@ impl Pass<'_> {
         let mut from = LogIndex(0);
         loop {
             let root = self.parts.published.root();
+            from = from.max(self.parts.retention.first_needed(&root));
             let missing = missing(&self.parts.log, &root, from, 0..0).await.unwrap_or_default();
             let Some(last) = missing.last() else { return };
             from = LogIndex(last + 1);

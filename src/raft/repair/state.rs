@@ -9,6 +9,7 @@ use super::bodies::Fetcher;
 use crate::base::blocking::{blocking, durable, is_full};
 use crate::base::errors::storage_error;
 use crate::base::payload::StoredMeta;
+use crate::members::retention::Retention;
 use crate::peers::Peers;
 use crate::peers::messages::{self, FETCH_STATE, FetchedState};
 use crate::storage::entries::unrepaired;
@@ -98,12 +99,17 @@ impl Exports {
 }
 
 /// Replace the damaged snapshot of this log. The error is the damage, with the reason why it remains.
-pub async fn fetch_snapshot(log: &Log, peers: &Arc<Peers>, damage: &StorageError) -> Result<(), StorageError> {
+pub async fn fetch_snapshot(
+    log: &Log,
+    peers: &Arc<Peers>,
+    retention: &Retention,
+    damage: &StorageError,
+) -> Result<(), StorageError> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let mut why = "there is no other node".to_string();
         for (node, address) in peers.others() {
-            match fetch_from(log, peers, node, address).await {
+            match fetch_from(log, peers, retention, node, address).await {
                 Ok(index) => {
                     tracing::warn!("fetched the state of node {node} at entry {index}, because here {damage}");
                     return Ok(());
@@ -120,7 +126,13 @@ pub async fn fetch_snapshot(log: &Log, peers: &Arc<Peers>, damage: &StorageError
     }
 }
 
-async fn fetch_from(log: &Log, peers: &Arc<Peers>, node: NodeId, address: SocketAddr) -> io::Result<u64> {
+async fn fetch_from(
+    log: &Log,
+    peers: &Arc<Peers>,
+    retention: &Retention,
+    node: NodeId,
+    address: SocketAddr,
+) -> io::Result<u64> {
     let (meta, state) = receive(peers, node, address).await?;
     let held = log.state();
     if held.last_purged.is_some_and(|purged| purged.index > meta.last.index) {
@@ -128,14 +140,14 @@ async fn fetch_from(log: &Log, peers: &Arc<Peers>, node: NodeId, address: Socket
     }
     let mut sources = peers.others();
     sources.sort_by_key(|(source, _)| *source != node);
-    let fetcher = Fetcher { log: log.clone(), peers: peers.clone(), sources, is_repair: false };
+    let mut fetcher = Fetcher { log: log.clone(), peers: peers.clone(), sources, is_repair: false };
     // The bodies of entries that are not known to be committed may differ.
     let trusted = log.committed().or(held.last_purged).map_or(0, |id| id.index + 1);
     let uncertain = trusted..held.last.map_or(trusted, |last| last.index + 1);
-    let dead = fetcher.fetch_missing(&state, uncertain, |_| ()).await?;
-    let (writing, stored) = (log.clone(), meta.clone());
+    let dead = fetcher.fetch_missing(&state, retention, uncertain, |_| ()).await?;
+    let (writing, stored, first) = (log.clone(), meta.clone(), retention.first_needed(&state));
     blocking(move || {
-        snapshot::check_bodies(&writing, &state, &dead)?;
+        snapshot::check_bodies(&writing, &state, first, &dead)?;
         snapshot::write(&writing, &stored, &state)
     })
     .await?;

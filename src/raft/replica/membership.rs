@@ -7,15 +7,16 @@ use super::Replica;
 use crate::base::errors::TryError;
 use crate::base::types::{Member, TargetRole};
 use crate::members::changes::{Changes, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, Step, View};
-use crate::members::changes::{member_name, why_not};
+use crate::members::changes::{NodeKind, member_name, why_not};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use keelfs_fs::{Command, NodeCommand, Outcome, Reply, Request};
+use keelfs_fs::{Command, NodeCommand, Outcome, Reply, Request, WITNESSES_FORMAT};
 use keelfs_net::{NodeAddress, NodeId};
 use openraft::ChangeMembers;
 use openraft::raft::Precondition;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
 
 /// How often the leader checks which members have responded.
 const ASK_EVERY: Duration = Duration::from_millis(20);
@@ -34,18 +35,21 @@ impl Replica {
         Box::pin(async move {
             let view = self.fresh_view().await?;
             match change {
-                MemberChange::Add { address, name, becomes } => self.add(&view, address.into(), name, becomes).await,
-                MemberChange::AddNamed { place, name, becomes } => self.add(&view, place, name, becomes).await,
+                MemberChange::Add { address, name, becomes } => {
+                    self.add(&view, address.into(), name, becomes, None).await
+                }
+                MemberChange::AddNamed { place, name, becomes } => self.add(&view, place, name, becomes, None).await,
+                MemberChange::AddAs { place, name, becomes, kind } => {
+                    self.add(&view, place, name, becomes, Some(kind)).await
+                }
                 MemberChange::Promote { node } if view.voters.all().contains(&node) => Ok(MemberChanged::Nothing(node)),
                 MemberChange::Promote { node } => {
                     view.may_promote(node)?;
-                    self.change(&view, ChangeMembers::AddVoterIds(BTreeSet::from([node]))).await?;
+                    self.make_step(&view, Step::Promote { node, instead: None }).await?;
                     Ok(MemberChanged::Promoted(node))
                 }
-                MemberChange::Remove { node } => {
-                    view.may_remove(node)?;
-                    self.remove_member(&view, node).await
-                }
+                MemberChange::Remove { node } => self.remove(&view, node, BTreeSet::new()).await,
+                MemberChange::RemoveWith { node, others } => self.remove(&view, node, others).await,
                 MemberChange::Move { node, place } => {
                     let address = self.storable(place).await?;
                     let Some(member) = view.may_move(node, &address)? else {
@@ -64,12 +68,13 @@ impl Replica {
         address: NodeAddress,
         name: String,
         becomes: TargetRole,
+        kind: Option<NodeKind>,
     ) -> Result<MemberChanged, MemberError> {
         let (address, name) = (self.storable(address).await?, member_name(&name)?);
         view.may_add(&address, becomes)?;
-        let node = match self.propose_own(NodeCommand::Allocate).await? {
-            Ok(Reply::Node(node)) => node,
-            other => return Err(MemberError::Refused(format!("cannot allocate a node id: {other:?}"))),
+        let node = match kind.unwrap_or(view.default_kind(becomes)) {
+            NodeKind::Data => self.allocate(NodeCommand::Allocate).await?,
+            NodeKind::Witness => self.allocate_witness(view, becomes).await?,
         };
         let member = Member { address: address.to_string(), name, becomes };
         let until = Instant::now() + OTHER_CHANGE_TIME;
@@ -88,15 +93,39 @@ impl Replica {
         }
     }
 
-    /// Nodes of earlier releases cannot resolve names. A new cluster takes a moment to find out that it has none of
-    /// them.
-    async fn storable(&self, address: NodeAddress) -> Result<NodeAddress, MemberError> {
-        if matches!(address, NodeAddress::At(_)) {
-            return Ok(address);
+    async fn allocate(&self, command: NodeCommand) -> Result<NodeId, MemberError> {
+        match self.propose_own(command).await? {
+            Ok(Reply::Node(node)) => Ok(node),
+            other => Err(MemberError::Refused(format!("cannot allocate a node id: {other:?}"))),
         }
+    }
+
+    async fn allocate_witness(&self, view: &View, becomes: TargetRole) -> Result<NodeId, MemberError> {
+        view.may_add_witness(becomes)?;
+        if !self.reaches_format(WITNESSES_FORMAT).await {
+            return Err(MemberError::Refused(format!(
+                "a witness needs format {WITNESSES_FORMAT} of the state: first upgrade all nodes, and start them"
+            )));
+        }
+        let node = self.allocate(NodeCommand::AllocateWitness).await?;
+        // Without witnesses the horizon stands still, so the first one would begin to copy all data.
+        let replica = self.clone();
+        // A task of its own holds the horizon's lock until the entry is applied, even if the caller is cancelled.
+        let raised = tokio::spawn(async move { replica.raise_horizon(&replica.view(replica.silence_max)).await });
+        raised.await.unwrap_or(Err(TryError::Unknown))?;
+        Ok(node)
+    }
+
+    /// A new cluster takes a moment to find out that it has no nodes of earlier releases.
+    async fn reaches_format(&self, format: u32) -> bool {
         let mut applied = self.applied();
-        let raised = applied.wait_for(|_| self.state().format() >= NAMES_FORMAT);
-        if matches!(tokio::time::timeout(FORMAT_TIME, raised).await, Ok(Ok(_))) {
+        let raised = applied.wait_for(|_| self.state().format() >= format);
+        matches!(tokio::time::timeout(FORMAT_TIME, raised).await, Ok(Ok(_)))
+    }
+
+    /// Nodes of earlier releases cannot resolve names.
+    async fn storable(&self, address: NodeAddress) -> Result<NodeAddress, MemberError> {
+        if matches!(address, NodeAddress::At(_)) || self.reaches_format(NAMES_FORMAT).await {
             return Ok(address);
         }
         address.looked_up().await.map(NodeAddress::At).map_err(|e| MemberError::Refused(e.to_string()))
@@ -133,31 +162,65 @@ impl Replica {
                 tracing::info!("node {node} has caught up and replaces node {old}")
             }
         }
-        self.change(&view, step.changes()).await?;
+        self.make_step(&view, step).await?;
         Ok(true)
     }
 
-    async fn remove_member(&self, view: &View, node: NodeId) -> Result<MemberChanged, MemberError> {
-        if node == view.own
-            && let Some(leader) = self.transfer_to_successor().await
+    async fn make_step(&self, view: &View, step: Step) -> Result<(), MemberError> {
+        match step {
+            Step::Finish => self.change(view, step.changes()).await,
+            // A learner has no vote to pass on. The next step promotes the new node.
+            Step::Promote { instead: Some(old), .. } if !view.voters.all().contains(&old) => {
+                self.change(view, ChangeMembers::RemoveNodes(BTreeSet::from([old]))).await
+            }
+            Step::Promote { node, instead } => {
+                self.change_voters(view, step.changes(), view.voters_with(node, instead)).await
+            }
+        }
+    }
+
+    async fn remove(&self, view: &View, node: NodeId, others: BTreeSet<NodeId>) -> Result<MemberChanged, MemberError> {
+        let leaving: BTreeSet<NodeId> = others.into_iter().chain([node]).collect();
+        view.may_remove(&leaving)?;
+        if leaving.contains(&view.own)
+            && let Some(leader) = self.transfer_to_one_of(|voter| !leaving.contains(&voter)).await
         {
             return Err(self.not_leader(Some(leader)).into());
         }
-        let change = if view.voters.all().contains(&node) {
-            ChangeMembers::RemoveVoters(BTreeSet::from([node]))
+        let voters = view.voters.all();
+        if voters.contains(&node) {
+            let remaining = &voters - &leaving;
+            self.change_voters(view, ChangeMembers::RemoveVoters(leaving), remaining).await?;
         } else {
-            ChangeMembers::RemoveNodes(BTreeSet::from([node]))
-        };
-        self.change(view, change).await?;
+            self.change(view, ChangeMembers::RemoveNodes(leaving)).await?;
+        }
         Ok(MemberChanged::Removed(node))
     }
 
     /// Make all steps of a change, if the membership is still the one that was checked.
     async fn change(&self, view: &View, changes: Changes) -> Result<(), MemberError> {
+        self.change_holding(view, changes, None).await
+    }
+
+    /// The same for a change that ends with these voters.
+    async fn change_voters(&self, view: &View, changes: Changes, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
+        let horizon = if voters.is_disjoint(&view.witnesses) { None } else { Some(self.hold_horizon(&voters).await?) };
+        self.change_holding(view, changes, horizon).await
+    }
+
+    async fn change_holding(
+        &self,
+        view: &View,
+        changes: Changes,
+        horizon: Option<OwnedMutexGuard<()>>,
+    ) -> Result<(), MemberError> {
         let (raft, last_membership_log_id) = (self.raft.clone(), view.entry);
         let guard = Precondition::LastMembershipLogId { last_membership_log_id };
         // A task of its own makes both steps even if the caller is cancelled.
-        let changed = tokio::spawn(async move { raft.change_membership_if(changes, false, [guard]).await });
+        let changed = tokio::spawn(async move {
+            let _horizon = horizon;
+            raft.change_membership_if(changes, false, [guard]).await
+        });
         match changed.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(error)) => Err(why_not(error, view.entry, *self.parts.reports.membership().log_id())),
@@ -178,7 +241,7 @@ impl Replica {
         }
     }
 
-    fn view(&self, within: Duration) -> View {
+    pub(super) fn view(&self, within: Duration) -> View {
         View::new(&self.parts.reports.now(), &self.state(), &self.parts.log, within)
     }
 

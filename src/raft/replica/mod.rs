@@ -9,6 +9,7 @@ pub mod rewriter;
 pub mod server;
 pub mod succession;
 pub mod term;
+pub mod witnesses;
 
 use super::base::barrier::Barrier;
 use super::base::blocking::blocking;
@@ -104,6 +105,9 @@ pub struct Inner {
     pub(super) proposed_bytes: Arc<Semaphore>,
     pub(super) rewritten_bytes: AtomicU64,
     pub(super) failed_rewrites: AtomicU64,
+    /// Held while the leader raises the horizon, or changes the voters ([`witnesses`]).
+    pub(super) horizon_lock: Arc<tokio::sync::Mutex<()>>,
+    pub(super) kept_bytes: AtomicU64,
     pub(super) leader: watch::Receiver<Option<NodeId>>,
     pub(super) compared: Arc<parking_lot::Mutex<Comparison>>,
     pub(super) scrub: ScrubHandle,
@@ -310,6 +314,11 @@ impl Replica {
         }
     }
 
+    /// Leader only: the bytes that may be promised to queued changes. If a data node fails, a witness must accept them.
+    pub fn reservable_bytes(&self) -> u64 {
+        self.writable_bytes().min(self.parts.disks.free_on_witnesses(0))
+    }
+
     /// Wait until the voters that have just restarted can vote. Otherwise a transfer of leadership may fail, and changes
     /// would wait for an election timeout.
     pub async fn wait_for_restarted_voters(&self) {
@@ -321,8 +330,12 @@ impl Replica {
 
     /// Leader only: transfer leadership to the best successor. Returns the new leader.
     pub async fn transfer_to_successor(&self) -> Option<NodeId> {
-        let report = self.parts.reports.now();
-        let successor = |able: &dyn Fn(NodeId) -> bool| progress::successor(&report, self.silence_max, able);
+        self.transfer_to_one_of(|_| true).await
+    }
+
+    pub(super) async fn transfer_to_one_of(&self, chosen: impl Fn(NodeId) -> bool) -> Option<NodeId> {
+        let successor =
+            |able: &dyn Fn(NodeId) -> bool| self.parts.successor(self.silence_max, |node| chosen(node) && able(node));
         // A leader without space would transfer leadership again.
         let successor = successor(&|node| self.parts.disks.has_space(node)).or_else(|| successor(&|_| true))?;
         self.transfer_leader(successor).await.ok()?;

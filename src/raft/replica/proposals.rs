@@ -26,6 +26,7 @@ pub(crate) const PROPOSED_BYTES_MAX: usize = 64 << 20;
 const PROPOSAL_BYTES_MIN: usize = 16 << 10;
 /// The bytes that the times of a stamp may add to an encoded command.
 const STAMP_BYTES_MAX: usize = 32;
+const LARGEST_WRITE_BYTES: u64 = (BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64;
 
 const _: () = assert!(PROPOSED_BYTES_MAX > 2 * (BODY_BYTES_MAX + COMMAND_BYTES_MAX));
 const _: () = assert!(PROPOSED_BYTES_MAX <= u32::MAX as usize);
@@ -159,7 +160,13 @@ impl Replica {
 
     /// Leader only: whether the largest write would be refused for lack of space.
     pub fn are_disks_full(&self) -> bool {
-        self.parts.disks.decide(&self.parts.voters(), (BODY_BYTES_MAX + COMMAND_BYTES_MAX) as u64) == Decision::Refuse
+        self.parts.disks.decide(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
+            && self.hears_leader(SILENT_AFTER)
+    }
+
+    /// The same, if more space on the witnesses would not help. Only then does it help to delete old data.
+    pub fn are_data_nodes_full(&self) -> bool {
+        self.parts.disks.decide_for_data_nodes(&self.parts.voters(), LARGEST_WRITE_BYTES) == Decision::Refuse
             && self.hears_leader(SILENT_AFTER)
     }
 

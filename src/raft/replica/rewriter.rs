@@ -148,6 +148,9 @@ impl Rewriter<'_> {
     async fn round(&mut self) -> io::Result<()> {
         loop {
             self.mark_time();
+            if self.replica.is_witness() || self.would_fill_witness() {
+                return Ok(());
+            }
             for rewrite in self.look() {
                 self.rewrite(rewrite, Pace { is_urgent: true, is_busy: false }).await?;
             }
@@ -157,6 +160,16 @@ impl Rewriter<'_> {
                 return Ok(());
             }
         }
+    }
+
+    /// While the horizon stands still, a witness would keep all old data that is rewritten. Rewrites then run only
+    /// if this node needs the space.
+    fn would_fill_witness(&self) -> bool {
+        let (parts, witnesses) = (&self.replica.parts, self.replica.witnesses());
+        let catching_up = self.replica.catching_up();
+        let keeps_up =
+            |node| !witnesses.contains(&node) && parts.disks.has_space(node) && !catching_up.contains_key(&node);
+        !witnesses.is_empty() && !parts.voters().have_majority(keeps_up) && !parts.disks.is_nearly_full()
     }
 
     fn mark_time(&mut self) {

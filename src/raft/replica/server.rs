@@ -104,6 +104,11 @@ impl Replica {
             messages::FORMAT_READ => answer(kind, &FORMAT),
             messages::TIME_PASSED => answer(kind, &downtime.time_now(messages::header(&message)?)),
             messages::LEASE => answer(kind, &leases.lease(node, &messages::header(&message)?)),
+            messages::COVERED => answer(kind, &self.cover(messages::header(&message)?).await?),
+            messages::HORIZON => {
+                self.parts.retention.hear(messages::header(&message)?);
+                answer(kind, &())
+            }
             messages::FETCH_STATE => self.exports.serve(raft, node, messages::header(&message)?).await?,
             kind => Message::refused(format!("raft has no message of kind {kind}")),
         })

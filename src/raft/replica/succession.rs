@@ -2,7 +2,8 @@
 //!
 //! openraft waits for the voter lease, which is needed for safety, and then for an election timeout, which spares a slow
 //! leader. But a leader whose machine refuses connections, or runs a new process, is not slow. Then the voters campaign
-//! as soon as the voter lease has ended, one after the other. A pre-vote comes first, so a mistake deposes nobody.
+//! as soon as the voter lease has ended, one after the other, and witnesses last. A pre-vote comes first, so a mistake
+//! deposes nobody.
 //!
 //! openraft's own timer wakes a node 25 times a second. A follower needs it only when its leader is silent.
 
@@ -34,7 +35,8 @@ pub async fn run(raft: Raft, parts: Arc<Parts>, timing: Timing) -> Infallible {
                 raft.runtime_config().tick(true);
                 return sleep(timing.election_min).await;
             };
-            let earlier = |node: &&NodeId| **node < parts.own && **node != leader.node_id;
+            let order = |node| (parts.published.root().is_witness(node), node);
+            let earlier = |node: &&NodeId| order(**node) < order(parts.own) && **node != leader.node_id;
             let rank = parts.voters().all().iter().filter(earlier).count() as u32;
             let due = heard + timing.election_max + turn / 4 + turn * rank;
             raft.runtime_config().tick(due <= Instant::now());

@@ -5,7 +5,7 @@
 //! other ([`super::schedule`]). The entries that a snapshot covers are purged from the log, except for the last ones, so
 //! that a follower that was down for a short time can catch up with entries. Purging removes only the headers. Bodies
 //! remain until no file refers to them; then their space is reclaimed. A backup protects the bodies of the state that
-//! it reads ([`crate::base::views`]), unless the disk is full.
+//! it reads ([`crate::base::views`]), unless the disk is full. A witness also reclaims the bodies up to its horizon.
 //!
 //! When writes pause, all of this happens once more. Otherwise their dead data would stay until the next ones.
 //!
@@ -90,6 +90,7 @@ impl Done {
 struct Reclaimed {
     at: Instant,
     applied: LogIndex,
+    first_needed: LogIndex,
     took: Duration,
     /// More can be compacted.
     more: bool,
@@ -116,7 +117,8 @@ async fn return_memory() {
 impl Housekeeping {
     pub async fn run(self) {
         let (at, applied) = (Instant::now(), self.parts.published.applied());
-        let reclaimed = Reclaimed { at, applied, took: Duration::ZERO, more: false, protected: false };
+        let reclaimed =
+            Reclaimed { at, applied, first_needed: LogIndex(0), took: Duration::ZERO, more: false, protected: false };
         let mut done = Done {
             purged: 0,
             reclaimed,
@@ -163,6 +165,7 @@ impl Housekeeping {
         if self.parts.log.bytes_since(done.grown.1) >= PAUSE_BYTES {
             done.grown = (Instant::now(), self.parts.published.applied().0);
         }
+        self.parts.disks.note_witnesses(self.parts.witnesses());
         self.note_lags();
         self.transfer_if_full().await;
         self.parts.views.end_idle();
@@ -185,7 +188,11 @@ impl Housekeeping {
 
     fn note_shortage(&self, done: &mut Done) {
         let full = self.parts.disks.is_full();
+        let is_witness = self.parts.retention.horizon(&self.parts.published.root()).is_some();
         match (done.full, full) {
+            (false, true) if is_witness => {
+                tracing::error!("storage full: this witness accepts no more data; see `keelfs status`")
+            }
             (false, true) => tracing::error!(
                 "storage full: this node accepts no more data; delete files, or free space on the file system of its data \
                  directory"
@@ -213,7 +220,7 @@ impl Housekeeping {
         }
         let voters = Voters::of(&report.membership_config);
         let should = disks.decide(&voters, 0) == Decision::Transfer && disks.begin_transfer();
-        let successor = || progress::successor(&report, SILENT_AFTER, |node| disks.has_space(node));
+        let successor = || self.parts.successor(SILENT_AFTER, |node| disks.has_space(node));
         if (should || disks.is_transferring())
             && let Some(successor) = successor()
         {
@@ -303,14 +310,16 @@ impl Housekeeping {
     fn reclaim_is_due(&self, done: &Done) -> bool {
         let reclaimed = &done.reclaimed;
         let is_new_pause = done.have_writes_paused() && reclaimed.at < done.grown.0 + PAUSE_TIME;
+        let has_new_horizon = self.parts.retention.first_needed(&self.parts.published.root()) > reclaimed.first_needed;
         let pause = match () {
             () if done.short => SHORT_RECLAIM_INTERVAL.max(10 * reclaimed.took),
+            () if has_new_horizon => reclaimed.took,
             () if reclaimed.more => COMPACT_INTERVAL.max(2 * reclaimed.took),
             () if is_new_pause => 10 * reclaimed.took,
             () => RECLAIM_INTERVAL.max(50 * reclaimed.took),
         };
         let has_changed = self.parts.published.applied() > reclaimed.applied;
-        let has_work = reclaimed.more || reclaimed.protected || is_new_pause || has_changed;
+        let has_work = reclaimed.more || reclaimed.protected || is_new_pause || has_new_horizon || has_changed;
         has_work && reclaimed.at.elapsed() >= pause
     }
 
@@ -322,6 +331,7 @@ impl Housekeeping {
         // After the newest state: a view that is kept later refers to no older body than that state.
         let views = self.parts.views.states();
         let (at, applied) = (Instant::now(), state.applied());
+        let first_needed = self.parts.retention.first_needed(&state);
         let compaction = if done.have_writes_paused() { Compaction::Thorough } else { Compaction::Cheap };
         let reclaimed = blocking(move || {
             let protected = Cell::new(false);
@@ -330,7 +340,8 @@ impl Housekeeping {
                 protected.set(protected.get() || is_viewed);
                 is_viewed
             };
-            let is_live = |index| state.refers_to(LogIndex(index)) || is_viewed(LogIndex(index));
+            let is_needed = |index| index >= first_needed && state.refers_to(index);
+            let is_live = |index| is_needed(LogIndex(index)) || is_viewed(LogIndex(index));
             let result = log.reclaim_with(&is_live, compaction).map_err(io_error);
             drop(space);
             Ok((result?, protected.get()))
@@ -343,6 +354,6 @@ impl Housekeeping {
             tracing::warn!("the disk is full, and needs the space of deleted files: ending the backups that read them");
             self.parts.views.end_all();
         }
-        done.reclaimed = Reclaimed { at, applied, took: at.elapsed(), more, protected };
+        done.reclaimed = Reclaimed { at, applied, first_needed, took: at.elapsed(), more, protected };
     }
 }

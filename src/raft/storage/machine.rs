@@ -195,8 +195,9 @@ impl RaftStateMachine<Types> for Machine {
                     return Err(io::Error::other(format!("a snapshot of {:?} instead of {meta}", staged.last())));
                 }
                 self.note_applied().await?;
+                let first = self.parts.retention.first_needed(&state);
                 let placed = blocking(move || {
-                    snapshot::check_bodies(&log, &state, &dead)?;
+                    snapshot::check_bodies(&log, &state, first, &dead)?;
                     log.place_snapshot(staged).map_err(io_error)?;
                     Ok(state)
                 });

@@ -28,7 +28,7 @@ pub enum SnapshotData {
 
 pub struct Received {
     pub state: State,
-    /// This node has every body to which `state` refers, except for these: no file refers to them any more.
+    /// This node has every body that it needs for `state`, except for these: no file refers to them any more.
     pub dead: BTreeSet<u64>,
     /// The durable file, under a temporary name.
     pub staged: StagedSnapshot,
@@ -36,10 +36,10 @@ pub struct Received {
     pub space: OwnedMutexGuard<()>,
 }
 
-/// Check again that this node has every body to which a state refers, after openraft has removed entries that
-/// contradict the state. `dead`: the exceptions.
-pub fn check_bodies(log: &Log, state: &State, dead: &BTreeSet<u64>) -> io::Result<()> {
-    match state.live_bodies(LogIndex(0)).find(|index| !dead.contains(&index.0) && !log.has_body(index.0)) {
+/// Check again that this node has every body from `first` on to which a state refers, after openraft has removed
+/// entries that contradict the state. `dead`: the exceptions.
+pub fn check_bodies(log: &Log, state: &State, first: LogIndex, dead: &BTreeSet<u64>) -> io::Result<()> {
+    match state.live_bodies(first).find(|index| !dead.contains(&index.0) && !log.has_body(index.0)) {
         None => Ok(()),
         Some(index) => Err(io::Error::other(format!("the body of entry {} was lost during an install", index.0))),
     }

@@ -272,6 +272,7 @@ impl Connection {
 
     async fn send_snapshot(&self, vote: Vote) -> Result<Infallible, Ended> {
         let none = || io::Error::other("there is no snapshot to send");
+        self.tell_horizon().await?;
         // First ask whether the receiver needs it. Opening a snapshot reads all of it, which may take longer than the
         // receiver waits.
         let log = self.parts.log.clone();
@@ -294,6 +295,15 @@ impl Connection {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
             self.progress(messages::SNAPSHOT_PROGRESS, &transfer, Bytes::new()).await?;
         }
+    }
+
+    /// The snapshot may be older than a new witness, which would then fetch all bodies.
+    async fn tell_horizon(&self) -> Rpc<()> {
+        let state = self.parts.published.root();
+        if !state.is_witness(self.node) {
+            return Ok(());
+        }
+        self.ask(self.purpose, messages::HORIZON, &state.horizon(), SNAPSHOT_MESSAGE_TIME).await
     }
 
     /// Begin a transfer, which ends the former one. Returns its number.

@@ -426,10 +426,10 @@ impl Client {
         let mut uncertain = false;
         let mut tries = 0;
         let mut failing_since = None;
-        let mut leader = None;
+        let mut redirect = None;
         let may_change_node = only.is_none() && repeat != Repeat::No;
         while Instant::now() < deadline {
-            let target = only.cloned().or_else(|| leader.take()).or_else(|| self.target());
+            let target = only.cloned().or_else(|| redirect.take()).or_else(|| self.target());
             let target = target.ok_or(Failure::NoMajority)?;
             let begun = Instant::now();
             let until = match (&target, repeat) {
@@ -469,9 +469,12 @@ impl Client {
                     sleep_until((begun + PAUSE_MIN).into()).await;
                     continue;
                 }
-                Err(TryError::NotLeader { leader: Some((_, address)) }) => leader = Some(Route::At(address)),
+                Err(TryError::NotLeader { leader: Some((_, address)) }) => redirect = Some(Route::At(address)),
                 Err(TryError::NotLeader { leader: None }) => {}
-                Err(TryError::NoMajority | TryError::Stopped { .. }) => self.leave(&target),
+                Err(TryError::NoMajority | TryError::Stopped { .. }) => match &target {
+                    Route::Here(server) => redirect = server.inner.replica.data_node().map(Route::At),
+                    Route::At(_) => self.leave(&target),
+                },
                 Err(TryError::Unknown | TryError::Unsupported) => uncertain = true,
             }
             tries += 1;

@@ -3,7 +3,7 @@
 use super::*;
 use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
 use keelfs_fs::{Allowance, Quota, QuotaUse, Space, Usage};
-use keelfs_raft::{Comparison, Finding, Member, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
+use keelfs_raft::{Comparison, Finding, Member, NodeKind, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
 use serde::de::value::{self, StrDeserializer};
 
 /// One message in a line, in hexadecimal: first the requests, then the responses.
@@ -165,7 +165,13 @@ fn requests() -> Vec<Request> {
     ];
     let place = fs::FormerPlace { within: vec![Ino(2)], directories_in: Some(Ino(3)) };
     let about_users = [GetActivity {}.into(), GetUsersOfDeleted { place, wait_ms }.into()];
-    requests.into_iter().chain(queries().into_iter().map(query)).chain(about_users).collect()
+    let (becomes, kind) = (TargetRole::Instead(2), NodeKind::Witness);
+    let changes = [
+        MemberChange::AddAs { place: "h:1".parse().unwrap(), name: "n".into(), becomes, kind },
+        MemberChange::RemoveWith { node: 2, others: [3].into() },
+    ];
+    let about_witnesses = changes.map(|change| ChangeMembers { change, wait_ms }.into());
+    requests.into_iter().chain(queries().into_iter().map(query)).chain(about_users).chain(about_witnesses).collect()
 }
 
 /// The remaining queries. The fields of a sample differ, so that a change of their order changes the bytes.

@@ -138,7 +138,7 @@ impl Delegations {
         Flush { session, first_outstanding, entries, .. }: Flush,
         mut bodies: Bytes,
     ) -> Tried<Box<Receipt>> {
-        let has_space = self.replica.writable_bytes() >= FREE_BYTES_MIN;
+        let has_space = self.replica.reservable_bytes() >= FREE_BYTES_MIN;
         let (mut asked, mut requests) = (Vec::new(), Vec::new());
         for mut entry in entries {
             if let QueuedStep::Grant(grant) = &mut entry.step {

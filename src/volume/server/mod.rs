@@ -25,7 +25,7 @@ use keelfs_fs::{
     self as fs, Blocked, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State,
 };
 use keelfs_net::{Identity, Message, NodeId, reaches};
-use keelfs_raft::{Events, Gap, MemberError, Replica, TryError, compute};
+use keelfs_raft::{Events, Gap, MemberError, Replica, Roster, TryError, compute};
 use leader::LeaderPath;
 use reading::{Reader, Terms};
 use std::future::pending;
@@ -45,6 +45,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const LAGGING_TIME: Duration = Duration::from_millis(200);
 /// How long one try of a command waits for a delegation. Each try renews its session.
 const BLOCKED_TIME: Duration = Duration::from_millis(400);
+/// A client whose node falls silent goes to the node that is first to send its roster. That must not be a witness, which
+/// might send the client back to the silent node.
+const WITNESS_ROSTER_DELAY: Duration = Duration::from_millis(100);
 /// The most orphans in one response.
 const ORPHANS_MAX: usize = 4096;
 
@@ -205,7 +208,7 @@ impl Server {
                 respond::<GetHash>(Ok(is_applied.then(|| replica.hash_at(index)).flatten()))
             }
             Request::GetMembers(_) => respond::<GetMembers>(Ok(replica.members())),
-            Request::GetRoster(_) => respond::<GetRoster>(Ok(Box::new(replica.roster()))),
+            Request::GetRoster(_) => respond::<GetRoster>(Ok(Box::new(self.roster().await))),
             Request::ChangeMembers(change) => self.change_members(change).await,
             Request::CheckState(_) => respond::<CheckState>(self.check_state().await),
             Request::StartScrub(StartScrub { repair }) => respond::<StartScrub>(Ok(replica.scrub(repair))),
@@ -215,6 +218,7 @@ impl Server {
             Request::ConfirmIndex(ConfirmIndex { wait_ms }) => {
                 respond::<ConfirmIndex>(within(deadline(wait_ms), replica.confirmed_index()).await)
             }
+            Request::RenewLease(_) if replica.is_witness() => respond::<RenewLease>(Err(TryError::NoMajority)),
             Request::RenewLease(RenewLease { client, dropped }) => {
                 let (invalidation, lease) = replica.leases().renew_lease(client, dropped).await;
                 respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
@@ -256,6 +260,13 @@ impl Server {
             }
         };
         (response, Bytes::new())
+    }
+
+    async fn roster(&self) -> Roster {
+        if self.inner.replica.is_witness() {
+            sleep(WITNESS_ROSTER_DELAY).await;
+        }
+        self.inner.replica.roster()
     }
 
     async fn fetch_body(&self, FetchBody { part }: FetchBody) -> (Response, Bytes) {

@@ -4,6 +4,9 @@
 //! index from the leader ([`super::gate`] combines these requests), waits until this node has applied it, and uses the
 //! published state. The bytes of files come from this node's log. If its disk has lost some, they come from another
 //! node.
+//!
+//! A witness sends its clients on to the next node. It lacks most bodies, and with a lease it would make every change
+//! wait for the slowest machine. It only answers queries that may be stale.
 
 use super::delegations::Delegations;
 use super::gate::ReadGate;
@@ -57,6 +60,11 @@ impl Reader {
         Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
     }
 
+    /// Clients of all releases try another node after this error.
+    fn must_be_data_node(&self) -> Result<(), TryError> {
+        if self.replica.is_witness() { Err(TryError::NoMajority) } else { Ok(()) }
+    }
+
     /// An index at or above everything that completed before this call.
     async fn read_index(&self, freshness: Freshness, deadline: Instant) -> Result<LogIndex, TryError> {
         // Without leases, every leader asks a majority, and nodes of earlier releases do not know the other request.
@@ -90,6 +98,9 @@ impl Reader {
         look: impl Fn(&Arc<State>) -> (T, Option<Vec<Object>>),
     ) -> Result<Local<T>, TryError> {
         self.replica.going_on()?;
+        if freshness != Freshness::Nearest {
+            self.must_be_data_node()?;
+        }
         let look = |state: &Arc<State>| {
             let blockers = if freshness == Freshness::Nearest { Vec::new() } else { blocks(state) };
             if !blockers.is_empty() {
@@ -116,6 +127,7 @@ impl Reader {
     /// Keep a linearizable state for a backup, in which nothing below `path` is borrowed: it could have a later change
     /// of another client, but not an earlier queued one. `None`: too many are kept.
     pub(super) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
+        self.must_be_data_node()?;
         let (views, top) = (self.replica.views(), Query::Resolve { path });
         let borrowed = |state: Arc<State>| match state.answer(&top) {
             Ok(Answer::Attributes(found)) => state.delegations_below(found.ino, Cause::View),
@@ -169,6 +181,7 @@ impl Reader {
 
     /// At most [`READ_BYTES_MAX`] bytes of a file, and whether a client may keep them.
     pub(crate) async fn read(&self, range: FileRange, terms: Terms) -> Tried<(LeasedHead, Bytes)> {
+        self.must_be_data_node()?;
         // An empty range has the same version and dependencies, and no extents to list.
         let empty = content_query(FileRange { length: 0, ..range });
         let find = |state: &Arc<State>| (state.clone(), state.dependencies(&empty, &state.answer(&empty)));

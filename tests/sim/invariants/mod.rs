@@ -4,6 +4,7 @@
 //! the clients recorded.
 
 mod acknowledged;
+mod bodies;
 mod durable;
 mod election_safety;
 mod equal_hashes;
@@ -52,6 +53,7 @@ pub struct Invariants {
     pub log_matching: log_matching::LogMatching,
     pub leader_completeness: leader_completeness::LeaderCompleteness,
     pub state_machine_safety: state_machine_safety::StateMachineSafety,
+    pub bodies: bodies::Bodies,
     pub votes: votes::Votes,
     pub durable: durable::Durable,
     pub equal_hashes: equal_hashes::EqualHashes,
@@ -124,6 +126,7 @@ impl Invariants {
 
     /// Check what a node has applied, and whether it leads.
     pub fn look_at_replica(&mut self, node: NodeId, incarnation: u64, log: &Log, replica: &Replica) -> Check {
+        self.bodies.look_at(replica);
         let status = replica.status();
         let leads = status.role == "leader";
         if leads && self.election_safety.leads(node, incarnation, status.term)? {

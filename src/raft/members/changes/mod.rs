@@ -33,6 +33,7 @@ use std::time::Duration;
 const LAG_ENTRIES_MAX: u64 = 256;
 /// The refusal that ends by itself, usually within a second.
 pub const IN_PROGRESS: &str = "another change of the membership is in progress: wait a moment and try again";
+const SHRINK_ADVICE: &str = ". To shrink the cluster, name a data node and a witness in one `keelfs member remove`";
 
 /// A change that an operator may request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +62,27 @@ pub enum MemberChange {
         node: NodeId,
         place: NodeAddress,
     },
+    /// As `AddNamed`, with a kind. Without one, a node gets the kind of the node that it replaces, or is a data node.
+    AddAs {
+        place: NodeAddress,
+        name: String,
+        becomes: TargetRole,
+        kind: NodeKind,
+    },
+    /// Remove several voters in one step.
+    RemoveWith {
+        node: NodeId,
+        others: BTreeSet<NodeId>,
+    },
+}
+
+/// Which contents of files a node stores.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NodeKind {
+    /// All of them.
+    Data,
+    /// Those that too few data nodes have.
+    Witness,
 }
 
 /// A change that was made.
@@ -156,7 +178,7 @@ pub struct View {
     pub nodes: BTreeMap<NodeId, Member>,
     /// The log entry of this membership.
     pub entry: Option<LogId>,
-    /// That entry is committed.
+    /// That entry is committed, and applied here.
     pub committed: bool,
     /// The members that respond, this node included.
     pub responding: BTreeSet<NodeId>,
@@ -165,6 +187,9 @@ pub struct View {
     pub lacking_bytes: BTreeMap<NodeId, u64>,
     /// The members whose start is known to the cluster.
     pub started: BTreeSet<NodeId>,
+    pub witnesses: BTreeSet<NodeId>,
+    /// The data nodes that are known to have all bodies that witnesses may free.
+    pub covering: BTreeSet<NodeId>,
 }
 
 /// A step that a leader makes without a request.
@@ -183,21 +208,24 @@ impl View {
     pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, within: Duration) -> View {
         let membership = &metrics.membership_config;
         let nodes: BTreeMap<_, _> = membership.nodes().map(|(node, member)| (*node, member.clone())).collect();
+        let is_applied = membership.log_id().is_none_or(|entry| entry.index <= state.applied().0);
         View {
             own: metrics.id,
             voters: Voters::of(membership),
             entry: *membership.log_id(),
-            committed: metrics.committed_membership_config == *membership,
+            committed: metrics.committed_membership_config == *membership && is_applied,
             responding: responding(metrics, within),
             lags: nodes.keys().filter_map(|node| Some((*node, lag(metrics, *node)?))).collect(),
             lacking_bytes: lacking_bytes(metrics, log, state.applied()),
             started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
+            witnesses: nodes.keys().copied().filter(|node| state.is_witness(*node)).collect(),
+            covering: nodes.keys().copied().filter(|node| state.covered_by(*node) >= Some(state.horizon())).collect(),
             nodes,
         }
     }
 
     fn known(&self, node: NodeId) -> Result<&Member, MemberError> {
-        let list = || self.nodes.keys().map(u64::to_string).collect::<Vec<_>>().join(", ");
+        let list = || listed(self.nodes.keys());
         self.nodes.get(&node).ok_or_else(|| format!("node {node} is not a member: the members are {}", list()).into())
     }
 
@@ -214,6 +242,57 @@ impl View {
                 silent.join(", ")
             ).into()),
         }
+    }
+
+    /// Check that a majority of these voters has the bodies that witnesses have freed, or can get them.
+    fn must_keep_data(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
+        let data_nodes = voters - &self.witnesses;
+        if data_nodes == *voters {
+            return Ok(());
+        }
+        must_outnumber(data_nodes.len(), voters.len() - data_nodes.len(), what, SHRINK_ADVICE)?;
+        let lacking = &(&data_nodes - &self.covering) - &self.responding;
+        if data_nodes.len() - lacking.len() > voters.len() / 2 {
+            return Ok(());
+        }
+        let lacking = listed(&lacking);
+        Err(format!("{what} would leave too few copies of older data: first start node {lacking}, or replace it")
+            .into())
+    }
+
+    /// The voters once this learner is one of them.
+    pub fn voters_with(&self, node: NodeId, instead: Option<NodeId>) -> BTreeSet<NodeId> {
+        self.voters.all().into_iter().filter(|voter| Some(*voter) != instead).chain([node]).collect()
+    }
+
+    /// The kind of a new node for which none was chosen.
+    pub fn default_kind(&self, becomes: TargetRole) -> NodeKind {
+        match becomes {
+            TargetRole::Instead(old) if self.witnesses.contains(&old) => NodeKind::Witness,
+            _ => NodeKind::Data,
+        }
+    }
+
+    /// Refuse a witness that could never vote. Learners that will become voters count already.
+    pub fn may_add_witness(&self, becomes: TargetRole) -> Result<(), MemberError> {
+        if self.default_kind(becomes) == NodeKind::Witness {
+            return Ok(());
+        }
+        let mut voters = self.voters.all();
+        let coming = self.nodes.iter().filter(|(_, member)| member.becomes != TargetRole::Learner);
+        voters.extend(coming.map(|(node, _)| *node));
+        for role in self.nodes.values().map(|member| member.becomes).chain([becomes]) {
+            if let TargetRole::Instead(old) = role {
+                voters.remove(&old);
+            }
+        }
+        let witnesses = voters.intersection(&self.witnesses).count();
+        must_outnumber(voters.len() - witnesses, witnesses + 1, "this witness", "")
+    }
+
+    pub fn has_caught_up(&self, node: NodeId) -> bool {
+        self.lags.get(&node).is_some_and(|lag| *lag <= LAG_ENTRIES_MAX)
+            && self.lacking_bytes.get(&node) < Some(&CLOSE_BYTES)
     }
 
     fn must_be_settled(&self) -> Result<(), MemberError> {
@@ -267,26 +346,36 @@ impl View {
     }
 
     pub fn may_promote(&self, node: NodeId) -> Result<(), MemberError> {
+        self.must_be_ready(node)?;
+        self.must_keep_data(&self.voters_with(node, None), &format!("promoting node {node}"))
+    }
+
+    fn must_be_ready(&self, node: NodeId) -> Result<(), MemberError> {
         self.known(node)?;
         self.must_be_settled()?;
         if !self.responding.contains(&node) || !self.started.contains(&node) {
             return Err(format!("node {node} does not answer: start it, and promote it when it has caught up").into());
         }
-        let lag = self.lags.get(&node).copied();
-        if lag.is_none_or(|lag| lag > LAG_ENTRIES_MAX) || self.lacking_bytes.get(&node) >= Some(&CLOSE_BYTES) {
-            let lag = lag.map_or("everything".into(), |lag| format!("{lag} entries"));
+        if !self.has_caught_up(node) {
+            let lag = self.lags.get(&node).map_or("everything".into(), |lag| format!("{lag} entries"));
             return Err(format!("node {node} has not caught up: it lacks {lag}; see `keelfs member list`").into());
         }
-        let mut voters = self.voters.all();
-        voters.insert(node);
-        self.must_live(&voters, &format!("promoting node {node}"))
+        self.must_live(&self.voters_with(node, None), &format!("promoting node {node}"))
     }
 
-    pub fn may_remove(&self, node: NodeId) -> Result<(), MemberError> {
-        self.known(node)?;
+    pub fn may_remove(&self, nodes: &BTreeSet<NodeId>) -> Result<(), MemberError> {
+        nodes.iter().try_for_each(|node| self.known(*node).map(drop))?;
         self.must_be_settled()?;
-        let mut voters = self.voters.all();
-        if voters.remove(&node) { self.must_live(&voters, &format!("removing node {node}")) } else { Ok(()) }
+        let voters = self.voters.all();
+        if nodes.is_disjoint(&voters) {
+            return Ok(());
+        }
+        if let Some(learner) = nodes.difference(&voters).next() {
+            return Err(format!("node {learner} is a learner: remove it with a command of its own").into());
+        }
+        let (remaining, what) = (&voters - nodes, format!("removing node {}", listed(nodes)));
+        self.must_keep_data(&remaining, &what)?;
+        self.must_live(&remaining, &what)
     }
 
     /// The next step without a request.
@@ -306,14 +395,30 @@ impl View {
                 // The old node may have been removed meanwhile.
                 TargetRole::Instead(old) => Some(old).filter(|old| self.nodes.contains_key(old)),
             };
-            let mut after = voters.clone();
-            after.insert(*node);
-            instead.map(|old| after.remove(&old));
-            let is_ready = self.may_promote(*node).is_ok() && self.must_live(&after, "this").is_ok();
-            is_ready.then_some(Step::Promote { node: *node, instead })
+            let after = self.voters_with(*node, instead);
+            self.must_be_ready(*node).ok()?;
+            self.must_live(&after, "this").ok()?;
+            self.must_keep_data(&after, "this").ok()?;
+            Some(Step::Promote { node: *node, instead })
         });
         steps.next()
     }
+}
+
+/// Every majority must contain a data node.
+fn must_outnumber(data_nodes: usize, witnesses: usize, what: &str, more_advice: &str) -> Result<(), MemberError> {
+    if data_nodes > witnesses {
+        return Ok(());
+    }
+    Err(MemberError::Refused(format!(
+        "{what} would leave the data nodes without a majority ({data_nodes} of {} voters), and older data on too few \
+         disks: first add a data node{more_advice}",
+        data_nodes + witnesses
+    )))
+}
+
+fn listed<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    nodes.into_iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
 }
 
 pub type Changes = ChangeMembers<NodeId, Member>;

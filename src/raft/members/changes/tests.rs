@@ -21,10 +21,16 @@ fn view(voters: &[NodeId], learners: &[(NodeId, TargetRole)], responding: &[Node
         lacking_bytes: Default::default(),
         lags: responding.iter().map(|node| (*node, 0)).collect(),
         started: set(responding),
+        witnesses: set(&[]),
+        covering: set(&[]),
     }
 }
 
 impl View {
+    fn with_witnesses(self, witnesses: &[NodeId], covering: &[NodeId]) -> View {
+        View { witnesses: set(witnesses), covering: set(covering), ..self }
+    }
+
     fn uncommitted(self) -> View {
         View { committed: false, ..self }
     }
@@ -38,12 +44,35 @@ fn refused(result: Result<(), MemberError>, with: &str) {
 #[test]
 fn no_removal_leaves_the_cluster_without_a_majority_that_responds() {
     let five = view(&[1, 2, 3, 4, 5], &[], &[1, 2, 3]);
-    assert_eq!(five.may_remove(4), Ok(()), "three of the remaining four respond");
-    refused(five.may_remove(3), "only 2 answer");
-    refused(five.may_remove(3), "start node 4, 5");
-    refused(five.may_remove(9), "the members are 1, 2, 3, 4, 5");
-    refused(view(&[1], &[], &[1]).may_remove(1), "without a voter");
-    assert_eq!(view(&[1], &[(2, TargetRole::Learner)], &[1]).may_remove(2), Ok(()), "a learner never counts");
+    assert_eq!(five.may_remove(&set(&[4])), Ok(()), "three of the remaining four respond");
+    refused(five.may_remove(&set(&[3])), "only 2 answer");
+    refused(five.may_remove(&set(&[3])), "start node 4, 5");
+    refused(five.may_remove(&set(&[9])), "the members are 1, 2, 3, 4, 5");
+    refused(view(&[1], &[], &[1]).may_remove(&set(&[1])), "without a voter");
+    assert_eq!(view(&[1], &[(2, TargetRole::Learner)], &[1]).may_remove(&set(&[2])), Ok(()), "a learner never counts");
+}
+
+#[test]
+fn the_data_nodes_stay_a_majority_of_the_voters() {
+    let three = view(&[1, 2, 3], &[], &[1, 2, 3]).with_witnesses(&[3], &[1, 2]);
+    refused(three.may_remove(&set(&[2])), "without a majority (1 of 2 voters)");
+    assert_eq!(three.may_remove(&set(&[2, 3])), Ok(()));
+    assert_eq!(three.may_remove(&set(&[3])), Ok(()));
+    refused(three.may_add_witness(TargetRole::Voter), "2 of 4 voters");
+    refused(three.may_add_witness(TargetRole::Instead(2)), "1 of 3 voters");
+    assert_eq!(three.may_add_witness(TargetRole::Instead(3)), Ok(()));
+    assert_eq!(view(&[1], &[(2, TargetRole::Voter)], &[1]).may_add_witness(TargetRole::Voter), Ok(()));
+
+    let early = view(&[1], &[(2, TargetRole::Voter), (3, TargetRole::Voter)], &[1, 3]).with_witnesses(&[3], &[1]);
+    assert_eq!(early.due(), None, "the witness waits for node 2");
+    refused(early.may_promote(3), "1 of 2 voters");
+}
+
+#[test]
+fn a_silent_data_node_counts_only_if_it_covers_the_horizon() {
+    let five = |covering| view(&[1, 2, 3, 4, 5], &[], &[1, 2, 3, 5]).with_witnesses(&[5], covering);
+    refused(five(&[1, 2, 3]).may_remove(&set(&[3])), "too few copies of older data: first start node 4");
+    assert_eq!(five(&[1, 3, 4]).may_remove(&set(&[3])), Ok(()));
 }
 
 #[test]
@@ -87,7 +116,7 @@ fn one_change_at_a_time_and_an_interrupted_one_is_finished() {
     joint.committed = true;
     assert_eq!(joint.due(), Some(Step::Finish));
     for refusal in [
-        joint.may_remove(2),
+        joint.may_remove(&set(&[2])),
         joint.may_promote(6),
         joint.may_add(&NodeAddress::At(([10, 0, 0, 9], 1).into()), TargetRole::Voter),
     ] {

@@ -1,0 +1,218 @@
+//! Witnesses: voters with the log and the state, which keep a body only until enough data nodes have it.
+//!
+//! One rule keeps every live body on a majority of the disks: **the data nodes that cover the horizon are a majority of
+//! the voters.** A data node *covers* the entries up to its newest snapshot. A witness frees the bodies up to the
+//! *horizon*, and treats later bodies as every node does. The leader checks the rule when it raises the horizon and when
+//! it changes the voters, and does only one of these at a time.
+//!
+//! Decision: a snapshot counts, not the entries that a node has acknowledged. After a restart, a node distrusts its own
+//! bodies above its snapshot ([`crate::repair::install`]), and would ask the witness for bodies that it has freed.
+//!
+//! A witness must be able to lead, because it may have entries that the remaining data node lacks.
+
+use super::Replica;
+use crate::base::blocking::blocking;
+use crate::base::errors::TryError;
+use crate::base::pauses::until_next;
+use crate::members::changes::{MemberError, View};
+use crate::peers::messages::{COVERED, HORIZON};
+use crate::storage::snapshot;
+use futures_util::future::{BoxFuture, join_all};
+use keelfs_base::bugs::{self, Bug};
+use keelfs_fs::{Coverage, LogIndex, NodeCommand};
+use keelfs_net::NodeId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::SocketAddr;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{Duration, Instant};
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::sleep;
+
+/// How often each task checks what is due.
+const INTERVAL: Duration = Duration::from_millis(500);
+/// How long a member may take to respond.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+/// How long a change of the voters waits for snapshots, and how often it asks for them.
+const COVER_TIME: Duration = Duration::from_secs(3);
+const COVER_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause after a hand-over. If the successor reaches no majority, each try costs an election.
+const HAND_OVER_PAUSE: Duration = Duration::from_secs(10);
+/// Counting the kept bytes takes at most one part in so many of the time.
+const COUNT_PARTS: u32 = 50;
+
+impl Replica {
+    pub fn is_witness(&self) -> bool {
+        self.parts.retention.horizon(&self.state()).is_some()
+    }
+
+    /// The members that are witnesses.
+    pub fn witnesses(&self) -> BTreeSet<NodeId> {
+        self.parts.witnesses()
+    }
+
+    /// The bytes of the live bodies above the horizon. `None`: this node is a data node.
+    pub fn kept_bytes(&self) -> Option<u64> {
+        self.is_witness().then(|| self.kept_bytes.load(Relaxed))
+    }
+
+    /// On a witness: a data node that can probably answer reads.
+    pub fn data_node(&self) -> Option<SocketAddr> {
+        self.is_witness().then_some(())?;
+        let state = self.state();
+        let is_data_node = |node| !state.is_witness(node);
+        let leader = self.leader().borrow().filter(|leader| is_data_node(*leader));
+        self.address(leader.or_else(|| self.parts.successor(self.silence_max, is_data_node))?)
+    }
+
+    /// Runs until it is dropped. The tasks are separate, because a proposal may wait for a full witness.
+    #[inline(never)]
+    pub fn tend_witnesses(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            futures_util::join!(self.advance_horizon(), self.announce_horizon(), self.hand_over(), self.count_kept());
+        })
+    }
+
+    /// Wait for the next interval in which this node leads a cluster with witnesses.
+    async fn next_round(&self) -> View {
+        loop {
+            until_next(INTERVAL).await;
+            if self.leading().is_ok() && !self.witnesses().is_empty() {
+                return self.view(self.silence_max);
+            }
+        }
+    }
+
+    async fn advance_horizon(&self) {
+        loop {
+            let view = self.next_round().await;
+            // After a failure, the next round finds the same again.
+            let _ = self.raise_horizon(&view).await;
+        }
+    }
+
+    pub(super) async fn raise_horizon(&self, view: &View) -> Result<(), TryError> {
+        if !view.committed {
+            return Ok(());
+        }
+        let snapshots = self.newer_snapshots(view, LogIndex(0)).await;
+        let _no_change_of_voters = self.horizon_lock.lock().await;
+        let state = self.state();
+        let covered = |node| snapshots.get(&node).copied().or(state.covered_by(node));
+        let horizon = if bugs::is_enabled(Bug::HorizonSkipsSilentNode) {
+            view.responding.iter().copied().filter_map(covered).min()
+        } else {
+            view.voters.reached(covered)
+        };
+        self.record(view, snapshots, horizon.unwrap_or_default()).await
+    }
+
+    /// Have a majority of these future voters cover the horizon. The horizon stands still until the result is dropped.
+    pub(super) async fn hold_horizon(&self, voters: &BTreeSet<NodeId>) -> Result<OwnedMutexGuard<()>, MemberError> {
+        let held = self.horizon_lock.clone().lock_owned().await;
+        let deadline = Instant::now() + COVER_TIME;
+        // An earlier leader may have raised the horizon in an entry that is not applied yet.
+        let is_current = self.wait_applied(self.confirmed_index().await?, deadline).await;
+        while is_current && Instant::now() < deadline {
+            let (view, horizon) = (self.view(self.silence_max), self.state().horizon());
+            if voters.intersection(&view.covering).count() > voters.len() / 2 {
+                return Ok(held);
+            }
+            let snapshots = self.newer_snapshots(&view, horizon).await;
+            self.record(&view, snapshots, horizon).await?;
+            sleep(COVER_INTERVAL).await;
+        }
+        Err(MemberError::InProgress)
+    }
+
+    /// The snapshots of data nodes that the state does not know yet. Nodes that do not cover `wanted` begin a snapshot.
+    async fn newer_snapshots(&self, view: &View, wanted: LogIndex) -> BTreeMap<NodeId, LogIndex> {
+        let ask = |node| async move {
+            let snapshot = if node == view.own {
+                self.cover(wanted).await.ok()?
+            } else {
+                self.parts.peers.ask((node, self.address(node)?), COVERED, &wanted, ANSWER_TIME).await.ok()?.0
+            };
+            (snapshot > self.state().covered_by(node)?).then_some((node, snapshot))
+        };
+        join_all(view.responding.difference(&view.witnesses).copied().map(ask)).await.into_iter().flatten().collect()
+    }
+
+    /// The index of this node's newest snapshot. Begins another one if the index is below `wanted`.
+    pub(super) async fn cover(&self, wanted: LogIndex) -> io::Result<LogIndex> {
+        if bugs::is_enabled(Bug::HorizonAtMatchedIndex) {
+            return Ok(self.holds());
+        }
+        let log = self.parts.log.clone();
+        let newest = blocking(move || snapshot::newest(&log)).await?;
+        let covered = LogIndex(newest.map_or(0, |meta| meta.last.index));
+        if covered < wanted && wanted <= self.parts.published.applied() {
+            // openraft ignores this while it builds a snapshot. An error means that it has stopped.
+            let _ = self.raft.trigger().snapshot().await;
+        }
+        Ok(covered)
+    }
+
+    async fn record(
+        &self,
+        view: &View,
+        snapshots: BTreeMap<NodeId, LogIndex>,
+        horizon: LogIndex,
+    ) -> Result<(), TryError> {
+        if snapshots.is_empty() && horizon <= self.state().horizon() {
+            return Ok(());
+        }
+        let membership = LogIndex(view.entry.map_or(0, |entry| entry.index));
+        self.propose_own(NodeCommand::Cover(Coverage { membership, snapshots, horizon })).await.map(drop)
+    }
+
+    /// See [`crate::members::retention`].
+    async fn announce_horizon(&self) {
+        loop {
+            let view = self.next_round().await;
+            let (peers, horizon) = (&self.parts.peers, self.state().horizon());
+            let mut witnesses = peers.others();
+            witnesses.retain(|(node, _)| view.witnesses.contains(node));
+            join_all(witnesses.into_iter().map(|node| peers.ask::<_, ()>(node, HORIZON, &horizon, ANSWER_TIME))).await;
+        }
+    }
+
+    /// A witness usually has the slowest machine, and cannot rewrite worn files.
+    async fn hand_over(&self) {
+        loop {
+            self.next_round().await;
+            if !self.is_witness() {
+                continue;
+            }
+            self.wait_for_restarted_voters().await;
+            let view = self.view(self.silence_max / 2);
+            let is_able =
+                |node| !view.witnesses.contains(&node) && view.has_caught_up(node) && self.parts.disks.has_space(node);
+            if let Some(successor) = self.parts.successor(self.silence_max / 2, is_able) {
+                tracing::info!("this leader is a witness: transferring leadership to node {successor}");
+                // Fails only if Raft has stopped.
+                let _ = self.transfer_leader(successor).await;
+                sleep(HAND_OVER_PAUSE).await;
+            }
+        }
+    }
+
+    async fn count_kept(&self) {
+        let mut counted = None;
+        loop {
+            until_next(INTERVAL).await;
+            let (state, log, began) = (self.state(), self.parts.log.clone(), Instant::now());
+            let first = self.parts.retention.first_needed(&state);
+            let now = Some((first, state.applied()));
+            if !self.is_witness() || counted == now {
+                continue;
+            }
+            let length = move |index: LogIndex| log.body_length(index.0).map(u64::from);
+            if let Ok(bytes) = blocking(move || Ok(state.live_bodies(first).filter_map(length).sum())).await {
+                self.kept_bytes.store(bytes, Relaxed);
+                counted = now;
+            }
+            sleep(COUNT_PARTS * began.elapsed()).await;
+        }
+    }
+}
