@@ -60,6 +60,14 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} needs {{ $value | humanizeDuration }} to sync a change"
 
+      - alert: KeelfsWitnessFillsUp
+        expr: keelfs_disk_free_bytes < keelfs_witness_kept_bytes
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The witness {{ $labels.instance }} has {{ $value | humanize1024 }}B left for an absent node"
+
       - alert: KeelfsDiskFillsUp
         expr: |
           keelfs_disk_free_bytes < 0.1 * (keelfs_disk_free_bytes + keelfs_log_size_bytes)

@@ -240,3 +240,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: keelfs, name: hourly}
             exp_annotations: {summary: The schedule hourly of keelfs cannot take or keep its snapshots}
+
+  - name: a witness fills up
+    interval: 1m
+    input_series:
+      - series: keelfs_disk_free_bytes{job="keelfs", instance="w"}
+        values: 1073741824x20
+      - series: keelfs_witness_kept_bytes{job="keelfs", instance="w"}
+        values: 0+100000000x20
+    alert_rule_test:
+      - {alertname: KeelfsWitnessFillsUp, eval_time: 10m}
+      - alertname: KeelfsWitnessFillsUp
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, instance: w}
+            exp_annotations: {summary: The witness w has 1GiB left for an absent node}

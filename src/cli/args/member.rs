@@ -16,9 +16,11 @@ pub enum MemberCommand {
     #[command(after_help = "Example:\n  keelfs member add 10.0.0.6:7700 --name rack-2 --node 10.0.0.1")]
     Add(AddArgs),
     /// Remove a node permanently, whether it runs or not; its id is not reused
-    #[command(after_help = "Refused if the remaining voters would not include a responding majority.\n\n\
-        Example:\n  keelfs member remove keel3")]
-    Remove(OneMemberArgs),
+    #[command(
+        after_help = "Refused if the remaining voters would not include a responding majority, or a majority of data nodes.\n\n\
+        Example:\n  keelfs member remove keel3"
+    )]
+    Remove(RemoveArgs),
     /// Make a learner that has caught up a voter
     #[command(after_help = "Example:\n  keelfs member promote 6 --node 10.0.0.1")]
     Promote(OneMemberArgs),
@@ -58,11 +60,14 @@ pub struct JoinArgs {
     #[arg(long, value_name = "HOST[:PORT]")]
     pub address: Option<NodeAddress>,
     /// The node id that `keelfs member add` reserved for it
-    #[arg(long = "as", value_name = "NODE", conflicts_with_all = ["address", "learner", "name"])]
+    #[arg(long = "as", value_name = "NODE", conflicts_with_all = ["address", "learner", "name", "witness"])]
     pub as_node: Option<u64>,
     /// Keep it a learner until `keelfs member promote`
     #[arg(long)]
     pub learner: bool,
+    /// Make it a witness, which votes, but keeps only the data that an absent node lacks
+    #[arg(long)]
+    pub witness: bool,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
@@ -90,6 +95,9 @@ pub struct AddArgs {
     /// Keep it a learner until `keelfs member promote`
     #[arg(long)]
     pub learner: bool,
+    /// Make it a witness, which votes, but keeps only the data that an absent node lacks
+    #[arg(long)]
+    pub witness: bool,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
@@ -99,6 +107,16 @@ pub struct OneMemberArgs {
     /// Its host name, label or id, as shown by `keelfs member list`
     #[arg(value_name = "NODE")]
     pub member: String,
+    #[command(flatten)]
+    pub remote: RemoteArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct RemoveArgs {
+    /// Its host name, label or id, as shown by `keelfs member list`. Several voters leave in one step, such as a data
+    /// node and a witness
+    #[arg(value_name = "NODE", required = true)]
+    pub members: Vec<String>,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }
@@ -128,6 +146,12 @@ pub struct ReplaceArgs {
     /// Where the others reach the new node [default: the old node's address]
     #[arg(long, value_name = "HOST[:PORT]")]
     pub address: Option<NodeAddress>,
+    /// Make the new node a witness [default: if the old node is one]
+    #[arg(long)]
+    pub witness: bool,
+    /// Make the new node store all data, although the old node is a witness
+    #[arg(long, conflicts_with = "witness")]
+    pub no_witness: bool,
     /// Do not ask for confirmation if the old node still responds
     #[arg(long)]
     pub yes: bool,

@@ -80,6 +80,7 @@ pub enum Subcommand {
     #[command(
         after_help = "An invitation contains the addresses of the nodes and the keys of one machine. Keep it secret.\n\n\
         Examples:\n  keelfs invite keel2 | ssh keel2 keelfs setup --invitation -\n  \
+        keelfs invite pi --witness | ssh pi keelfs setup --invitation -\n  \
         keelfs invite web --client --path /www --read-only | ssh web keelfs setup --invitation -\n  keelfs invite --revoke web"
     )]
     Invite(InviteArgs),

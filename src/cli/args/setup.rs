@@ -55,6 +55,9 @@ pub struct InviteArgs {
     /// The machine gets only the mount, and stores no data
     #[arg(long)]
     pub client: bool,
+    /// The machine becomes a witness: it votes, but keeps only the data that an absent node lacks
+    #[arg(long, conflicts_with_all = ["client", "list", "revoke"])]
+    pub witness: bool,
     /// The client can use only this directory, and sees it as the whole tree
     #[arg(long, requires = "client")]
     pub path: Option<TreePath>,

@@ -5,7 +5,8 @@ use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::output::{Output, columns, for_stdout, warn};
 use crate::cli::remote::{Remote, is_revocation};
 use crate::monitor::health::{
-    NodeReport, Severity, clients, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup, summary,
+    NodeReport, Severity, WitnessReport, clients, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup,
+    summary,
 };
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -48,7 +49,7 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 14] {
         report.id.to_string(),
         report.host.clone(),
         or_dash(report.pid),
-        report.role.clone(),
+        report.role_and_kind(),
         or_dash(report.term),
         or_dash(report.last_log),
         or_dash(report.applied),
@@ -94,6 +95,11 @@ pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
     warn_of_awaited(&remote).await;
     for (node, progress) in reports.iter().filter_map(|report| Some((report.label(), report.progress()?))) {
         output.print_text(&format!("{node} is {progress}"))?;
+    }
+    for report in &reports {
+        if let Some(burden) = report.witness.as_ref().and_then(WitnessReport::burden) {
+            output.print_text(&format!("{} is a witness, and {burden}", report.label()))?;
+        }
     }
     output.print_text(&summary(&reports, &roster))
 }

@@ -9,7 +9,7 @@ use crate::cli::remote::local::Local;
 use crate::fs::Refusal;
 use crate::net::{NodeAddress, NodeId, answer_at, is_hopeless};
 use crate::node::{DataDirectory, InitOptions};
-use crate::raft::{MemberChange, RosterEntry, TargetRole};
+use crate::raft::{MemberChange, NodeKind, RosterEntry, TargetRole};
 use crate::text::plain;
 use crate::volume::Failure;
 use futures_util::future::join_all;
@@ -22,11 +22,19 @@ use uuid::Uuid;
 /// For an address that works only while the node runs.
 pub const RESERVE_FIRST: &str = "a reserved node id: see `keelfs member add --help`";
 
+/// What a new node will be.
+#[derive(Clone, Copy)]
+pub struct NewRole {
+    pub becomes: TargetRole,
+    /// `None`: that of the replaced node, or else a data node. Leaders of earlier releases accept only this.
+    pub kind: Option<NodeKind>,
+}
+
 /// `keelfs join`
 pub async fn join(args: JoinArgs, output: Output) -> CliResult {
     let local = Local::of(&args.new.local)?;
     let remote = Remote::with_own_keys(&args.remote, &local)?;
-    let JoinArgs { new, address, as_node, learner, .. } = args;
+    let JoinArgs { new, address, as_node, learner, witness, .. } = args;
     let (becomes, then) = if learner {
         (TargetRole::Learner, "it stays a learner until it is promoted: see `keelfs member promote --help`")
     } else {
@@ -40,8 +48,8 @@ pub async fn join(args: JoinArgs, output: Output) -> CliResult {
         (None, address) => {
             let node_address = address.map_or_else(|| local.address(), Ok)?;
             check_new_address(&remote, &node_address, None).await?;
-            new_node(&remote, (&local.data, new.name), &node_address, becomes, &format!("join as {node_address}"))
-                .await?
+            let role = NewRole { becomes, kind: witness.then_some(NodeKind::Witness) };
+            new_node(&remote, (&local.data, new.name), &node_address, role, &format!("join as {node_address}")).await?
         }
     };
     show_new_node(&remote, &local, id, output, then).await
@@ -52,12 +60,12 @@ pub async fn new_node(
     remote: &Remote,
     (data, name): (&Path, Option<String>),
     node_address: &NodeAddress,
-    becomes: TargetRole,
+    role: NewRole,
     what: &str,
 ) -> CliResult<NodeId> {
     // Check first: otherwise the new member might have to be removed again.
     DataDirectory::check_unused(data)?;
-    let node = add_member(remote, node_address, name.unwrap_or_default(), becomes, what).await?;
+    let node = add_member(remote, node_address, name.unwrap_or_default(), role, what).await?;
     init_new(remote, data, node).await.map_err(|error| {
         let next = format!(
             "node {node} is a member now: solve this and repeat the command, a join with --as {node}, or remove the node with \
@@ -73,9 +81,13 @@ pub async fn add_member(
     remote: &Remote,
     node_address: &NodeAddress,
     name: String,
-    becomes: TargetRole,
+    NewRole { becomes, kind }: NewRole,
     what: &str,
 ) -> CliResult<NodeId> {
+    if let Some(kind) = kind {
+        return change_members(remote, MemberChange::AddAs { place: node_address.clone(), name, becomes, kind }, what)
+            .await;
+    }
     let add = |address| MemberChange::Add { address, name: name.clone(), becomes };
     let named = match node_address {
         NodeAddress::At(address) => return change_members(remote, add(*address), what).await,

@@ -5,8 +5,10 @@
 //! new one.
 
 use super::changes::{change_members, find_member, no_member};
-use super::join::{add_member, check_address, check_new_address, new_node, show_new_node};
-use crate::cli::args::{AddArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, ReplaceArgs};
+use super::join::{NewRole, add_member, check_address, check_new_address, new_node, show_new_node};
+use crate::cli::args::{
+    AddArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, RemoveArgs, ReplaceArgs,
+};
 use crate::cli::error::{CliResult, ExitError};
 use crate::cli::host::manager;
 use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
@@ -15,9 +17,10 @@ use crate::cli::remote::local::{Local, members};
 use crate::cli::runtime::block_on;
 use crate::client;
 use crate::net::{NodeAddress, NodeId};
-use crate::raft::{FailureTolerance, MemberChange, Roster, RosterEntry, TargetRole};
+use crate::raft::{FailureTolerance, MemberChange, NodeKind, Roster, RosterEntry, TargetRole};
 use serde::Serialize;
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -47,6 +50,7 @@ struct Row {
     name: String,
     /// `leader`, `voter` or `learner`.
     role: &'static str,
+    witness: bool,
     /// What a learner becomes once it has caught up.
     becomes: Option<String>,
     /// Log entries that the node is not known to have; `null`: unknown, or it has all.
@@ -61,15 +65,17 @@ struct Row {
 
 /// `keelfs member list`
 async fn list(args: RemoteArgs, output: Output) -> CliResult {
-    let roster = Remote::new(&args)?.roster().await?;
-    let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, *node, entry)).collect();
+    let remote = Remote::new(&args)?;
+    let roster = remote.roster().await?;
+    let witnesses = remote.witnesses(&roster).await;
+    let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, &witnesses, *node, entry)).collect();
     output.show(&rows, || {
         let changing = if roster.changing { "\na change of the voters is in progress" } else { "" };
         format!("{}{changing}", table(&rows))
     })
 }
 
-fn row(roster: &Roster, id: NodeId, entry: &RosterEntry) -> Row {
+fn row(roster: &Roster, witnesses: &[NodeId], id: NodeId, entry: &RosterEntry) -> Row {
     let role = match (roster.leader == Some(id), entry.voter) {
         (true, _) => "leader",
         (false, true) => "voter",
@@ -86,6 +92,7 @@ fn row(roster: &Roster, id: NodeId, entry: &RosterEntry) -> Row {
         address: entry.member.address.clone(),
         name: entry.member.name.clone(),
         role,
+        witness: witnesses.contains(&id),
         becomes,
         lag: entry.lag,
         holds: entry.holds,
@@ -97,11 +104,12 @@ fn row(roster: &Roster, id: NodeId, entry: &RosterEntry) -> Row {
 fn table(rows: &[Row]) -> String {
     let dash = |value: Option<String>| value.filter(|value| !value.is_empty()).unwrap_or("-".into());
     let cells = rows.iter().map(|row| {
+        let role = if row.witness { format!("{} (witness)", row.role) } else { row.role.into() };
         [
             row.id.to_string(),
             row.address.clone(),
             dash(Some(for_stdout(row.name.as_bytes()))),
-            row.becomes.as_ref().map_or(row.role.into(), |becomes| format!("{}, becomes {becomes}", row.role)),
+            row.becomes.as_ref().map_or(role.clone(), |becomes| format!("{role}, becomes {becomes}")),
             dash(row.lag.map(|lag| lag.to_string())),
             dash(row.incarnation.map(|start| start.to_string())),
             dash(row.answers.map(|answers| if answers { "answers" } else { "silent" }.into())),
@@ -114,8 +122,9 @@ fn table(rows: &[Row]) -> String {
 async fn add(args: AddArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
     let becomes = if args.learner { TargetRole::Learner } else { TargetRole::Voter };
+    let role = NewRole { becomes, kind: args.witness.then_some(NodeKind::Witness) };
     let what = format!("add {}", args.address);
-    let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), becomes, &what).await?;
+    let node = add_member(&remote, &args.address, args.name.unwrap_or_default(), role, &what).await?;
     let nodes = addresses(&remote.roster().await?, Some(node));
     output.show(&json!({ "id": node, "address": args.address }), || {
         format!("{} is node {node}. On its machine: keelfs join --as {node} --node {nodes}", args.address)
@@ -131,15 +140,20 @@ async fn promote(args: OneMemberArgs, output: Output) -> CliResult {
 }
 
 /// `keelfs member remove`
-async fn remove(args: OneMemberArgs, output: Output) -> CliResult {
+async fn remove(args: RemoveArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args.remote)?;
-    let node = find_member(&remote.roster().await?, &args.member)?;
-    remove_member(&remote, node).await?;
-    let text = format!(
-        "node {} is removed; its node id will not be reused, and its data directory can be deleted",
-        args.member
-    );
-    show_removal(output, json!({ "removed": node }), &text, remaining(&remote).await.as_ref())
+    let roster = remote.roster().await?;
+    let mut others = args.members.iter().map(|name| find_member(&roster, name)).collect::<CliResult<BTreeSet<_>>>()?;
+    let node = others.pop_first().ok_or_else(|| ExitError::usage("name the node to remove"))?;
+    let mut json = json!({ "removed": node });
+    if !others.is_empty() {
+        json["also_removed"] = json!(others);
+    }
+    remove_member(&remote, node, others).await?;
+    let line =
+        |name| format!("node {name} is removed; its node id will not be reused, and its data directory can be deleted");
+    let lines: Vec<String> = args.members.iter().map(line).collect();
+    show_removal(output, json, &lines.join("\n"), remaining(&remote).await.as_ref())
 }
 
 /// How many failures the cluster tolerates after a removal. A new leader needs some time until it knows which members
@@ -173,10 +187,13 @@ fn tolerance_text(FailureTolerance { voters, may_fail, silent }: &FailureToleran
 
 /// A response may be lost, for example with a leader. The retry is then refused, because the node is no longer a
 /// member. So an error counts as success if the node was a member before and is not one now.
-async fn remove_member(remote: &Remote, node: NodeId) -> CliResult {
+async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) -> CliResult {
     let is_member = async || Some(remote.roster().await.ok()?.nodes.contains_key(&node));
     let before = is_member().await;
-    match change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await {
+    let all: Vec<String> = [&node].into_iter().chain(&others).map(NodeId::to_string).collect();
+    let change =
+        if others.is_empty() { MemberChange::Remove { node } } else { MemberChange::RemoveWith { node, others } };
+    match change_members(remote, change, &format!("remove node {}", all.join(", "))).await {
         Err(_) if before == Some(true) && is_member().await == Some(false) => Ok(()),
         other => other.map(drop),
     }
@@ -208,7 +225,9 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
         })?,
     };
     let what = format!("replace node {old}");
-    let id = new_node(&remote, (&local.data, args.name), &node_address, TargetRole::Instead(old), &what).await?;
+    let kind = args.witness.then_some(NodeKind::Witness).or(args.no_witness.then_some(NodeKind::Data));
+    let role = NewRole { becomes: TargetRole::Instead(old), kind };
+    let id = new_node(&remote, (&local.data, args.name), &node_address, role, &what).await?;
     show_new_node(&remote, &local, id, output, &format!("it replaces node {old} when it has caught up")).await
 }
 
@@ -276,7 +295,7 @@ pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
         client::load_keys(local.keys(args.tls.as_deref()).as_deref())?,
         args.timeout,
     )?;
-    remove_member(&remote, node).await?;
+    remove_member(&remote, node, BTreeSet::new()).await?;
     let remaining = remaining(&remote).await;
     wait_until_ended(&remote, directory.address().and_then(|own| own.resolve_blocking().ok()), node).await;
     retire()?;
@@ -323,7 +342,7 @@ mod tests {
             (7, entry(false, TargetRole::Learner, Some(1), true)),
         ];
         let roster = Roster { leader: Some(1), changing: false, nodes: nodes.into() };
-        let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, *node, entry)).collect();
+        let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, &[7], *node, entry)).collect();
         let shown = table(&rows);
         let cells =
             |line: &str| line.split("  ").map(str::trim).filter(|c| !c.is_empty()).collect::<Vec<_>>().join("|");
@@ -332,6 +351,6 @@ mod tests {
         assert_eq!(lines[1], "1|10.0.0.1:7700|leader|0|3|answers");
         assert_eq!(lines[2], "2|10.0.0.1:7700|voter|40|3|silent");
         assert_eq!(lines[3], "6|10.0.0.1:7700|learner, becomes voter instead of 2|-|-|silent");
-        assert_eq!(lines[4], "7|10.0.0.1:7700|learner|1|-|answers");
+        assert_eq!(lines[4], "7|10.0.0.1:7700|learner (witness)|1|-|answers");
     }
 }

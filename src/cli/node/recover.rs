@@ -8,8 +8,9 @@ use crate::cli::remote::Remote;
 use crate::cli::remote::local::{Local, other_members};
 use crate::client;
 use crate::log::{DirectoryLock, Log};
+use crate::monitor::health::is_witness;
 use crate::net::{Keys, lineage};
-use crate::node::DataDirectory;
+use crate::node::{DataDirectory, witness};
 use crate::raft::{LogEnd, lead_alone, log_end};
 use crate::volume::NodeStatus;
 use futures_util::future::join_all;
@@ -26,9 +27,15 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
     let local = Local::of(&args.local)?;
     let mut directory = local.open_node()?;
     directory.check_member()?;
+    let data = local.data.display();
+    if witness::is_marked(&directory.path) {
+        return Err(ExitError::failed(format!(
+            "cannot recover from {data}: its node is a witness, which lacks the contents of most files. Recover from a \
+             data node. If all data nodes are lost, restore a backup"
+        )));
+    }
     let lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
     let _locked = lock(&directory.path)?;
-    let data = local.data.display();
     let log_end = log_end(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
     let Some(log_end) = log_end else {
         return Err(ExitError::failed(format!("cannot recover from {data}: it contains no data")));
@@ -84,10 +91,20 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
         )));
     }
     check_lost(directory, Remote::to(addresses, directory.cluster, keys, 2 * ELECTION_TIMEOUT)?).await?;
-    running
-        .iter()
-        .filter(|other| other.cluster == directory.cluster)
-        .try_for_each(|other| check_survivor(other, log_end))
+    let survivors: Vec<_> = running.iter().filter(|other| other.cluster == directory.cluster).collect();
+    let have_majority = survivors.len() + 1 > directory.members.len() / 2;
+    for survivor @ NodeStatus { node, address, .. } in survivors {
+        let metrics = any.client().metrics_of(*node, *address, Instant::now() + RESPONSE_TIMEOUT).await;
+        if !metrics.is_some_and(|metrics| is_witness(&metrics, *node)) {
+            check_survivor(survivor, log_end)?;
+        } else if have_majority {
+            return Err(ExitError::failed(format!(
+                "the witness at {address} is running, and has a majority with this node, so nothing is lost: start this \
+                 node again"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Fails if a majority of the old cluster still responds.

@@ -15,7 +15,7 @@ use crate::client;
 use crate::client::TreePath;
 use crate::client::{Chosen, NODES_VARIABLE, choose_cluster, look_up, no_response, nodes_of_environment};
 use crate::fs::{LogIndex, Query, Refusal};
-use crate::monitor::health::{NodeReport, gather_members};
+use crate::monitor::health::{NodeReport, gather_members, is_witness};
 use crate::net::NodeList;
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
@@ -261,6 +261,15 @@ impl Remote {
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    /// The members that are witnesses, as far as the leader, or else the first node, tells this client.
+    pub async fn witnesses(&self, roster: &Roster) -> Vec<NodeId> {
+        let deadline = || self.deadline().min(Instant::now() + LEADER_TIMEOUT);
+        // Only the roster of a leader says who responds, so that leader is within reach.
+        let leader = if roster.failure_tolerance().is_some() { self.leader_in(roster).await } else { None };
+        let metrics = leader.as_ref().unwrap_or(self.client()).metrics(deadline()).await.unwrap_or_default();
+        roster.nodes.keys().copied().filter(|node| is_witness(&metrics, *node)).collect()
     }
 
     /// What each of these members says about itself.

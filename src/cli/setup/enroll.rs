@@ -20,7 +20,7 @@ use crate::durable;
 use crate::log::{DirectoryLock, StorageError};
 use crate::net::keys::create_authority;
 use crate::net::{Keys, NodeAddress, NodeList, Role, answer_at, lineage};
-use crate::node::{DataDirectory, InitOptions, check_keys};
+use crate::node::{DataDirectory, InitOptions, check_keys, witness};
 use std::path::Path;
 use std::time::Duration;
 use uuid::Uuid;
@@ -89,8 +89,11 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, args: &SetupArgs
     }
     let credentials = Credentials::choose(machine, Some(invitation), args.new_keys)?;
     let nodes = NodeList(invitation.nodes.clone());
-    if node.is_some() {
+    if let Some(own) = &node {
         check_keys(Some(&credentials.keys))?;
+        if invitation.witness && !witness::is_marked(&own.path) {
+            check_witness(&connect(&nodes, invitation.cluster, &credentials.keys).await?, own).await?;
+        }
         if credentials.are_new() && machine.has_keys()? {
             // The node must not give up its keys for some that the cluster refuses.
             connect(&nodes, invitation.cluster, &credentials.keys).await?;
@@ -110,7 +113,8 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, args: &SetupArgs
         return client::remember_nodes(&nodes);
     }
     DataDirectory::undo_interrupted_init(&machine.data)?;
-    let seat = Seat::find(&remote, own_address(args.address.clone())?, args.replace.as_deref()).await?;
+    let seat =
+        Seat::find(&remote, own_address(args.address.clone())?, args.replace.as_deref(), invitation.witness).await?;
     credentials.install(machine)?;
     machine.save()?;
     seat.take(&remote, machine).await
@@ -148,7 +152,8 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, args: &S
         check_lineage(old, cluster)?;
     }
     let address = own_address(args.address.clone().or_else(|| old.as_ref()?.address().cloned()))?;
-    let seat = Seat::find(&remote, address, args.replace.as_deref()).await?;
+    let is_witness = invitation.map_or(witness::is_marked(&machine.data), |invitation| invitation.witness);
+    let seat = Seat::find(&remote, address, args.replace.as_deref(), is_witness).await?;
 
     if has_data {
         let kept = DataDirectory::set_aside(&machine.data)?;
@@ -164,6 +169,18 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, args: &S
     credentials.install(machine)?;
     machine.save()?;
     seat.take(&remote, machine).await
+}
+
+/// An invitation does not change the kind of a node that exists.
+async fn check_witness(remote: &Remote, own: &DataDirectory) -> CliResult {
+    if remote.witnesses(&remote.roster().await?).await.contains(&own.node) {
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "this machine is node {}, which stores all data. To replace that node with a witness, run `systemctl stop keelfs`, \
+         and repeat this with --rejoin",
+        own.node
+    )))
 }
 
 /// Fails unless this cluster is that of the node, or was recovered from it.

@@ -33,6 +33,9 @@ pub struct Invitation {
     /// The inviting machine was set up with `--containers`.
     #[serde(default)]
     pub containers: bool,
+    /// The new node is a witness.
+    #[serde(default)]
+    pub witness: bool,
     files: BTreeMap<String, String>,
 }
 
@@ -46,7 +49,7 @@ impl Invitation {
                 files.insert(name.into(), text);
             }
         }
-        Ok(Invitation { cluster, nodes, containers: containers::are_chosen(), files })
+        Ok(Invitation { cluster, nodes, containers: containers::are_chosen(), witness: false, files })
     }
 
     /// The new machine must trust all authorities that the cluster trusts, not only the one that invites it.

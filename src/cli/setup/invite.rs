@@ -54,6 +54,7 @@ async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) ->
     if let Some(keys) = remote.keys() {
         invitation.trust_as(keys);
     }
+    invitation.witness = args.witness;
     let invitation = invitation.encode();
     output.show(&json!({ "name": name, "invitation": invitation }), || invitation.clone())
 }

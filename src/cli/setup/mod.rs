@@ -28,6 +28,7 @@ use crate::cli::output::{Output, shell_word, warn};
 use crate::cli::remote::Remote;
 use crate::cli::remote::local::Local;
 use crate::net::NodeId;
+use crate::node::witness;
 use crate::raft::{FailureTolerance, TargetRole};
 use invitation::Invitation;
 use machine::Machine;
@@ -74,7 +75,8 @@ pub async fn setup(args: SetupArgs, output: Output) -> CliResult {
     let tolerance = started?;
     let is_running_node = node.is_some() && tolerance.is_some();
     let has_undo = if is_running_node { Box::pin(has_schedule(&machine)).await.unwrap_or(false) } else { false };
-    report(&machine, node, tolerance, has_undo, output)
+    let is_witness = witness::is_marked(&machine.data) || invitation.is_some_and(|invitation| invitation.witness);
+    report(&machine, node, is_witness, tolerance, has_undo, output)
 }
 
 async fn has_schedule(machine: &Machine) -> CliResult<bool> {
@@ -141,6 +143,7 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
 fn report(
     machine: &Machine,
     node: Option<NodeId>,
+    is_witness: bool,
     tolerance: Option<FailureTolerance>,
     has_undo: bool,
     output: Output,
@@ -148,7 +151,11 @@ fn report(
     let name = machine.name_of_keys();
     let authority = Path::new(AUTHORITY).exists().then_some(AUTHORITY);
     let start = tolerance.is_none().then(|| format!("keelfs serve --config {SETTINGS}"));
-    let role = node.map_or("a client".into(), |node| format!("node {node}"));
+    let role = match node {
+        Some(node) if is_witness => format!("node {node}, a witness"),
+        Some(node) => format!("node {node}"),
+        None => "a client".into(),
+    };
     let keys = name.as_ref().map(|name| format!(", with the keys named {name}")).unwrap_or_default();
     let mut lines = vec![format!("This machine is {role}{keys}.")];
     if let Some(start) = &start {
@@ -180,7 +187,7 @@ fn report(
     let may_fail = tolerance.as_ref().map(|tolerance| tolerance.may_fail);
     let object = json!({
         "node": node, "name": name, "mount": machine.mount.as_deref().map(Path::to_string_lossy), "voters": voters,
-        "may_fail": may_fail, "authority": authority, "start": start,
+        "may_fail": may_fail, "authority": authority, "start": start, "witness": is_witness,
     });
     output.show(&object, || lines.join("\n"))
 }

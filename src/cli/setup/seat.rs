@@ -3,11 +3,11 @@
 use super::machine::Machine;
 use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::node::changes::{change_members, find_member};
-use crate::cli::node::join::{RESERVE_FIRST, check_address, init_reserved, new_node};
+use crate::cli::node::join::{NewRole, RESERVE_FIRST, check_address, init_reserved, new_node};
 use crate::cli::output::warn;
 use crate::cli::remote::Remote;
 use crate::net::{NodeAddress, NodeId};
-use crate::raft::{MemberChange, TargetRole};
+use crate::raft::{MemberChange, NodeKind, TargetRole};
 use std::time::Duration;
 
 /// Longer than an election.
@@ -21,20 +21,28 @@ pub enum Seat {
         replaces: Option<NodeId>,
         /// A former node of this machine that has never become a voter.
         abandoned: Option<NodeId>,
+        /// As in [`NewRole`].
+        kind: Option<NodeKind>,
     },
 }
 
 impl Seat {
     /// Changes nothing. `replace`: the node that the user has named.
-    pub async fn find(remote: &Remote, address: NodeAddress, replace: Option<&str>) -> CliResult<Seat> {
+    pub async fn find(
+        remote: &Remote,
+        address: NodeAddress,
+        replace: Option<&str>,
+        is_witness: bool,
+    ) -> CliResult<Seat> {
         let roster = remote.roster().await?;
+        let witnesses = remote.witnesses(&roster).await;
         let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
         let mut abandoned = None;
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {
             match (entry.incarnation, entry.voter) {
-                (None, _) => return Ok(Seat::Reserved(node)),
-                (Some(_), true) => replaces = replaces.or(Some(node)),
-                (Some(_), false) => abandoned = Some(node),
+                (None, _) if witnesses.contains(&node) == is_witness => return Ok(Seat::Reserved(node)),
+                (_, true) => replaces = replaces.or(Some(node)),
+                (_, false) => abandoned = Some(node),
             }
         }
         // If the members reach this process at the address of a node, that node is gone. A second machine with the
@@ -58,21 +66,31 @@ impl Seat {
                 "a new node needs a majority of the members: start them. If they are lost, see `keelfs recover --help`";
             return Err(ExitError::new(Exit::NoMajority, why));
         }
-        Ok(Seat::New { address, replaces, abandoned })
+        let kind = match replaces.filter(|old| witnesses.contains(old)) {
+            _ if is_witness => Some(NodeKind::Witness),
+            Some(old) => {
+                warn(&format!(
+                    "node {old} is a witness, but this machine was invited without --witness: it copies all data"
+                ));
+                Some(NodeKind::Data)
+            }
+            None => None,
+        };
+        Ok(Seat::New { address, replaces, abandoned, kind })
     }
 
     /// Add the member, and create its data directory.
     pub async fn take(self, remote: &Remote, machine: &Machine) -> CliResult {
-        let (address, replaces, abandoned) = match self {
+        let (address, replaces, abandoned, kind) = match self {
             Seat::Reserved(node) => return init_reserved(remote, &machine.data, node).await,
-            Seat::New { address, replaces, abandoned } => (address, replaces, abandoned),
+            Seat::New { address, replaces, abandoned, kind } => (address, replaces, abandoned, kind),
         };
         if let Some(node) = abandoned {
             change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await?;
         }
-        let becomes = replaces.map_or(TargetRole::Voter, TargetRole::Instead);
+        let role = NewRole { becomes: replaces.map_or(TargetRole::Voter, TargetRole::Instead), kind };
         let what = format!("join as {address}");
-        let node = new_node(remote, (&machine.data, machine.name_of_keys()), &address, becomes, &what).await?;
+        let node = new_node(remote, (&machine.data, machine.name_of_keys()), &address, role, &what).await?;
         if let Some(old) = replaces {
             warn(&format!("this machine is node {node}, and replaces node {old} when it has all data"));
         }

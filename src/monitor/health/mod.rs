@@ -11,6 +11,7 @@
 //! | `losses` | changes that mounts with write-behind have lost |
 //! | `incidents` | programs that mounts refuse, or have restarted |
 //! | `catching_up` | nodes that copy the data of the others |
+//! | `witnesses` | what witnesses keep for data nodes that are away |
 //! | `clients` | the mounts, their releases, and who changes what |
 //! | `work` | how many changes and reads a node answers, and how fast |
 //! | `watch` | all of this, again and again |
@@ -32,6 +33,7 @@ mod snapshots;
 #[cfg(test)]
 pub mod tests;
 mod watch;
+mod witnesses;
 mod work;
 
 pub use clock_offset::ClockOffset;
@@ -44,4 +46,5 @@ pub use report::{KeysReport, NodeReport, gather, gather_members, leader, with_la
 pub use setup::setup;
 pub use snapshots::SnapshotsReport;
 pub use watch::{Member, Overview, State, Storage, Watch};
+pub use witnesses::{WitnessReport, is_witness};
 pub use work::{Rate, Rates};

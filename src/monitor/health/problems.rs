@@ -63,7 +63,8 @@ pub fn damage(report: &NodeReport) -> Vec<Problem> {
 
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let Some(snapshots) = tree_snapshots(reports) else { return Vec::new() };
-    let is_short = reports.iter().filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
+    let data_nodes = reports.iter().filter(|report| report.witness.is_none());
+    let is_short = data_nodes.filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
     snapshots.failure().into_iter().chain(snapshots.kept_space().filter(|_| is_short)).collect()
 }
 
@@ -111,7 +112,7 @@ pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
 
 /// What the files take on the leader.
 fn stored(reports: &[NodeReport]) -> Option<String> {
-    let node = reports.iter().find(|report| Some(report.id) == leader(reports))?;
+    let node = reports.iter().find(|report| Some(report.id) == leader(reports) && report.witness.is_none())?;
     let extents = match node.extents? {
         0 => return None,
         1 => "1 extent".into(),
@@ -157,32 +158,41 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
 
 /// Nodes that are down, cut off, full or behind.
 pub fn of_nodes(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
-    reports.iter().filter_map(|report| of_node(report, roster)).collect()
+    reports.iter().filter_map(|report| of_node(report, reports, roster)).collect()
 }
 
-fn of_node(report: &NodeReport, roster: &Roster) -> Option<Problem> {
+fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let problem =
         |severity, what: String, advice: String| Some(Problem { severity, node: Some(report.id), what, advice });
     if let Some(why) = &report.error {
         // While a node is replaced, its successor has the same name.
         let namesakes = roster.nodes.values().filter(|entry| entry.member.address == report.host).count();
         let name = report.name().filter(|_| namesakes == 1).unwrap_or(report.id.to_string());
-        let advice = format!(
-            "`keelfs doctor` on its machine says what to do; if the machine is lost, replace it (docs/membership.md), \
-             or run `keelfs member remove {name}`"
-        );
+        let mut advice =
+            "`keelfs doctor` on its machine says what to do; if the machine is lost, replace it (docs/membership.md)"
+                .to_string();
+        // Such a node cannot be removed alone.
+        let is_missed = reports.iter().flat_map(|other| &other.witness).any(|it| it.kept_for.contains(&report.id));
+        if !is_missed {
+            advice += &format!(", or run `keelfs member remove {name}`");
+        }
         return problem(Severity::Warning, why.clone(), advice);
     }
     if roster.nodes.get(&report.id).is_some_and(|entry| entry.voter && entry.answers == Some(false)) {
         let advice = "if this lasts, run `keelfs doctor` on the machine of the leader".into();
         return problem(Severity::Warning, "it runs, but the leader does not reach it".into(), advice);
     }
+    if let Some(problem) = of_witness(report) {
+        return Some(problem);
+    }
+    // Deleted files free nothing on a witness.
+    let advice =
+        if report.witness.is_some() { "free space on its disk" } else { "delete files, or free space on its disk" }
+            .into();
     if report.storage_full == Some(true) {
-        let advice = "delete files, or free space on its disk".into();
         return problem(Severity::Warning, "its disk is full, so it stores no new data".into(), advice);
     }
     if let Some(free) = report.free_bytes.filter(|free| *free < LOW_BYTES) {
-        let advice = "delete files, or free space on its disk".into();
         return problem(Severity::Notice, format!("it has only {} free", size(free)), advice);
     }
     let lag = report.lag.filter(|lag| *lag >= LAG_ENTRIES);
@@ -191,10 +201,30 @@ fn of_node(report: &NodeReport, roster: &Roster) -> Option<Problem> {
     problem(Severity::Notice, what, advice)
 }
 
-/// The disks of a majority are full.
+/// A witness that keeps data for an absent node. This becomes a warning at half of its space.
+fn of_witness(report: &NodeReport) -> Option<Problem> {
+    let (witness, free) = (report.witness.as_ref()?, report.free_bytes?);
+    let (burden, absent) = (witness.burden()?, witness.kept_for.first()?);
+    let problem = |severity, what, advice| Some(Problem { severity, node: Some(report.id), what, advice });
+    if free >= LOW_BYTES.max(witness.kept_bytes?) {
+        let advice = format!("that space is freed when node {absent} has caught up");
+        return problem(Severity::Notice, format!("this witness {burden}, and has {} free", size(free)), advice);
+    }
+    let space =
+        if report.storage_full == Some(true) { "is full".into() } else { format!("has only {} free", size(free)) };
+    let advice = format!(
+        "files cannot grow while it is full, and deleting old files does not help. Let node {absent} catch up, or replace \
+         it, or enlarge this disk. To go on with fewer copies, run `keelfs member remove {absent} {}` (docs/witness.md)",
+        report.id
+    );
+    problem(Severity::Warning, format!("this witness {burden}, and {space}"), advice)
+}
+
+/// The disks of a majority are full. A full witness has its own warning.
 fn full(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     let with_space = voters(reports, roster).filter(|report| report.storage_full == Some(false)).count();
-    let full = voters(reports, roster).filter(|report| report.storage_full == Some(true)).count();
+    let data_nodes = voters(reports, roster).filter(|report| report.witness.is_none());
+    let full = data_nodes.filter(|report| report.storage_full == Some(true)).count();
     (full > 0 && with_space < majority(roster)).then(|| Problem {
         severity: Severity::Warning,
         node: None,

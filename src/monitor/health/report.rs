@@ -5,6 +5,7 @@ use super::clock_offset::ClockOffset;
 use super::incidents::IncidentReport;
 use super::losses::LossReport;
 use super::snapshots::SnapshotsReport;
+use super::witnesses::{WitnessReport, is_witness};
 use super::work::value;
 use crate::net::{NetError, NodeAddress, NodeId};
 use crate::raft::{CatchUp, Comparison, Roster, ScrubStatus};
@@ -20,6 +21,8 @@ pub type KeysReport = crate::net::keys::Summary;
 
 /// How long a node may take to report its status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A running node counts as cut off if the leader has not heard it for so long.
+const CUT_OFF_SECONDS: u64 = 5;
 
 /// The report of one node. Fields that the node did not report are null.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -33,6 +36,8 @@ pub struct NodeReport {
     pub pid: Option<u32>,
     /// `leader`, `follower`, `candidate`, `learner`, …; `down`: no response.
     pub role: String,
+    /// `None`: the node is a data node, or the key of this client is limited.
+    pub witness: Option<WitnessReport>,
     pub term: Option<u64>,
     pub leader: Option<NodeId>,
     pub last_log: Option<u64>,
@@ -105,6 +110,11 @@ impl NodeReport {
         }
     }
 
+    /// `follower`, or `follower (witness)`
+    pub fn role_and_kind(&self) -> String {
+        if self.witness.is_some() { format!("{} (witness)", self.role) } else { self.role.clone() }
+    }
+
     pub fn of(id: NodeId, address: SocketAddr, response: Result<NodeStatus, String>) -> NodeReport {
         let (status, error) = match response {
             // Another node uses this address now.
@@ -126,6 +136,7 @@ impl NodeReport {
             leader: replica.and_then(|r| r.leader),
             last_log: stored.map(|r| r.last_log),
             applied: stored.map(|r| r.applied),
+            witness: None,
             lag: None,
             file_bytes: None,
             extents: None,
@@ -173,6 +184,7 @@ impl NodeReport {
             format: format("keelfs_state_format"),
             format_supported: format("keelfs_state_format_supported"),
             keys: keys(),
+            witness: WitnessReport::parse(metrics),
             keys_expiry_seconds: number("keelfs_keys_expiry_timestamp_seconds"),
             invited_expiry_seconds: number("keelfs_keys_invited_expiry_timestamp_seconds"),
             file_bytes: number("keelfs_file_bytes"),
@@ -214,9 +226,33 @@ pub async fn gather_members(
             let why = format!("cannot look up {host} in DNS or /etc/hosts");
             NodeReport::of(id, (Ipv4Addr::UNSPECIFIED, 0).into(), Err(why))
         });
-        reports.push(NodeReport { host, ..report });
+        let is_listed = metrics.values().any(|metrics| is_witness(metrics, id));
+        let witness = report.witness.clone().or(is_listed.then(WitnessReport::default));
+        reports.push(NodeReport { host, witness, ..report });
+    }
+    let of_leader = leader(&reports).and_then(|leader| metrics.get(&leader));
+    let missed = missed_data_nodes(&reports, roster, of_leader.map_or("", String::as_str));
+    for witness in reports.iter_mut().filter_map(|report| report.witness.as_mut()) {
+        witness.kept_for.clone_from(&missed);
     }
     (reports, metrics)
+}
+
+/// The data nodes that store no new data now. Empty if the other data nodes are a majority of the voters.
+fn missed_data_nodes(reports: &[NodeReport], roster: &Roster, leaders_metrics: &str) -> Vec<NodeId> {
+    let voters = || reports.iter().filter(|report| roster.nodes.get(&report.id).is_some_and(|entry| entry.voter));
+    let keeps_up = |report: &&NodeReport| {
+        let is_heard = silent_seconds(leaders_metrics, report.id).is_some_and(|seconds| seconds < CUT_OFF_SECONDS);
+        let is_reached = is_heard || report.role == "leader" || leaders_metrics.is_empty();
+        is_reached && report.storage_full == Some(false) && report.catch_up.is_none()
+    };
+    let (present, away): (Vec<_>, Vec<_>) = voters().filter(|report| report.witness.is_none()).partition(keeps_up);
+    if present.len() > voters().count() / 2 { Vec::new() } else { away.iter().map(|report| report.id).collect() }
+}
+
+/// How long ago a member has responded to the leader, if it ever has.
+fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
+    Some(value(leaders_metrics, &format!("keelfs_member_silent_seconds{{member=\"{member}\"}}"))? as u64)
 }
 
 /// The reports, and the metrics of the nodes that have some for this client.
@@ -247,8 +283,7 @@ async fn gather_with_metrics(
     let metrics: BTreeMap<NodeId, String> = metrics.into_iter().flatten().collect();
     let of_leader = leader(&reports).and_then(|leader| metrics.get(&leader));
     for report in reports.iter_mut().filter(|report| !report.responds()) {
-        let series = format!("keelfs_member_silent_seconds{{member=\"{}\"}}", report.id);
-        report.down_seconds = of_leader.and_then(|metrics| value(metrics, &series)).map(|seconds| seconds as u64);
+        report.down_seconds = of_leader.and_then(|metrics| silent_seconds(metrics, report.id));
     }
     for report in reports.iter_mut().filter(|report| report.catch_up.is_none()) {
         report.catch_up = of_leader.and_then(|metrics| catching_up::parse(metrics, report.id));

@@ -6,6 +6,10 @@ use std::fmt::Result;
 
 pub fn write(writer: &mut Writer, replica: &Replica) -> Result {
     catching_up(writer, replica)?;
+    let witnesses = replica.witnesses().into_iter().map(|node| (node, 1));
+    writer.gauges("keelfs_witness", "1 for each member that is a witness", "member", witnesses)?;
+    let help = "On a witness: data of files that too few data nodes have confirmed";
+    writer.gauge_if_known("keelfs_witness_kept_bytes", help, replica.kept_bytes())?;
     let help = "Ranges of files that are stored in one piece; each takes memory";
     writer.gauge("keelfs_extents", help, replica.state().extent_count())?;
     let help = "Data of worn files that this node has rewritten as the leader";

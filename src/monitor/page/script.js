@@ -120,7 +120,7 @@ const nodeRow = node => {
   const cell = (name, value) => el('td', { role: 'cell', class: 'number', 'data-name': name }, value);
   const rate = kind => node.rates ? few(node.rates[kind].per_second) : '–';
   return el('tr', { role: 'row' },
-    el('th', { role: 'rowheader', scope: 'row' }, `Node ${node.id}`, el('small', {}, node.name ? `${node.name}, ${node.host}` : node.host)),
+    el('th', { role: 'rowheader', scope: 'row' }, `Node ${node.id}${node.witness ? ' (witness)' : ''}`, el('small', {}, node.name ? `${node.name}, ${node.host}` : node.host)),
     el('td', { role: 'cell' }, el('span', { class: node.error ? 'state down' : 'state' }, ROLES[node.role] ?? node.role),
       el('small', {}, node.down_seconds == null ? node.version ?? '' : `since ${moment(overview.time_ms - 1000 * node.down_seconds)}`)),
     cell('Entries behind', node.lag == null ? '–' : number(node.lag)),

@@ -8,7 +8,7 @@ use crate::cli::files::stat::rfc3339;
 use crate::cli::output::{warn, with_path};
 use crate::fs::{Ino, LogIndex};
 use crate::log::DirectoryLock;
-use crate::node::DataDirectory;
+use crate::node::{DataDirectory, witness};
 use crate::raft::StoredTree;
 use crate::text::{plain, printable};
 use crate::volume::ask;
@@ -36,6 +36,10 @@ impl Disk {
                 let why = "it is no data directory of a node; name the one that contains identity.toml, such as var/lib/keelfs";
                 return Err(refused(Exit::Failed, why));
             }
+        }
+        if witness::is_marked(data) {
+            let why = "its node is a witness, which lacks the contents of most files; use the directory of a data node";
+            return Err(refused(Exit::Failed, why));
         }
         let directory = DataDirectory::open(data)?;
         let _lock = DirectoryLock::acquire_shared(data).map_err(|why| {

@@ -159,7 +159,7 @@ fn row(Member { report, name, rates, .. }: &Member) -> [String; 10] {
         or_dash(Some(for_stdout(name.as_bytes()))),
         match report.down_seconds {
             Some(seconds) => format!("down for {}", humantime::format_duration(Duration::from_secs(seconds))),
-            None => report.role.clone(),
+            None => report.role_and_kind(),
         },
         or_dash(report.lag.map(|lag| lag.to_string())),
         or_dash(report.log_bytes.map(size)),

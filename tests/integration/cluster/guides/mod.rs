@@ -43,6 +43,11 @@ fn three_nodes_and_a_client_are_set_up_from_the_package() {
     follow("setup", 5);
 }
 
+#[test]
+fn a_witness_is_set_up_and_replaced() {
+    follow("witness", 3);
+}
+
 /// Holds [B8].
 #[test]
 fn nightly_backups_survive_their_faults_and_lead_to_a_new_cluster() {

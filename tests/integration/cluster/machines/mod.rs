@@ -21,8 +21,14 @@ use tempfile::TempDir;
 /// The examples of this page run in a test of their own.
 pub const RECIPES: &str = "docs/recipes.md";
 /// The examples of these pages run in [`super::guides`].
-pub const GUIDES: [&str; 5] =
-    ["docs/setup.md", "docs/nightly.md", "docs/containers.md", "docs/exports.md", "docs/migration.md"];
+pub const GUIDES: [&str; 6] = [
+    "docs/setup.md",
+    "docs/witness.md",
+    "docs/nightly.md",
+    "docs/containers.md",
+    "docs/exports.md",
+    "docs/migration.md",
+];
 const COMMAND_LIMIT: Duration = Duration::from_secs(300);
 /// The machine on which the administrator enters the commands. The others are `keel1`, `keel2`, …
 pub const ADMIN: u8 = 0;

@@ -1,0 +1,34 @@
+//! Which nodes are witnesses, and what they keep for data nodes that are away.
+
+use super::work::value;
+use crate::net::NodeId;
+use crate::text::size;
+use serde::Serialize;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct WitnessReport {
+    /// The data of files that too few data nodes have confirmed. `None`: the witness does not respond.
+    pub kept_bytes: Option<u64>,
+    /// The data nodes for which that data grows, because they are down, cut off, full or far behind.
+    pub kept_for: Vec<NodeId>,
+}
+
+/// Whether this member is a witness, according to the metrics of any node.
+pub fn is_witness(metrics: &str, member: NodeId) -> bool {
+    value(metrics, &format!("keelfs_witness{{member=\"{member}\"}}")).is_some()
+}
+
+impl WitnessReport {
+    /// From the metrics of the node itself. `None`: it is a data node.
+    pub(super) fn parse(metrics: &str) -> Option<WitnessReport> {
+        let kept_bytes = value(metrics, "keelfs_witness_kept_bytes")? as u64;
+        Some(WitnessReport { kept_bytes: Some(kept_bytes), kept_for: Vec::new() })
+    }
+
+    /// `keeps 3.0 GiB for node 2`. `None`: no data node is missed.
+    pub fn burden(&self) -> Option<String> {
+        let kept = size(self.kept_bytes?);
+        let nodes: Vec<String> = self.kept_for.iter().map(NodeId::to_string).collect();
+        (!nodes.is_empty()).then(|| format!("keeps {kept} for node {}", nodes.join(", ")))
+    }
+}
