@@ -7,6 +7,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use std::fs::{self, OpenOptions};
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::rc::Rc;
@@ -16,6 +17,8 @@ use uuid::Uuid;
 pub const NODES: u64 = 5;
 /// The place of an additional node.
 pub const EXTRA_NODE: u64 = NODES + 1;
+/// In a cluster with witnesses, the data nodes have the places up to this one.
+const DATA_NODES: u64 = 3;
 const PORT: u16 = 7700;
 /// For anything that the cluster should reach by itself. It is long, because a busy machine is slow.
 pub const PATIENCE: Duration = Duration::from_secs(90);
@@ -34,6 +37,7 @@ pub struct Setup {
     /// Mounts may serve stale data, which the checks must notice.
     pub stale_reads: bool,
     pub write_behind: bool,
+    pub witnesses: bool,
     /// Nodes get their wall clock from a file of the harness.
     pub own_clocks: bool,
 }
@@ -69,14 +73,28 @@ impl Cluster {
         for id in 1..=NODES {
             let node = cluster.make_node(id);
             cluster.nodes.push(node);
-            cluster.initialise(id)?;
         }
-        (1..=NODES).try_for_each(|id| cluster.start_node(id))?;
+        (1..=cluster.data_nodes()).try_for_each(|id| cluster.initialise(id))?;
+        (1..=cluster.data_nodes()).try_for_each(|id| cluster.start_node(id))?;
+        for witness in cluster.witnesses() {
+            cluster.wait_for_leader()?;
+            cluster.join(witness, &cluster.data(witness))?;
+            cluster.start_node(witness)?;
+        }
         cluster.wait_until_healthy()?;
         for id in 1..=NODES {
             cluster.start_mount(id)?;
         }
         Ok(cluster)
+    }
+
+    fn data_nodes(&self) -> u64 {
+        if self.setup.witnesses { DATA_NODES } else { NODES }
+    }
+
+    /// The places of the witnesses.
+    pub fn witnesses(&self) -> Range<u64> {
+        self.data_nodes() + 1..NODES + 1
     }
 
     fn make_node(&self, id: u64) -> Node {
@@ -95,7 +113,7 @@ impl Cluster {
         let (data, cluster, own) = (self.data(id), self.id.to_string(), id.to_string());
         let mut words = vec!["init".into(), "--data".into(), data.to_string_lossy().into_owned()];
         words.extend(["--cluster".into(), cluster, "--node".into(), own]);
-        for member in 1..=NODES {
+        for member in 1..=self.data_nodes() {
             words.extend(["--member".into(), format!("{member}={}:{PORT}", address(member))]);
         }
         let binary = self.setup.binary.to_string_lossy().into_owned();
@@ -361,7 +379,10 @@ impl Cluster {
         let [nsenter, namespace] = self.network.inside(place);
         let (binary, data) = (self.setup.binary.to_string_lossy(), data.to_string_lossy());
         let (own, others) = (self.address(place), self.addresses_but(place));
-        host::try_run(&[&nsenter, &namespace, &binary, "join", "--data", &data, "--address", &own, "--node", &others])
+        let mut words =
+            vec![&*nsenter, &namespace, &binary, "join", "--data", &data, "--address", &own, "--node", &others];
+        words.extend(self.witnesses().contains(&place).then_some("--witness"));
+        host::try_run(&words)
     }
 
     /// Run `keelfs check` on these nodes and return the JSON that it prints.

@@ -75,6 +75,9 @@ struct Arguments {
     /// Mount with write-behind, unless the fault is meant to end a session
     #[arg(long)]
     write_behind: bool,
+    /// Make two of the five nodes witnesses
+    #[arg(long)]
+    witnesses: bool,
     /// A workload that each run has, beside random ones
     #[arg(long)]
     workload: Option<String>,
@@ -185,6 +188,7 @@ fn fail_over(arguments: &Arguments, kills: usize, root: &Path, network: &Rc<Netw
         timeout_s: 30,
         stale_reads: false,
         write_behind: false,
+        witnesses: arguments.witnesses,
         own_clocks: false,
     };
     match failover::measure(kills, setup, network) {
@@ -229,6 +233,7 @@ fn run_all(arguments: &Arguments, chosen: &[&'static Nemesis], root: &Path, netw
             ease: arguments.ease,
             stale_reads: arguments.stale_reads,
             write_behind: arguments.write_behind,
+            witnesses: arguments.witnesses,
             workload: arguments.workload.clone(),
         };
         let run_begun = Instant::now();

@@ -1,7 +1,7 @@
 //! One run: a new cluster, clients, a nemesis, healing, and all checks.
 
 use crate::client::{THIS_PROGRAM, Task};
-use crate::cluster::{Cluster, NODES, Setup, wait};
+use crate::cluster::{Cluster, NODES, PATIENCE, Setup, wait};
 use crate::common::random::{Choose, Rng};
 use crate::final_tree::FinalTree;
 use crate::history::{Call, History, Nanos, Op, Outcome, now};
@@ -51,6 +51,7 @@ pub struct Plan {
     pub ease: u64,
     pub stale_reads: bool,
     pub write_behind: bool,
+    pub witnesses: bool,
     pub workload: Option<String>,
 }
 
@@ -103,6 +104,7 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
         timeout_s: if plan.nemesis.unnoticed { DEFAULT_TIMEOUT_S } else { *rng.pick(&[4, 10, DEFAULT_TIMEOUT_S]) },
         stale_reads: plan.stale_reads,
         write_behind: plan.write_behind && !plan.nemesis.errors.contains(&"ESTALE"),
+        witnesses: plan.witnesses,
         own_clocks: plan.nemesis.needs == Needs::Clocks,
     };
     let chosen = choose(&mut rng, plan.nemesis.wants.iter().copied().chain(plan.workload.as_deref()))?;
@@ -110,6 +112,9 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
     let mut stages = Stages::new();
     let mut cluster = Cluster::start(setup, network.clone())?;
     stages.end("start");
+    if plan.witnesses {
+        write_old_data(&cluster)?;
+    }
     prepare(&cluster, &chosen)?;
     stages.end("prepare");
     let mut clients = Clients::start(&cluster, plan, &chosen)?;
@@ -173,6 +178,26 @@ fn prepare(cluster: &Cluster, chosen: &[&Workload]) -> Result<(), String> {
         made.map_err(|e| format!("cannot prepare {}: {e}", workload.name))?;
     }
     Ok(())
+}
+
+/// Write a file that only the data nodes keep. All mounts must read it at the end. The workloads alone may write too
+/// little for a Raft snapshot.
+fn write_old_data(cluster: &Cluster) -> Result<(), String> {
+    let root = cluster.node(1).mount.display();
+    let write = |name, count| {
+        host::try_run(&["dd", "if=/dev/urandom", &format!("of={root}/{name}"), "bs=512K", count, "oflag=dsync"])
+    };
+    write("old", "count=2")?;
+    let written = cluster.statuses().iter().map(|status| status.replica.last_log).max().unwrap_or(0);
+    // More than a segment. The nodes write their Raft snapshots in the pause afterwards.
+    write("filler", "count=140")?;
+    fs::remove_file(format!("{root}/filler")).map_err(|e| format!("cannot remove the filler: {e}"))?;
+    let is_purged = || cluster.statuses().iter().filter(|it| it.replica.purged > written).count() as u64 == NODES;
+    if until(PATIENCE, is_purged) {
+        Ok(())
+    } else {
+        Err(format!("the nodes do not purge their logs: {}", cluster.describe()))
+    }
 }
 
 /// Run episodes until the time is over, with a pause before each.

@@ -92,6 +92,21 @@ power_off_one() {
     await_services
 }
 
+# fail_in_turn FIRST SECOND: the second data node is cut off before the first one has caught up, so the witness must help.
+fail_in_turn() {
+    power_off "$1"
+    on web dd if=/state of=/srv/shared/missed bs=1M conv=fsync status=none
+    on web keelfs status >kept
+    grep 'is a witness, and keeps' kept
+    allow_loss "$2"
+    disconnect "$2"
+    power_on "$1"
+    await "$1 has the file that it has missed" on "$1" cp /srv/shared/missed /missed
+    cmp /run/web/disk/state "/run/$1/disk/missed" || violation "$1 has read wrong data"
+    reconnect "$2"
+    await_services
+}
+
 # power_off_all MACHINE: this machine saves last, when the others have nothing left to do.
 power_off_all() {
     note_sessions "${machines[@]}"

@@ -15,6 +15,11 @@ join_at() {
     joining_rate=$1
 }
 
+# use_witness: an event before `set_up`. The third node is a witness.
+use_witness() {
+    has_witness=yes
+}
+
 create_cluster() {
     on keel1 keelfs setup -o "${mount_options[keel1]}"
     on keel1 keelfs invite | on keel2 keelfs setup --invitation - -o "${mount_options[keel2]}"
@@ -22,7 +27,7 @@ create_cluster() {
         on keel1 dd if=/dev/urandom of=/srv/shared/large bs=1M count=32 conv=fsync status=none
         set_rate keel3 "$joining_rate"
     fi
-    on keel1 keelfs invite | on keel3 keelfs setup --invitation - -o "${mount_options[keel3]}" 2>&1 | tee joined
+    on keel1 keelfs invite ${has_witness:+--witness} | on keel3 keelfs setup --invitation - -o "${mount_options[keel3]}" 2>&1 | tee joined
     if [ -n "${joining_rate-}" ]; then
         grep -q '^catching up: ' joined
         set_rate keel3 "$link_rate"

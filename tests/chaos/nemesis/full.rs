@@ -52,8 +52,11 @@ pub fn majority(context: &mut Context) -> Episode {
         Err(why) if why.contains("No space left on device") => {}
         other => return Err(format!("{TOO_MUCH_MIB} MiB were written while three disks were full: {other:?}")),
     }
-    // The clients' writes use up the rest.
-    let all_full = |context: &Context| three.iter().all(|node| context.cluster.full().contains(node));
+    // The clients' writes use up the rest. A witness has more left than the others, and the leader may refuse writes a
+    // little before that is used up.
+    let witnesses = context.cluster.witnesses();
+    let data_nodes = || three.iter().filter(|node| !witnesses.contains(node));
+    let all_full = |context: &Context| data_nodes().all(|node| context.cluster.full().contains(node));
     let reported = host::until(NOTICE_LIMIT, || all_full(context));
     remove(&old).map_err(|why| format!("a delete failed while three disks were full: {why}"))?;
     context.hold(500, 2500);

@@ -28,20 +28,28 @@ pub fn replace_node(context: &mut Context, place: u64, old: u64, before: &BTreeM
     wait_for_replacement(context, place, before)
 }
 
-/// Remove the leader; its machine joins as a new node.
+/// Remove the leader; its machine joins as a new node. A witness leaves and joins with it, because the data nodes
+/// must stay a majority.
 pub fn remove_leader(context: &mut Context) -> Episode {
     let (place, _) = context.cluster.wait_for_leader()?;
-    let (before, old) = (members(context)?, number_at(context, place)?);
-    let others = context.cluster.addresses_but(place);
-    context.cluster.keelfs(&["member", "remove", &old.to_string(), "--node", &others])?;
-    if !until(PATIENCE, || !context.cluster.runs(place)) {
-        return Err(format!("the process of node {old} did not end after its removal"));
+    let witness = context.cluster.witnesses().find(|witness| *witness != place);
+    let places: Vec<u64> = [place].into_iter().chain(witness).collect();
+    let (before, others) = (members(context)?, context.cluster.addresses_but(place));
+    let numbers = places.iter().map(|place| number_at(context, *place).map(|number| number.to_string()));
+    let numbers = numbers.collect::<Result<Vec<_>, _>>()?;
+    let mut words = vec!["member", "remove", "--node", &others];
+    words.extend(numbers.iter().map(String::as_str));
+    context.cluster.keelfs(&words)?;
+    if !until(PATIENCE, || places.iter().all(|place| !context.cluster.runs(*place))) {
+        return Err(format!("the processes of the nodes {numbers:?} did not end after their removal"));
     }
     context.cluster.wait_for_leader_but(Some(place))?;
     context.hold(0, 2000);
-    wipe(context, place)?;
-    context.cluster.join(place, &context.cluster.data(place))?;
-    context.cluster.start_node(place)?;
+    for place in places {
+        wipe(context, place)?;
+        context.cluster.join(place, &context.cluster.data(place))?;
+        context.cluster.start_node(place)?;
+    }
     wait_for_replacement(context, place, &before)
 }
 

@@ -28,3 +28,4 @@ mod security;
 mod shell;
 mod snapshots;
 mod trees;
+mod witness;
