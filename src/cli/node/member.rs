@@ -67,7 +67,7 @@ struct Row {
 async fn list(args: RemoteArgs, output: Output) -> CliResult {
     let remote = Remote::new(&args)?;
     let roster = remote.roster().await?;
-    let witnesses = remote.witnesses(&roster).await;
+    let witnesses = remote.witnesses(&roster).await?;
     let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, &witnesses, *node, entry)).collect();
     output.show(&rows, || {
         let changing = if roster.changing { "\na change of the voters is in progress" } else { "" };

@@ -15,7 +15,7 @@ use crate::client;
 use crate::client::TreePath;
 use crate::client::{Chosen, NODES_VARIABLE, choose_cluster, look_up, no_response, nodes_of_environment};
 use crate::fs::{LogIndex, Query, Refusal};
-use crate::monitor::health::{NodeReport, gather_members, is_witness};
+use crate::monitor::health::{NodeReport, gather_members};
 use crate::net::NodeList;
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
@@ -263,13 +263,18 @@ impl Remote {
         }
     }
 
-    /// The members that are witnesses, as far as the leader, or else the first node, tells this client.
-    pub async fn witnesses(&self, roster: &Roster) -> Vec<NodeId> {
-        let deadline = || self.deadline().min(Instant::now() + LEADER_TIMEOUT);
-        // Only the roster of a leader says who responds, so that leader is within reach.
-        let leader = if roster.failure_tolerance().is_some() { self.leader_in(roster).await } else { None };
-        let metrics = leader.as_ref().unwrap_or(self.client()).metrics(deadline()).await.unwrap_or_default();
-        roster.nodes.keys().copied().filter(|node| is_witness(&metrics, *node)).collect()
+    /// The members that are witnesses, according to the node that has sent this roster.
+    pub async fn witnesses(&self, roster: &Roster) -> CliResult<Vec<NodeId>> {
+        // Only the roster of a leader says who responds.
+        if roster.failure_tolerance().is_some()
+            && let Some(leader) = self.leader_in(roster).await
+            && let Ok(witnesses) = leader.witnesses(Instant::now() + LEADER_TIMEOUT).await
+        {
+            return Ok(witnesses);
+        }
+        // The roster may have used up the time of the command.
+        let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
+        self.client().witnesses(deadline).await.map_err(|_| self.no_response())
     }
 
     /// What each of these members says about itself.

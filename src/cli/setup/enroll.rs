@@ -173,7 +173,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, args: &S
 
 /// An invitation does not change the kind of a node that exists.
 async fn check_witness(remote: &Remote, own: &DataDirectory) -> CliResult {
-    if remote.witnesses(&remote.roster().await?).await.contains(&own.node) {
+    if remote.witnesses(&remote.roster().await?).await?.contains(&own.node) {
         return Ok(());
     }
     Err(ExitError::failed(format!(

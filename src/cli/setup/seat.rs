@@ -35,7 +35,7 @@ impl Seat {
         is_witness: bool,
     ) -> CliResult<Seat> {
         let roster = remote.roster().await?;
-        let witnesses = remote.witnesses(&roster).await;
+        let witnesses = remote.witnesses(&roster).await?;
         let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
         let mut abandoned = None;
         for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {

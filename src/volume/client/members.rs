@@ -63,6 +63,13 @@ impl Client {
         join_all(lookups).await.into_iter().flatten().collect()
     }
 
+    /// The members that are witnesses, as the first node that answers knows them.
+    pub async fn witnesses(&self, deadline: Instant) -> Result<Vec<NodeId>, Failure> {
+        let body = self.ask_of(None, |_| GetRoster {}, deadline).await?.body;
+        let (ids, _) = body.as_chunks();
+        Ok(ids.iter().copied().map(NodeId::from_le_bytes).collect())
+    }
+
     /// The membership, as the first node that answers knows it.
     pub async fn roster(&self, deadline: Instant) -> Result<Roster, Failure> {
         let roster = *self.ask(|_| GetRoster {}, deadline).await?;

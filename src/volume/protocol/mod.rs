@@ -190,6 +190,7 @@ requests! {
     /// The state's hash right after this entry, once it is applied. `None`: not applied in time, or no longer known.
     GetHash { index: LogIndex, wait_ms: u32 } -> Hash(Option<u128>);
     GetMembers {} -> Members(BTreeMap<NodeId, SocketAddr>);
+    /// The body of the response has the ids of the witnesses (u64, little endian).
     GetRoster {} -> Roster(Box<Roster>);
     /// To the leader. `Err`: refused, with the reason; nothing was changed.
     ChangeMembers { change: MemberChange, wait_ms: u32 } -> MembersChanged(Result<MemberChanged, String>);

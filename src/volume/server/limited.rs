@@ -111,7 +111,7 @@ impl Scope<'_> {
                 respond::<GetStatus>(Ok(Box::new(outline((server.inner.status)()))))
             }
             Request::GetRoster(_) if !self.sees_all() => {
-                respond::<GetRoster>(Ok(Box::new(addresses(server.roster().await))))
+                return Ok(server.respond_with_roster(addresses(server.inner.replica.roster())).await);
             }
             Request::GetOrphans(_)
             | Request::AwaitChange(_)

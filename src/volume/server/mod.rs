@@ -208,7 +208,7 @@ impl Server {
                 respond::<GetHash>(Ok(is_applied.then(|| replica.hash_at(index)).flatten()))
             }
             Request::GetMembers(_) => respond::<GetMembers>(Ok(replica.members())),
-            Request::GetRoster(_) => respond::<GetRoster>(Ok(Box::new(self.roster().await))),
+            Request::GetRoster(_) => return self.respond_with_roster(replica.roster()).await,
             Request::ChangeMembers(change) => self.change_members(change).await,
             Request::CheckState(_) => respond::<CheckState>(self.check_state().await),
             Request::StartScrub(StartScrub { repair }) => respond::<StartScrub>(Ok(replica.scrub(repair))),
@@ -262,11 +262,12 @@ impl Server {
         (response, Bytes::new())
     }
 
-    async fn roster(&self) -> Roster {
+    async fn respond_with_roster(&self, roster: Roster) -> (Response, Bytes) {
         if self.inner.replica.is_witness() {
             sleep(WITNESS_ROSTER_DELAY).await;
         }
-        self.inner.replica.roster()
+        let witnesses = self.inner.replica.witnesses().into_iter().flat_map(NodeId::to_le_bytes).collect();
+        (respond::<GetRoster>(Ok(Box::new(roster))), witnesses)
     }
 
     async fn fetch_body(&self, FetchBody { part }: FetchBody) -> (Response, Bytes) {
