@@ -1,5 +1,7 @@
 # shellcheck shell=bash
 keelfs umount /srv/shared
+# This private namespace has copies of the mounts of other tests. The end of one would count as a change, and repeat the starts.
+umount --all --lazy --no-canonicalize --internal-only --types fuse.keelfs || true
 ln -s shared/app /srv/link
 container failed /srv/shared/app unless-stopped 'no such file'
 container linked /srv/link always 'no such file'
