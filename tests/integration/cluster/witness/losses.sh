@@ -7,6 +7,7 @@ printf X | dd of="$segment" bs=1 seek="$offset" conv=notrunc
 start a
 mounted fresh "$NODE2"
 refused 'Input/output error' cmp fresh/old old
+refused /old keelfs check --repair
 start b
 soon cmp fresh/old old
 
