@@ -11,9 +11,10 @@ import memory
 import places
 import programs
 import services
+import witness
 from processes import Failure, show_logs
 
-PARTS = {"machine": machine, "programs": programs, "services": services, "calls": calls, "large": large, "memory": memory}
+PARTS = {"machine": machine, "programs": programs, "services": services, "calls": calls, "large": large, "memory": memory, "witness": witness}
 JOBS = {"programs": programs.JOBS, "services": services.JOBS}
 
 

@@ -12,12 +12,13 @@ PORTS = itertools.count(7701)
 
 
 class Cluster:
-    def __init__(self, program, hosts=(LOOPBACK,) * 5, has_keys=False):
+    def __init__(self, program, hosts=(LOOPBACK,) * 5, has_keys=False, witnesses=0):
         self.program = program
         self.has_keys = has_keys
         self.directory = new_directory("keelfs")
         self.hosts = dict(enumerate(hosts, start=1))
         self.addresses = {node: f"{host.address}:{next(PORTS)}" for node, host in self.hosts.items()}
+        self.founders = list(self.hosts)[: len(hosts) - witnesses]
         self.mount_process = None
         if has_keys:
             run(program, "keys", "create", self.directory / "authority")
@@ -36,10 +37,15 @@ class Cluster:
     def start_node(self, cluster_id, node):
         data = self.directory / f"node-{node}"
         keelfs = (*self.hosts[node].enter, *self.hosts[node].disk, self.program)
-        members = [f"--member={member}={address}" for member, address in self.addresses.items()]
+        members = [f"--member={member}={self.addresses[member]}" for member in self.founders]
         keys = self.new_keys("node", f"keys-{node}") or ["--insecure-no-tls"]
         # Empty settings, because this machine may have those of a real node.
-        run(*keelfs, "init", "--config=/dev/null", "--data", data, "--cluster", cluster_id, "--node", node, *members)
+        local = ("--config=/dev/null", "--data", data)
+        if node in self.founders:
+            run(*keelfs, "init", *local, "--cluster", cluster_id, "--node", node, *members)
+        else:
+            wait_for("the founders to follow a leader", self.is_ready)
+            self.command("join", *local, "--witness", "--address", self.addresses[node])
         return start(f"{data}.log", *keelfs, "serve", "--data", data, *keys)
 
     def restart(self, node):
