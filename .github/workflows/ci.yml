@@ -1,6 +1,6 @@
 # Runs the gate for changes, and builds the Debian packages.
 #
-# Both jobs run as root in a container with Debian 12. scripts/machines needs Debian, and a package needs a C library at least as new as
+# Both jobs run as root in a container with Debian 12. tests/run/machines needs Debian, and a package needs a C library at least as new as
 # that of the system on which it was built. The version of Rust is `rust-version` of Cargo.toml.
 name: CI
 

@@ -1,9 +1,9 @@
 //! Deliberate bugs that verify the tests: each is an error that systems like this one have had, and some test must
 //! detect it.
 //!
-//! Only the cargo feature `bugs` compiles them in, and only `scripts/sim --bugs` enables it. Without it,
+//! Only the cargo feature `bugs` compiles them in, and only `tests/run/sim --bugs` enables it. Without it,
 //! [`is_enabled`] is always `false`. With it, the environment variable `KEELFS_BUG` selects one bug for the lifetime of
-//! the process, so even `fs` remains a function of its arguments. `scripts/sim --bugs` runs the simulation with each of
+//! the process, so even `fs` remains a function of its arguments. `tests/run/sim --bugs` runs the simulation with each of
 //! them.
 
 /// An error that can be enabled.

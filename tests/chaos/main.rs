@@ -1,7 +1,7 @@
 //! Chaos tests: five real processes, each with its own network namespace, disk and mount; clients that use the mounts;
 //! a nemesis that kills, pauses, cuts off and powers off; and checks of what the clients saw.
 //!
-//! `scripts/chaos` runs them, as root. `cargo test` only tests the checks, with known histories.
+//! `tests/run/chaos` runs them, as root. `cargo test` only tests the checks, with known histories.
 //!
 //! | part | what it is |
 //! |---|---|
@@ -46,7 +46,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 #[derive(Parser)]
-#[command(name = "scripts/chaos", about = "Break a cluster of five in every way, while clients use it")]
+#[command(name = "tests/run/chaos", about = "Break a cluster of five in every way, while clients use it")]
 struct Arguments {
     /// Number of runs; they go through the selected nemeses in turn [default: one run of each]
     #[arg(long)]
@@ -105,7 +105,7 @@ fn main() -> ExitCode {
 
 /// Test what needs neither root nor minutes.
 fn test_the_checks() -> ExitCode {
-    println!("chaos: NOT RUN, because it needs root and several minutes; run scripts/chaos");
+    println!("chaos: NOT RUN, because it needs root and several minutes; run tests/run/chaos");
     match selftest::all() {
         Ok(cases) => {
             println!("chaos: the checks are right about {cases} known histories");
@@ -312,7 +312,7 @@ impl Totals {
             took.as_secs_f64()
         );
         for (seed, name) in &self.bad_seeds {
-            println!("chaos: to repeat: scripts/chaos --runs 1 --nemesis {name} --seed {seed}");
+            println!("chaos: to repeat: tests/run/chaos --runs 1 --nemesis {name} --seed {seed}");
         }
     }
 }

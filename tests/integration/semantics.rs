@@ -15,7 +15,7 @@ fn every_tested_row_is_quoted_and_every_quoted_row_exists() {
     let rows: BTreeMap<&str, &str> = page.lines().filter_map(row).collect();
     assert!(rows.len() > 40, "rows are missing: {}", rows.len());
     let mut quoted = BTreeSet::new();
-    for place in ["src", "tests", "scripts"] {
+    for place in ["src", "tests"] {
         collect(&root.join(place), &mut quoted);
     }
     for (id, mark) in &rows {
@@ -39,7 +39,7 @@ fn is_id(word: &str) -> bool {
     letters.next().is_some_and(|c| c.is_ascii_uppercase()) && letters.as_str().parse::<u8>().is_ok()
 }
 
-/// Collects the rows that are quoted by tests below a directory, and in comments of scripts.
+/// Collects the rows that are quoted by tests below a directory, and in comments of the runners.
 fn collect(directory: &Path, quoted: &mut BTreeSet<String>) {
     for entry in fs::read_dir(directory).expect("a directory") {
         let path = entry.expect("an entry").path();
@@ -48,7 +48,7 @@ fn collect(directory: &Path, quoted: &mut BTreeSet<String>) {
         } else if !path.ends_with("semantics.rs") {
             let text = fs::read_to_string(&path).unwrap_or_default();
             let below = |top: &str| path.starts_with(Path::new(env!("CARGO_MANIFEST_DIR")).join(top));
-            if below("scripts") {
+            if below("tests/run") {
                 quoted.extend(text.lines().filter_map(|line| line.strip_prefix('#')).flat_map(quotations))
             } else {
                 quoted.extend(quotations_of_tests(&text, below("tests")))

@@ -5,7 +5,7 @@
 run_databases() {
     local data=$volumes/$1/unit-postgres/data
     if [ ! -e "/run/$1/disk/usr/bin/influxd" ]; then
-        echo "these events need scripts/machines --databases"
+        echo "these events need tests/run/machines --databases"
         exit 1
     fi
     copy_stubborn "$1"

@@ -32,7 +32,7 @@ boot_with_docker() {
 boot_docker_machines() {
     local machine
     if [ ! -e "$IMAGE/usr/sbin/dockerd" ]; then
-        echo "these events need scripts/machines --docker"
+        echo "these events need tests/run/machines --docker"
         exit 1
     fi
     # runc gives each container a keyring, and a filter for devices.

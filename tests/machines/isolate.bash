@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# isolate.bash SEED|FILE: one run of scripts/machines, in its own namespaces and control group. Their end removes all machines,
+# isolate.bash SEED|FILE: one run of tests/run/machines, in its own namespaces and control group. Their end removes all machines,
 # links and mounts, however the run ends.
 set -euo pipefail
 here=$(dirname "$(readlink -f "$0")")

@@ -91,7 +91,7 @@ first_day() {
     last_checks=check_replicas
     build_machines
     power_on "${machines[@]}"
-    install_package "${EARLIER_PACKAGE:?these events need scripts/machines --upgrade-from}" >installation
+    install_package "${EARLIER_PACKAGE:?these events need tests/run/machines --upgrade-from}" >installation
     on keel1 keelfs setup -o notify >>installation
     follow_page setup 'The authority' sh
     follow_page setup Nodes sh

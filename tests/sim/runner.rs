@@ -136,7 +136,7 @@ fn violations(bug: Bug) -> &'static [&'static str] {
 /// Check that the deliberate bugs of these names are found, by default all, and print after how many seeds.
 pub fn bugs(names: &[&str]) -> ExitCode {
     if !cfg!(feature = "bugs") {
-        println!("a build without the feature `bugs` has no deliberate bugs; use scripts/sim --bugs");
+        println!("a build without the feature `bugs` has no deliberate bugs; use tests/run/sim --bugs");
         return ExitCode::FAILURE;
     }
     let named = |name: &&str| {

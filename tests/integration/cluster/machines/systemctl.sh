@@ -1,5 +1,5 @@
 #!/bin/sh
-# systemctl [OPTION…] VERB [UNIT]: starts and stops the node with the commands of its unit. scripts/machines has the real systemd.
+# systemctl [OPTION…] VERB [UNIT]: starts and stops the node with the commands of its unit. tests/run/machines has the real systemd.
 
 setting() {
     sed -n "s/^$1=//p" /usr/lib/systemd/system/keelfs.service

@@ -147,7 +147,7 @@ fn commands_in_the_text_are_valid() {
             let words: Vec<&str> = command.split(' ').collect();
             if words[0] == "keelfs" {
                 run(keelfs().args(&words[1..]).arg("--help"), None, LIMIT).expect_success();
-            } else if words[0].starts_with("scripts/") {
+            } else if (words[0].starts_with("scripts/") || words[0].starts_with("tests/run/")) && words.len() > 1 {
                 let script = page(words[0]);
                 let unknown: Vec<_> =
                     words.iter().filter(|word| word.starts_with("--") && !script.contains(**word)).collect();

@@ -1,5 +1,5 @@
 # shellcheck shell=sh
-# Runs scripts/notices of $SOURCE with a cargo that lists one dependency. That dependency has only an empty license file.
+# Runs scripts/lib/collect-notices of $SOURCE with a cargo that lists one dependency. That dependency has only an empty license file.
 mkdir -p bin registry/src/mock/bare-1.0.0
 touch registry/src/mock/bare-1.0.0/LICENSE
 cat >bin/cargo <<'CARGO'
@@ -7,4 +7,4 @@ cat >bin/cargo <<'CARGO'
 echo 'bare v1.0.0|MIT|'
 CARGO
 chmod +x bin/cargo
-PATH=$PWD/bin:$PATH CARGO_HOME=$PWD "$SOURCE/scripts/notices" --no-install x86_64-unknown-linux-gnu
+PATH=$PWD/bin:$PATH CARGO_HOME=$PWD "$SOURCE/scripts/lib/collect-notices" --no-install x86_64-unknown-linux-gnu

@@ -5,8 +5,8 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # needs.bash sets root, target and may_install
 
-# shellcheck source=scripts/unpack.bash
-source "$root/scripts/unpack.bash"
+# shellcheck source=scripts/lib/unpack.bash
+source "$root/scripts/lib/unpack.bash"
 
 arm_platform=aarch64-unknown-linux-gnu
 

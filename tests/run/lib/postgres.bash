@@ -2,8 +2,8 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # needs.bash sets root
 
-# shellcheck source=scripts/unpack.bash
-source "$root/scripts/unpack.bash"
+# shellcheck source=scripts/lib/unpack.bash
+source "$root/scripts/lib/unpack.bash"
 
 # PostgreSQL refuses to run as root, and only an installation creates the user postgres.
 postgres_user=nobody

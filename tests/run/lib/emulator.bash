@@ -4,8 +4,8 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # needs.bash sets root and target, and the script sets arch
 
-# shellcheck source=scripts/cross.bash
-source "$root/scripts/cross.bash"
+# shellcheck source=scripts/lib/cross.bash
+source "$root/scripts/lib/cross.bash"
 
 # shellcheck disable=SC2034 # used by the scripts that source this
 arm_kernel=linux-image-6.12-arm64-16k
@@ -22,7 +22,7 @@ expect_visible() {
 # Installs the emulator, and unpacks the programs of the guest in $system.
 have_emulator() {
     local names=(busybox-static) all
-    [ "$(id -u)" = 0 ] || die "needs root to show this machine's files to the guest: sudo -E scripts/${0##*/}"
+    [ "$(id -u)" = 0 ] || die "needs root to show this machine's files to the guest: sudo -E tests/run/${0##*/}"
     expect_visible "$root" "$target"
     if [ "$arch" = arm64 ]; then
         need qemu-system-aarch64 qemu-system-arm
@@ -76,7 +76,7 @@ have_arm_programs() {
     export KEELFS_PROGRAM=$target/arm64/package/usr/bin/keelfs KEELFS_TOOLS=$target/arm64/tools
     cargo_for_arm
     # pjdfstest links to libacl.
-    RUSTFLAGS="-L $system/usr/lib/aarch64-linux-gnu" "$root/scripts/posix" "$@" --only tools >/dev/null
+    RUSTFLAGS="-L $system/usr/lib/aarch64-linux-gnu" "$root/tests/run/posix" "$@" --only tools >/dev/null
 }
 
 # arm_tests CARGO-ARGUMENT…: builds these tests, and prints their paths. The package's program does the work, so they are not optimized.
