@@ -3,29 +3,25 @@
 //! Each test starts its own cluster. `cargo test --test integration cluster:: -- --nocapture` prints the steps. The
 //! tests need `/dev/fuse`, the right to mount, and the programs that `scripts/test` installs.
 //!
+//! A test's folder is named after what the test checks, not after its tools.
+//!
 //! No test asserts how fast something is. What must happen is awaited with a generous limit. The only promised lower
 //! bound, that nothing expires early, is measured from before the call.
 
-mod ageing;
-mod behind;
-mod client;
-mod clocks;
+mod backup;
 mod commands;
-mod coordinate;
+mod coordination;
 mod cs733;
-mod failures;
+mod disks;
 mod files;
-mod guides;
+mod library;
 mod load;
-mod locks;
-mod machines;
 mod manual;
+mod membership;
 mod monitoring;
 mod outages;
 mod package;
-mod page;
 mod security;
 mod shell;
 mod snapshots;
-mod trees;
-mod witness;
+mod write_behind;

@@ -1,6 +1,6 @@
 //! The Debian package, installed with the real `dpkg` on a simulated machine, and what its service tells systemd.
 
-use crate::cluster::machines::Machines;
+use crate::cluster::manual::machines::Machines;
 use crate::common::{ManualNode, PATIENCE, free_ports, is_mounted, keelfs, process};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;

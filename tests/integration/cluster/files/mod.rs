@@ -4,6 +4,7 @@ pub mod attributes;
 pub mod coherence;
 pub mod contention;
 pub mod inodes;
+pub mod locks;
 pub mod programs;
 pub mod quotas;
 pub mod two_clusters;

@@ -1,6 +1,6 @@
 //! What saves messages and log entries, and that the results stay right. These tests count; they measure no time.
 
-use crate::cluster::monitoring::value;
+use crate::cluster::monitoring::metrics::value;
 use crate::cluster::shell::script;
 use crate::common::{Cluster, PATIENCE};
 use keelfs::client::{ConnectOptions, ErrorKind};

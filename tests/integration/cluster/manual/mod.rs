@@ -1,7 +1,9 @@
 //! The commands in README.md and docs/. The `console` examples run here, and must print what the page shows.
-//! [`super::machines`] runs the `sh` examples of docs/, and `tests/integration/scripts.rs` those of README.md.
+//! [`machines`] runs the `sh` examples of docs/, and `tests/integration/scripts.rs` those of README.md.
 
+mod guides;
 mod links;
+pub mod machines;
 
 use crate::common::keelfs;
 use crate::common::process::run;

@@ -1,7 +1,7 @@
 //! Permissions are those of a local disk: user namespaces, attributes of other programs, and locks that only one mount
 //! may have.
 
-use crate::cluster::locks::agent::Agent;
+use crate::cluster::files::locks::agent::Agent;
 use crate::common::process::{Finished, run, wait};
 use crate::common::{Cluster, PATIENCE, wait_for, xattr};
 use rustix::fs::{FlockOperation, XattrFlags, flock, getxattr, removexattr, setxattr};

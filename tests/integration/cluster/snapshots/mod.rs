@@ -1,6 +1,6 @@
-//! Snapshots, with the programs that people use on them. Random trees go through them in [`super::trees`].
+//! Snapshots, with the programs that people use on them. Random trees go through them in [`super::backup::trees`].
 
-use crate::cluster::behind::run;
+use crate::cluster::write_behind::run;
 use crate::common::{Cluster, PATIENCE};
 use keelfs::client::{Client, DifferenceKind, ErrorKind, RestoreOptions};
 

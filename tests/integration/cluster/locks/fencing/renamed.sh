@@ -1,4 +1,0 @@
-# A lock can be released after its file was renamed or removed. Names that end in -shm matter, because their locks are special.
-
-mounted other "$NODE1"
-timeout 100 python3 "$SOURCES/locks/fencing/renamed.py"

@@ -1,0 +1,4 @@
+//! The metrics and the status page.
+
+mod metrics;
+mod page;

@@ -1,0 +1,6 @@
+# A later write has a later modification time, even if different mounts have queued the writes.
+
+mounted first "$NODE2" -o write-behind
+mounted second "$NODE3" -o write-behind
+mkdir mnt1/{first,second,mnt1}
+python3 "$SOURCES/outages/mounts/times.py"

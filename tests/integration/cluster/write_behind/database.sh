@@ -1,0 +1,23 @@
+# A program writes one page of a file, and reads another. That neither waits for the write, nor fetches the page again.
+
+fetches() {
+    keelfs metrics | awk -F '[" ]' '/^keelfs_request_duration_seconds_count/ && $2 ~ /^(leased_read|read_file)$/ { sum += $NF } END { print sum + 0 }'
+}
+
+mkdir mnt1/data
+head -c 1M /dev/urandom >expected
+cp expected mnt1/data/table
+mounted behind "$NODE1" -o write-behind
+
+for mount in behind mnt1; do
+    cmp expected $mount/data/table
+    index=$(log_index)
+    fetched=$(fetches)
+    python3 "$SOURCES/write_behind/write_and_read.py" $mount/data/table expected 400
+    test $(($(fetches) - fetched)) -lt 200
+    if [ $mount = behind ]; then
+        entries_since "$index" -lt 200
+    fi
+    cmp expected behind/data/table
+    cmp expected mnt1/data/table
+done
