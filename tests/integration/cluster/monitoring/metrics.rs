@@ -111,7 +111,7 @@ fn contrib(name: &str) -> PathBuf {
 fn prometheus_watches_a_cluster_as_the_manual_says() {
     let monitored = Monitored::start();
     let manual = page("docs/monitoring.md");
-    the_manual_lists_every_metric(&monitored, &manual);
+    the_manual_lists_every_metric(&monitored, &page("docs/metrics.md"));
     counters_rise_with_operations(&monitored);
     strangers_are_refused(&monitored);
     if Command::new("promtool").arg("--version").output().is_err() {
