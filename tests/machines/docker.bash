@@ -47,8 +47,16 @@ boot_docker_machines() {
     install_package "$PACKAGE" >installation
 }
 
+# The invitations pass the flag on.
+create_cluster_for_containers() {
+    on keel1 keelfs setup --containers
+    on keel1 keelfs invite | on keel2 keelfs setup --invitation -
+    on keel1 keelfs invite | on keel3 keelfs setup --invitation -
+    on keel1 keelfs invite --client | on web keelfs setup --invitation -
+}
+
 set_up_with_flag() {
-    follow_with_ssh 'Preparing the machines'
+    create_cluster_for_containers >>installation
     follow_on web 'A volume' sh
 }
 
@@ -65,10 +73,7 @@ set_up_without_flag() {
 }
 
 add_flag() {
-    local machine
-    for machine in "${machines[@]}"; do
-        on "$machine" keelfs setup --containers >>installation
-    done
+    follow_with_ssh 'Preparing the machines'
 }
 
 configure_docker() {

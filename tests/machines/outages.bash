@@ -12,7 +12,7 @@ absent=
 set_up_hosts() {
     boot_docker_machines
     last_checks=check_outages_end
-    follow_with_ssh 'Preparing the machines'
+    create_cluster_for_containers >>installation
 }
 
 check_outages_end() {

@@ -20,9 +20,11 @@ grep 'authority is in' printed
 grep 'turn on undo' printed
 is 700 stat -c %a keel1/etc/keelfs/authority
 
-# Schedule snapshots, and add the client. It sees only /www, and cannot write.
+# Check the cluster, schedule snapshots, and add a limited client. It sees only /www, and cannot write.
 run_example 3
-run_example 4
+ssh keel2 keelfs snapshot schedule hourly --every 1h --keep 24
+ssh keel1 mkdir /srv/shared/www
+ssh keel1 keelfs invite web --client --path /www --read-only | join_cluster web --mount /srv/www
 ssh keel3 'echo hello >/srv/shared/www/page'
 is hello ssh web cat /srv/www/page
 is page ssh web keelfs ls /
@@ -153,7 +155,7 @@ grep '^options = \["notify"\]' keel5/etc/keelfs/keelfs.toml
 # List the invitations, revoke the client, and save the authority.
 run_example 5
 ssh keel1 keelfs invite --revoke web
-run_example 6
+run_example 4
 
 # The client has lost its access. A new invitation does not replace its revoked keys.
 refused revoked ssh web keelfs ls /

@@ -39,6 +39,8 @@ fn each_page_with_examples_has_a_test() {
 #[test]
 fn a_cluster_is_used_as_the_manual_says() {
     let Some(machines) = three_nodes_and_web(4) else { return };
+    let new_client = &examples(&page("docs/setup.md"), "bash")[0];
+    machines.run(ADMIN, &new_client.text).expect_success();
     for name in ON_A_NODE {
         // No page can use the variables or the local files of another page.
         machines.run(1, &format!("mkdir -p {name}")).expect_success();
@@ -46,6 +48,8 @@ fn a_cluster_is_used_as_the_manual_says() {
             machines.run(1, &format!("cd {name}\n{}", example.text)).expect_success();
         }
     }
+    // docs/write-behind.md has turned the option on, which the kernel shows as this `max_read`.
+    machines.run(1, "grep ' /srv/shared .*max_read=2147483647' /proc/mounts").expect_success();
 }
 
 #[test]
@@ -73,9 +77,17 @@ fn machines_are_set_up_upgraded_and_replaced_as_the_manual_says() {
 #[test]
 fn a_cluster_is_set_up_and_changed_step_by_step() {
     let Some(mut machines) = Machines::start(5) else { return };
+    for machine in [ADMIN, 1, 2, 3, 5] {
+        machines.run(machine, "dpkg -i keelfs.deb").expect_success();
+    }
     for example in commands_of(STEP_BY_STEP) {
-        if example.heading == "Adding a node" {
+        if example.heading == "Revoking keys" {
+            machines.enter(ADMIN, "keelfs status --tls laptop");
+        }
+        if example.heading == "Replacing a node" {
+            machines.enter(ADMIN, include_str!("keys_by_hand.sh"));
             try_to_join_with_local_addresses(&machines);
+            machines.enter(ADMIN, include_str!("join_by_hand.sh"));
         }
         machines.enter(ADMIN, &example.text);
     }
