@@ -1,8 +1,13 @@
-"""Runs one part of scripts/measure, which explains the options. Without a part, it checks them, and prints the parts of the jobs."""
+"""Runs one part of scripts/measure, which explains the options.
+
+Without a part, it checks the options, and prints the parts of the jobs.
+"""
 
 import argparse
 import os
 import sys
+from collections.abc import Callable, Collection
+from pathlib import Path
 
 import calls
 import large
@@ -12,35 +17,51 @@ import places
 import programs
 import services
 import witness
+from options import Options
 from processes import Failure, show_logs
 
-PARTS = {"machine": machine, "programs": programs, "services": services, "calls": calls, "large": large, "memory": memory, "witness": witness}
-JOBS = {"programs": programs.JOBS, "services": services.JOBS}
+PARTS: dict[str, Callable[[Options], None]] = {
+    "machine": machine.measure,
+    "programs": programs.measure,
+    "services": services.measure,
+    "calls": calls.measure,
+    "large": large.measure,
+    "memory": memory.measure,
+    "witness": witness.measure,
+}
+JOBS: dict[str, Collection[str]] = {"programs": programs.JOBS, "services": services.JOBS}
 
 
-def choose(kind, names, known):
-    """The values of these comma-separated names, in the order of `known`. No name means all."""
+def choose(kind: str, names: str, known: Collection[str]) -> list[str]:
+    """These comma-separated names, in the order of `known`. No name means all."""
     chosen = names.split(",") if names else known
     for name in chosen:
         if name not in known:
             sys.exit(f"measure: unknown {kind} {name}; choose from {', '.join(known)}")
-    return [value for name, value in known.items() if name in chosen]
+    return [name for name in known if name in chosen]
 
 
-def parse_options():
+def parse_options() -> Options:
     parser = argparse.ArgumentParser()
     for name in ("--program", "--against", "--jobs", "--places", "--unpacked"):
         parser.add_argument(name, required=True)
     parser.add_argument("--runs", type=int, required=True)
     parser.add_argument("part", nargs="?", choices=PARTS)
-    options = parser.parse_args()
-    chosen = choose("job", options.jobs, programs.JOBS | services.JOBS)
-    options.jobs = {part: [job for job in jobs.values() if job in chosen] for part, jobs in JOBS.items()}
-    options.places = choose("place", options.places, places.known(options.program, options.against))
-    return options
+    arguments = parser.parse_args()
+    chosen_jobs = choose("job", arguments.jobs, [*programs.JOBS, *services.JOBS])
+    known_places = places.known(arguments.program, arguments.against)
+    return Options(
+        part=arguments.part,
+        program=arguments.program,
+        against=arguments.against,
+        runs=arguments.runs,
+        jobs={part: [name for name in names if name in chosen_jobs] for part, names in JOBS.items()},
+        places=[known_places[name] for name in choose("place", arguments.places, known_places)],
+        unpacked=Path(arguments.unpacked),
+    )
 
 
-def main():
+def main() -> None:
     options = parse_options()
     if not options.part:
         print(*(part for part, jobs in options.jobs.items() if jobs))
@@ -60,7 +81,7 @@ def main():
     os.environ.update(GIT_AUTHOR_NAME="measure", GIT_COMMITTER_NAME="measure", EMAIL="measure@example.org")
     os.chdir(os.environ["TMPDIR"])
     try:
-        PARTS[options.part].measure(options)
+        PARTS[options.part](options)
     except (Failure, OSError) as failure:
         show_logs()
         sys.exit(f"measure: {failure}")

@@ -3,6 +3,7 @@
 import json
 import os
 
+from options import Options
 from processes import run
 from table import Table
 
@@ -10,7 +11,7 @@ from table import Table
 OPERATION_TIME = "200ms"
 
 
-def measure(options):
+def measure(options: Options) -> None:
     points = {place.title: place.mount() for place in options.places}
     table = Table("Single calls", "operation")
     for _ in range(options.runs):

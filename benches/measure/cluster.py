@@ -4,37 +4,51 @@ import itertools
 import json
 import shutil
 import uuid
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TypedDict
 
-from network import LOOPBACK
-from processes import new_directory, run, start, wait_for
+from network import LOOPBACK, Host
+from processes import Server, Word, new_directory, run, start, wait_for
 
 PORTS = itertools.count(7701)
 
 
+class NodeStatus(TypedDict):
+    """The fields of `keelfs status --json` that are used here."""
+
+    id: int
+    role: str
+    lag: int | None
+
+
 class Cluster:
-    def __init__(self, program, hosts=(LOOPBACK,) * 5, has_keys=False, witnesses=0):
+    def __init__(
+        self, program: str, hosts: Sequence[Host] = (LOOPBACK,) * 5, has_keys: bool = False, witnesses: int = 0
+    ) -> None:
         self.program = program
         self.has_keys = has_keys
         self.directory = new_directory("keelfs")
         self.hosts = dict(enumerate(hosts, start=1))
         self.addresses = {node: f"{host.address}:{next(PORTS)}" for node, host in self.hosts.items()}
         self.founders = list(self.hosts)[: len(hosts) - witnesses]
-        self.mount_process = None
+        self.mount_process: Server | None = None
+        self.serve_commands: dict[int, list[Word]] = {}
         if has_keys:
             run(program, "keys", "create", self.directory / "authority")
         self.client_keys = self.new_keys("client", "client")
-        cluster_id = uuid.uuid4()
+        cluster_id = str(uuid.uuid4())
         self.processes = {node: self.start_node(cluster_id, node) for node in self.hosts}
         wait_for("all nodes to follow a leader", self.is_ready)
 
-    def new_keys(self, kind, name):
+    def new_keys(self, kind: str, name: str) -> list[Word]:
         """Returns the options that use the keys."""
         if not self.has_keys:
             return []
         run(self.program, "keys", kind, self.directory / "authority", self.directory / name)
         return ["--tls", self.directory / name]
 
-    def start_node(self, cluster_id, node):
+    def start_node(self, cluster_id: str, node: int) -> Server:
         data = self.directory / f"node-{node}"
         keelfs = (*self.hosts[node].enter, *self.hosts[node].disk, self.program)
         members = [f"--member={member}={self.addresses[member]}" for member in self.founders]
@@ -46,32 +60,34 @@ class Cluster:
         else:
             wait_for("the founders to follow a leader", self.is_ready)
             self.command("join", *local, "--witness", "--address", self.addresses[node])
-        return start(f"{data}.log", *keelfs, "serve", "--data", data, *keys)
+        self.serve_commands[node] = [*keelfs, "serve", "--data", data, *keys]
+        return start(f"{data}.log", *self.serve_commands[node])
 
-    def restart(self, node):
+    def restart(self, node: int) -> None:
         old = self.processes[node]
         old.terminate()
         old.wait()
-        self.processes[node] = start(self.directory / f"restarted-{node}.log", *old.args)
+        self.processes[node] = start(self.directory / f"restarted-{node}.log", *self.serve_commands[node])
         wait_for("all nodes to follow a leader", self.is_ready)
 
-    def command(self, *words):
+    def command(self, *words: Word) -> str:
         return run(self.program, *words, "--node", ",".join(self.addresses.values()), *self.client_keys)
 
-    def status(self):
-        return json.loads(self.command("status", "--json"))
+    def status(self) -> list[NodeStatus]:
+        nodes: list[NodeStatus] = json.loads(self.command("status", "--json"))
+        return nodes
 
-    def is_ready(self):
+    def is_ready(self) -> bool:
         """Whether all nodes vote, and have applied the whole log."""
         nodes = self.status()
         has_leader = any(node["role"] == "leader" for node in nodes)
         return has_leader and all(node["role"] in ("leader", "follower") and node["lag"] == 0 for node in nodes)
 
-    def with_role(self, role):
+    def with_role(self, role: str) -> int:
         nodes = wait_for(f"a {role}", lambda: [node["id"] for node in self.status() if node["role"] == role])
         return nodes[0]
 
-    def mount(self, writes_behind):
+    def mount(self, writes_behind: bool) -> Path:
         """Mounts beside a follower, as most machines of a cluster do. Returns the mount point."""
         node = self.with_role("follower")
         point = self.directory / "mnt"
@@ -83,7 +99,7 @@ class Cluster:
         wait_for("the mount of keelfs", point.is_mount)
         return point
 
-    def destroy(self):
+    def destroy(self) -> None:
         processes = list(self.processes.values())
         if self.mount_process:
             run(self.program, "umount", self.directory / "mnt")

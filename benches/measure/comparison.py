@@ -47,12 +47,15 @@ def score(table: Table, own: str, peer: str) -> str:
     rows = table.rows()
     ahead = sum(is_faster(table, row, own, peer) for row in rows)
     behind = sum(is_faster(table, row, peer, own) for row in rows)
-    return f"{own} is ahead of {peer} in {ahead} of {len(rows)} rows, and behind in {behind}. The other rows are within the noise."
+    return (
+        f"{own} is ahead of {peer} in {ahead} of {len(rows)} rows, and behind in {behind}. "
+        "The other rows are within the noise."
+    )
 
 
 def is_faster(table: Table, row: str, one: str, other: str) -> bool:
     """Medians alone can differ by more than NOISE_RATIO when the machine changes its speed between the runs."""
-    runs = zip(table.samples[row, one], table.samples[row, other])
+    runs = zip(table.samples[row, one], table.samples[row, other], strict=True)
     wins_each_run = all(seconds < other_seconds for seconds, other_seconds in runs)
     return wins_each_run and table.median(row, other) >= NOISE_RATIO * table.median(row, one)
 
@@ -64,6 +67,7 @@ def spread(table: Table) -> str:
     row, column = max(ratios, key=lambda cell: ratios[cell])
     noisy = sum(ratio >= NOISE_RATIO for ratio in ratios.values())
     return (
-        f"The slowest run of a figure took {statistics.median(ratios.values()) - 1:.0%} longer than the fastest at the median, "
-        f"and {ratios[row, column] - 1:.0%} at most ({row}: {column}). The spread is a quarter or more in {noisy} of {len(ratios)} figures."
+        f"The slowest run of a figure took {statistics.median(ratios.values()) - 1:.0%} longer than the fastest "
+        f"at the median, and {ratios[row, column] - 1:.0%} at most ({row}: {column}). "
+        f"The spread is a quarter or more in {noisy} of {len(ratios)} figures."
     )

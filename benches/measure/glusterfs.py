@@ -3,12 +3,12 @@
 from pathlib import Path
 
 from network import own_address
-from processes import new_directory, run, shell, start, wait_for
+from processes import Word, new_directory, run, shell, start, wait_for
 
 COPIES = 5
 
 
-def mount():
+def mount() -> Path:
     directory = new_directory("glusterfs")
     address = own_address()
     bricks = [directory / f"brick-{number}" for number in range(COPIES)]
@@ -23,7 +23,7 @@ def mount():
     return point
 
 
-def start_daemon(directory):
+def start_daemon(directory: Path) -> None:
     # GlusterFS keeps its settings and logs there. It must neither read this machine's, nor leave any.
     run("mount", "-t", "tmpfs", "settings", "/var/lib")
     run("mount", "-t", "tmpfs", "logs", "/var/log")
@@ -32,10 +32,10 @@ def start_daemon(directory):
     wait_for("glusterd", lambda: run("gluster", "pool", "list"))
 
 
-def volume(*words):
+def volume(*words: Word) -> None:
     run("gluster", "--mode=script", "volume", *words)
 
 
-def reaches_all_bricks(point, bricks):
+def reaches_all_bricks(point: Path, bricks: list[Path]) -> bool:
     shell("rm -f probe; echo >probe; sync probe", point)
     return all((brick / "probe").exists() for brick in bricks)

@@ -1,9 +1,11 @@
 """The part `large`: the rate of writing and syncing one large file, beside what the disk and the links allow."""
 
 import shutil
+from pathlib import Path
 
 from cluster import Cluster
-from network import LINK_BITS_PER_S, LOOPBACK, linked_hosts
+from network import LINK_BITS_PER_S, LOOPBACK, Host, linked_hosts
+from options import Options
 from places import only_keelfs
 from processes import new_directory, seconds_of
 from table import Table
@@ -12,7 +14,7 @@ FILE_MIB = 256
 WRITE = f"dd if=/dev/zero bs=1M count={FILE_MIB}"
 
 
-def measure(options):
+def measure(options: Options) -> None:
     hosts = linked_hosts(5)
     rates = Table("Large files", f"write and sync {FILE_MIB} MiB, MiB/s")
     shares = Table("Large files against the limit of the links", "% of the limit")
@@ -30,7 +32,7 @@ def measure(options):
     shares.show()
 
 
-def measure_row(options, table, row, hosts, has_keys=False):
+def measure_row(options: Options, table: Table, row: str, hosts: list[Host], has_keys: bool = False) -> None:
     for _ in range(options.runs):
         for place in only_keelfs(options.places):
             # A new cluster, so that no node still works on an earlier file.
@@ -41,13 +43,13 @@ def measure_row(options, table, row, hosts, has_keys=False):
         table.add(row, "one `dd oflag=dsync` for each node", rate_of_disk(len(hosts)))
 
 
-def rate_of_mount(point):
+def rate_of_mount(point: Path) -> float:
     directory = point / "run"
     directory.mkdir()
     return FILE_MIB / seconds_of(f"{WRITE} of=file conv=fsync", directory)
 
 
-def rate_of_disk(copies):
+def rate_of_disk(copies: int) -> float:
     directory = new_directory("disk")
     seconds = seconds_of(f"seq {copies} | xargs -P {copies} -I COPY {WRITE} of=COPY oflag=dsync", directory)
     shutil.rmtree(directory)

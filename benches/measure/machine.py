@@ -7,7 +7,8 @@ import re
 import shutil
 from pathlib import Path
 
-from processes import run
+from options import Options
+from processes import Failure, run
 from service import newest
 
 # The program that knows each version.
@@ -21,12 +22,16 @@ PROGRAMS = {
     "SQLite": "sqlite3",
 }
 # The same for the services, below /usr, and with the option that prints the version.
-SERVERS = {"PostgreSQL": ("lib/postgresql/*/bin/initdb", "-V"), "PHP": ("bin/php-cgi[0-9]*", "-v"), "nginx": ("sbin/nginx", "-v")}
+SERVERS = {
+    "PostgreSQL": ("lib/postgresql/*/bin/initdb", "-V"),
+    "PHP": ("bin/php-cgi[0-9]*", "-v"),
+    "nginx": ("sbin/nginx", "-v"),
+}
 WIKI_VERSION = Path("/usr/share/dokuwiki/VERSION")
 
 
-def measure(options):
-    memory_gib = int(field("/proc/meminfo", "MemTotal").removesuffix("kB")) / 2**20
+def measure(options: Options) -> None:
+    memory_gib = field_bytes("/proc/meminfo", "MemTotal") / 2**30
     processor = field("/proc/cpuinfo", "model name") or platform.machine()
     file_system = run("df", "--output=fstype", ".").split()[-1]
     versions = [f"{name} {version(program)}" for name, program in PROGRAMS.items() if shutil.which(program)]
@@ -42,10 +47,18 @@ def measure(options):
     print(f"* Runs for each median: {options.runs}\n")
 
 
-def field(path, name):
+def field(path: str, name: str) -> str | None:
     """The value of a line `name: value`, or None."""
     found = re.search(rf"^{name}\s*:\s*(.*)", Path(path).read_text(), re.MULTILINE)
     return found[1] if found else None
+
+
+def field_bytes(path: str, name: str) -> int:
+    """The size in a line `name: 123 kB`."""
+    value = field(path, name)
+    if value is None:
+        raise Failure(f"cannot find {name} in {path}")
+    return int(value.removesuffix("kB")) * 1024
 
 
 def versions_of_services() -> list[str]:
@@ -58,11 +71,14 @@ def versions_of_services() -> list[str]:
     return versions
 
 
-def version(program, option="--version"):
-    return re.search(r"\d+(\.\d+)+", run("sh", "-c", f"{program} {option} 2>&1"))[0]
+def version(program: str | Path, option: str = "--version") -> str:
+    found = re.search(r"\d+(\.\d+)+", run("sh", "-c", f"{program} {option} 2>&1"))
+    if not found:
+        raise Failure(f"`{program} {option}` prints no version")
+    return found[0]
 
 
-def build(program):
+def build(program: str) -> str:
     """With a hash, because two builds can have the same version."""
     digest = hashlib.sha256(Path(program).read_bytes()).hexdigest()
     return f"{run(program, '--version').strip()}, SHA-256 {digest[:12]}"

@@ -4,12 +4,14 @@ import io
 import os
 import tarfile
 import time
+from pathlib import Path
 
 from cluster import Cluster
-from machine import field
+from machine import field_bytes
 from network import LOOPBACK
-from places import only_keelfs
-from processes import new_directory
+from options import Options
+from places import Keelfs, only_keelfs
+from processes import Server, new_directory
 from table import Table
 
 FILES = 100_000
@@ -18,7 +20,7 @@ DIRECTORY_FILES = 1000
 APPENDS = 50
 
 
-def measure(options):
+def measure(options: Options) -> None:
     places = only_keelfs(options.places)
     archive = create_archive()
     table = Table("Memory and failover", "measurement")
@@ -33,7 +35,7 @@ def measure(options):
     table.show()
 
 
-def create_archive():
+def create_archive() -> Path:
     path = new_directory("source") / "files.tar"
     with tarfile.open(path, "w") as archive:
         for number in range(FILES):
@@ -43,7 +45,7 @@ def create_archive():
     return path
 
 
-def bytes_per_file(program, archive):
+def bytes_per_file(program: str, archive: Path) -> float:
     """The growth of a node. A restart drops its recent entries, whose memory has a fixed limit."""
     cluster = Cluster(program, [LOOPBACK])
     before = anonymous_bytes(cluster.processes[1])
@@ -55,11 +57,11 @@ def bytes_per_file(program, archive):
     return (after - before) / FILES
 
 
-def anonymous_bytes(process):
-    return int(field(f"/proc/{process.pid}/status", "RssAnon").removesuffix("kB")) * 1024
+def anonymous_bytes(process: Server) -> int:
+    return field_bytes(f"/proc/{process.pid}/status", "RssAnon")
 
 
-def pause_s(place):
+def pause_s(place: Keelfs) -> float:
     """The longest synced append after the kill."""
     cluster = Cluster(place.program)
     point = cluster.mount(place.writes_behind)
@@ -73,7 +75,7 @@ def pause_s(place):
     return pause
 
 
-def append_s(log):
+def append_s(log: io.FileIO) -> float:
     started = time.perf_counter()
     log.write(b"line\n")
     os.fsync(log)

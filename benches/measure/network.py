@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from processes import run
+from processes import Word, run
 
 LINK_BITS_PER_S = 10**9
 
@@ -11,29 +11,29 @@ LINK_BITS_PER_S = 10**9
 class Host:
     address: str
     # The words before a command that runs on this host.
-    enter: tuple = ()
+    enter: tuple[Word, ...] = ()
     # The further words before a server that uses this host's disk.
-    disk: tuple = ()
+    disk: tuple[Word, ...] = ()
 
 
 LOOPBACK = Host("127.0.0.1")
 
 
-def own_address():
+def own_address() -> str:
     """An address of this namespace for the peers, which refuse 127.0.0.1."""
     address = "198.51.100.1"
     run("ip", "address", "replace", f"{address}/32", "dev", "lo")
     return address
 
 
-def linked_hosts(count):
+def linked_hosts(count: int) -> list[Host]:
     """Network namespaces on one switch. Each link is limited in both directions, and has no delay."""
     run("ip", "link", "add", "switch", "up", "type", "bridge")
     run("ip", "address", "add", "192.0.2.254/24", "dev", "switch")
     return [linked_host(number) for number in range(1, count + 1)]
 
 
-def linked_host(number):
+def linked_host(number: int) -> Host:
     name = f"host{number}"
     # `ip netns exec` would hide the mounts of its command.
     host = Host(f"192.0.2.{number}", ("nsenter", f"--net=/run/netns/{name}"))

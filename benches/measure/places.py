@@ -18,7 +18,7 @@ class Keelfs:
     writes_behind: bool
     is_slow: bool = False
 
-    def mount(self):
+    def mount(self) -> Path:
         cluster = Cluster(self.program, slow.hosts()) if self.is_slow else Cluster(self.program)
         return cluster.mount(self.writes_behind)
 
@@ -26,7 +26,7 @@ class Keelfs:
 @dataclass
 class Peer:
     title: str
-    mount: Callable
+    mount: Callable[[], Path]
     is_slow: bool = False
 
 
@@ -41,8 +41,8 @@ class LocalDisk:
 Place = Keelfs | Peer | LocalDisk
 
 
-def known(program, against):
-    places = {
+def known(program: str, against: str) -> dict[str, Place]:
+    places: dict[str, Place] = {
         "default": Keelfs("default", program, writes_behind=False),
         "write-behind": Keelfs("`write-behind`", program, writes_behind=True),
     }
@@ -54,7 +54,9 @@ def known(program, against):
     places["local"] = LocalDisk()
     places["slow-write-behind"] = Keelfs("slow `write-behind`", program, writes_behind=True, is_slow=True)
     if against:
-        places["against-slow-write-behind"] = Keelfs("against: slow `write-behind`", against, writes_behind=True, is_slow=True)
+        places["against-slow-write-behind"] = Keelfs(
+            "against: slow `write-behind`", against, writes_behind=True, is_slow=True
+        )
     places["slow-moosefs"] = Peer("slow MooseFS", lambda: moosefs.mount(slow.hosts()), is_slow=True)
     return places
 
@@ -67,5 +69,5 @@ def is_in_part(place: Place, part: str) -> bool:
     return True
 
 
-def only_keelfs(places):
+def only_keelfs(places: list[Place]) -> list[Keelfs]:
     return [place for place in places if isinstance(place, Keelfs)]

@@ -5,7 +5,7 @@ import functools
 from collections.abc import Iterator
 from pathlib import Path
 
-from processes import Failure, run, shell, timed, wait_for
+from processes import Failure, Word, run, shell, timed, wait_for
 from service import AS_NOBODY, RUNTIME, expect, newest, running
 
 # About 128 MB.
@@ -19,7 +19,7 @@ def program(name: str) -> Path:
     return newest("lib/postgresql/*/bin/initdb").with_name(name)
 
 
-def client(name: str, *arguments: str) -> list[str | Path]:
+def client(name: str, *arguments: str) -> list[Word]:
     return [*AS_NOBODY, f"PGHOST={RUNTIME}", "PGUSER=postgres", program(name), *arguments]
 
 

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 
 import comparison
 import tree
+from options import Options
 from processes import seconds_of, shell
 from table import Table
 
@@ -69,7 +70,7 @@ JOBS = {
 }
 
 
-def measure(options):
+def measure(options: Options) -> None:
     os.environ["SOURCE"] = str(tree.create())
     points = {place.title: place.mount() for place in options.places}
     delays = comparison.verify_delays(options.places, points)
@@ -78,7 +79,8 @@ def measure(options):
         directories = {title: point / f"run-{run}" for title, point in points.items()}
         for directory in directories.values():
             directory.mkdir()
-        for job in options.jobs["programs"]:
+        for name in options.jobs["programs"]:
+            job = JOBS[name]
             for title in comparison.rotated(list(directories), run):
                 directory = directories[title]
                 shell(job.setup, directory)

@@ -5,11 +5,19 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from processes import COMMAND_LIMIT_S, Failure, new_directory, start, wait_for
+from processes import COMMAND_LIMIT_S, Failure, Word, new_directory, start, wait_for
 
 NOBODY = 65534
 # The user cannot reach the working directory. The caller's environment could change the settings of a server.
-AS_NOBODY = ("setpriv", f"--reuid={NOBODY}", f"--regid={NOBODY}", "--clear-groups", "env", "--ignore-environment", "--chdir=/")
+AS_NOBODY = (
+    "setpriv",
+    f"--reuid={NOBODY}",
+    f"--regid={NOBODY}",
+    "--clear-groups",
+    "env",
+    "--ignore-environment",
+    "--chdir=/",
+)
 # For sockets and settings. scripts/measure gives each part its own /run.
 RUNTIME = Path("/run/services")
 
@@ -23,7 +31,7 @@ def newest(pattern: str) -> Path:
 
 
 @contextlib.contextmanager
-def running(socket: Path, program: Path, *arguments: str | Path) -> Iterator[None]:
+def running(socket: Path, program: Path, *arguments: Word) -> Iterator[None]:
     """A server runs only during its job, so that its background work does not slow down another place."""
     socket.unlink(missing_ok=True)
     log = new_directory(program.name) / "server.log"

@@ -1,9 +1,9 @@
 """The part `services`: how long servers take for a fixed amount of work.
 
-A job runs in all places before the next one. Each place has one directory, its site, which keeps the files for all runs.
+A job runs in all places before the next one. Each place has one directory, its site, which keeps the files for all
+runs.
 """
 
-import argparse
 import os
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -14,6 +14,7 @@ import comparison
 import postgres
 import tree
 import web
+from options import Options
 from processes import run
 from service import NOBODY, RUNTIME
 from table import Table
@@ -40,7 +41,7 @@ JOBS = {
 }
 
 
-def measure(options: argparse.Namespace) -> None:
+def measure(options: Options) -> None:
     # The servers must be able to read root's files.
     os.umask(0o022)
     RUNTIME.mkdir()
@@ -48,13 +49,14 @@ def measure(options: argparse.Namespace) -> None:
     source = tree.create()
     os.environ["SOURCE"] = str(source)
     # Before the mounts, because GlusterFS hides /var/lib.
-    web.pack_wiki(Path(options.unpacked), source)
+    web.pack_wiki(options.unpacked, source)
     points = {place.title: place.mount() for place in options.places}
     delays = comparison.verify_delays(options.places, points)
     sites = {title: create_site(number, points[title]) for number, title in enumerate(points)}
     table = Table("Services", "job, s")
     for number in range(options.runs):
-        for job in options.jobs["services"]:
+        for name in options.jobs["services"]:
+            job = JOBS[name]
             for title in comparison.rotated(list(sites), number):
                 table.add(job.title, title, job.seconds_in(sites[title]))
     comparison.show(table, options.places, delays)

@@ -9,7 +9,7 @@ import timeit
 from pathlib import Path
 
 from network import Host
-from processes import Failure, new_directory, run, start, wait_for
+from processes import Failure, Word, new_directory, run, start, wait_for
 
 SYNC_US = 5000
 ROUND_TRIP_US = 500
@@ -58,7 +58,7 @@ def connect(host: Host, device: str) -> None:
     run(*host.enter, "ip", "link", "set", device, "mtu", 65000, "up")
 
 
-def sync_us(directory: Path, disk: tuple = ()) -> float:
+def sync_us(directory: Path, disk: tuple[Word, ...] = ()) -> float:
     """The median time to append and sync 4 KiB."""
     return 1e6 * float(run(*disk, sys.executable, "-c", SYNC_PROBE, directory=directory))
 

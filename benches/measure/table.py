@@ -4,7 +4,7 @@ import statistics
 import sys
 
 
-def number(value):
+def number(value: float) -> str:
     """At least three significant digits."""
     return f"{value:,.0f}" if value >= 99.95 else f"{value:#.3g}"
 
@@ -12,25 +12,25 @@ def number(value):
 class Table:
     """Rows and columns are in the order of their first measurement."""
 
-    def __init__(self, title, corner):
+    def __init__(self, title: str, corner: str) -> None:
         self.title = title
         self.corner = corner
-        self.samples = {}
+        self.samples: dict[tuple[str, str], list[float]] = {}
 
-    def add(self, row, column, value):
+    def add(self, row: str, column: str, value: float) -> None:
         print(f"measure: {row}: {column}: {number(value)}", file=sys.stderr)
         self.samples.setdefault((row, column), []).append(value)
 
-    def median(self, row, column):
+    def median(self, row: str, column: str) -> float:
         return statistics.median(self.samples[row, column])
 
-    def cell(self, row, column):
+    def cell(self, row: str, column: str) -> str:
         return number(self.median(row, column)) if (row, column) in self.samples else ""
 
     def rows(self) -> list[str]:
         return list(dict.fromkeys(row for row, _ in self.samples))
 
-    def show(self):
+    def show(self) -> None:
         columns = dict.fromkeys(column for _, column in self.samples)
         print(f"## {self.title}\n")
         print(f"| {self.corner} | {' | '.join(columns)} |")

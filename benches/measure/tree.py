@@ -2,6 +2,7 @@
 
 import itertools
 import random
+from pathlib import Path
 
 from processes import new_directory, run
 
@@ -9,7 +10,7 @@ FILES = 1000
 MEAN_BYTES = 4096
 
 
-def create():
+def create() -> Path:
     """Returns a local directory with `tree`, `tree.tar`, the repository `tree.git`, and the list `paths`."""
     source = new_directory("source")
     generator = random.Random(0)

@@ -1,4 +1,7 @@
-"""The jobs of nginx: static files, and pages of DokuWiki from one php-cgi. They need nothing that an installer generates."""
+"""The jobs of nginx: static files, and pages of DokuWiki from one php-cgi.
+
+They need nothing that an installer generates.
+"""
 
 import contextlib
 import os
@@ -8,11 +11,21 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from processes import run, shell, timed
+from processes import Word, run, shell, timed
 from programs import HAVE_TREE
 from service import NOBODY, RUNTIME, expect, newest, running
 
-CURL = ("curl", "--disable", "--no-progress-meter", "--fail", "--fail-early", "--noproxy", "*", "--unix-socket", RUNTIME / "nginx")
+CURL = (
+    "curl",
+    "--disable",
+    "--no-progress-meter",
+    "--fail",
+    "--fail-early",
+    "--noproxy",
+    "*",
+    "--unix-socket",
+    RUNTIME / "nginx",
+)
 PAGE = "http://localhost/doku.php?id=wiki:syntax"
 NGINX_SETTINGS = """
 daemon off;
@@ -58,7 +71,12 @@ $conf['dnslookups'] = 0;
 if (!function_exists('opcache_get_status') || !opcache_get_status(false)) throw new Exception('opcache is off');
 """
 # Where Debian puts each directory of DokuWiki.
-WIKI_DIRECTORIES = {".": "usr/share/dokuwiki", "conf": "etc/dokuwiki", "lib": "var/lib/dokuwiki/lib", "data": "var/lib/dokuwiki/data"}
+WIKI_DIRECTORIES = {
+    ".": "usr/share/dokuwiki",
+    "conf": "etc/dokuwiki",
+    "lib": "var/lib/dokuwiki/lib",
+    "data": "var/lib/dokuwiki/data",
+}
 
 
 def pack_wiki(unpacked: Path, source: Path) -> None:
@@ -96,7 +114,10 @@ def wiki_servers(site: Path) -> Iterator[None]:
         shell(f'tar -xf "$SOURCE/wiki.tar"; chown -R {NOBODY}:{NOBODY} wiki/data; sync wiki', site)
     settings = RUNTIME / "php.ini"
     settings.write_text(PHP_SETTINGS.format(site=site))
-    with running(RUNTIME / "php", newest("bin/php-cgi[0-9]*"), "-n", "-c", settings, "-b", RUNTIME / "php"), nginx(site):
+    with (
+        running(RUNTIME / "php", newest("bin/php-cgi[0-9]*"), "-n", "-c", settings, "-b", RUNTIME / "php"),
+        nginx(site),
+    ):
         # Fills the caches of PHP and DokuWiki.
         page_s()
         page_s()
@@ -131,7 +152,7 @@ def files(site: Path, clients: int) -> float:
     parallel = ["--parallel", "--parallel-immediate", "--parallel-max", str(clients)] if clients > 1 else []
     urls = source / "urls"
     urls.write_text("".join(f"url = http://localhost/{path}\n" for path in paths))
-    fetch = [*CURL, *parallel, "--config", urls]
+    fetch: list[Word] = [*CURL, *parallel, "--config", urls]
     with nginx(site):
         # Fills the caches.
         run(*fetch)

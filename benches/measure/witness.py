@@ -1,12 +1,12 @@
 """The part `witness`: two data nodes and a witness, beside three data nodes."""
 
 import os
-from argparse import Namespace
 
 import tree
 from cluster import Cluster
 from comparison import rotated
 from network import LOOPBACK
+from options import Options
 from places import only_keelfs
 from processes import seconds_of, shell
 from programs import JOBS
@@ -17,11 +17,13 @@ WITNESSES = {"3 data nodes": 0, "2 and a witness": 1}
 CHOSEN = [JOBS[name] for name in ("tar", "grep", "wal", "dd-1m")]
 
 
-def measure(options: Namespace) -> None:
+def measure(options: Options) -> None:
     os.environ["SOURCE"] = str(tree.create())
     table = Table("With a witness", "job, s")
     for place in only_keelfs(options.places):
-        clusters = {title: Cluster(place.program, [LOOPBACK] * 3, witnesses=count) for title, count in WITNESSES.items()}
+        clusters = {
+            title: Cluster(place.program, [LOOPBACK] * 3, witnesses=count) for title, count in WITNESSES.items()
+        }
         points = {title: cluster.mount(place.writes_behind) for title, cluster in clusters.items()}
         for run in range(options.runs):
             for title in rotated(list(points), run):
