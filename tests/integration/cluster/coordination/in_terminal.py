@@ -1,4 +1,4 @@
-"""in_terminal.py COMMAND…: runs the command in a new terminal, types standard input there, and prints what the terminal shows."""
+"""in_terminal.py COMMAND…: runs the command in a new terminal, types standard input there, and prints its output."""
 
 import pty
 import sys

@@ -1,5 +1,7 @@
-"""HERE THERE: a job uses a directory on one mount, and then computes with hardly any processor time. The other mount renames that
-directory. A path beside the directory must not wait until the job has run."""
+"""HERE THERE: a job uses a directory on one mount, and then computes with hardly any processor time.
+
+The other mount renames that directory. A path beside the directory must not wait until the job has run.
+"""
 
 import os
 import sys

@@ -1,4 +1,7 @@
-"""copy_and_kill.py PROCESS: copies 1 KiB 200 times with O_SYNC, and kills the mount's process before it closes the copy."""
+"""copy_and_kill.py PROCESS: copies 1 KiB 200 times with O_SYNC.
+
+Kills the mount's process before closing the copy.
+"""
 
 import os
 import signal

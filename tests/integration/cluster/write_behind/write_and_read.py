@@ -1,4 +1,7 @@
-"""FILE COPY PAIRS: writes an even page of two equal files of 1 MiB, and compares an odd page. Then it compares all even pages."""
+"""FILE COPY PAIRS: writes an even page of two equal files of 1 MiB, and compares an odd page.
+
+Then it compares all even pages.
+"""
 
 import os
 import random

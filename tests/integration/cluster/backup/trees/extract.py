@@ -1,4 +1,7 @@
-"""extract.py FLAG ARCHIVE: unpacks the archive into the working directory. The flag is the one for tar, and is ignored."""
+"""extract.py FLAG ARCHIVE: unpacks the archive into the working directory.
+
+The flag is the one for tar, and is ignored.
+"""
 
 import sys
 import tarfile

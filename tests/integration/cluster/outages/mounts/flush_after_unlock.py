@@ -1,4 +1,7 @@
-"""Writes to a buffer under a lock, and flushes the buffer after the unlock. The thread that has opened the file has ended."""
+"""Writes to a buffer under a lock, and flushes the buffer after the unlock.
+
+The thread that has opened the file has ended.
+"""
 
 import concurrent.futures
 import fcntl

@@ -1,4 +1,5 @@
 """hide.py FILE: keeps the file in use in a message to itself, where /proc does not show it."""
+
 import os
 import signal
 import socket
