@@ -39,7 +39,7 @@ use {
 };
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub use {
-    keelfs_base::{bugs, codec, limits, telemetry},
+    keelfs_base::{bugs, codec, limits, telemetry, timing},
     keelfs_fs as fs, keelfs_fuse as fuse, keelfs_log as log, keelfs_net as net, keelfs_raft as raft,
     keelfs_volume as volume,
 };

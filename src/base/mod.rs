@@ -1,4 +1,4 @@
-//! What all layers may use: limits, the encoding of values, small files, text for people, and reports on themselves.
+//! What all layers may use: limits, durations, the encoding of values, small files, text for people, and telemetry.
 
 pub mod bugs;
 pub mod codec;
@@ -6,3 +6,4 @@ pub mod durable;
 pub mod limits;
 pub mod telemetry;
 pub mod text;
+pub mod timing;
