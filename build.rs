@@ -1,4 +1,4 @@
-//! Sets `KEELFS_VERSION`: the package's version, and in the profile `dist` also the commit. Other builds omit the
+//! Sets `KEELFS_VERSION`: the package's version, and in a release build also the commit. Other builds omit the
 //! commit, because they would have to be rebuilt after each one.
 
 use std::path::Path;
@@ -7,7 +7,7 @@ use std::process::Command;
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     let version = std::env::var("CARGO_PKG_VERSION").expect("cargo sets it");
-    // Cargo does not tell the name of the profile. Only `dist` optimizes this package.
+    // Cargo does not tell the name of the profile. Only `release` and `dist` optimize this package.
     let commit = (std::env::var("OPT_LEVEL").as_deref() == Ok("3")).then(commit).flatten();
     let version = commit.map_or(version.clone(), |commit| format!("{version} ({commit})"));
     println!("cargo::rustc-env=KEELFS_VERSION={version}");

@@ -4,6 +4,8 @@
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck disable=SC2034 # used by the scripts that source this
 target=${CARGO_TARGET_DIR:-$root/target}
+# shellcheck disable=SC2034 # used by the scripts that source this
+cargo_test=(cargo test --profile quick --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
 may_install=yes
 packages=()
 
@@ -73,9 +75,9 @@ has_platform() {
     compgen -G "$(rustc --print target-libdir --target "$1")/libstd-*.rlib" >/dev/null
 }
 
-# build PROFILE: builds the program. Cargo shows its progress only on a terminal; elsewhere this prints a line each minute.
+# build PROFILE [ARGUMENT…]: builds the program. Cargo shows its progress only on a terminal; elsewhere this prints a line each minute.
 build() {
-    local build=(cargo build --profile "$1" --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
+    local build=(cargo build --profile "$@" --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
     local reporter ended=0
     if [ -t 2 ]; then
         "${build[@]}"
@@ -91,13 +93,9 @@ build() {
     return "$ended"
 }
 
-# build_for_tests debug|release: builds the program for a script that tests it.
-build_for_tests() {
-    case $1 in
-        # `cargo build` would build the program with other features.
-        debug) cargo test --no-run --test posix --quiet --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml" ;;
-        release) build release ;;
-    esac
+# Builds $target/quick/keelfs. With the examples, cargo gives the dependencies the same features as for tests, which then reuse the build.
+build_quick() {
+    build quick --bins --examples
 }
 
 # Ends the script if the kernel does not provide FUSE.
