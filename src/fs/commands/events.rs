@@ -27,7 +27,7 @@ impl State {
         match (command.describe().event, reply) {
             (Follows::Close, Reply::Attributes(file)) => self.record(EventKind::Close, file.ino),
             (Follows::Attributes(ino), _) => self.record(EventKind::Attributes, ino),
-            (Follows::Close | Follows::Nothing, _) => {}
+            (Follows::Close | Follows::NoEvent, _) => {}
         }
     }
 

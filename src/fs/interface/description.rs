@@ -8,7 +8,13 @@ use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
 use super::types::{FORMAT_MIN, Ino, Location, Name, WITNESSES_FORMAT};
+use Effort::{Cheap, Costly};
+use Follows::NoEvent;
+use Increase::{Grows, GrowsByBody, NoGrowth};
 use Operand::{CheckedName, Granted, Mentioned, Read, Released, Tree, WithDirectories};
+use Operands::{AtLeast, Only};
+use Payload::{Body, NoBody};
+use Senders::{Nodes, Readers, Writers};
 
 pub(crate) struct Description<'a> {
     /// The oldest format of the state that has the command.
@@ -58,421 +64,201 @@ pub(crate) enum Operand<'a> {
 /// What the work of a command grows with.
 #[derive(Clone, Copy)]
 pub(crate) enum Effort<'a> {
-    Nothing,
+    /// The work is small, whatever the state.
+    Cheap,
     /// The extents of a file from an offset on, for a length.
     Extents(Ino, u64, u64),
     ExtentsAt(Ino, &'a Name),
     Locks(Ino),
     Items(usize),
-    Anything,
+    /// The work may be large.
+    Costly,
 }
 
 /// The event that follows from the success of a command. Changes of names and contents record their own.
 #[derive(Clone, Copy)]
 pub(crate) enum Follows {
-    Nothing,
+    NoEvent,
     Attributes(Ino),
     /// Of the file in the reply.
     Close,
 }
 
+enum Operands<List> {
+    Only(List),
+    /// The state decides what else the command touches.
+    AtLeast(List),
+}
+
+enum Payload {
+    NoBody,
+    /// Its length in bytes.
+    Body(u32),
+}
+
+/// See [`Command::grows`].
+enum Increase {
+    NoGrowth,
+    Grows,
+    /// Unless the body is empty.
+    GrowsByBody,
+}
+
+/// Describe a command that exists since this format.
+fn since<'a>(
+    format: u32,
+    senders: Senders,
+    operands: Operands<impl IntoIterator<Item = Operand<'a>>>,
+    payload: Payload,
+    growth: Increase,
+    effort: Effort<'a>,
+    event: Follows,
+) -> Description<'a> {
+    let touches_more = matches!(operands, AtLeast(_));
+    let (Only(operands) | AtLeast(operands)) = operands;
+    let body_length = match payload {
+        NoBody => 0,
+        Body(length) => u64::from(length),
+    };
+    let grows = match growth {
+        NoGrowth => false,
+        Grows => true,
+        GrowsByBody => body_length > 0,
+    };
+    Description { format, senders, operands: Vec::from_iter(operands), touches_more, body_length, grows, effort, event }
+}
+
 impl Command {
     pub(crate) fn describe(&self) -> Description<'_> {
+        use Operand::{Inode, Name};
         match self {
-            Command::OpenSession { .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Readers,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::KeepAlive { closed } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Readers,
-                operands: closed.iter().copied().map(Released).collect(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: if closed.is_empty() { Effort::Nothing } else { Effort::Anything },
-                event: Follows::Nothing,
-            },
-            Command::CloseSession => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Readers,
-                operands: Vec::new(),
-                touches_more: true,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
-            Command::EndSession { .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Nodes,
-                operands: Vec::new(),
-                touches_more: true,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
-            Command::Expire { ino, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Nodes,
-                operands: vec![WithDirectories(*ino)],
-                touches_more: true,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
-            Command::Tick | Command::Node(_) => Description {
-                format: match self {
-                    Command::Node(NodeCommand::AllocateWitness | NodeCommand::Cover(_)) => WITNESSES_FORMAT,
-                    _ => FORMAT_MIN,
-                },
-                senders: Senders::Nodes,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::Make { parent, name, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Name(*parent, name)],
-                touches_more: false,
-                body_length: 0,
-                grows: true,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::Link { ino, parent, name } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Name(*parent, name), Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: true,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
+            Command::OpenSession { .. } => since(FORMAT_MIN, Readers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
+            Command::KeepAlive { closed } => {
+                let operands = Only(closed.iter().copied().map(Released));
+                let effort = if closed.is_empty() { Cheap } else { Costly };
+                since(FORMAT_MIN, Readers, operands, NoBody, NoGrowth, effort, NoEvent)
+            }
+            Command::CloseSession => since(FORMAT_MIN, Readers, AtLeast([]), NoBody, NoGrowth, Costly, NoEvent),
+            Command::EndSession { .. } => since(FORMAT_MIN, Nodes, AtLeast([]), NoBody, NoGrowth, Costly, NoEvent),
+            Command::Expire { ino, .. } => {
+                since(FORMAT_MIN, Nodes, AtLeast([WithDirectories(*ino)]), NoBody, NoGrowth, Costly, NoEvent)
+            }
+            Command::Tick => since(FORMAT_MIN, Nodes, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
+            Command::Node(command) => since(command.format(), Nodes, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
+            Command::Make { parent, name, .. } => {
+                since(FORMAT_MIN, Writers, Only([Name(*parent, name)]), NoBody, Grows, Cheap, NoEvent)
+            }
+            Command::Link { ino, parent, name } => {
+                let operands = Only([Name(*parent, name), Inode(*ino)]);
+                since(FORMAT_MIN, Writers, operands, NoBody, Grows, Cheap, NoEvent)
+            }
             // A file that loses its last name becomes an orphan, and keeps its extents for now.
-            Command::Unlink { parent, name, .. } | Command::RemoveDirectory { parent, name, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Name(*parent, name)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::Rename { from, to, mode, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![changed(from), changed(to)],
-                touches_more: false,
-                body_length: 0,
-                grows: *mode == RenameMode::Whiteout,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::Write { ino, offset, length } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: u64::from(*length),
-                grows: *length > 0,
-                effort: Effort::Extents(*ino, *offset, u64::from(*length)),
-                event: Follows::Nothing,
-            },
-            Command::Append { ino, length } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: u64::from(*length),
-                grows: *length > 0,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::Replace { ino, length, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: u64::from(*length),
-                grows: *length > 0,
-                effort: Effort::Extents(*ino, 0, u64::MAX),
-                event: Follows::Close,
-            },
-            Command::Put { parent, name, length, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Name(*parent, name)],
-                touches_more: false,
-                body_length: u64::from(*length),
-                grows: true,
-                effort: Effort::ExtentsAt(*parent, name),
-                event: Follows::Close,
-            },
-            Command::Allocate { ino, mode, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: !matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse),
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
-            Command::CopyRange { from, to, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*from), Operand::Inode(*to)],
-                touches_more: false,
-                body_length: 0,
-                grows: true,
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
-            Command::SetAttributes { ino, changes } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: changes.size.map_or(Effort::Nothing, |size| Effort::Extents(*ino, size, u64::MAX)),
-                event: Follows::Nothing,
-            },
-            Command::SetXattr { ino, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: true,
-                effort: Effort::Nothing,
-                event: Follows::Attributes(*ino),
-            },
-            Command::SetAcl { ino, acl, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: acl.is_some(),
-                effort: Effort::Nothing,
-                event: Follows::Attributes(*ino),
-            },
+            Command::Unlink { parent, name, .. } | Command::RemoveDirectory { parent, name, .. } => {
+                since(FORMAT_MIN, Writers, Only([Name(*parent, name)]), NoBody, NoGrowth, Cheap, NoEvent)
+            }
+            Command::Rename { from, to, mode, .. } => {
+                let growth = if *mode == RenameMode::Whiteout { Grows } else { NoGrowth };
+                since(FORMAT_MIN, Writers, Only([changed(from), changed(to)]), NoBody, growth, Cheap, NoEvent)
+            }
+            Command::Write { ino, offset, length } => {
+                let effort = Effort::Extents(*ino, *offset, u64::from(*length));
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, NoEvent)
+            }
+            Command::Append { ino, length } => {
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, Cheap, NoEvent)
+            }
+            Command::Replace { ino, length, .. } => {
+                let effort = Effort::Extents(*ino, 0, u64::MAX);
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, Follows::Close)
+            }
+            Command::Put { parent, name, length, .. } => {
+                let effort = Effort::ExtentsAt(*parent, name);
+                since(FORMAT_MIN, Writers, Only([Name(*parent, name)]), Body(*length), Grows, effort, Follows::Close)
+            }
+            Command::Allocate { ino, mode, .. } => {
+                let only_frees = matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse);
+                let growth = if only_frees { NoGrowth } else { Grows };
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Costly, NoEvent)
+            }
+            Command::CopyRange { from, to, .. } => {
+                since(FORMAT_MIN, Writers, Only([Inode(*from), Inode(*to)]), NoBody, Grows, Costly, NoEvent)
+            }
+            Command::SetAttributes { ino, changes } => {
+                let effort = changes.size.map_or(Cheap, |size| Effort::Extents(*ino, size, u64::MAX));
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, effort, NoEvent)
+            }
+            Command::SetXattr { ino, .. } => {
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, Grows, Cheap, Follows::Attributes(*ino))
+            }
+            Command::SetAcl { ino, acl, .. } => {
+                let growth = if acl.is_some() { Grows } else { NoGrowth };
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, Follows::Attributes(*ino))
+            }
             Command::RemoveXattr { ino, .. }
             | Command::SetReplaceIf { ino, .. }
             | Command::SetExpiry { ino, .. }
-            | Command::SetDefaultTtl { ino, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Attributes(*ino),
-            },
-            Command::SetEphemeral { ino, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Writers,
-                operands: vec![WithDirectories(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Attributes(*ino),
-            },
-            Command::Lock { ino, mode, .. } => Description {
-                format: FORMAT_MIN,
-                senders: if *mode == LockMode::Exclusive { Senders::Writers } else { Senders::Readers },
-                operands: vec![Read(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Locks(*ino),
-                event: Follows::Nothing,
-            },
-            Command::CancelLock { ino, .. } | Command::ReleaseOwner { ino, .. } => Description {
-                format: FORMAT_MIN,
-                senders: Senders::Readers,
-                operands: vec![Read(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Locks(*ino),
-                event: Follows::Nothing,
-            },
-            Command::MakeNameless { parent, .. } => Description {
-                format: 3,
-                senders: Senders::Writers,
-                operands: vec![Read(*parent)],
-                touches_more: false,
-                body_length: 0,
-                grows: true,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::LinkNameless { ino, parent, name } => Description {
-                format: 3,
-                senders: Senders::Writers,
-                operands: vec![Operand::Name(*parent, name), Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: true,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::SetQuota { ino, .. } => Description {
-                format: 5,
-                senders: Senders::Writers,
-                operands: vec![Tree(*ino)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Attributes(*ino),
-            },
-            Command::ExchangeEntries { directory, .. } => Description {
-                format: 5,
-                senders: Senders::Writers,
-                operands: vec![Tree(*directory)],
-                touches_more: true,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
-            Command::Overwrite { ino, offset, length } => Description {
-                format: 6,
-                senders: Senders::Writers,
-                operands: vec![Operand::Inode(*ino)],
-                touches_more: false,
-                body_length: u64::from(*length),
-                grows: *length > 0,
-                effort: Effort::Extents(*ino, *offset, u64::from(*length)),
-                event: Follows::Nothing,
-            },
+            | Command::SetDefaultTtl { ino, .. } => {
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+            }
+            Command::SetEphemeral { ino, .. } => {
+                let operands = Only([WithDirectories(*ino)]);
+                since(FORMAT_MIN, Writers, operands, NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+            }
+            Command::Lock { ino, mode, .. } => {
+                let senders = if *mode == LockMode::Exclusive { Writers } else { Readers };
+                since(FORMAT_MIN, senders, Only([Read(*ino)]), NoBody, NoGrowth, Effort::Locks(*ino), NoEvent)
+            }
+            Command::CancelLock { ino, .. } | Command::ReleaseOwner { ino, .. } => {
+                since(FORMAT_MIN, Readers, Only([Read(*ino)]), NoBody, NoGrowth, Effort::Locks(*ino), NoEvent)
+            }
+            Command::MakeNameless { parent, .. } => {
+                since(3, Writers, Only([Read(*parent)]), NoBody, Grows, Cheap, NoEvent)
+            }
+            Command::LinkNameless { ino, parent, name } => {
+                let operands = Only([Name(*parent, name), Inode(*ino)]);
+                since(3, Writers, operands, NoBody, Grows, Cheap, NoEvent)
+            }
+            Command::SetQuota { ino, .. } => {
+                since(5, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Costly, Follows::Attributes(*ino))
+            }
+            Command::ExchangeEntries { directory, .. } => {
+                since(5, Writers, AtLeast([Tree(*directory)]), NoBody, NoGrowth, Costly, NoEvent)
+            }
+            Command::Overwrite { ino, offset, length } => {
+                let effort = Effort::Extents(*ino, *offset, u64::from(*length));
+                since(6, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, NoEvent)
+            }
             Command::Restore(step) => step.describe(),
-            Command::SetLifetime { .. } => Description {
-                format: 7,
-                senders: Senders::Readers,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::Closed { inodes } => Description {
-                format: 7,
-                senders: Senders::Writers,
-                operands: inodes.iter().copied().map(Mentioned).collect(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Items(inodes.len()),
-                event: Follows::Nothing,
-            },
-            Command::Stage { length } => Description {
-                format: 7,
-                senders: Senders::Writers,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: u64::from(*length),
-                grows: *length > 0,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
+            Command::SetLifetime { .. } => since(7, Readers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
+            Command::Closed { inodes } => {
+                let operands = Only(inodes.iter().copied().map(Mentioned));
+                let effort = Effort::Items(inodes.len());
+                since(7, Writers, operands, NoBody, NoGrowth, effort, NoEvent)
+            }
+            Command::Stage { length } => since(7, Writers, Only([]), Body(*length), GrowsByBody, Cheap, NoEvent),
             Command::Transaction(transaction) => transaction.describe(),
-            Command::PutFile { parent, source, name, .. } => Description {
-                format: 8,
-                senders: Senders::Writers,
-                operands: vec![Operand::Name(*parent, &source.0), Operand::Name(*parent, name)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Close,
-            },
-            Command::Barrier => Description {
-                format: 8,
-                senders: Senders::Writers,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
+            Command::PutFile { parent, source, name, .. } => {
+                let operands = Only([Name(*parent, &source.0), Name(*parent, name)]);
+                since(8, Writers, operands, NoBody, NoGrowth, Costly, Follows::Close)
+            }
+            Command::Barrier => since(8, Writers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
             Command::Queued(queued) => queued.describe(),
-            Command::ReportLoss { .. } => Description {
-                format: COURTESY_FORMAT,
-                senders: Senders::Writers,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::RegisterMount(_) | Command::ReportPrograms { .. } => Description {
-                format: OUTAGES_FORMAT,
-                senders: Senders::Readers,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
-            Command::Recall(Blocked { cause, .. }) => Description {
-                format: if *cause == Cause::Shutdown { COURTESY_FORMAT } else { DELEGATIONS_FORMAT },
-                senders: Senders::Nodes,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Nothing,
-                event: Follows::Nothing,
-            },
+            Command::ReportLoss { .. } => since(COURTESY_FORMAT, Writers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
+            Command::RegisterMount(_) | Command::ReportPrograms { .. } => {
+                since(OUTAGES_FORMAT, Readers, Only([]), NoBody, NoGrowth, Cheap, NoEvent)
+            }
+            Command::Recall(Blocked { cause, .. }) => {
+                let format = if *cause == Cause::Shutdown { COURTESY_FORMAT } else { DELEGATIONS_FORMAT };
+                since(format, Nodes, Only([]), NoBody, NoGrowth, Cheap, NoEvent)
+            }
             // Without an operand, it recalls no delegation and outdates no answer. It may be what frees a full disk.
-            Command::Rewrite(rewrite) => Description {
-                format: REWRITES_FORMAT,
-                senders: Senders::Nodes,
-                operands: Vec::new(),
-                touches_more: false,
-                body_length: u64::from(rewrite.length()),
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
-            Command::Snapshot(command) => Description {
-                format: SNAPSHOTS_FORMAT,
-                senders: match command {
-                    SnapshotCommand::RunSchedule { .. } | SnapshotCommand::GiveUp { .. } => Senders::Nodes,
-                    _ => Senders::Writers,
-                },
-                operands: vec![Operand::Inode(Ino::SNAPSHOTS)],
-                touches_more: false,
-                body_length: 0,
-                grows: false,
-                effort: Effort::Anything,
-                event: Follows::Nothing,
-            },
+            Command::Rewrite(rewrite) => {
+                since(REWRITES_FORMAT, Nodes, Only([]), Body(rewrite.length()), NoGrowth, Costly, NoEvent)
+            }
+            Command::Snapshot(command) => {
+                let senders = command.senders();
+                since(SNAPSHOTS_FORMAT, senders, Only([Inode(Ino::SNAPSHOTS)]), NoBody, NoGrowth, Costly, NoEvent)
+            }
         }
     }
 
@@ -499,7 +285,31 @@ impl Command {
 
     /// Whether no client may send it.
     pub fn is_for_nodes(&self) -> bool {
-        self.describe().senders == Senders::Nodes
+        self.describe().senders == Nodes
+    }
+}
+
+impl NodeCommand {
+    fn format(&self) -> u32 {
+        match self {
+            NodeCommand::Allocate | NodeCommand::Start { .. } | NodeCommand::Holds(_) | NodeCommand::Raise { .. } => {
+                FORMAT_MIN
+            }
+            NodeCommand::AllocateWitness | NodeCommand::Cover(_) => WITNESSES_FORMAT,
+        }
+    }
+}
+
+impl SnapshotCommand {
+    fn senders(&self) -> Senders {
+        match self {
+            SnapshotCommand::RunSchedule { .. } | SnapshotCommand::GiveUp { .. } => Nodes,
+            SnapshotCommand::Create { .. }
+            | SnapshotCommand::Delete { .. }
+            | SnapshotCommand::Schedule { .. }
+            | SnapshotCommand::Unschedule { .. }
+            | SnapshotCommand::SetMemoryLimit { .. } => Writers,
+        }
     }
 }
 
@@ -533,13 +343,13 @@ impl RestoreStep {
         let touches_more = operands.iter().any(|operand| matches!(operand, Tree(_)));
         Description {
             format: self.format(),
-            senders: Senders::Writers,
+            senders: Writers,
             operands,
             touches_more,
             body_length: u64::from(length),
             grows,
-            effort: Effort::Anything,
-            event: Follows::Nothing,
+            effort: Costly,
+            event: NoEvent,
         }
     }
 }
@@ -553,13 +363,13 @@ impl Transaction {
         }
         Description {
             format: 7,
-            senders: Senders::Writers,
+            senders: Writers,
             operands,
             touches_more: false,
             body_length: 0,
             grows: self.steps.iter().any(|step| matches!(step, Step::Write { .. })),
-            effort: Effort::Anything,
-            event: Follows::Nothing,
+            effort: Costly,
+            event: NoEvent,
         }
     }
 }
@@ -569,12 +379,12 @@ impl Queued {
     fn describe(&self) -> Description<'_> {
         let mut operands = Vec::new();
         let mut body_length = 0_u64;
-        let mut effort = Effort::Anything;
+        let mut effort = Costly;
         match &self.step {
             QueuedStep::Grant(grant) => operands.extend(grant.inodes.iter().copied().map(Granted)),
             QueuedStep::Return => {}
             QueuedStep::Changes(changes) => {
-                effort = Effort::Nothing;
+                effort = Cheap;
                 for change in changes {
                     let description = change.command.describe();
                     operands.extend(description.operands);
@@ -584,13 +394,13 @@ impl Queued {
         }
         Description {
             format: DELEGATIONS_FORMAT,
-            senders: Senders::Writers,
+            senders: Writers,
             operands,
             touches_more: false,
             body_length,
             grows: false,
             effort,
-            event: Follows::Nothing,
+            event: NoEvent,
         }
     }
 }

@@ -6,6 +6,9 @@
 
 use super::query::Query;
 use super::types::{Ino, Name};
+use AnswerSize::{AtMost, Small};
+use Origin::{FirstRelease, LaterRelease};
+use QueryEffort::{Cheap, Costly};
 use keelfs_base::limits::{
     DIFFERENCES_ANSWER_PATH_BYTES_MAX, DIFFERENCES_ANSWER_STEPS_MAX, DIRECTORY_ANSWER_ENTRIES_MAX,
     LOCK_ANSWER_ENTRIES_MAX, LOCK_ANSWER_PATH_BYTES_MAX, LOCKS_PER_INODE_MAX, PATH_BYTES_MAX, QUOTAS_ANSWER_MAX,
@@ -25,13 +28,29 @@ const SNAPSHOTS_BYTES: usize = SNAPSHOTS_MAX * 2 * ENTRY_BYTES;
 const DIFFERENCES_BYTES: usize = DIFFERENCES_ANSWER_PATH_BYTES_MAX + DIFFERENCES_ANSWER_STEPS_MAX * ITEM_BYTES;
 
 pub(crate) struct QueryDescription<'a> {
-    /// The first release lacks it. This is true of every query that is added.
-    is_new: bool,
-    /// See [`Query::may_take_long`].
-    may_take_long: bool,
-    /// See [`Query::answer_bytes_max`].
-    answer_bytes_max: Option<usize>,
+    origin: Origin,
+    effort: QueryEffort,
+    size: AnswerSize,
     pub needs: Needs<'a>,
+}
+
+/// Which release has introduced a query.
+enum Origin {
+    FirstRelease,
+    /// For every query that is added.
+    LaterRelease,
+}
+
+/// See [`Query::may_take_long`].
+enum QueryEffort {
+    Cheap,
+    Costly,
+}
+
+/// See [`Query::answer_bytes_max`].
+enum AnswerSize {
+    Small,
+    AtMost(usize),
 }
 
 /// Whose queued changes the answer must contain. The node first recalls these inodes from a client that has borrowed them.
@@ -46,144 +65,81 @@ pub(crate) enum Needs<'a> {
     Listing(Ino),
 }
 
+/// Describe a query that exists since this release.
+fn since(origin: Origin, effort: QueryEffort, size: AnswerSize, needs: Needs<'_>) -> QueryDescription<'_> {
+    QueryDescription { origin, effort, size, needs }
+}
+
 impl Query {
     pub(crate) fn describe(&self) -> QueryDescription<'_> {
         match self {
-            Query::Lookup { parent, name } => QueryDescription {
-                is_new: false,
-                may_take_long: false,
-                answer_bytes_max: None,
-                needs: Needs::Name(*parent, name),
-            },
-            Query::Resolve { path } => QueryDescription {
-                is_new: false,
-                may_take_long: path.len() > PATH_BYTES_MAX,
-                answer_bytes_max: None,
-                needs: Needs::Path(path),
-            },
+            Query::Lookup { parent, name } => since(FirstRelease, Cheap, Small, Needs::Name(*parent, name)),
+            Query::Resolve { path } => {
+                let effort = if path.len() > PATH_BYTES_MAX { Costly } else { Cheap };
+                since(FirstRelease, effort, Small, Needs::Path(path))
+            }
             Query::Attributes { ino }
             | Query::ReadLink { ino }
             | Query::TestLock { ino, .. }
-            | Query::LockStanding { ino, .. } => QueryDescription {
-                is_new: false,
-                may_take_long: false,
-                answer_bytes_max: None,
-                needs: Needs::Inode(*ino),
-            },
-            Query::Parent { ino } => QueryDescription {
-                is_new: false,
-                may_take_long: false,
-                answer_bytes_max: None,
-                needs: Needs::WithParent(*ino),
-            },
+            | Query::LockStanding { ino, .. } => since(FirstRelease, Cheap, Small, Needs::Inode(*ino)),
+            Query::Parent { ino } => since(FirstRelease, Cheap, Small, Needs::WithParent(*ino)),
             // A snapshot may hide any number of entries.
-            Query::ReadDirectory { ino, limit, .. } => QueryDescription {
-                is_new: false,
-                may_take_long: ino.snapshot().is_some(),
-                answer_bytes_max: Some(list_bytes(*limit, DIRECTORY_ANSWER_ENTRIES_MAX, ENTRY_BYTES)),
-                needs: Needs::Listing(*ino),
-            },
-            Query::Xattr { ino, .. } => QueryDescription {
-                is_new: false,
-                may_take_long: false,
-                answer_bytes_max: Some(XATTR_VALUE_BYTES_MAX),
-                needs: Needs::Inode(*ino),
-            },
-            Query::ListXattrs { ino } => QueryDescription {
-                is_new: false,
-                may_take_long: false,
-                answer_bytes_max: Some(XATTRS_BYTES_MAX),
-                needs: Needs::Inode(*ino),
-            },
-            // Its answer is never sent.
-            Query::Content { ino, .. } => QueryDescription {
-                is_new: false,
-                may_take_long: true,
-                answer_bytes_max: None,
-                needs: Needs::Inode(*ino),
-            },
-            Query::Seek { ino, hole, .. } => QueryDescription {
-                is_new: false,
-                may_take_long: *hole,
-                answer_bytes_max: None,
-                needs: Needs::Inode(*ino),
-            },
-            Query::Usage => {
-                QueryDescription { is_new: false, may_take_long: false, answer_bytes_max: None, needs: Needs::Nothing }
+            Query::ReadDirectory { ino, limit, .. } => {
+                let effort = if ino.snapshot().is_some() { Costly } else { Cheap };
+                let size = AtMost(list_bytes(*limit, DIRECTORY_ANSWER_ENTRIES_MAX, ENTRY_BYTES));
+                since(FirstRelease, effort, size, Needs::Listing(*ino))
             }
-            Query::Sessions { limit, .. } => QueryDescription {
-                is_new: true,
-                may_take_long: true,
-                answer_bytes_max: Some(list_bytes(*limit, SESSION_ANSWER_ENTRIES_MAX, SESSION_BYTES)),
-                needs: Needs::Nothing,
-            },
-            Query::Locks { .. } => QueryDescription {
-                is_new: true,
-                may_take_long: true,
-                answer_bytes_max: Some(LOCKS_BYTES),
-                needs: Needs::Nothing,
-            },
-            Query::Quotas { limit, .. } => QueryDescription {
-                is_new: true,
-                may_take_long: true,
-                answer_bytes_max: Some(list_bytes(*limit, QUOTAS_ANSWER_MAX, QUOTA_BYTES)),
-                needs: Needs::Nothing,
-            },
-            Query::Details { ino } => QueryDescription {
-                is_new: true,
-                may_take_long: false,
-                answer_bytes_max: Some(XATTRS_BYTES_MAX),
-                needs: Needs::Inode(*ino),
-            },
-            Query::Path { ino } | Query::EmptyBlock { ino, .. } => QueryDescription {
-                is_new: true,
-                may_take_long: true,
-                answer_bytes_max: None,
-                needs: Needs::Inode(*ino),
-            },
-            Query::Snapshots { .. } => QueryDescription {
-                is_new: true,
-                may_take_long: true,
-                answer_bytes_max: Some(SNAPSHOTS_BYTES),
-                needs: Needs::Nothing,
-            },
-            Query::SnapshotSettings => QueryDescription {
-                is_new: true,
-                may_take_long: false,
-                answer_bytes_max: Some(SNAPSHOTS_BYTES),
-                needs: Needs::Nothing,
-            },
-            Query::Differences { .. } => QueryDescription {
-                is_new: true,
-                may_take_long: true,
-                answer_bytes_max: Some(DIFFERENCES_BYTES),
-                needs: Needs::Nothing,
-            },
+            Query::Xattr { ino, .. } => since(FirstRelease, Cheap, AtMost(XATTR_VALUE_BYTES_MAX), Needs::Inode(*ino)),
+            Query::ListXattrs { ino } => since(FirstRelease, Cheap, AtMost(XATTRS_BYTES_MAX), Needs::Inode(*ino)),
+            // Its answer is never sent.
+            Query::Content { ino, .. } => since(FirstRelease, Costly, Small, Needs::Inode(*ino)),
+            Query::Seek { ino, hole, .. } => {
+                let effort = if *hole { Costly } else { Cheap };
+                since(FirstRelease, effort, Small, Needs::Inode(*ino))
+            }
+            Query::Usage => since(FirstRelease, Cheap, Small, Needs::Nothing),
+            Query::Sessions { limit, .. } => {
+                let size = AtMost(list_bytes(*limit, SESSION_ANSWER_ENTRIES_MAX, SESSION_BYTES));
+                since(LaterRelease, Costly, size, Needs::Nothing)
+            }
+            Query::Locks { .. } => since(LaterRelease, Costly, AtMost(LOCKS_BYTES), Needs::Nothing),
+            Query::Quotas { limit, .. } => {
+                let size = AtMost(list_bytes(*limit, QUOTAS_ANSWER_MAX, QUOTA_BYTES));
+                since(LaterRelease, Costly, size, Needs::Nothing)
+            }
+            Query::Details { ino } => since(LaterRelease, Cheap, AtMost(XATTRS_BYTES_MAX), Needs::Inode(*ino)),
+            Query::Path { ino } | Query::EmptyBlock { ino, .. } => {
+                since(LaterRelease, Costly, Small, Needs::Inode(*ino))
+            }
+            Query::Snapshots { .. } => since(LaterRelease, Costly, AtMost(SNAPSHOTS_BYTES), Needs::Nothing),
+            Query::SnapshotSettings => since(LaterRelease, Cheap, AtMost(SNAPSHOTS_BYTES), Needs::Nothing),
+            Query::Differences { .. } => since(LaterRelease, Costly, AtMost(DIFFERENCES_BYTES), Needs::Nothing),
             Query::Space { .. }
             | Query::Delegations
             | Query::SnapshotSizes
             | Query::Losses
             | Query::Incidents
-            | Query::HiddenSnapshots => {
-                QueryDescription { is_new: true, may_take_long: true, answer_bytes_max: None, needs: Needs::Nothing }
-            }
+            | Query::HiddenSnapshots => since(LaterRelease, Costly, Small, Needs::Nothing),
         }
     }
 
     /// Whether the answer may take more than a few milliseconds: its work grows with the depth of the tree, or with the
     /// number of extents, sessions, locks or quotas.
     pub fn may_take_long(&self) -> bool {
-        self.describe().may_take_long
+        matches!(self.describe().effort, Costly)
     }
 
     /// Whether some supported builds cannot decode this query.
     pub fn is_newer_than_some_builds(&self) -> bool {
-        self.describe().is_new
+        matches!(self.describe().origin, LaterRelease)
     }
 
     /// The memory that a node reserves for the answer. `None`: the answer is too small to count.
     pub fn answer_bytes_max(&self) -> Option<usize> {
-        self.describe().answer_bytes_max
+        match self.describe().size {
+            Small => None,
+            AtMost(bytes) => Some(bytes),
+        }
     }
 }
 

@@ -21,14 +21,14 @@ impl State {
             return changes.len() > ITEMS_MAX || changes.iter().any(|change| self.may_take_long(&change.command));
         }
         match command.describe().effort {
-            Effort::Nothing => false,
+            Effort::Cheap => false,
             Effort::Extents(ino, from, length) => self.has_many_extents(ino, from, length),
             Effort::ExtentsAt(parent, name) => {
                 self.dentry(parent, name).is_some_and(|old| self.has_many_extents(old.ino, 0, u64::MAX))
             }
             Effort::Locks(ino) => self.locks.held(ino).chain(self.locks.waiting(ino)).nth(ITEMS_MAX).is_some(),
             Effort::Items(count) => count > ITEMS_MAX,
-            Effort::Anything => true,
+            Effort::Costly => true,
         }
     }
 }
