@@ -1,9 +1,12 @@
 //! All that is known of a command without executing it. No field has a default, so that a new command compiles only when
 //! it has answered every question. Those of write-behind are in `queueing.rs`.
 
-use super::command::{AllocateMode, Command, LockMode, NodeCommand, Queued, QueuedStep, RenameMode, RestoreStep};
+use super::arguments::{AllocateMode, LockMode, RenameMode};
+use super::command::{Command, Queued, QueuedStep};
 use super::delegation::{Blocked, COURTESY_FORMAT, Cause, DELEGATIONS_FORMAT};
+use super::node::NodeCommand;
 use super::outage::OUTAGES_FORMAT;
+use super::restore::RestoreStep;
 use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};

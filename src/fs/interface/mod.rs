@@ -2,16 +2,19 @@
 //! syntax of virtual attributes.
 
 pub mod activity;
+pub mod arguments;
 pub mod command;
 pub mod delegation;
 pub mod description;
 pub mod event;
 pub mod loss;
+pub mod node;
 pub mod outage;
 pub mod query;
 pub mod query_description;
 pub mod queueing;
 pub mod reply;
+pub mod restore;
 pub mod rewrite;
 pub mod snapshot;
 pub mod syntax;

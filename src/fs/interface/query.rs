@@ -1,6 +1,6 @@
 //! Queries: reads of one state, as plain data, so that clients without a replica can send them.
 
-use super::command::{LockMode, LockOwner, LockRange, Quota};
+use super::arguments::{LockMode, LockOwner, LockRange, Quota};
 use super::delegation::DelegationEntry;
 use super::loss::Loss;
 use super::outage::Incident;

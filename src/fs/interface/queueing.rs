@@ -1,7 +1,8 @@
 //! Which commands a client that writes behind may queue, and what it must know of them. The client and the cluster both
 //! decide by this list. No field has a default.
 
-use super::command::{Command, NewNode, RenameMode};
+use super::arguments::{NewNode, RenameMode};
+use super::command::Command;
 use super::types::{Ino, Location};
 
 pub(crate) struct Queueing<'a> {

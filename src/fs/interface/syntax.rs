@@ -18,7 +18,8 @@ pub use super::values::{
     parse_date, parse_duration_ns, parse_expires, parse_quota, parse_size, parse_ttl, quota_text, seconds_rounded_up,
 };
 
-use super::command::{Command, ExpiryChange, Quota, XattrMode};
+use super::arguments::{ExpiryChange, Quota, XattrMode};
+use super::command::Command;
 use super::reply::Refusal;
 use super::transaction::{Check, Step, Transaction};
 use super::types::{Ino, Location, LogIndex, Name};

@@ -6,7 +6,7 @@
 //!   no likely Unix time.
 //! * Durations and sizes have the same syntax everywhere, also on the command line and in mount options.
 
-use crate::interface::command::{ExpiryChange, Quota};
+use super::arguments::{ExpiryChange, Quota};
 use crate::interface::reply::Refusal;
 use std::time::UNIX_EPOCH;
 

@@ -1,0 +1,155 @@
+//! The arguments of commands on files and locks. Most stand for the flags of a system call.
+
+use super::types::{LogIndex, Timestamp};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum NewNode {
+    File,
+    Directory,
+    Symlink { target: Bytes },
+    Fifo,
+    Socket,
+    CharDevice { rdev: u32 },
+    BlockDevice { rdev: u32 },
+}
+
+/// Flags of `renameat2(2)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RenameMode {
+    Replace,
+    NoReplace,
+    Exchange,
+    /// As `Replace`, and leaves a character device 0:0 at the old name: overlayfs reads it as a deleted name.
+    Whiteout,
+}
+
+/// The precondition of [`Command::Put`](crate::Command::Put).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Expected {
+    Anything,
+    /// The file must have this version; 0: the name must be free.
+    Version(LogIndex),
+}
+
+/// Change of a deadline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ExpiryChange {
+    Keep,
+    Clear,
+    /// Nanoseconds after the cluster time of the entry.
+    After {
+        ns: u64,
+    },
+    /// Seconds since 1970. Converted to cluster time when the entry is applied, by the clock of the leader that
+    /// proposed it.
+    At {
+        unix_seconds: i64,
+    },
+}
+
+/// Modes of `fallocate(2)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AllocateMode {
+    /// Mode 0: the file grows to include the range.
+    Extend,
+    /// `FALLOC_FL_KEEP_SIZE`.
+    KeepSize,
+    /// `FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE`.
+    PunchHole,
+    /// `FALLOC_FL_ZERO_RANGE`, with or without `FALLOC_FL_KEEP_SIZE`.
+    ZeroRange { keep_size: bool },
+    /// `FALLOC_FL_COLLAPSE_RANGE`.
+    Collapse,
+    /// `FALLOC_FL_INSERT_RANGE`.
+    Insert,
+}
+
+/// A timestamp of `utimensat(2)`. `Now` is the wall time of the entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TimeChange {
+    Now,
+    To(Timestamp),
+}
+
+/// Changes made by `setattr`; `None` keeps the old value.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AttributeChanges {
+    pub mode: Option<u32>,
+    pub uid: Option<u32>,
+    pub gid: Option<u32>,
+    pub size: Option<u64>,
+    pub atime: Option<TimeChange>,
+    pub mtime: Option<TimeChange>,
+}
+
+/// Flags of `setxattr(2)`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum XattrMode {
+    Any,
+    Create,
+    Replace,
+}
+
+/// The two access control lists that an inode may have.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AclKind {
+    /// Controls access to the inode.
+    Access,
+    /// Of a directory: inherited by new inodes in it.
+    Default,
+}
+
+impl AclKind {
+    /// The kind of list that is stored in the attribute `name`; `None` for all other attributes.
+    pub fn named(name: &[u8]) -> Option<AclKind> {
+        [AclKind::Access, AclKind::Default].into_iter().find(|kind| kind.name() == name)
+    }
+
+    /// Name of the extended attribute that holds the list on Linux.
+    pub fn name(self) -> &'static [u8] {
+        match self {
+            AclKind::Access => b"system.posix_acl_access",
+            AclKind::Default => b"system.posix_acl_default",
+        }
+    }
+}
+
+/// Owner of a lock within a session. POSIX locks and flocks never conflict with each other (`flock(2)`, section NOTES).
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum LockOwner {
+    /// `fcntl(2)` and open file description locks. The number is the kernel's lock owner.
+    Posix(u64),
+    /// `flock(2)`. The number is the kernel's lock owner; the range is the whole file.
+    Flock(u64),
+}
+
+/// The bytes `start..=end`. `end` is `u64::MAX` for a range without an end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct LockRange {
+    pub start: u64,
+    pub end: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub enum LockMode {
+    Shared,
+    Exclusive,
+    Unlock,
+}
+
+/// How much may be below a directory. `None`: any amount.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Quota {
+    /// Bytes of data in all files. Holes do not count; a file counts at each of its names.
+    pub bytes: Option<u64>,
+    /// Names of files and directories.
+    pub files: Option<u64>,
+}
+
+impl Quota {
+    pub fn is_limited(&self) -> bool {
+        self.bytes.is_some() || self.files.is_some()
+    }
+}
