@@ -3,7 +3,7 @@
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
-use crate::fs::{Command, ExpiryChange, Ino, Refusal};
+use crate::fs::{Command, ExpiryChange, Ino};
 use crate::volume::Failure;
 use bytes::Bytes;
 use std::path::Path;
@@ -28,7 +28,7 @@ impl Client {
     pub(crate) async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
         let Some(digits) = self.xattr(ino, Bytes::from_static(b"user.keelfs.ttl")).await? else { return Ok(None) };
         let seconds = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
-        seconds.map(Some).ok_or(Refusal::Invalid.into())
+        seconds.map(Some).ok_or_else(|| Failure::Stopped("the cluster's response is no time to live".into()))
     }
 }
 

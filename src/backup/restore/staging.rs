@@ -209,13 +209,13 @@ impl Staging {
         let path = &self.plan.path;
         let why = match self.try_publish(top.quota).await {
             Ok(()) => return Ok(()),
-            Err(Failure::Refused(Refusal::TooManyLinks)) if self.only_adds() => {
+            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) if self.only_adds() => {
                 "too much is missing for one step; restore its subdirectories one by one"
             }
             Err(Failure::Refused(Refusal::Unsupported)) if self.only_adds() => {
                 "some nodes run a release before 0.6.0; upgrade them"
             }
-            Err(Failure::Refused(Refusal::TooManyLinks)) => TOO_MANY_NAMES,
+            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) => TOO_MANY_NAMES,
             // Also the quotas of the target and below it count.
             Err(Failure::Refused(Refusal::QuotaExceeded)) if self.only_adds() => {
                 let why = "the missing files would exceed a quota (see `keelfs quota`)";
@@ -271,7 +271,7 @@ impl Staging {
         let quota = (!keeps_quota && !only_adds).then_some(quota);
         let merge = Command::Restore(RestoreStep::Merge { directory, name, inner, quota, only_adds });
         let why = match self.steps.submit(merge).await {
-            Err(Failure::Refused(Refusal::TooManyLinks)) if !only_adds => "it is too large to compare in one step",
+            Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) if !only_adds => "it is too large to compare in one step",
             Err(Failure::Refused(Refusal::Unsupported)) if !only_adds => "some nodes run a release before 0.6.0",
             merged => return merged.map(|()| true),
         };

@@ -63,7 +63,7 @@ impl State {
         let bytes = |(name, _): (Name, Dentry)| name.as_bytes().len().saturating_add(EXCHANGED_NAME_BYTES);
         let mut left = bytes_max;
         for entry in self.entries_of(outer).chain(self.entries_of(inner)) {
-            left = left.checked_sub(bytes(entry)).ok_or(Refusal::TooManyLinks)?;
+            left = left.checked_sub(bytes(entry)).ok_or(Refusal::TOO_MUCH_WORK)?;
         }
         Ok(())
     }

@@ -54,7 +54,7 @@ impl MergePlan {
     }
 
     fn spend(&mut self, work: usize) -> Result<(), Refusal> {
-        self.work_left = self.work_left.checked_sub(work).ok_or(Refusal::TooManyLinks)?;
+        self.work_left = self.work_left.checked_sub(work).ok_or(Refusal::TOO_MUCH_WORK)?;
         Ok(())
     }
 
@@ -70,7 +70,7 @@ impl MergePlan {
 }
 
 impl State {
-    /// `TooManyLinks`: it is too much for one entry.
+    /// Refused with `TOO_MUCH_WORK` if the merge does not fit into one entry.
     pub(crate) fn plan_merge(
         &self,
         (outer, name): (Ino, &Name),

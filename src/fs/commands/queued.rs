@@ -20,7 +20,7 @@ impl State {
     pub(super) fn apply_queued(&mut self, entry: &Entry, Queued { number, step }: &Queued) -> Outcome {
         let first = Queue { next: Some(*number), numbers: 0..0, clock: entry.clock };
         let mut queue = self.delegations.queues.get(&entry.session).cloned().unwrap_or(first);
-        let next = queue.next.ok_or(Refusal::Invalid)?;
+        let next = queue.next.ok_or(Refusal::BROKEN_QUEUE)?;
         if *number < next {
             return Ok(Reply::Done);
         }
@@ -49,7 +49,7 @@ impl State {
         self.delegations.queues.insert(entry.session, queue);
         if !may_continue {
             self.put_delegation(entry.session, None);
-            return Err(Refusal::Invalid);
+            return Err(Refusal::BROKEN_QUEUE);
         }
         Ok(Reply::Done)
     }

@@ -119,3 +119,12 @@ pub enum Refusal {
     #[error("the session has ended before the request")]
     SessionEndedBefore,
 }
+
+/// Causes that are encoded as another variant, because released nodes and clients cannot decode a new one. A caller
+/// tells the cause by the command that it has sent, and must not show the variant's message.
+impl Refusal {
+    /// An exchange or a merge of directories would take too long for one entry.
+    pub const TOO_MUCH_WORK: Refusal = Refusal::TooManyLinks;
+    /// This or an earlier entry of a write-behind queue had a [`Defect`](crate::Defect), so the queue cannot continue.
+    pub const BROKEN_QUEUE: Refusal = Refusal::Invalid;
+}

@@ -60,7 +60,7 @@ fn an_exchange_of_too_many_names_is_refused() {
         let name = Name::new(format!("{number:0>255}").as_bytes()).unwrap();
         fs.run_unchecked(Command::Make { parent: inner, name, node: NewNode::File, mode: 0, umask: 0 }).unwrap();
     }
-    assert_eq!(exchange(&mut fs, Ino::ROOT, "inner", inner), Err(Refusal::TooManyLinks));
+    assert_eq!(exchange(&mut fs, Ino::ROOT, "inner", inner), Err(Refusal::TOO_MUCH_WORK));
 }
 
 #[test]
@@ -120,5 +120,5 @@ fn a_merge_takes_the_documented_number_of_changes_and_refuses_many_more() {
         fs.state.plan_merge((Ino::ROOT, &name(".new")), hidden, false).map(drop)
     };
     assert_eq!(plan_with(0..100_000), Ok(()));
-    assert_eq!(plan_with(100_000..120_000), Err(Refusal::TooManyLinks));
+    assert_eq!(plan_with(100_000..120_000), Err(Refusal::TOO_MUCH_WORK));
 }
