@@ -5,6 +5,7 @@ use flate2::write::GzEncoder;
 use lzma_rust2::{XzOptions, XzReader, XzWriter};
 use std::io::{self, BufRead, BufReader, Cursor, Read, Write};
 use std::path::Path;
+use zstd::zstd_safe::zstd_sys::ZSTD_ErrorCode::ZSTD_error_frameParameter_windowTooLarge;
 
 /// The default of xz(1), 6, is several times slower, for a few percent.
 const XZ_PRESET: u32 = 3;
@@ -119,6 +120,14 @@ pub fn decoded(mut input: Box<dyn Read + Send>) -> io::Result<Box<dyn Read + Sen
         [0xfd, b'7', b'z', b'X', b'Z', 0] => buffered(XzReader::new_mem_limit(input, true, XZ_MEMORY_KIB_MAX)),
         _ => Box::new(input),
     })
+}
+
+/// Whether a decoder has failed for lack of memory, or at its limit of memory.
+pub fn needs_too_much_memory(error: &io::Error) -> bool {
+    match error.get_ref().and_then(|inner| inner.downcast_ref::<zstd::Error>()) {
+        Some(of_zstd) => of_zstd.is(ZSTD_error_frameParameter_windowTooLarge),
+        None => error.kind() == io::ErrorKind::OutOfMemory,
+    }
 }
 
 /// Decodes one compressed stream after the other. Zeros may follow each: bsdtar pads what it writes into a pipe.

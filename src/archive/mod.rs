@@ -18,13 +18,14 @@
 //! | `types` | what an archive contains |
 //! | `header`, `record`, `acl`, `compression` | a header block, the records of extended headers, access lists as text, compressed files |
 //! | `writer` | writes a backup |
-//! | `member`, `reader` | the meaning of the headers of one member; reads and verifies a whole archive |
+//! | `member`, `error`, `reader` | the meaning of the headers of one member; why reading fails; reads and verifies a whole archive |
 //!
 //! Decision: no library. The crate `tar` splits records at newlines, which breaks binary attributes, and lacks the
 //! sparse format 1.0.
 
 mod acl;
 mod compression;
+mod error;
 mod header;
 mod member;
 mod reader;

@@ -2,19 +2,20 @@
 
 use super::acl::Ids;
 use super::compression;
+use super::error::ReadError::{self, Truncated};
 use super::header::{self, BLOCK_BYTES, Header, before_nul};
 use super::member::{Headers, Map};
 use super::record::{self, Record, number};
-use super::types::{DAMAGED, END, End, FORMAT, Kind, Member, Result, START, Segment, Start};
+use super::types::{DAMAGED, END, End, FORMAT, Kind, Member, START, Segment, Start};
 use bytes::Bytes;
 use keelfs_base::limits::BODY_BYTES_MAX;
-use keelfs_base::text::plain;
 use keelfs_base::text::printable;
 use std::collections::{BTreeMap, VecDeque};
-use std::io::{ErrorKind, Read};
+use std::io::Read;
 use xxhash_rust::xxh3::Xxh3;
 
-const TRUNCATED: &str = "it is truncated: its end is missing";
+type Result<T, E = ReadError> = std::result::Result<T, E>;
+
 const UNENDED: &str = "it has no end mark, so it may be truncated";
 const REPACK: &str = "if tar extracts it to a DIR, use `tar -c -C DIR . | keelfs restore - PATH`";
 const TRAILING: &str = "more data follows its end; restore one archive at a time, and name increments with --then";
@@ -58,8 +59,12 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub fn open(input: Box<dyn Read + Send>) -> Result<Reader> {
-        let input = compression::decoded(input).map_err(|error| reason(&error))?;
+    pub fn open(input: Box<dyn Read + Send>) -> Result<Reader, String> {
+        Reader::read_start(input).map_err(|why| why.to_string())
+    }
+
+    fn read_start(input: Box<dyn Read + Send>) -> Result<Reader> {
+        let input = compression::decoded(input)?;
         let (hash, globals, ids, parts, data) = Default::default();
         let mut reader = Reader {
             input,
@@ -86,15 +91,15 @@ impl Reader {
         reader.start = comment(&records, START)?;
         match reader.start {
             Some(Start { format, .. }) if format > FORMAT => {
-                Err(format!("its format {format} is newer than this program, which reads {FORMAT}: upgrade it"))
+                Err(format!("its format {format} is newer than this program, which reads {FORMAT}: upgrade it").into())
             }
             _ => Ok(reader),
         }
     }
 
     /// `None`: the archive has ended, and was intact.
-    pub fn next_item(&mut self) -> Result<Option<Item>> {
-        self.item().map_err(|why| if self.start.is_some() { why } else { format!("{why}; {REPACK}") })
+    pub fn next_item(&mut self) -> Result<Option<Item>, String> {
+        self.item().map_err(|why| if self.start.is_some() { why.to_string() } else { format!("{why}; {REPACK}") })
     }
 
     fn item(&mut self) -> Result<Option<Item>> {
@@ -109,7 +114,7 @@ impl Reader {
                 return if is_between { self.end(header).map(|()| None) } else { Err(DAMAGED.into()) };
             }
             if !header.is_intact() {
-                return Err(format!("{DAMAGED}: there is no header at byte {}", self.bytes - BLOCK_BYTES as u64));
+                return Err(format!("{DAMAGED}: there is no header at byte {}", self.bytes - BLOCK_BYTES as u64).into());
             }
             self.hash.update(&header.0);
             match header.flag() {
@@ -255,12 +260,12 @@ impl Reader {
             } else if is_verified {
                 return Err(self.trailing(&block));
             } else {
-                self.verify(&Header(block.as_slice().try_into().map_err(|_| TRUNCATED)?))?;
+                self.verify(&Header(block.as_slice().try_into().map_err(|_| Truncated)?))?;
                 is_verified = true;
             }
             block = self.read(BLOCK_BYTES as u64)?;
         }
-        if is_verified { Ok(()) } else { Err(TRUNCATED.into()) }
+        if is_verified { Ok(()) } else { Err(Truncated) }
     }
 
     /// Everything before this header counts for the checksum.
@@ -271,12 +276,12 @@ impl Reader {
         }
         match comment::<End>(&self.extended(header)?, END)? {
             Some(end) if end == expected => Ok(()),
-            _ => Err(format!("{DAMAGED}: its checksum is wrong")),
+            _ => Err(format!("{DAMAGED}: its checksum is wrong").into()),
         }
     }
 
     /// Why this block must not follow the end.
-    fn trailing(&mut self, block: &[u8]) -> String {
+    fn trailing(&mut self, block: &[u8]) -> ReadError {
         let header = block.try_into().map(Header).ok().filter(|header| header.is_intact() && header.flag() == b'g');
         let is_end = header
             .is_some_and(|header| self.extended(&header).and_then(|records| self.keep_globals(&records)).is_err());
@@ -294,7 +299,7 @@ impl Reader {
             self.is_increment() && data.split(|byte| *byte == b' ').nth(1).is_some_and(|key| key.starts_with(LISTING));
         let limit = if is_listing { LISTING_BYTES_MAX } else { RECORDS_BYTES_MAX };
         if size > limit {
-            return Err(format!("an extended header has {size} bytes, and the limit is {limit}"));
+            return Err(format!("an extended header has {size} bytes, and the limit is {limit}").into());
         }
         data.append(&mut self.take(size - data.len() as u64)?);
         self.skip_padding()?;
@@ -304,15 +309,15 @@ impl Reader {
     /// Some programs write no end. That cannot be told from a pipe whose writer has failed between two members.
     fn header(&mut self) -> Result<Header> {
         let before = self.bytes;
-        let block = self.block();
-        block.map_err(|why| {
-            if self.start.is_none() && self.bytes == before && why == TRUNCATED { UNENDED.into() } else { why }
-        })
+        match self.block() {
+            Err(Truncated) if self.start.is_none() && self.bytes == before => Err(UNENDED.into()),
+            block => block,
+        }
     }
 
     /// The caller adds it to the checksum.
     fn block(&mut self) -> Result<Header> {
-        Ok(Header(self.read(BLOCK_BYTES as u64)?.try_into().map_err(|_| TRUNCATED)?))
+        Ok(Header(self.read(BLOCK_BYTES as u64)?.try_into().map_err(|_| Truncated)?))
     }
 
     fn skip(&mut self, mut length: u64) -> Result<()> {
@@ -330,13 +335,13 @@ impl Reader {
     fn take(&mut self, length: u64) -> Result<Vec<u8>> {
         let bytes = self.read(length)?;
         self.hash.update(&bytes);
-        if bytes.len() as u64 == length { Ok(bytes) } else { Err(TRUNCATED.into()) }
+        if bytes.len() as u64 == length { Ok(bytes) } else { Err(Truncated) }
     }
 
     /// Fewer bytes only at the end of the input. Memory grows only with what is really there.
     fn read(&mut self, length: u64) -> Result<Vec<u8>> {
         let mut bytes = Vec::with_capacity(length.min(BODY_BYTES_MAX as u64) as usize);
-        self.input.by_ref().take(length).read_to_end(&mut bytes).map_err(|error| reason(&error))?;
+        self.input.by_ref().take(length).read_to_end(&mut bytes)?;
         self.bytes += bytes.len() as u64;
         Ok(bytes)
     }
@@ -357,24 +362,15 @@ fn not_an_archive(first: &[u8]) -> String {
     }
 }
 
-fn of_member(name: &[u8], why: String) -> String {
-    if why == TRUNCATED { why } else { format!("{}: {why}", printable(&name[..name.len().min(SHOWN_BYTES_MAX)])) }
-}
-
-fn too_many_pieces() -> String {
-    format!("it has more than {PIECES_MAX} holes")
-}
-
-fn reason(error: &std::io::Error) -> String {
-    match error.kind() {
-        ErrorKind::UnexpectedEof => TRUNCATED.into(),
-        _ if error.raw_os_error().is_some() => plain(error),
-        // From the decompression.
-        _ if error.kind() == ErrorKind::OutOfMemory || error.to_string().contains("memory") => {
-            format!("its decompression needs too much memory ({}); decompress it first", plain(error))
-        }
-        _ => format!("{DAMAGED} or truncated: {}", plain(error)),
+fn of_member(name: &[u8], error: ReadError) -> ReadError {
+    match error {
+        Truncated => Truncated,
+        ReadError::Other(why) => format!("{}: {why}", printable(&name[..name.len().min(SHOWN_BYTES_MAX)])).into(),
     }
+}
+
+fn too_many_pieces() -> ReadError {
+    format!("it has more than {PIECES_MAX} holes").into()
 }
 
 /// The value in a comment that begins with this mark.

@@ -48,6 +48,14 @@ fn a_huge_header_is_refused_before_it_is_read() {
 }
 
 #[test]
+fn a_huge_window_of_zstd_is_not_called_damage() {
+    // The magic number, no flags, and a window of 2^41 bytes.
+    let frame = [0x28, 0xb5, 0x2f, 0xfd, 0, 0xf8, 1, 0, 0];
+    let refused = read(Cursor::new(frame)).unwrap_err();
+    assert!(refused.starts_with("its decompression needs too much memory"), "{refused}");
+}
+
+#[test]
 fn a_size_that_no_file_can_have_is_refused() {
     let start = Start {
         format: FORMAT,
