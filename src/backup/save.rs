@@ -83,7 +83,7 @@ struct Level {
 }
 
 /// What was read ahead of a file.
-struct Found {
+struct Prefetched {
     entry: DirectoryEntry,
     details: Details,
     target: Bytes,
@@ -195,7 +195,7 @@ impl Walk<'_, '_> {
         Ok(())
     }
 
-    async fn file(&mut self, path: Vec<u8>, found: Found) -> Result<(), Error> {
+    async fn file(&mut self, path: Vec<u8>, found: Prefetched) -> Result<(), Error> {
         let attributes = found.entry.attributes;
         if let Some(remains) = &found.remains {
             return self.damaged_file(path, &found, remains).await;
@@ -234,7 +234,7 @@ impl Walk<'_, '_> {
     }
 
     /// Write the intact parts of a file, with holes between them.
-    async fn damaged_file(&mut self, path: Vec<u8>, found: &Found, remains: &[Segment]) -> Result<(), Error> {
+    async fn damaged_file(&mut self, path: Vec<u8>, found: &Prefetched, remains: &[Segment]) -> Result<(), Error> {
         let DirectoryEntry { name, attributes, .. } = &found.entry;
         self.omitted.damaged.push(self.top.join(&path));
         if remains.is_empty() || name.as_bytes().len() + DAMAGED_SUFFIX.len() > NAME_BYTES_MAX {
@@ -306,7 +306,7 @@ pub(super) async fn in_task<T: Send + 'static>(read: impl Future<Output = T> + S
 }
 
 /// Read ahead what is needed to write this entry.
-async fn find(source: Source, entry: DirectoryEntry) -> (DirectoryEntry, Result<Found, Failure>) {
+async fn find(source: Source, entry: DirectoryEntry) -> (DirectoryEntry, Result<Prefetched, Failure>) {
     let found = async {
         let Attributes { ino, kind, size, allocated, .. } = entry.attributes;
         let target = match kind {
@@ -322,7 +322,7 @@ async fn find(source: Source, entry: DirectoryEntry) -> (DirectoryEntry, Result<
             }
             _ => None,
         };
-        Ok(Found { entry: entry.clone(), details: source.ask(ask::details(ino)).await?, target, content, remains })
+        Ok(Prefetched { entry: entry.clone(), details: source.ask(ask::details(ino)).await?, target, content, remains })
     };
     let found = found.await;
     (entry, found)

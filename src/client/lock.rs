@@ -88,7 +88,7 @@ pub struct Lock {
     holder: Arc<LockSession>,
     ino: Ino,
     token: u64,
-    _keeper: Keeper,
+    _renewer: Renewer,
     /// Without a name, the file must still keep its waiters waiting.
     _in_use: InUse,
     _checking: AbortOnDropHandle<()>,
@@ -108,12 +108,12 @@ struct LockSession {
 
 /// Renews a session, and ends it when it is dropped. The holder itself lives on until the aborted task is gone, which
 /// may be after [`Client::close`].
-struct Keeper {
+struct Renewer {
     client: Client,
     _renewing: AbortOnDropHandle<()>,
 }
 
-impl Drop for Keeper {
+impl Drop for Renewer {
     fn drop(&mut self) {
         let volume = self.client.volume.clone();
         self.client.release(async move { volume.close().await });
@@ -187,7 +187,7 @@ impl Client {
         let holder =
             Arc::new(LockSession { sender: client.sender().await?, client, ttl, deadline, displaced, published });
         let _renewing = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_renewing()));
-        let _keeper = Keeper { client: holder.client.clone(), _renewing };
+        let _renewer = Renewer { client: holder.client.clone(), _renewing };
         holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
         let file = if is_of_root { Some(Ino::ROOT) } else { holder.client.lock_file(path).await? };
         let Some(ino) = file else { return Ok(None) };
@@ -215,7 +215,7 @@ impl Client {
         // A new file has had no exclusive lock, but its version is above the tokens of the file before it.
         let token = if is_shared { generation.max(file.version.0) } else { generation };
         let _checking = AbortOnDropHandle::new(tokio::spawn(holder.clone().keep_checking(path.clone(), ino)));
-        Ok(Some(Lock { holder, ino, token, _keeper, _in_use, _checking }))
+        Ok(Some(Lock { holder, ino, token, _renewer, _in_use, _checking }))
     }
 
     /// The file at a path, or a new one. `None`: somebody else is creating or removing it.

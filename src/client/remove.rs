@@ -14,7 +14,7 @@ use std::path::Path;
 const AT_ONCE: usize = 128;
 
 /// A name that is to be removed.
-struct Task {
+struct Removal {
     parent: Ino,
     name: Name,
     ino: Ino,
@@ -23,9 +23,9 @@ struct Task {
     listing: Option<u64>,
 }
 
-impl Task {
-    fn new(parent: Ino, DirectoryEntry { name, attributes, .. }: DirectoryEntry, listing: Option<u64>) -> Task {
-        Task { parent, name, ino: attributes.ino, kind: attributes.kind, listing }
+impl Removal {
+    fn new(parent: Ino, DirectoryEntry { name, attributes, .. }: DirectoryEntry, listing: Option<u64>) -> Removal {
+        Removal { parent, name, ino: attributes.ino, kind: attributes.kind, listing }
     }
 }
 
@@ -63,22 +63,22 @@ impl Client {
 ///
 /// Not recursive: each reply would pass through one future for each level of the tree.
 pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) -> Result<(), Failure> {
-    let (mut waiting, mut running) = (vec![Task::new(parent, entry.clone(), None)], FuturesUnordered::new());
+    let (mut waiting, mut running) = (vec![Removal::new(parent, entry.clone(), None)], FuturesUnordered::new());
     // By listing: the directory, which is tried again afterwards, and how many of the listed entries are left.
-    let (mut listed, mut listings) = (HashMap::<u64, (Task, usize)>::new(), 0);
+    let (mut listed, mut listings) = (HashMap::<u64, (Removal, usize)>::new(), 0);
     loop {
         while running.len() < AT_ONCE
-            && let Some(task) = waiting.pop()
+            && let Some(removal) = waiting.pop()
         {
-            running.push(async move { remove(client, &task).await.map(|entries| (task, entries)) });
+            running.push(async move { remove(client, &removal).await.map(|entries| (removal, entries)) });
         }
-        let Some((task, entries)) = running.next().await.transpose()? else { return Ok(()) };
+        let Some((removal, entries)) = running.next().await.transpose()? else { return Ok(()) };
         if !entries.is_empty() {
             listings += 1;
-            let (directory, count) = (task.ino, entries.len());
-            waiting.extend(entries.into_iter().rev().map(|entry| Task::new(directory, entry, Some(listings))));
-            listed.insert(listings, (task, count));
-        } else if let Some(listing) = task.listing
+            let (directory, count) = (removal.ino, entries.len());
+            waiting.extend(entries.into_iter().rev().map(|entry| Removal::new(directory, entry, Some(listings))));
+            listed.insert(listings, (removal, count));
+        } else if let Some(listing) = removal.listing
             && let Some((directory, left)) = listed.remove(&listing)
         {
             match left {
@@ -90,19 +90,19 @@ pub async fn remove_entry(client: &Client, parent: Ino, entry: &DirectoryEntry) 
 }
 
 /// Remove a name. Of a directory that is not empty, returns some entries instead.
-async fn remove(client: &Client, task: &Task) -> Result<Vec<DirectoryEntry>, Failure> {
-    let (parent, expected) = (task.parent, Some(task.ino));
-    if task.kind != FileKind::Directory {
-        let command = Command::Unlink { parent, name: task.name.clone(), expected };
+async fn remove(client: &Client, removal: &Removal) -> Result<Vec<DirectoryEntry>, Failure> {
+    let (parent, expected) = (removal.parent, Some(removal.ino));
+    if removal.kind != FileKind::Directory {
+        let command = Command::Unlink { parent, name: removal.name.clone(), expected };
         return ignore_missing(client.run(command).await).map(|()| Vec::new());
     }
     loop {
-        match client.next_page(&mut Pages::of(task.ino)).await {
+        match client.next_page(&mut Pages::of(removal.ino)).await {
             Ok(Some(entries)) => return Ok(entries),
             Ok(None) | Err(Failure::Refused(Refusal::NoSuchInode)) => {}
             Err(failure) => return Err(failure),
         }
-        let command = Command::RemoveDirectory { parent, name: task.name.clone(), expected };
+        let command = Command::RemoveDirectory { parent, name: removal.name.clone(), expected };
         match client.run(command).await {
             Err(Failure::Refused(Refusal::NotEmpty)) => {}
             removed => return ignore_missing(removed).map(|()| Vec::new()),

@@ -64,7 +64,7 @@ impl WriteOptions {
 }
 
 /// The file to replace or create.
-struct Destination {
+struct WriteTarget {
     location: Location,
     expected: Expected,
     expiry: ExpiryChange,
@@ -75,7 +75,7 @@ struct Destination {
 type Stream<'a> = &'a mut (dyn AsyncRead + Unpin + Send);
 
 /// Where the new content comes from.
-enum Source<'a> {
+enum NewContent<'a> {
     /// These bytes, which are all if they fit into one command.
     Read { first: Bytes, rest: Stream<'a> },
     /// Another file in the tree.
@@ -139,14 +139,14 @@ impl Client {
     async fn write_stream(&self, path: &Path, rest: Stream<'_>, options: WriteOptions) -> Result<Metadata> {
         let write = |path| async move {
             let first = next(rest, PUT_BYTES_MAX + 1).await?;
-            self.put(&path, Source::Read { first, rest }, options).await
+            self.put(&path, NewContent::Read { first, rest }, options).await
         };
         TreePath::with(path, options.action(), write).await
     }
 
     /// Write at most [`PUT_BYTES_MAX`], without copying them.
     pub(crate) async fn write_small(&self, path: &TreePath, first: Bytes, options: WriteOptions) -> Result<Metadata> {
-        self.put(path, Source::Read { first, rest: &mut tokio::io::empty() }, options).await
+        self.put(path, NewContent::Read { first, rest: &mut tokio::io::empty() }, options).await
     }
 
     /// [Write](Client::write) a file with one version of another file in the tree. Above 64 KiB, both files share their
@@ -163,7 +163,7 @@ impl Client {
             let put = |to| async move {
                 match small {
                     Some(bytes) => self.write_small(&to, bytes, options).await,
-                    None => self.put(&to, Source::Shared(ino), options).await,
+                    None => self.put(&to, NewContent::Shared(ino), options).await,
                 }
             };
             let copied = TreePath::with(to, options.action(), put).await;
@@ -192,12 +192,12 @@ impl Client {
         Ok((file.ino, None))
     }
 
-    async fn put(&self, path: &TreePath, source: Source<'_>, options: WriteOptions) -> Result<Metadata> {
+    async fn put(&self, path: &TreePath, source: NewContent<'_>, options: WriteOptions) -> Result<Metadata> {
         let (expiry, mode) = (expiry(options.ttl)?, options.mode.unwrap_or(MODE));
         let expected = options.version.map_or(Expected::Anything, |version| Expected::Version(LogIndex(version)));
-        let to = Destination { location: self.locate(path).await?, expected, expiry, mode };
+        let to = WriteTarget { location: self.locate(path).await?, expected, expiry, mode };
         let written = match source {
-            Source::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
+            NewContent::Read { first, .. } if first.len() <= PUT_BYTES_MAX => {
                 self.put_at_once(to, first).await.map_err(Error::from)
             }
             source => Box::pin(replace_by(self, &to, source)).await,
@@ -212,8 +212,8 @@ impl Client {
         }
     }
 
-    async fn put_at_once(&self, to: Destination, content: Bytes) -> Result<Attributes, Failure> {
-        let Destination { location, expected, expiry, mode } = to;
+    async fn put_at_once(&self, to: WriteTarget, content: Bytes) -> Result<Attributes, Failure> {
+        let WriteTarget { location, expected, expiry, mode } = to;
         let mut _place = None;
         if let Expected::Version(version @ LogIndex(1..)) = expected
             && _place.insert(self.queues.take(&location).await).has_followed
@@ -253,7 +253,7 @@ async fn next(stream: Stream<'_>, limit: usize) -> Result<Bytes> {
 }
 
 /// Write a hidden file, and put it in place of the destination.
-async fn replace_by(client: &Client, to: &Destination, source: Source<'_>) -> Result<Attributes> {
+async fn replace_by(client: &Client, to: &WriteTarget, source: NewContent<'_>) -> Result<Attributes> {
     let (parent, hidden) = (to.location.parent, hidden_name()?);
     // Check before the upload whether the destination can be replaced.
     let replaced = replaced(client, to).await?;
@@ -264,8 +264,8 @@ async fn replace_by(client: &Client, to: &Destination, source: Source<'_>) -> Re
     let Attributes { ino, .. } = client.execute(make, Bytes::new()).await?;
     let result = async {
         match source {
-            Source::Read { first, rest } => upload(client, ino, first, rest).await?,
-            Source::Shared(from) => share(client, ino, from).await?,
+            NewContent::Read { first, rest } => upload(client, ino, first, rest).await?,
+            NewContent::Shared(from) => share(client, ino, from).await?,
         }
         let (source, name) = ((hidden.clone(), ino), to.location.name.clone());
         let put = Command::PutFile { parent, source, name, expected: to.expected, expiry: to.expiry, mode: to.mode };
@@ -336,7 +336,7 @@ async fn upload(client: &Client, ino: Ino, first: Bytes, rest: Stream<'_>) -> Re
 /// the start.
 async fn replace(
     client: &Client,
-    to: &Destination,
+    to: &WriteTarget,
     before: Option<Attributes>,
     (hidden, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
@@ -364,7 +364,7 @@ async fn replace(
 
 async fn rename(
     client: &Client,
-    to: &Destination,
+    to: &WriteTarget,
     seen: Option<Attributes>,
     (from, ino): (Location, Ino),
 ) -> Result<Attributes, Failure> {
@@ -380,7 +380,7 @@ async fn rename(
 }
 
 /// The file that has the destination's name. Other kinds are refused, as by [`Command::Put`].
-async fn replaced(client: &Client, to: &Destination) -> Result<Option<Attributes>, Failure> {
+async fn replaced(client: &Client, to: &WriteTarget) -> Result<Option<Attributes>, Failure> {
     // Not by its path: the directory may have been renamed.
     match client.ask(ask::lookup(to.location.parent, to.location.name.clone())).await {
         Ok(file) if file.kind == FileKind::Directory => Err(Refusal::IsDirectory.into()),

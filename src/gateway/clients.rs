@@ -39,7 +39,7 @@ impl IdleTimer {
     }
 }
 
-struct Client {
+struct Slot {
     idle: IdleTimer,
     stop: CancellationToken,
 }
@@ -48,7 +48,7 @@ pub struct Clients {
     max: usize,
     tasks: JoinSet<()>,
     /// The clients of `tasks`.
-    connected: HashMap<Id, Client>,
+    connected: HashMap<Id, Slot>,
 }
 
 impl Clients {
@@ -61,9 +61,9 @@ impl Clients {
     where
         F: Future<Output = ()> + Send + 'static,
     {
-        let client = Client { idle: IdleTimer::default(), stop: stop.child_token() };
-        let task = self.tasks.spawn(connection(client.idle.clone(), client.stop.clone()));
-        self.connected.insert(task.id(), client);
+        let slot = Slot { idle: IdleTimer::default(), stop: stop.child_token() };
+        let task = self.tasks.spawn(connection(slot.idle.clone(), slot.stop.clone()));
+        self.connected.insert(task.id(), slot);
     }
 
     /// Whether there is space for one more client. If necessary, the client that has been idle longest is disconnected.
@@ -74,8 +74,8 @@ impl Clients {
         if self.tasks.len() < self.max {
             return true;
         }
-        let Some(client) = self.longest_idle(Instant::now()) else { return false };
-        client.stop.cancel();
+        let Some(slot) = self.longest_idle(Instant::now()) else { return false };
+        slot.stop.cancel();
         match timeout(END_TIME, self.tasks.join_next_with_id()).await {
             Ok(Some(ended)) => self.remove(ended),
             _ => return false,
@@ -83,9 +83,9 @@ impl Clients {
         true
     }
 
-    fn longest_idle(&self, now: Instant) -> Option<&Client> {
-        let idle = self.connected.values().filter_map(|client| Some((client.idle.long_idle_since(now)?, client)));
-        idle.min_by_key(|(since, _)| *since).map(|(_, client)| client)
+    fn longest_idle(&self, now: Instant) -> Option<&Slot> {
+        let idle = self.connected.values().filter_map(|slot| Some((slot.idle.long_idle_since(now)?, slot)));
+        idle.min_by_key(|(since, _)| *since).map(|(_, slot)| slot)
     }
 
     fn remove(&mut self, ended: Result<(Id, ()), JoinError>) {
@@ -113,12 +113,12 @@ mod tests {
         for _ in 0..10 {
             assert!(clients.admit_one().await);
             clients.add(&stop, |idle, stop| {
-                added.push(Client { idle, stop: stop.clone() });
+                added.push(Slot { idle, stop: stop.clone() });
                 async move { stop.cancelled().await }
             });
         }
         let disconnected =
-            || added.iter().enumerate().filter(|(_, client)| client.stop.is_cancelled()).map(|(number, _)| number);
+            || added.iter().enumerate().filter(|(_, slot)| slot.stop.is_cancelled()).map(|(number, _)| number);
         assert!(!clients.admit_one().await, "all of them are being served");
         added[7].idle.start();
         tokio::time::advance(Duration::from_secs(1)).await;

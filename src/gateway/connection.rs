@@ -4,8 +4,8 @@
 
 use super::budget::{Budget, Permit};
 use super::clients::IdleTimer;
-use super::operations::{self, Contents};
-use super::parser::{Event, Parser, Request};
+use super::operations::{self, Download};
+use super::parser::{Parsed, Parser, Request};
 use super::responses::Response;
 use crate::client::Client;
 use crate::limits::{CS733_IDLE_SECONDS_MAX, CS733_TRANSFER_SECONDS_MAX};
@@ -61,9 +61,9 @@ impl Connection {
                 let _permit = self.permit.take();
                 match event {
                     // Boxed, so that an idle connection does not hold the memory of this future.
-                    Event::Request(request) => Box::pin(self.execute(request)).await?,
-                    Event::Malformed => self.respond(Response::Malformed).await?,
-                    Event::OutOfSync => {
+                    Parsed::Request(request) => Box::pin(self.execute(request)).await?,
+                    Parsed::Malformed => self.respond(Response::Malformed).await?,
+                    Parsed::OutOfSync => {
                         self.respond(Response::Malformed).await?;
                         return Box::pin(self.close()).await;
                     }
@@ -140,7 +140,7 @@ impl Connection {
     /// Send the version that the first line names. Each piece after the first is checked to be of this version. If the
     /// file has changed, the connection is closed: the client gets fewer bytes than announced, but never bytes of
     /// another version.
-    async fn send_contents(&mut self, mut contents: Contents) -> io::Result<()> {
+    async fn send_contents(&mut self, mut contents: Download) -> io::Result<()> {
         contents.first_line().append_to(&mut self.out);
         while let Some(piece) = contents.reader.chunk().await? {
             if piece.len() < BATCH_BYTES {

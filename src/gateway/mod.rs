@@ -62,7 +62,7 @@ pub fn fuzz_requests<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> usize {
         parser.push(piece);
         while let Some(event) = parser.next_event() {
             events += 1;
-            if matches!(event, parser::Event::OutOfSync) {
+            if matches!(event, parser::Parsed::OutOfSync) {
                 return events;
             }
         }

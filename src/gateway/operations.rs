@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// One version of a file.
 #[derive(Debug)]
-pub struct Contents {
+pub struct Download {
     /// Each of its chunks has at most [`BODY_BYTES_MAX`] bytes.
     pub reader: Reader,
     seconds_left: u64,
@@ -22,7 +22,7 @@ pub struct Contents {
     _permit: Permit,
 }
 
-impl Contents {
+impl Download {
     pub fn first_line(&self) -> Response {
         let (version, bytes) = (LogIndex(self.reader.version()), self.reader.size());
         Response::Contents { version, bytes, seconds_left: self.seconds_left }
@@ -53,7 +53,7 @@ pub async fn delete(client: &Client, name: Name) -> Response {
 }
 
 /// Find a file and read its first chunk.
-pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Contents> {
+pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Download> {
     let (path, deadline) = (path(name), client.deadline());
     while Instant::now() < deadline {
         let file = client.resolve(&path).await?;
@@ -70,11 +70,11 @@ pub async fn open(client: &Client, budget: &Budget, name: &Name) -> Result<Conte
     Err(Error::new(ErrorKind::Changed, "it changed during each attempt to read it"))
 }
 
-async fn contents_of(client: &Client, budget: &Budget, path: &TreePath, file: &Attributes) -> Result<Contents> {
+async fn contents_of(client: &Client, budget: &Budget, path: &TreePath, file: &Attributes) -> Result<Download> {
     let seconds_left = client.seconds_left(file.ino).await?.unwrap_or(0);
     let length = file.size.min(BODY_BYTES_MAX as u64) as usize;
     let permit = budget.take(length).await;
-    Ok(Contents { reader: client.open_inode(path, file.ino, length as u32).await?, seconds_left, _permit: permit })
+    Ok(Download { reader: client.open_inode(path, file.ino, length as u32).await?, seconds_left, _permit: permit })
 }
 
 fn path(name: &Name) -> TreePath {

@@ -32,7 +32,7 @@ pub enum Request {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum Parsed {
     Request(Request),
     /// A malformed request whose end is known: send an error response and continue.
     Malformed,
@@ -46,12 +46,12 @@ pub enum Event {
 #[derive(Default)]
 pub struct Parser {
     buffer: BytesMut,
-    state: State,
+    state: Expecting,
 }
 
 /// What `buffer` begins with.
 #[derive(Default)]
-enum State {
+enum Expecting {
     #[default]
     Line,
     Content {
@@ -69,7 +69,7 @@ struct Head {
 }
 
 /// A parsed first line.
-enum Line {
+enum FirstLine {
     Complete(Request),
     Malformed,
     /// Content of `length` bytes follows. `head` is `None` if the request is malformed.
@@ -82,13 +82,13 @@ enum Line {
 
 impl Parser {
     pub fn push(&mut self, bytes: &[u8]) {
-        if !matches!(self.state, State::OutOfSync) {
+        if !matches!(self.state, Expecting::OutOfSync) {
             self.buffer.extend_from_slice(bytes);
         }
     }
 
     /// The next complete or malformed request; `None`: more bytes are needed.
-    pub fn next_event(&mut self) -> Option<Event> {
+    pub fn next_event(&mut self) -> Option<Parsed> {
         let event = self.take_event();
         if self.buffer.is_empty() {
             // Hold no memory between requests.
@@ -97,19 +97,19 @@ impl Parser {
         event
     }
 
-    fn take_event(&mut self) -> Option<Event> {
+    fn take_event(&mut self) -> Option<Parsed> {
         loop {
             match &self.state {
-                State::Line => {
+                Expecting::Line => {
                     if let Some(event) = self.take_line()? {
                         return Some(event);
                     }
                 }
-                State::Content { length, .. } => {
+                Expecting::Content { length, .. } => {
                     let length = *length;
                     return self.take_content(length);
                 }
-                State::OutOfSync => return Some(Event::OutOfSync),
+                Expecting::OutOfSync => return Some(Parsed::OutOfSync),
             }
         }
     }
@@ -117,7 +117,7 @@ impl Parser {
     /// The buffer for the next bytes. It is limited, so that a read does not go beyond content that is awaited.
     pub fn space(&mut self) -> Limit<&mut BytesMut> {
         let bytes = match self.state {
-            State::Content { length, .. } => (length + 2).saturating_sub(self.buffer.len()).max(1),
+            Expecting::Content { length, .. } => (length + 2).saturating_sub(self.buffer.len()).max(1),
             _ => PIECE_BYTES,
         };
         self.buffer.reserve(bytes);
@@ -127,40 +127,40 @@ impl Parser {
     /// Length of the content that is awaited; 0: none is.
     pub fn awaited(&self) -> usize {
         match self.state {
-            State::Content { length, .. } => length,
+            Expecting::Content { length, .. } => length,
             _ => 0,
         }
     }
 
     /// Whether a request has begun and is not complete.
     pub fn is_within_request(&self) -> bool {
-        !self.buffer.is_empty() || matches!(self.state, State::Content { .. })
+        !self.buffer.is_empty() || matches!(self.state, Expecting::Content { .. })
     }
 
     /// `None`: the line is incomplete. `Some(None)`: content follows.
-    fn take_line(&mut self) -> Option<Option<Event>> {
+    fn take_line(&mut self) -> Option<Option<Parsed>> {
         let line = match line_end(&self.buffer) {
             Some(Ok(end)) => {
                 let line = self.buffer.split_to(end);
                 self.buffer.advance(2);
                 parse_line(&line)
             }
-            Some(Err(NoEnd)) => Line::OutOfSync,
+            Some(Err(NoEnd)) => FirstLine::OutOfSync,
             None if may_begin_a_request(&self.buffer) => return None,
-            None => Line::OutOfSync,
+            None => FirstLine::OutOfSync,
         };
         Some(match line {
-            Line::Complete(request) => Some(Event::Request(request)),
-            Line::Malformed => Some(Event::Malformed),
-            Line::OutOfSync => Some(self.out_of_sync()),
-            Line::BeforeContent { head, length } => {
-                self.state = State::Content { head, length };
+            FirstLine::Complete(request) => Some(Parsed::Request(request)),
+            FirstLine::Malformed => Some(Parsed::Malformed),
+            FirstLine::OutOfSync => Some(self.out_of_sync()),
+            FirstLine::BeforeContent { head, length } => {
+                self.state = Expecting::Content { head, length };
                 None
             }
         })
     }
 
-    fn take_content(&mut self, length: usize) -> Option<Event> {
+    fn take_content(&mut self, length: usize) -> Option<Parsed> {
         match self.buffer.get(length..)? {
             [b'\r', b'\n', ..] => {}
             [] | [b'\r'] => return None,
@@ -169,15 +169,15 @@ impl Parser {
         let content = self.buffer.split_to(length).freeze();
         self.buffer.advance(2);
         match std::mem::take(&mut self.state) {
-            State::Content { head: Some(head), .. } => Some(Event::Request(head.with(content))),
-            _ => Some(Event::Malformed),
+            Expecting::Content { head: Some(head), .. } => Some(Parsed::Request(head.with(content))),
+            _ => Some(Parsed::Malformed),
         }
     }
 
-    fn out_of_sync(&mut self) -> Event {
+    fn out_of_sync(&mut self) -> Parsed {
         self.buffer = BytesMut::new();
-        self.state = State::OutOfSync;
-        Event::OutOfSync
+        self.state = Expecting::OutOfSync;
+        Parsed::OutOfSync
     }
 }
 
@@ -216,7 +216,7 @@ fn may_begin_a_request(line: &[u8]) -> bool {
     }
 }
 
-fn parse_line(line: &[u8]) -> Line {
+fn parse_line(line: &[u8]) -> FirstLine {
     let fields: Vec<&[u8]> = line.split(|b| *b == b' ').collect();
     match fields[..] {
         [b"read", ref operands @ ..] => name_only(operands, |name| Request::Read { name }),
@@ -225,22 +225,22 @@ fn parse_line(line: &[u8]) -> Line {
         [b"write", name, count, expiry] => before_content(count, || head(name, None, expiry)),
         [b"cas", name, version, count] => before_content(count, || head(name, Some(version), b"0")),
         [b"cas", name, version, count, expiry] => before_content(count, || head(name, Some(version), expiry)),
-        _ => Line::OutOfSync,
+        _ => FirstLine::OutOfSync,
     }
 }
 
 /// `read` and `delete` have one operand, the name.
-fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> Line {
+fn name_only(operands: &[&[u8]], request: impl FnOnce(Name) -> Request) -> FirstLine {
     match operands {
-        [field] => name(field).map_or(Line::Malformed, |name| Line::Complete(request(name))),
-        _ => Line::Malformed,
+        [field] => name(field).map_or(FirstLine::Malformed, |name| FirstLine::Complete(request(name))),
+        _ => FirstLine::Malformed,
     }
 }
 
-fn before_content(count: &[u8], head: impl FnOnce() -> Option<Head>) -> Line {
+fn before_content(count: &[u8], head: impl FnOnce() -> Option<Head>) -> FirstLine {
     match number(count).and_then(|count| usize::try_from(count).ok()) {
-        Some(length) if length <= PUT_BYTES_MAX => Line::BeforeContent { head: head(), length },
-        _ => Line::OutOfSync,
+        Some(length) if length <= PUT_BYTES_MAX => FirstLine::BeforeContent { head: head(), length },
+        _ => FirstLine::OutOfSync,
     }
 }
 
@@ -278,25 +278,25 @@ mod tests {
         Name::new(bytes).unwrap()
     }
 
-    fn read(bytes: &[u8]) -> Event {
-        Event::Request(Request::Read { name: name(bytes) })
+    fn read(bytes: &[u8]) -> Parsed {
+        Parsed::Request(Request::Read { name: name(bytes) })
     }
 
-    fn write(bytes: &[u8], seconds: u64, content: &'static [u8]) -> Event {
+    fn write(bytes: &[u8], seconds: u64, content: &'static [u8]) -> Parsed {
         let expiry_ns = (seconds > 0).then_some(seconds * 1_000_000_000);
-        Event::Request(Request::Write { name: name(bytes), expiry_ns, content: Bytes::from_static(content) })
+        Parsed::Request(Request::Write { name: name(bytes), expiry_ns, content: Bytes::from_static(content) })
     }
 
     /// The events of a stream that arrives in these pieces, up to the first `OutOfSync`, and the maximum number of
     /// buffered bytes.
-    fn run<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Event>, usize) {
+    fn run<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> (Vec<Parsed>, usize) {
         let (mut parser, mut events, mut buffered_max) = (Parser::default(), Vec::new(), 0);
         for piece in pieces {
             parser.push(piece);
             buffered_max = buffered_max.max(parser.buffer.len());
             while let Some(event) = parser.next_event() {
                 events.push(event);
-                if events.last() == Some(&Event::OutOfSync) {
+                if events.last() == Some(&Parsed::OutOfSync) {
                     return (events, buffered_max);
                 }
             }
@@ -309,10 +309,10 @@ mod tests {
         let cas = |version, seconds: u64, content: &'static [u8]| {
             let expiry_ns = (seconds > 0).then_some(seconds * 1_000_000_000);
             let content = Bytes::from_static(content);
-            Event::Request(Request::Cas { name: name(b"f"), version: LogIndex(version), expiry_ns, content })
+            Parsed::Request(Request::Cas { name: name(b"f"), version: LogIndex(version), expiry_ns, content })
         };
-        let delete = Event::Request(Request::Delete { name: name(b"f") });
-        let rows: &[(&[u8], &[Event])] = &[
+        let delete = Parsed::Request(Request::Delete { name: name(b"f") });
+        let rows: &[(&[u8], &[Parsed])] = &[
             // well-formed
             (b"read f\r\n", &[read(b"f")]),
             (b"read \xff\x01\xfe\r\n", &[read(b"\xff\x01\xfe")]),
@@ -324,36 +324,36 @@ mod tests {
             (b"cas f 0 1 9\r\nx\r\n", &[cas(0, 9, b"x")]),
             (b"delete f\r\n", std::slice::from_ref(&delete)),
             // malformed, but the end is known: the next request is executed
-            (b"read\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"read a b\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"read a/b\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"read ..\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"read a\0\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"read a\rb\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"delete \r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"write a/b 3\r\nabc\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"write f 3 -1\r\nabc\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"write f 3 99999999999999\r\nabc\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
-            (b"cas f x 3\r\nabc\r\ndelete f\r\n", &[Event::Malformed, delete.clone()]),
+            (b"read\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"read a b\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"read a/b\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"read ..\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"read a\0\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"read a\rb\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"delete \r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"write a/b 3\r\nabc\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"write f 3 -1\r\nabc\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"write f 3 99999999999999\r\nabc\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
+            (b"cas f x 3\r\nabc\r\ndelete f\r\n", &[Parsed::Malformed, delete.clone()]),
             // malformed, and the end cannot be found: content must never be executed as a request
-            (b"\r\n", &[Event::OutOfSync]),
-            (b"READ f\r\n", &[Event::OutOfSync]),
-            (b"write f\r\ndelete f\r\n", &[Event::OutOfSync]),
-            (b"write f x\r\ndelete f\r\n", &[Event::OutOfSync]),
-            (b"write f -1\r\ndelete f\r\n", &[Event::OutOfSync]),
-            (b"write f +1\r\nx\r\n", &[Event::OutOfSync]),
-            (b"write f 1 2 3\r\nx\r\n", &[Event::OutOfSync]),
-            (b"write f 99999999999999999999999\r\n", &[Event::OutOfSync]),
-            (b"write f 1048577\r\n", &[Event::OutOfSync]),
-            (b"cas f 1\r\nx\r\n", &[Event::OutOfSync]),
-            (b"write f 3\r\nabcd\r\n", &[Event::OutOfSync]),
-            (b"write f 3\r\nabc\rx", &[Event::OutOfSync]),
-            (b"read f\n", &[Event::OutOfSync]),
-            (b"\n", &[Event::OutOfSync]),
+            (b"\r\n", &[Parsed::OutOfSync]),
+            (b"READ f\r\n", &[Parsed::OutOfSync]),
+            (b"write f\r\ndelete f\r\n", &[Parsed::OutOfSync]),
+            (b"write f x\r\ndelete f\r\n", &[Parsed::OutOfSync]),
+            (b"write f -1\r\ndelete f\r\n", &[Parsed::OutOfSync]),
+            (b"write f +1\r\nx\r\n", &[Parsed::OutOfSync]),
+            (b"write f 1 2 3\r\nx\r\n", &[Parsed::OutOfSync]),
+            (b"write f 99999999999999999999999\r\n", &[Parsed::OutOfSync]),
+            (b"write f 1048577\r\n", &[Parsed::OutOfSync]),
+            (b"cas f 1\r\nx\r\n", &[Parsed::OutOfSync]),
+            (b"write f 3\r\nabcd\r\n", &[Parsed::OutOfSync]),
+            (b"write f 3\r\nabc\rx", &[Parsed::OutOfSync]),
+            (b"read f\n", &[Parsed::OutOfSync]),
+            (b"\n", &[Parsed::OutOfSync]),
             // another protocol, which may wait for a response before it ends a line
-            (b"kf", &[Event::OutOfSync]),
-            (b"reads ", &[Event::OutOfSync]),
-            (b"read\rx", &[Event::OutOfSync]),
+            (b"kf", &[Parsed::OutOfSync]),
+            (b"reads ", &[Parsed::OutOfSync]),
+            (b"read\rx", &[Parsed::OutOfSync]),
             // incomplete
             (b"rea", &[]),
             (b"read\r", &[]),
@@ -371,16 +371,20 @@ mod tests {
         let line = |length: usize| [&b"read "[..], &vec![b'n'; length - 5]].concat();
         assert_eq!(
             run([&line(499)[..], b"\r\n"]).0,
-            [Event::Malformed],
+            [Parsed::Malformed],
             "a name of 494 bytes is too long, but its end is known"
         );
-        assert_eq!(run([&line(500)[..], b"\r\n"]).0, [Event::OutOfSync]);
-        assert_eq!(run([&line(500)[..]]).0, [Event::OutOfSync], "does not wait for the end of a line that is too long");
+        assert_eq!(run([&line(500)[..], b"\r\n"]).0, [Parsed::OutOfSync]);
+        assert_eq!(
+            run([&line(500)[..]]).0,
+            [Parsed::OutOfSync],
+            "does not wait for the end of a line that is too long"
+        );
 
         let longest = vec![b'x'; PUT_BYTES_MAX];
         let (events, _) = run([&b"write f 1048576\r\n"[..], &longest, b"\r\n"]);
         assert!(
-            matches!(&events[..], [Event::Request(Request::Write { content, .. })] if content.len() == PUT_BYTES_MAX)
+            matches!(&events[..], [Parsed::Request(Request::Write { content, .. })] if content.len() == PUT_BYTES_MAX)
         );
     }
 
@@ -388,9 +392,9 @@ mod tests {
     fn a_parser_that_is_out_of_sync_stays_so_and_buffers_nothing() {
         let mut parser = Parser::default();
         parser.push(b"nonsense\r\nread f\r\n");
-        assert_eq!(parser.next_event(), Some(Event::OutOfSync));
+        assert_eq!(parser.next_event(), Some(Parsed::OutOfSync));
         parser.push(&[0; 1 << 16]);
-        assert_eq!(parser.next_event(), Some(Event::OutOfSync));
+        assert_eq!(parser.next_event(), Some(Parsed::OutOfSync));
         assert_eq!(parser.buffer.len(), 0);
     }
 

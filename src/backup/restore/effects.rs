@@ -7,7 +7,7 @@ use crate::volume::Failure;
 use std::collections::{BTreeMap, HashMap};
 
 /// By the path from the top, which is empty for the top itself. So each directory comes before its entries.
-pub type Tree<T> = BTreeMap<Vec<u8>, T>;
+pub type PathMap<T> = BTreeMap<Vec<u8>, T>;
 
 /// What a restore does at one path.
 pub struct Effect {
@@ -26,21 +26,21 @@ pub enum EffectKind {
 
 /// Tells the files that programs have changed since a snapshot from those that are only copies by now.
 #[derive(Default)]
-pub struct Comparison {
+pub struct ChangeDetector {
     /// By path, and by whether it is in the live tree.
     fingerprints: HashMap<(Vec<u8>, bool), u128>,
 }
 
-impl Comparison {
+impl ChangeDetector {
     /// `old` is in a snapshot. The work grows with all changes of the cluster since then.
-    pub async fn of(client: &Client, old: &Attributes, live: Option<&Attributes>) -> Result<Comparison> {
-        let Some(live) = live else { return Ok(Comparison::default()) };
+    pub async fn of(client: &Client, old: &Attributes, live: Option<&Attributes>) -> Result<ChangeDetector> {
+        let Some(live) = live else { return Ok(ChangeDetector::default()) };
         let mut fingerprints = HashMap::new();
         for name in client.differing(old.ino, live.ino).await? {
             let path = name.path.strip_prefix(b"/").unwrap_or_default();
             fingerprints.insert((path.to_vec(), name.is_new), name.fingerprint);
         }
-        Ok(Comparison { fingerprints })
+        Ok(ChangeDetector { fingerprints })
     }
 
     pub fn is_unchanged(&self, path: &[u8], old: &Attributes, live: &Attributes) -> bool {
@@ -50,9 +50,9 @@ impl Comparison {
 }
 
 /// All names at and below an inode. `None` has none.
-pub async fn list(client: &Client, top: Option<Attributes>) -> Result<Tree<Attributes>, Failure> {
+pub async fn list(client: &Client, top: Option<Attributes>) -> Result<PathMap<Attributes>, Failure> {
     let mut left: Vec<_> = top.map(|top| (Vec::new(), top)).into_iter().collect();
-    let mut tree = Tree::new();
+    let mut tree = PathMap::new();
     while let Some((path, found)) = left.pop() {
         if found.kind == FileKind::Directory {
             match client.entries(found.ino, usize::MAX).await {
@@ -66,7 +66,7 @@ pub async fn list(client: &Client, top: Option<Attributes>) -> Result<Tree<Attri
     Ok(tree)
 }
 
-/// The directory of a path in a [`Tree`]. The top has none.
+/// The directory of a path in a [`PathMap`]. The top has none.
 pub fn parent_of(path: &[u8]) -> Option<&[u8]> {
     let end = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
     (!path.is_empty()).then(|| &path[..end])
@@ -74,8 +74,8 @@ pub fn parent_of(path: &[u8]) -> Option<&[u8]> {
 
 /// The effects of replacing the live tree at `top`, sorted by path. `restored` has for each path the kind of its file,
 /// and whether an equal file is there now.
-pub fn of_replacement(top: &TreePath, live: &Tree<Attributes>, restored: &Tree<(FileKind, bool)>) -> Vec<Effect> {
-    let mut effects = Tree::new();
+pub fn of_replacement(top: &TreePath, live: &PathMap<Attributes>, restored: &PathMap<(FileKind, bool)>) -> Vec<Effect> {
+    let mut effects = PathMap::new();
     for (path, found) in live.iter().filter(|(path, _)| !restored.contains_key(*path)) {
         effects.insert(path.clone(), (EffectKind::Disappear, found.kind));
     }

@@ -1,6 +1,6 @@
 //! Chooses the names of a snapshot that come back if only the missing ones are wanted.
 
-use super::effects::{Comparison, Tree, list, parent_of};
+use super::effects::{ChangeDetector, PathMap, list, parent_of};
 use super::journals::{Journals, Names};
 use crate::client::{Client, Result, TreePath};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
@@ -9,7 +9,7 @@ use std::collections::HashMap;
 
 #[derive(Default)]
 pub struct Missing {
-    pub restored: Tree<Attributes>,
+    pub restored: PathMap<Attributes>,
     /// Missing names that would damage a database, and why.
     pub left_out: Vec<(TreePath, String)>,
     /// Something comes back, and the target has also changed in other ways.
@@ -29,7 +29,7 @@ pub struct Target<'a> {
 
 impl Missing {
     /// `old` is the tree in the snapshot.
-    pub async fn of(old: &Tree<Attributes>, target: Target<'_>) -> Result<Missing> {
+    pub async fn of(old: &PathMap<Attributes>, target: Target<'_>) -> Result<Missing> {
         let Target { client, path: top, found, since } = target;
         let live = list(client, found).await?;
         let mut journals = Journals::knowing(client, top, live.iter());
@@ -54,9 +54,9 @@ impl Missing {
             }
         }
         let Some(old_top) = old.get(&b""[..]).filter(|_| !missing.restored.is_empty()) else { return Ok(missing) };
-        let comparison = Comparison::of(client, old_top, found.as_ref()).await?;
+        let detector = ChangeDetector::of(client, old_top, found.as_ref()).await?;
         for (path, found) in &live {
-            match old.get(path).filter(|source| comparison.is_unchanged(path, source, found)) {
+            match old.get(path).filter(|source| detector.is_unchanged(path, source, found)) {
                 Some(source) if has_links(source) && since.is_some() => {
                     missing.links.insert(source.ino, found.ino);
                 }

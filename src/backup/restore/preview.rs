@@ -1,6 +1,6 @@
 //! What the restore of archives would change. The tree is built in memory, with a hash in place of each content.
 
-use super::effects::{Effect, Tree, list, of_replacement, parent_of};
+use super::effects::{Effect, PathMap, list, of_replacement, parent_of};
 use super::steps;
 use super::upload::EPHEMERAL;
 use crate::archive::{Content, Item, Kind, Listed, Member, Segment};
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::Xxh3;
 #[derive(Default)]
 pub struct Preview {
     /// `None`: a directory that no member describes.
-    names: Tree<Option<Described>>,
+    names: PathMap<Option<Described>>,
     /// The file whose data is being read.
     open: Option<(Vec<u8>, Box<Xxh3>)>,
 }
@@ -94,7 +94,7 @@ impl Preview {
         self.close_file();
         self.names.entry(Vec::new()).or_default();
         let live = list(client, client.find(top).await?).await?;
-        let mut restored = Tree::new();
+        let mut restored = PathMap::new();
         for (path, described) in self.names {
             let kind = described.as_ref().map_or(FileKind::Directory, |described| kind_of(&described.member.kind));
             let is_ephemeral =

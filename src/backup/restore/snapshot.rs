@@ -2,13 +2,13 @@
 //!
 //! Decision: a restore copies, and never rolls back. So versions, inode numbers and fencing tokens keep rising.
 
-use super::effects::{Comparison, Effect, EffectKind, Tree, list, of_replacement};
+use super::effects::{ChangeDetector, Effect, EffectKind, PathMap, list, of_replacement};
 use super::journals::{Journals, Names};
 use super::missing::{Missing, Target};
 use super::staging::{Observer, Plan, Staging};
 use super::steps::Steps;
 use super::tasks::{Failed, shortened};
-use super::upload::{Metadata, Top, Upload};
+use super::upload::{SavedAttributes, Top, Upload};
 use crate::backup::save::in_task;
 use crate::client::{Client, Error, ErrorKind, Existing, OptionNames, RestoreOptions, Result, Snapshot, TreePath};
 use crate::fs::*;
@@ -52,7 +52,7 @@ pub struct Restore {
     found: Option<Attributes>,
     existing: Existing,
     /// All names at and below the source.
-    names: Tree<Attributes>,
+    names: PathMap<Attributes>,
     /// Set if the source is a directory, and can have its place.
     plan: Option<Plan>,
     /// Set if what exists is kept.
@@ -186,9 +186,9 @@ impl Restore {
         }
         let failed = |error: Error| error.during("compare", &self.to);
         let live = list(&self.live, self.found).await.map_err(|failure| failed(failure.into()))?;
-        let comparison = Comparison::of(&self.live, &self.source, self.found.as_ref()).await.map_err(failed)?;
+        let detector = ChangeDetector::of(&self.live, &self.source, self.found.as_ref()).await.map_err(failed)?;
         let restored = self.names.iter().map(|(path, source)| {
-            let is_unchanged = live.get(path).is_some_and(|found| comparison.is_unchanged(path, source, found));
+            let is_unchanged = live.get(path).is_some_and(|found| detector.is_unchanged(path, source, found));
             (path.clone(), (source.kind, is_unchanged))
         });
         Ok(of_replacement(&self.to, &live, &restored.collect()))
@@ -257,7 +257,7 @@ impl Restore {
     async fn restore_file(&self) -> Result {
         let (steps, source) = (Steps { client: self.live.clone(), is_known: true }, self.source);
         if let Some(old) = self.found.filter(|old| (old.size, old.mtime) == (source.size, source.mtime))
-            && Comparison::of(&self.live, &source, Some(&old)).await?.is_unchanged(b"", &source, &old)
+            && ChangeDetector::of(&self.live, &source, Some(&old)).await?.is_unchanged(b"", &source, &old)
         {
             return Ok(());
         }
@@ -381,7 +381,7 @@ async fn check_link_over_file(live: &Client, link: Attributes, (from, to): (&Tre
 }
 
 /// What a copy of an inode needs, beside its data.
-async fn describe(client: Client, source: Attributes) -> Result<(NewNode, Metadata), Failure> {
+async fn describe(client: Client, source: Attributes) -> Result<(NewNode, SavedAttributes), Failure> {
     let Attributes { ino, kind, mode, uid, gid, rdev, size, atime, mtime, .. } = source;
     let node = match kind {
         FileKind::File => NewNode::File,
@@ -400,5 +400,5 @@ async fn describe(client: Client, source: Attributes) -> Result<(NewNode, Metada
         atime: Some(TimeChange::To(atime)),
         mtime: Some(TimeChange::To(mtime)),
     };
-    Ok((node, Metadata { changes, xattrs: client.ask(ask::details(ino)).await?.xattrs }))
+    Ok((node, SavedAttributes { changes, xattrs: client.ask(ask::details(ino)).await?.xattrs }))
 }

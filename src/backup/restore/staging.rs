@@ -6,7 +6,7 @@
 //! * If it has entries, only those that differ are exchanged, at any depth. That is a merge.
 
 use super::steps::{self, Steps};
-use super::upload::{ABOVE_QUOTA, Budget, Metadata, TOO_MANY_NAMES, Top, Upload};
+use super::upload::{ABOVE_QUOTA, Headroom, SavedAttributes, TOO_MANY_NAMES, Top, Upload};
 use crate::client::{Client, Error, ErrorKind, Existing, TreePath, remove_entry};
 use crate::fs::*;
 use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
@@ -46,7 +46,7 @@ enum Way {
     Rename(Name),
     /// `keeps_quota`: the directory keeps its quota, instead of getting that of the archive.
     Exchange {
-        old: Metadata,
+        old: SavedAttributes,
         keeps_quota: bool,
     },
 }
@@ -147,7 +147,7 @@ impl Staging {
 
     /// `is_alone`: there is only one archive. An increment may delete what exceeds a limit.
     pub fn upload(&self, is_alone: bool) -> Upload {
-        Upload::new(self.steps.clone(), self.ino(), self.top(), is_alone.then(|| self.budget()))
+        Upload::new(self.steps.clone(), self.ino(), self.top(), is_alone.then(|| self.headroom()))
     }
 
     /// The hidden directory.
@@ -156,14 +156,14 @@ impl Staging {
     }
 
     /// The attributes of the target, unless an archive has others.
-    fn top(&self) -> Metadata {
+    fn top(&self) -> SavedAttributes {
         match &self.plan.way {
-            Way::Rename(_) => Metadata::of_new_directory(),
+            Way::Rename(_) => SavedAttributes::of_new_directory(),
             Way::Exchange { old, .. } => old.clone(),
         }
     }
 
-    fn budget(&self) -> Budget {
+    fn headroom(&self) -> Headroom {
         let Plan { old_names, way, space, .. } = &self.plan;
         let is_new = matches!(way, Way::Rename(_));
         // A replacement may be as large as the old content, which may exceed a full quota by any amount.
@@ -174,7 +174,7 @@ impl Staging {
         };
         let limit = if self.steps.is_known { RESTORED_BYTES_MAX } else { EXCHANGED_BYTES_MAX };
         let old: usize = old_names.iter().map(|name| name.as_bytes().len() + EXCHANGED_NAME_BYTES).sum();
-        Budget {
+        Headroom {
             name_bytes: if is_new { usize::MAX } else { limit.saturating_sub(old) },
             files: left(space.and_then(|space| space.files)),
             bytes: left(space.and_then(|space| space.bytes)),
@@ -396,7 +396,7 @@ impl Staging {
     }
 }
 
-async fn metadata(client: &Client, found: &Attributes) -> Result<Metadata, Failure> {
+async fn metadata(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {
     let xattrs = match client.ask(ask::details(found.ino)).await {
         Ok(details) => details.xattrs,
         // Such a node cannot exchange directories either.
@@ -404,7 +404,7 @@ async fn metadata(client: &Client, found: &Attributes) -> Result<Metadata, Failu
         Err(failure) => return Err(failure),
     };
     let (mode, uid, gid) = (Some(found.mode), Some(found.uid), Some(found.gid));
-    Ok(Metadata { changes: AttributeChanges { mode, uid, gid, ..AttributeChanges::default() }, xattrs })
+    Ok(SavedAttributes { changes: AttributeChanges { mode, uid, gid, ..AttributeChanges::default() }, xattrs })
 }
 
 /// Check that all nodes know the exchange, before anything is uploaded.

@@ -39,7 +39,7 @@ type Created = Arc<SetOnce<Ino>>;
 
 /// The attributes of an inode.
 #[derive(Clone, Default)]
-pub struct Metadata {
+pub struct SavedAttributes {
     pub changes: AttributeChanges,
     pub xattrs: Vec<(Bytes, Bytes)>,
 }
@@ -53,7 +53,7 @@ pub struct Top {
 
 /// More than this would be refused at the end.
 #[derive(Clone, Copy)]
-pub struct Budget {
+pub struct Headroom {
     /// Of the names directly in the target, as `fs::exchange` counts them.
     pub name_bytes: usize,
     pub files: u64,
@@ -68,11 +68,11 @@ pub struct Upload {
     files: Vec<File>,
     /// The file whose data is being read.
     open: Option<Open>,
-    budget: Option<Budget>,
+    headroom: Option<Headroom>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Entry {
+enum Child {
     Directory(usize),
     /// Anything else.
     File(usize),
@@ -82,8 +82,8 @@ struct Directory {
     ino: Created,
     /// Only for messages.
     path: Vec<u8>,
-    entries: HashMap<Box<[u8]>, Entry>,
-    metadata: Metadata,
+    entries: HashMap<Box<[u8]>, Child>,
+    metadata: SavedAttributes,
 }
 
 struct File {
@@ -96,7 +96,7 @@ struct File {
 struct Open {
     file: usize,
     path: Vec<u8>,
-    metadata: Metadata,
+    metadata: SavedAttributes,
     writes: TaskTracker,
 }
 
@@ -108,19 +108,19 @@ struct Vacancy {
     is_taken: bool,
 }
 
-impl Metadata {
+impl SavedAttributes {
     /// Of a directory that the archive does not describe.
-    pub fn of_new_directory() -> Metadata {
+    pub fn of_new_directory() -> SavedAttributes {
         let Credentials { uid, gid } = own_credentials();
         let changes =
             AttributeChanges { mode: Some(0o755), uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
-        Metadata { changes, xattrs: Vec::new() }
+        SavedAttributes { changes, xattrs: Vec::new() }
     }
 
-    fn of(member: &Member) -> Metadata {
+    fn of(member: &Member) -> SavedAttributes {
         let (mode, uid, gid) = (Some(member.mode), Some(member.uid), Some(member.gid));
         let (atime, mtime) = (Some(TimeChange::To(member.atime)), Some(TimeChange::To(member.mtime)));
-        Metadata {
+        SavedAttributes {
             changes: AttributeChanges { mode, uid, gid, size: None, atime, mtime },
             xattrs: member.xattrs.clone(),
         }
@@ -144,10 +144,10 @@ impl Vacancy {
 
 impl Upload {
     /// `metadata`: what the hidden directory gets unless an archive describes it.
-    pub fn new(steps: Steps, hidden: Ino, metadata: Metadata, budget: Option<Budget>) -> Upload {
+    pub fn new(steps: Steps, hidden: Ino, metadata: SavedAttributes, headroom: Option<Headroom>) -> Upload {
         let top =
             Directory { ino: Arc::new(SetOnce::from(hidden)), path: Vec::new(), entries: HashMap::new(), metadata };
-        Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, budget }
+        Upload { steps, tasks: Tasks::default(), directories: vec![top], files: Vec::new(), open: None, headroom }
     }
 
     pub async fn add(&mut self, item: Item) -> Result<(), Failed> {
@@ -159,7 +159,7 @@ impl Upload {
         let node = match &member.kind {
             Kind::Directory { names } => {
                 let directory = self.directory(&member.path, true).await?;
-                self.directories[directory].metadata = Metadata::of(&member);
+                self.directories[directory].metadata = SavedAttributes::of(&member);
                 return self.keep_only(directory, names.as_deref()).await;
             }
             Kind::Link { to } => return self.link(&member.path, to).await,
@@ -178,7 +178,7 @@ impl Upload {
         path: Vec<u8>,
         source: Attributes,
         node: NewNode,
-        metadata: Metadata,
+        metadata: SavedAttributes,
     ) -> Result<(), Failed> {
         if node == NewNode::Directory {
             let directory = self.directory(&path, true).await?;
@@ -214,7 +214,8 @@ impl Upload {
     /// After the last archive: give the directories their attributes, and let files expire as they would have.
     pub async fn finish(mut self) -> Result<Top, Failed> {
         let (mut left, mut deadlines) = (vec![0], HashMap::new());
-        let Metadata { changes: AttributeChanges { mtime, .. }, xattrs: ref mut top } = self.directories[0].metadata;
+        let SavedAttributes { changes: AttributeChanges { mtime, .. }, xattrs: ref mut top } =
+            self.directories[0].metadata;
         let (quota, expiry) = (steps::quota(top).map_err(invalid(b""))?, steps::expiry(top).map_err(invalid(b""))?);
         top.retain(|(name, _)| !steps::is_virtual(name, Virtual::Quota) && !steps::is_virtual(name, Virtual::Expires));
         while let Some(at) = left.pop() {
@@ -224,9 +225,9 @@ impl Upload {
             let mut ephemeral = Vec::new();
             for (name, entry) in entries.iter() {
                 match *entry {
-                    Entry::File(file) if self.files[file].expiry == EPHEMERAL => ephemeral.extend(Name::new(name)),
-                    Entry::Directory(below) => left.push(below),
-                    Entry::File(file) => {
+                    Child::File(file) if self.files[file].expiry == EPHEMERAL => ephemeral.extend(Name::new(name)),
+                    Child::Directory(below) => left.push(below),
+                    Child::File(file) => {
                         deadlines.extend(self.files[file].ino.get().copied().zip(self.files[file].expiry))
                     }
                 }
@@ -254,14 +255,14 @@ impl Upload {
 
     /// `data`: all of a file's content; `None`: it follows.
     async fn make(&mut self, member: Member, node: NewNode, data: Option<Bytes>) -> Result<(), Failed> {
-        let (file, ino, mut metadata) = (self.files.len(), Created::default(), Metadata::of(&member));
+        let (file, ino, mut metadata) = (self.files.len(), Created::default(), SavedAttributes::of(&member));
         let Member { path, kind, .. } = member;
         let expiry = steps::expiry(&metadata.xattrs).map_err(invalid(&path))?;
         let mut bytes = 0;
         if let Kind::File(content) = kind {
             bytes = content.data().iter().map(|data| data.length).sum();
             if data.is_none() {
-                let later = Metadata { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
+                let later = SavedAttributes { changes: metadata.changes, xattrs: std::mem::take(&mut metadata.xattrs) };
                 self.open = Some(Open { file, path: path.clone(), metadata: later, writes: TaskTracker::new() });
                 metadata.changes.size = Some(content.size);
             }
@@ -302,14 +303,14 @@ impl Upload {
     }
 
     pub async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
-        let Some(Entry::File(file)) = self.find(to) else {
+        let Some(Child::File(file)) = self.find(to) else {
             return Err(Failed::because(
                 path,
                 format!("it is a link to {}, and no such file comes before it", to.escape_ascii()),
             ));
         };
         // tar writes a file that it was given twice as a link to itself.
-        if self.find(path) == Some(Entry::File(file)) {
+        if self.find(path) == Some(Child::File(file)) {
             return Ok(());
         }
         if to.strip_prefix(path).is_some_and(|rest| rest.starts_with(b"/")) {
@@ -328,17 +329,17 @@ impl Upload {
 
     // --- names
 
-    fn find(&self, path: &[u8]) -> Option<Entry> {
-        path.split(|byte| *byte == b'/').try_fold(Entry::Directory(0), |at, name| match at {
-            Entry::Directory(directory) => self.directories[directory].entries.get(name).copied(),
-            Entry::File(_) => None,
+    fn find(&self, path: &[u8]) -> Option<Child> {
+        path.split(|byte| *byte == b'/').try_fold(Child::Directory(0), |at, name| match at {
+            Child::Directory(directory) => self.directories[directory].entries.get(name).copied(),
+            Child::File(_) => None,
         })
     }
 
     async fn name_file(&mut self, path: &[u8], file: usize) -> Result<Vacancy, Failed> {
         let above = path.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
         let parent = self.directory(&path[..above], false).await?;
-        self.name(parent, path, Entry::File(file)).await
+        self.name(parent, path, Child::File(file)).await
     }
 
     /// The directory at this path. It is created, with those above it. `replaces`: even if a file has that path.
@@ -347,8 +348,8 @@ impl Upload {
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
             end += usize::from(end > 0) + name.len();
             at = match self.directories[at].entries.get(name) {
-                Some(Entry::Directory(below)) => *below,
-                Some(Entry::File(_)) if !replaces || end < path.len() => {
+                Some(Child::Directory(below)) => *below,
+                Some(Child::File(_)) if !replaces || end < path.len() => {
                     return Err(Failed::because(
                         &path[..end],
                         "it is a file or a symbolic link, and the archive has names below it",
@@ -362,9 +363,10 @@ impl Upload {
     }
 
     async fn make_directory(&mut self, parent: usize, path: &[u8]) -> Result<usize, Failed> {
-        let (directory, ino, metadata) = (self.directories.len(), Created::default(), Metadata::of_new_directory());
+        let (directory, ino, metadata) =
+            (self.directories.len(), Created::default(), SavedAttributes::of_new_directory());
         self.directories.push(Directory { ino: ino.clone(), path: shortened(path), entries: HashMap::new(), metadata });
-        let (vacancy, steps) = (self.name(parent, path, Entry::Directory(directory)).await?, self.steps.clone());
+        let (vacancy, steps) = (self.name(parent, path, Child::Directory(directory)).await?, self.steps.clone());
         let task = async move {
             let made = steps
                 .make(vacancy.cleared(&steps).await?, NewNode::Directory, AttributeChanges::default(), Bytes::new())
@@ -377,24 +379,24 @@ impl Upload {
     }
 
     /// Give the last name of this path to an entry.
-    async fn name(&mut self, parent: usize, path: &[u8], entry: Entry) -> Result<Vacancy, Failed> {
+    async fn name(&mut self, parent: usize, path: &[u8], entry: Child) -> Result<Vacancy, Failed> {
         let name = path.rsplit(|byte| *byte == b'/').next().unwrap_or_default();
         let valid = Name::new(name).map_err(|_| Failed::because(path, "the top of an archive must be a directory"))?;
         let old = self.directories[parent].entries.insert(name.into(), entry);
         if old.is_some() {
-            self.budget = None;
+            self.headroom = None;
         }
         self.spend(parent, name, entry).map_err(|why| Failed::because(path, why))?;
         self.vacate(parent, valid, old).await
     }
 
     /// Wait until the old entry of a name may be removed. A directory is removed here, with its content.
-    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Entry>) -> Result<Vacancy, Failed> {
+    async fn vacate(&mut self, parent: usize, name: Name, old: Option<Child>) -> Result<Vacancy, Failed> {
         let parent = self.directories[parent].ino.clone();
         match old {
             None => {}
-            Some(Entry::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
-            Some(Entry::Directory(directory)) => {
+            Some(Child::File(file)) => self.tasks.wait_for(self.files[file].last_task).await?,
+            Some(Child::Directory(directory)) => {
                 self.tasks.wait_for_all().await?;
                 let (Directory { ino, path, .. }, client) = (&self.directories[directory], &self.steps.client);
                 let removed = async {
@@ -408,7 +410,7 @@ impl Upload {
                 removed.await.map_err(|failure| Failed { path: path.clone(), why: failure.into() })?;
             }
         }
-        Ok(Vacancy { parent, name, is_taken: matches!(old, Some(Entry::File(_))) })
+        Ok(Vacancy { parent, name, is_taken: matches!(old, Some(Child::File(_))) })
     }
 
     /// An increment lists the names of a directory. All others were deleted.
@@ -425,12 +427,12 @@ impl Upload {
         Ok(())
     }
 
-    fn spend(&mut self, parent: usize, name: &[u8], entry: Entry) -> Result<(), &'static str> {
-        let Some(Budget { name_bytes, files, bytes }) = &mut self.budget else { return Ok(()) };
+    fn spend(&mut self, parent: usize, name: &[u8], entry: Child) -> Result<(), &'static str> {
+        let Some(Headroom { name_bytes, files, bytes }) = &mut self.headroom else { return Ok(()) };
         if parent == 0 {
             *name_bytes = name_bytes.checked_sub(name.len() + EXCHANGED_NAME_BYTES).ok_or(TOO_MANY_NAMES)?;
         }
-        if let Entry::File(file) = entry {
+        if let Child::File(file) = entry {
             *bytes = bytes.checked_sub(self.files[file].bytes).ok_or(ABOVE_QUOTA)?;
         }
         *files = files.checked_sub(1).ok_or(ABOVE_QUOTA)?;

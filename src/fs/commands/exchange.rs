@@ -7,7 +7,7 @@
 //! Cost: one log entry moves every name in the two directories, so the number of names is limited. What is below them
 //! does not matter.
 
-use super::quotas::Change;
+use super::quotas::TotalChange;
 use crate::state::inode::{Inode, RareFields};
 use crate::state::records::Dentry;
 use crate::state::touched::Object;
@@ -73,8 +73,8 @@ impl State {
         let inside = self.derived.total(inner);
         let beside = self.derived.total(outer).minus(self.weight(inner));
         self.check_quotas(&[
-            Change { directory: inner, added: beside, removed: inside },
-            Change { directory: outer, added: inside, removed: beside },
+            TotalChange { directory: inner, added: beside, removed: inside },
+            TotalChange { directory: outer, added: inside, removed: beside },
         ])
     }
 

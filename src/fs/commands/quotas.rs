@@ -20,7 +20,7 @@ use std::collections::BTreeMap;
 
 /// What a command adds to a directory, at any depth, and what it removes from there.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Change {
+pub(crate) struct TotalChange {
     pub(crate) directory: Ino,
     pub(super) added: Total,
     pub(crate) removed: Total,
@@ -39,7 +39,7 @@ impl State {
     }
 
     /// Fails if the changes together would exceed a quota.
-    pub(super) fn check_quotas(&self, changes: &[Change]) -> Result<(), Refusal> {
+    pub(super) fn check_quotas(&self, changes: &[TotalChange]) -> Result<(), Refusal> {
         if !self.has_quotas() {
             return Ok(());
         }
@@ -70,7 +70,7 @@ impl State {
 
     /// Check a new name in a directory.
     pub(super) fn check_new_name(&self, directory: Ino, added: Total) -> Result<(), Refusal> {
-        self.check_quotas(&[Change { directory, added, removed: Total::ZERO }])
+        self.check_quotas(&[TotalChange { directory, added, removed: Total::ZERO }])
     }
 
     /// Check a change of the data of a file: so many bytes take the place of so many others.
@@ -102,8 +102,8 @@ impl State {
             RenameMode::Replace | RenameMode::NoReplace => Total::ZERO,
         };
         self.check_quotas(&[
-            Change { directory: from, added: left_behind, removed: moved },
-            Change { directory: to, added: moved, removed: replaced },
+            TotalChange { directory: from, added: left_behind, removed: moved },
+            TotalChange { directory: to, added: moved, removed: replaced },
         ])
     }
 

@@ -170,7 +170,7 @@ fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal>
 /// One item in the value of `txn`.
 #[derive(Deserialize)]
 #[serde(untagged, deny_unknown_fields)]
-enum Item {
+enum Clause {
     Version { r#if: String, version: u64 },
     Token { r#if: String, token: u64 },
     Rename { mv: String, to: String },
@@ -180,14 +180,14 @@ enum Item {
 fn transaction(parent: Ino, value: &[u8]) -> Result<Transaction, Refusal> {
     let at = |name: String| Name::new(name.as_bytes()).map(|name| Location { parent, name }).or(Err(Refusal::Invalid));
     let mut all = Transaction::default();
-    for item in serde_json::from_slice::<Vec<Item>>(value).or(Err(Refusal::Invalid))? {
+    for item in serde_json::from_slice::<Vec<Clause>>(value).or(Err(Refusal::Invalid))? {
         match item {
-            Item::Version { r#if, version } => {
+            Clause::Version { r#if, version } => {
                 all.checks.push(Check::Version { at: at(r#if)?, version: LogIndex(version) })
             }
-            Item::Token { r#if, token } => all.checks.push(Check::Token { at: at(r#if)?, token }),
-            Item::Rename { mv, to } => all.steps.push(Step::Rename { from: at(mv)?, to: at(to)? }),
-            Item::Remove { rm } => all.steps.push(Step::Remove { at: at(rm)? }),
+            Clause::Token { r#if, token } => all.checks.push(Check::Token { at: at(r#if)?, token }),
+            Clause::Rename { mv, to } => all.steps.push(Step::Rename { from: at(mv)?, to: at(to)? }),
+            Clause::Remove { rm } => all.steps.push(Step::Remove { at: at(rm)? }),
         }
     }
     if all.checks.len().max(all.steps.len()) > TRANSACTION_STEPS_MAX { Err(Refusal::Invalid) } else { Ok(all) }

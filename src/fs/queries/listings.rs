@@ -24,15 +24,15 @@ const PATH_BYTES_MAX: usize = SYMLINK_BYTES_MAX;
 
 /// How much an answer contains so far, and how much work it took.
 #[derive(Default)]
-struct Extent {
+struct Tally {
     locks: usize,
     path_bytes: usize,
     steps: usize,
 }
 
-impl Extent {
+impl Tally {
     fn is_full(&self, limit: usize) -> bool {
-        let Extent { locks, path_bytes, steps } = *self;
+        let Tally { locks, path_bytes, steps } = *self;
         locks >= limit || path_bytes >= LOCK_ANSWER_PATH_BYTES_MAX || steps >= LOCK_ANSWER_STEPS_MAX
     }
 }
@@ -66,15 +66,15 @@ impl State {
     pub(super) fn list_locks(&self, under: Ino, after: Ino, limit: u32) -> Result<Answer, Refusal> {
         self.inode(under)?;
         let limit = (limit as usize).clamp(1, LOCK_ANSWER_ENTRIES_MAX);
-        let (mut files, mut extent) = (Vec::new(), Extent::default());
+        let (mut files, mut tally) = (Vec::new(), Tally::default());
         let Some(first) = after.0.checked_add(1) else { return Ok(Answer::Locks { files, next: None }) };
         for (ino, locks) in self.locks.from(Ino(first)) {
-            extent.steps = extent.steps.saturating_add(1);
+            tally.steps = tally.steps.saturating_add(1);
             // Others have only a generation.
             if !locks.held().is_empty() || !locks.waiting().is_empty() {
-                files.extend(self.locked_file(ino, locks, under, &mut extent));
+                files.extend(self.locked_file(ino, locks, under, &mut tally));
             }
-            if extent.is_full(limit) {
+            if tally.is_full(limit) {
                 return Ok(Answer::Locks { files, next: Some(ino) });
             }
         }
@@ -82,8 +82,8 @@ impl State {
     }
 
     /// `None`: the file is not within `under`.
-    fn locked_file(&self, ino: Ino, locks: &InodeLocks, under: Ino, extent: &mut Extent) -> Option<LockedFile> {
-        let Found { is_within, paths } = self.paths_within(ino, under, extent);
+    fn locked_file(&self, ino: Ino, locks: &InodeLocks, under: Ino, tally: &mut Tally) -> Option<LockedFile> {
+        let Found { is_within, paths } = self.paths_within(ino, under, tally);
         if !is_within {
             return None;
         }
@@ -92,15 +92,15 @@ impl State {
             held.map(|held| LockEntry { lock: held.lock, standing: LockStatus::Held { generation: held.generation } });
         let waiting = locks.waiting().iter().map(|lock| LockEntry { lock: *lock, standing: LockStatus::Waiting });
         let locks: Vec<LockEntry> = held.chain(waiting).collect();
-        extent.locks = extent.locks.saturating_add(locks.len());
-        extent.path_bytes = paths.iter().fold(extent.path_bytes, |sum, path| sum.saturating_add(path.len()));
+        tally.locks = tally.locks.saturating_add(locks.len());
+        tally.path_bytes = paths.iter().fold(tally.path_bytes, |sum, path| sum.saturating_add(path.len()));
         let inode = self.inode(ino).ok()?;
         let names = if inode.is_directory() { u32::from(inode.is_linked()) } else { inode.nlink };
         Some(LockedFile { ino, paths, names, locks })
     }
 
     /// An inode is within itself and within the root, also without a name.
-    fn paths_within(&self, ino: Ino, under: Ino, extent: &mut Extent) -> Found {
+    fn paths_within(&self, ino: Ino, under: Ino, tally: &mut Tally) -> Found {
         let mut found = Found { is_within: ino == under || under == Ino::ROOT, paths: Vec::new() };
         if ino == Ino::ROOT {
             found.paths.push(Bytes::from_static(b"/"));
@@ -116,7 +116,7 @@ impl State {
                 at = above;
                 is_within |= at == under;
             }
-            extent.steps = extent.steps.saturating_add(names.len());
+            tally.steps = tally.steps.saturating_add(names.len());
             found.is_within |= is_within;
             let path = names.iter().rev().flat_map(|name| [b"/", name.as_bytes()].concat()).collect::<Bytes>();
             if is_within && at == Ino::ROOT && path.len() <= PATH_BYTES_MAX && found.paths.len() < PATHS_MAX {

@@ -6,16 +6,16 @@ use crate::queries::subtree::inodes_of;
 use keelfs_base::codec::{decode, encode};
 use proptest::prelude::*;
 
-struct Holder {
+struct Borrower {
     shadow: Shadow,
     number: u64,
     queue: Vec<Change>,
     within: Option<Ino>,
 }
 
-impl Holder {
-    fn new(fs: &mut TestFs) -> Holder {
-        Holder { shadow: Shadow::new(fs.open_session()), number: 0, queue: Vec::new(), within: None }
+impl Borrower {
+    fn new(fs: &mut TestFs) -> Borrower {
+        Borrower { shadow: Shadow::new(fs.open_session()), number: 0, queue: Vec::new(), within: None }
     }
 
     fn send(&mut self, fs: &mut TestFs, step: QueuedStep) -> Outcome {
@@ -73,7 +73,7 @@ impl Holder {
     /// The state with all queued changes, after the return.
     fn future(&self, fs: &TestFs) -> TestFs {
         let (mut future, shadow) = (fs.clone(), Shadow::new(self.shadow.session()));
-        Holder { shadow, queue: self.queue.clone(), ..*self }.give_back(&mut future);
+        Borrower { shadow, queue: self.queue.clone(), ..*self }.give_back(&mut future);
         future
     }
 }
@@ -106,7 +106,7 @@ proptest! {
                 fs.make_in(directory, at, node);
             }
         }
-        let (mut holder, mut future) = (Holder::new(&mut fs), fs.clone());
+        let (mut borrower, mut future) = (Borrower::new(&mut fs), fs.clone());
         for (turn, (entry, by)) in steps.into_iter().enumerate() {
             let all: Vec<Ino> = future.state.inodes.iter().map(|(ino, _)| *ino).collect();
             let any = |ino: Ino| all[(ino.0 as usize).wrapping_add(turn) % all.len()];
@@ -116,22 +116,22 @@ proptest! {
             // The volume refuses a body that is too large before the shadow gets it.
             if by == 0 || command.body_length() > keelfs_base::limits::BODY_BYTES_MAX as u64 {
                 match fs.run(command) {
-                    Err(Refusal::Delegated(_)) if turn % 3 == 0 => holder.give_back(&mut fs),
+                    Err(Refusal::Delegated(_)) if turn % 3 == 0 => borrower.give_back(&mut fs),
                     Err(Refusal::SessionEnded) => fs.session = fs.open_session(),
                     _ => {}
                 }
-            } else if let Some(Err(refusal)) = holder.run(&mut fs, credentials, &command) {
-                (future.session, future.who) = (holder.shadow.session(), credentials);
+            } else if let Some(Err(refusal)) = borrower.run(&mut fs, credentials, &command) {
+                (future.session, future.who) = (borrower.shadow.session(), credentials);
                 prop_assert_eq!(future.run(command), Err(refusal));
             }
             fs.due(ClusterTime(fs.now)).into_iter().for_each(|command| _ = fs.propose(command));
-            future = holder.future(&fs);
+            future = borrower.future(&fs);
             let paths = ["a/a", "a/d", "b/c/a", "a/c/../b"].map(|path| Query::Resolve { path: path.into() });
             for mut query in queries().into_iter().chain(paths) {
                 query.inode_mut().map(existing);
                 let (stored, real) = (fs.state.answer(&query), future.state.answer(&query));
                 prop_assert!(stored == real || may_be_stale(&query) || fs.state.blocks(&query, fs.session).is_some(), "{query:?}");
-                if let Some(predicted) = holder.shadow.answer(&query) {
+                if let Some(predicted) = borrower.shadow.answer(&query) {
                     prop_assert_eq!(without_indexes(predicted), without_indexes(real), "{:?}", query);
                 }
             }
@@ -140,22 +140,22 @@ proptest! {
     }
 }
 
-/// A holder of the file `d/f`.
-fn holding() -> (TestFs, Holder, Ino, Ino) {
+/// A borrower of the file `d/f`.
+fn holding() -> (TestFs, Borrower, Ino, Ino) {
     let mut fs = TestFs::with_newest_format();
     let directory = fs.directory("d");
-    let (ino, mut holder) = (fs.make_in(directory, "f", NewNode::File), Holder::new(&mut fs));
+    let (ino, mut borrower) = (fs.make_in(directory, "f", NewNode::File), Borrower::new(&mut fs));
     fs.run(Command::SetQuota { ino: directory, quota: Quota { bytes: Some(34 << 20), files: None } }).unwrap();
-    holder.within = Some(directory);
-    assert!(holder.borrow(&mut fs, &[ino]));
-    (fs, holder, directory, ino)
+    borrower.within = Some(directory);
+    assert!(borrower.borrow(&mut fs, &[ino]));
+    (fs, borrower, directory, ino)
 }
 
 #[test]
 fn entries_are_executed_once_and_in_order_and_none_follows_a_defect() {
-    let (mut fs, mut holder, directory, ino) = holding();
-    holder.run(&mut fs, USER, &Command::Append { ino, length: 1 });
-    let change = holder.queue.remove(0);
+    let (mut fs, mut borrower, directory, ino) = holding();
+    borrower.run(&mut fs, USER, &Command::Append { ino, length: 1 });
+    let change = borrower.queue.remove(0);
     let outside =
         Change { command: Command::SetAttributes { ino: directory, changes: Default::default() }, ..change.clone() };
     let (done, early, refused) = (Ok(Reply::Done), Err(Refusal::Raced), Err(Refusal::Invalid));
@@ -166,8 +166,8 @@ fn entries_are_executed_once_and_in_order_and_none_follows_a_defect() {
         (3, &outside, &refused),
         (4, &change, &refused),
     ] {
-        holder.number = number - 1;
-        assert_eq!(holder.send(&mut fs, QueuedStep::Changes(vec![change.clone()])), *outcome);
+        borrower.number = number - 1;
+        assert_eq!(borrower.send(&mut fs, QueuedStep::Changes(vec![change.clone()])), *outcome);
     }
     assert_eq!((fs.stat(ino).size, fs.state.has_delegations()), (1, false));
     let causes: Vec<_> = fs.state.recorded_losses().map(|loss| &loss.cause).collect();
@@ -178,27 +178,27 @@ fn entries_are_executed_once_and_in_order_and_none_follows_a_defect() {
 
 #[test]
 fn a_limited_key_borrows_only_what_lies_wholly_below_its_root() {
-    let (mut fs, mut holder, directory, _) = holding();
+    let (mut fs, mut borrower, directory, _) = holding();
     let (outside, both) = (fs.file("outside"), fs.make_in(directory, "both", NewNode::File));
     fs.run(Command::Link { ino: both, parent: Ino::ROOT, name: name("link") }).unwrap();
-    assert_eq!([outside, both, directory, Ino::ROOT].map(|ino| holder.borrow(&mut fs, &[ino])), [false; 4]);
+    assert_eq!([outside, both, directory, Ino::ROOT].map(|ino| borrower.borrow(&mut fs, &[ino])), [false; 4]);
     assert!(matches!(fs.rename((Ino::ROOT, "d"), (Ino::ROOT, "e"), RenameMode::Replace), Err(Refusal::Delegated(_))));
 }
 
 #[test]
 fn whoever_enters_the_reserve_of_a_quota_recalls_it() {
     for is_queued in [true, false] {
-        let (mut fs, mut holder, directory, held) = holding();
+        let (mut fs, mut borrower, directory, held) = holding();
         let ino = if is_queued { held } else { fs.make_in(directory, "other", NewNode::File) };
         let append = Command::Append { ino, length: 900 << 10 };
         let recalls = [(); 3].map(|()| {
-            _ = if is_queued { holder.run(&mut fs, USER, &append).unwrap() } else { fs.run(append.clone()) };
-            holder.flush(&mut fs);
-            fs.state.receipt(holder.shadow.session(), &[]).recalled
+            _ = if is_queued { borrower.run(&mut fs, USER, &append).unwrap() } else { fs.run(append.clone()) };
+            borrower.flush(&mut fs);
+            fs.state.receipt(borrower.shadow.session(), &[]).recalled
         });
         assert_eq!(recalls, [None, None, Some(Cause::Space)]);
-        holder.give_back(&mut fs);
-        assert!(fs.run(append).is_ok() && !holder.borrow(&mut fs, &[held]));
+        borrower.give_back(&mut fs);
+        assert!(fs.run(append).is_ok() && !borrower.borrow(&mut fs, &[held]));
     }
 }
 
@@ -213,15 +213,15 @@ fn a_restore_waits_for_the_reserves_of_its_quotas() {
 }
 
 #[test]
-fn busy_holders_cannot_take_turns_to_keep_others_waiting() {
-    let (mut fs, holders, directory) = two_holders();
+fn busy_borrowers_cannot_take_turns_to_keep_others_waiting() {
+    let (mut fs, borrowers, directory) = two_borrowers();
     let (mut moving, all) = (fs.clone(), fs.state.delegations_below(directory, Cause::View));
     moving.rename((Ino::ROOT, "d"), (Ino::ROOT, "e"), RenameMode::Replace).unwrap_err();
     assert_eq!([0, 1].map(|at| moving.state.is_recalled(all[at].delegation)), [Some(true); 2]);
     all.into_iter().for_each(|blocked| _ = fs.propose(Command::Recall(blocked)));
-    let borrows_again = holders.map(|(mut holder, ino)| {
-        holder.give_back(&mut fs);
-        holder.borrow(&mut fs, &[ino])
+    let borrows_again = borrowers.map(|(mut borrower, ino)| {
+        borrower.give_back(&mut fs);
+        borrower.borrow(&mut fs, &[ino])
     });
     assert_eq!(borrows_again, [false, true]);
 }
@@ -230,30 +230,30 @@ fn busy_holders_cannot_take_turns_to_keep_others_waiting() {
 ///
 /// Holds [L6].
 #[test]
-fn a_holder_that_ignores_a_recall_loses_its_session() {
-    let (mut fs, holder, ..) = holding();
+fn a_borrower_that_ignores_a_recall_loses_its_session() {
+    let (mut fs, borrower, ..) = holding();
     assert!(matches!(fs.propose(Command::Node(NodeCommand::Raise { format: FORMAT })), Err(Refusal::Delegated(_))));
-    fs.session = holder.shadow.session();
+    fs.session = borrower.shadow.session();
     fs.expire_until(14 * SECOND);
     fs.run(Command::KeepAlive { closed: Vec::new() }).unwrap();
     fs.expire_until(16 * SECOND);
     assert!(!fs.state.has_delegations() && !fs.state.session_exists(fs.session));
 }
 
-/// Holders with full keys of the files `d/a` and `d/b`, and that directory.
-fn two_holders() -> (TestFs, [(Holder, Ino); 2], Ino) {
+/// Borrowers with full keys of the files `d/a` and `d/b`, and that directory.
+fn two_borrowers() -> (TestFs, [(Borrower, Ino); 2], Ino) {
     let mut fs = TestFs::with_newest_format();
     let directory = fs.directory("d");
-    let mut holders = ["a", "b"].map(|at| (Holder::new(&mut fs), fs.make_in(directory, at, NewNode::File)));
-    for (holder, ino) in &mut holders {
-        assert!(holder.borrow(&mut fs, &[*ino]));
+    let mut borrowers = ["a", "b"].map(|at| (Borrower::new(&mut fs), fs.make_in(directory, at, NewNode::File)));
+    for (borrower, ino) in &mut borrowers {
+        assert!(borrower.borrow(&mut fs, &[*ino]));
     }
-    (fs, holders, directory)
+    (fs, borrowers, directory)
 }
 
 #[test]
-fn a_listing_recalls_all_its_holders_and_none_borrows_there_until_the_last_has_returned() {
-    let (mut fs, [(mut fast, file), (mut slow, _)], directory) = two_holders();
+fn a_listing_recalls_all_its_borrowers_and_none_borrows_there_until_the_last_has_returned() {
+    let (mut fs, [(mut fast, file), (mut slow, _)], directory) = two_borrowers();
     let listing = Query::ReadDirectory { ino: directory, after: 0, limit: 10 };
     let blockers = fs.state.blockers(&listing, fs.session);
     assert_eq!(blockers.len(), 2);
@@ -269,16 +269,16 @@ fn a_listing_recalls_all_its_holders_and_none_borrows_there_until_the_last_has_r
 
 /// Holds [L6].
 #[test]
-fn a_silent_holder_deserves_courtesy_until_somebody_needs_anything_of_it() {
-    let (mut fs, [(holder, held), _], _) = two_holders();
-    let (silent, other) = (holder.shadow.session(), fs.session);
+fn a_silent_borrower_deserves_courtesy_until_somebody_needs_anything_of_it() {
+    let (mut fs, [(borrower, held), _], _) = two_borrowers();
+    let (silent, other) = (borrower.shadow.session(), fs.session);
     let ino = fs.file("lock");
     let (owner, range, mode) = (LockOwner::Posix(1), LockRange { start: 0, end: 9 }, LockMode::Exclusive);
     let lock = |wait| Command::Lock { ino, owner, range, mode, pid: 1, wait };
     fs.session = silent;
     fs.run(lock(false)).unwrap();
     fs.session = other;
-    assert_eq!(fs.run(lock(false)), Err(Refusal::LockConflict), "the holder is not overdue yet");
+    assert_eq!(fs.run(lock(false)), Err(Refusal::LockConflict), "the borrower is not overdue yet");
     fs.now += 16 * SECOND;
     let blocked = fs.state.delegations_below(held, Cause::Shutdown)[0];
     fs.propose(Command::Recall(blocked)).unwrap();
@@ -299,8 +299,8 @@ fn a_silent_holder_deserves_courtesy_until_somebody_needs_anything_of_it() {
 
 #[test]
 fn a_loss_is_recorded_until_its_own_client_reports_that_nothing_was_queued() {
-    let (mut fs, holders, _) = two_holders();
-    let [first, second] = holders.map(|(holder, _)| holder.shadow.session());
+    let (mut fs, borrowers, _) = two_borrowers();
+    let [first, second] = borrowers.map(|(borrower, _)| borrower.shadow.session());
     fs.expire_until(16 * SECOND);
     let recorded =
         |fs: &TestFs| Vec::from_iter(fs.state.recorded_losses().map(|loss| (loss.paths.concat(), loss.changes)));
@@ -316,18 +316,18 @@ fn a_loss_is_recorded_until_its_own_client_reports_that_nothing_was_queued() {
 /// Holds [N7].
 #[test]
 fn steps_of_the_clock_lose_no_queued_change_and_later_changes_follow_the_clock() {
-    let (mut fs, mut holder, _, ino) = holding();
+    let (mut fs, mut borrower, _, ino) = holding();
     let append = Command::Append { ino, length: 1 };
     for error in [3600, 0, -3600, 0] {
-        holder.run(&mut fs, USER, &append).unwrap().unwrap();
+        borrower.run(&mut fs, USER, &append).unwrap().unwrap();
         fs.clock_error = error;
-        holder.flush(&mut fs);
+        borrower.flush(&mut fs);
         assert!(!fs.state.wall.is_far_ahead_of(fs.state.clock));
 
         let before = fs.stat(ino).ctime;
         let clock = fs.state.clock;
-        let predicted = attributes(holder.run(&mut fs, USER, &append).unwrap());
-        holder.flush(&mut fs);
+        let predicted = attributes(borrower.run(&mut fs, USER, &append).unwrap());
+        borrower.flush(&mut fs);
         let stored = fs.stat(ino);
         assert_eq!((stored.mtime, stored.ctime), (predicted.mtime, predicted.ctime));
         assert_eq!(stored.mtime, clock);
@@ -337,15 +337,15 @@ fn steps_of_the_clock_lose_no_queued_change_and_later_changes_follow_the_clock()
 }
 
 #[test]
-fn a_clock_that_was_ahead_does_not_let_a_holder_ignore_a_recall_for_longer() {
-    let (mut fs, [(mut holder, ino), _], _) = two_holders();
+fn a_clock_that_was_ahead_does_not_let_a_borrower_ignore_a_recall_for_longer() {
+    let (mut fs, [(mut borrower, ino), _], _) = two_borrowers();
     fs.clock_error = 3600;
-    holder.borrow(&mut fs, &[ino]);
+    borrower.borrow(&mut fs, &[ino]);
     fs.clock_error = 0;
-    holder.borrow(&mut fs, &[ino]);
+    borrower.borrow(&mut fs, &[ino]);
     fs.run(Command::Append { ino, length: 1 }).unwrap_err();
     fs.now += COURTESY_NS;
     fs.propose(Command::Tick).unwrap();
-    let keep_alive = request(holder.shadow.session(), 1, 1, USER, Command::KeepAlive { closed: Vec::new() });
+    let keep_alive = request(borrower.shadow.session(), 1, 1, USER, Command::KeepAlive { closed: Vec::new() });
     assert!(!fs.state.renews(&keep_alive));
 }

@@ -256,14 +256,14 @@ fn open_verified(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageE
 pub struct SnapshotReader {
     pub last: EntryId,
     pub meta: Bytes,
-    source: Source,
+    input: Input,
     items: u64,
     ended: bool,
 }
 
 impl std::fmt::Debug for SnapshotReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("SnapshotReader").field("last", &self.last).field("file", &self.source.path).finish()
+        f.debug_struct("SnapshotReader").field("last", &self.last).field("file", &self.input.path).finish()
     }
 }
 
@@ -274,7 +274,7 @@ impl SnapshotReader {
 
     /// Size of the file in bytes.
     pub fn bytes(&self) -> u64 {
-        self.source.length
+        self.input.length
     }
 
     fn open(disk: &dyn Disk, name: &str) -> Result<SnapshotReader, StorageError> {
@@ -294,31 +294,31 @@ impl SnapshotReader {
         };
         let file = disk.open(name).map_err(io("open"))?;
         let length = file.length().map_err(io("stat"))?;
-        let mut source = Source { file, read, path: path.clone(), length, offset: 0, buffer: Bytes::new(), crc: 0 };
-        let header = source.take(HEADER_BYTES)?;
+        let mut input = Input { file, read, path: path.clone(), length, offset: 0, buffer: Bytes::new(), crc: 0 };
+        let header = input.take(HEADER_BYTES)?;
         let last = decode_header(&header).map_err(|error| error.into_error(path))?;
-        let Some(meta) = source.item()? else { return Err(source.damaged("there is no meta item")) };
-        Ok(SnapshotReader { last, meta, source, items: 0, ended: false })
+        let Some(meta) = input.item()? else { return Err(input.damaged("there is no meta item")) };
+        Ok(SnapshotReader { last, meta, input, items: 0, ended: false })
     }
 
     /// Verify the whole file. Returns its size in bytes.
     pub fn verify(mut self) -> Result<u64, StorageError> {
-        let bytes = self.source.length;
+        let bytes = self.input.length;
         self.try_for_each(|item| item.map(drop))?;
         Ok(bytes)
     }
 
     fn read_next(&mut self) -> Result<Option<Bytes>, StorageError> {
-        if let Some(item) = self.source.item()? {
+        if let Some(item) = self.input.item()? {
             self.items += 1;
             return Ok(Some(item));
         }
-        let file_crc = self.source.crc;
-        let end = self.source.take(END_BYTES as usize)?;
+        let file_crc = self.input.crc;
+        let end = self.input.take(END_BYTES as usize)?;
         let is_intact = get_u32(&end, 4) == crc32c::crc32c(&end[8..])
             && (get_u64(&end, 8), get_u32(&end, 16)) == (self.items, file_crc)
-            && self.source.remaining() == 0;
-        if is_intact { Ok(None) } else { Err(self.source.damaged("checksum mismatch in the whole snapshot")) }
+            && self.input.remaining() == 0;
+        if is_intact { Ok(None) } else { Err(self.input.damaged("checksum mismatch in the whole snapshot")) }
     }
 }
 
@@ -339,7 +339,7 @@ impl Iterator for SnapshotReader {
 type Read = fn(&(dyn DiskFile + 'static), u64, &mut [u8]) -> std::io::Result<()>;
 
 /// A file that is read once, from start to end.
-struct Source {
+struct Input {
     file: Arc<dyn DiskFile>,
     read: Read,
     path: String,
@@ -350,7 +350,7 @@ struct Source {
     crc: u32,
 }
 
-impl Source {
+impl Input {
     fn remaining(&self) -> u64 {
         self.length - self.offset + self.buffer.len() as u64
     }

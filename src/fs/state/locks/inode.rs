@@ -9,14 +9,14 @@ const WAITER_WEIGHT: usize = 2;
 
 /// An owner within a session. Two owners of the same session conflict like owners of different sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Holder {
+pub struct Claimant {
     pub session: SessionId,
     pub owner: LockOwner,
 }
 
-impl Holder {
-    pub fn of(lock: &LockHolder) -> Holder {
-        Holder { session: lock.session, owner: lock.owner }
+impl Claimant {
+    pub fn of(lock: &LockHolder) -> Claimant {
+        Claimant { session: lock.session, owner: lock.owner }
     }
 }
 
@@ -94,17 +94,17 @@ impl InodeLocks {
     }
 
     /// Cancel all requests of this owner for exactly this range.
-    pub fn cancel(&mut self, holder: Holder, range: LockRange) {
-        self.waiting.retain(|w| Holder::of(w) != holder || w.range != range);
+    pub fn cancel(&mut self, claimant: Claimant, range: LockRange) {
+        self.waiting.retain(|w| Claimant::of(w) != claimant || w.range != range);
     }
 
     /// Release all locks of an owner. This also cancels the requests of a flock owner, because its last descriptor was
     /// closed. The requests of a POSIX owner remain, because another thread of the process may be waiting on another
     /// descriptor.
-    pub fn release(&mut self, holder: Holder) {
-        self.held.retain(|held| Holder::of(&held.lock) != holder);
-        if matches!(holder.owner, LockOwner::Flock(_)) {
-            self.waiting.retain(|w| Holder::of(w) != holder);
+    pub fn release(&mut self, claimant: Claimant) {
+        self.held.retain(|held| Claimant::of(&held.lock) != claimant);
+        if matches!(claimant.owner, LockOwner::Flock(_)) {
+            self.waiting.retain(|w| Claimant::of(w) != claimant);
         }
     }
 
@@ -115,15 +115,15 @@ impl InodeLocks {
     }
 
     /// Whether this owner waits for exactly this range.
-    pub fn waits(&self, holder: Holder, range: LockRange) -> bool {
-        self.waiting.iter().any(|w| Holder::of(w) == holder && w.range == range)
+    pub fn waits(&self, claimant: Claimant, range: LockRange) -> bool {
+        self.waiting.iter().any(|w| Claimant::of(w) == claimant && w.range == range)
     }
 
     /// If the owner's locks cover the whole range: the highest of their generations.
-    pub fn covered(&self, holder: Holder, range: LockRange) -> Option<u64> {
+    pub fn covered(&self, claimant: Claimant, range: LockRange) -> Option<u64> {
         let mut next = range.start;
         let mut newest = 0;
-        for held in self.held.iter().filter(|h| Holder::of(&h.lock) == holder && h.lock.range.end >= range.start) {
+        for held in self.held.iter().filter(|h| Claimant::of(&h.lock) == claimant && h.lock.range.end >= range.start) {
             if held.lock.range.start > next {
                 return None;
             }
@@ -137,28 +137,28 @@ impl InodeLocks {
     }
 
     /// The owners that would block this request at the end of the queue.
-    pub fn blockers(&self, request: &LockHolder) -> Vec<Holder> {
+    pub fn blockers(&self, request: &LockHolder) -> Vec<Claimant> {
         self.blockers_at(self.waiting.len(), request)
     }
 
     /// The owners that block any request of this owner.
-    pub fn blockers_of(&self, holder: Holder) -> impl Iterator<Item = Holder> + '_ {
-        let own = self.waiting.iter().enumerate().filter(move |(_, w)| Holder::of(w) == holder);
+    pub fn blockers_of(&self, claimant: Claimant) -> impl Iterator<Item = Claimant> + '_ {
+        let own = self.waiting.iter().enumerate().filter(move |(_, w)| Claimant::of(w) == claimant);
         own.flat_map(|(location, w)| self.blockers_at(location, w))
     }
 
     /// Owners of conflicting locks and of conflicting earlier waiters, for a request at this place of the queue. The
     /// search stops at an exclusive waiter whose range contains that of the request: all other blockers also block that
     /// waiter, or own it.
-    fn blockers_at(&self, location: usize, request: &LockHolder) -> Vec<Holder> {
+    fn blockers_at(&self, location: usize, request: &LockHolder) -> Vec<Claimant> {
         let mut found = Vec::new();
         for earlier in self.waiting.iter().take(location).rev().filter(|w| conflicts(w, request)) {
-            found.push(Holder::of(earlier));
+            found.push(Claimant::of(earlier));
             if earlier.mode == LockMode::Exclusive && contains(earlier.range, request.range) {
                 return found;
             }
         }
-        found.extend(self.held.iter().filter(|h| conflicts(&h.lock, request)).map(|h| Holder::of(&h.lock)));
+        found.extend(self.held.iter().filter(|h| conflicts(&h.lock, request)).map(|h| Claimant::of(&h.lock)));
         found
     }
 
@@ -277,7 +277,7 @@ fn should_be_merged(a: &LockHolder, b: &LockHolder) -> bool {
 }
 
 fn same_owner(a: &LockHolder, b: &LockHolder) -> bool {
-    Holder::of(a) == Holder::of(b)
+    Claimant::of(a) == Claimant::of(b)
 }
 
 fn same_family(a: LockOwner, b: LockOwner) -> bool {
@@ -308,6 +308,6 @@ fn remainder(range: LockRange, removed: LockRange) -> [Option<LockRange>; 2] {
     [before.map(|end| LockRange { start: range.start, end }), after.map(|start| LockRange { start, end: range.end })]
 }
 
-fn order(lock: &LockHolder) -> (u64, Holder) {
-    (lock.range.start, Holder::of(lock))
+fn order(lock: &LockHolder) -> (u64, Claimant) {
+    (lock.range.start, Claimant::of(lock))
 }

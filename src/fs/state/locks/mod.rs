@@ -37,7 +37,7 @@ use crate::{
     ensure,
 };
 use imbl::{OrdMap, OrdSet};
-use inode::Holder;
+use inode::Claimant;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub struct Locks {
     /// Every inode that has a lock or once had an exclusive one.
     inodes: OrdMap<Ino, Arc<InodeLocks>>,
     sessions: OrdSet<(SessionId, Ino)>,
-    waits: OrdSet<(Holder, Ino)>,
+    waits: OrdSet<(Claimant, Ino)>,
     hash: u128,
     /// The fencing token of the next exclusive grant. 0 before [`TOKENS_FORMAT`].
     next_token: u64,
@@ -113,19 +113,19 @@ impl Locks {
     /// cancelled and send a new one.
     pub fn cancel(&mut self, ino: Ino, session: SessionId, owner: LockOwner, range: LockRange) -> Outcome {
         let range = normalized_range(owner, range)?;
-        let holder = Holder { session, owner };
-        if self.get(ino).is_some_and(|locks| locks.waits(holder, range)) {
-            self.change(ino, |locks| locks.cancel(holder, range));
+        let claimant = Claimant { session, owner };
+        if self.get(ino).is_some_and(|locks| locks.waits(claimant, range)) {
+            self.change(ino, |locks| locks.cancel(claimant, range));
             return Ok(Reply::Done);
         }
-        let granted = self.get(ino).and_then(|locks| locks.covered(holder, range));
+        let granted = self.get(ino).and_then(|locks| locks.covered(claimant, range));
         Ok(granted.map_or(Reply::Done, |generation| Reply::Locked { generation }))
     }
 
     /// [`Command::ReleaseOwner`](crate::Command::ReleaseOwner): release all locks of the owner on the inode.
     pub fn release_owner(&mut self, ino: Ino, session: SessionId, owner: LockOwner) {
         if self.get(ino).is_some() {
-            self.change(ino, |locks| locks.release(Holder { session, owner }));
+            self.change(ino, |locks| locks.release(Claimant { session, owner }));
         }
     }
 
@@ -164,11 +164,11 @@ impl Locks {
         let (Ok(range), Some(locks)) = (normalized_range(owner, range), self.get(ino)) else {
             return LockStatus::Gone;
         };
-        let holder = Holder { session, owner };
-        if locks.waits(holder, range) {
+        let claimant = Claimant { session, owner };
+        if locks.waits(claimant, range) {
             return LockStatus::Waiting;
         }
-        locks.covered(holder, range).map_or(LockStatus::Gone, |generation| LockStatus::Held { generation })
+        locks.covered(claimant, range).map_or(LockStatus::Gone, |generation| LockStatus::Held { generation })
     }
 
     /// The fencing token of the last exclusive grant on the inode. 0: there was none.
@@ -268,34 +268,34 @@ impl Locks {
             self.sessions.insert((*session, ino));
         }
         let (old, new) = (waiters_of(before), waiters_of(after));
-        for holder in old.difference(&new) {
-            self.waits.remove(&(*holder, ino));
+        for claimant in old.difference(&new) {
+            self.waits.remove(&(*claimant, ino));
         }
-        for holder in new.difference(&old) {
-            self.waits.insert((*holder, ino));
+        for claimant in new.difference(&old) {
+            self.waits.insert((*claimant, ino));
         }
     }
 
     /// Whether this request, if queued, would wait for its own owner. Only POSIX owners are checked.
     fn would_deadlock(&self, ino: Ino, request: &LockHolder) -> bool {
-        let requester = Holder::of(request);
+        let requester = Claimant::of(request);
         let mut pending = self.get(ino).map(|locks| locks.blockers(request)).unwrap_or_default();
-        let mut seen: BTreeSet<Holder> = pending.iter().copied().collect();
-        while let Some(holder) = pending.pop() {
-            if holder == requester {
+        let mut seen: BTreeSet<Claimant> = pending.iter().copied().collect();
+        while let Some(claimant) = pending.pop() {
+            if claimant == requester {
                 return true;
             }
-            if matches!(holder.owner, LockOwner::Posix(_)) {
-                pending.extend(self.blockers_of(holder).filter(|blocker| seen.insert(*blocker)));
+            if matches!(claimant.owner, LockOwner::Posix(_)) {
+                pending.extend(self.blockers_of(claimant).filter(|blocker| seen.insert(*blocker)));
             }
         }
         false
     }
 
     /// The owners that block any request of this owner, over all inodes: the edges of the wait-for graph.
-    fn blockers_of(&self, holder: Holder) -> impl Iterator<Item = Holder> + '_ {
-        let inodes = self.waits.range((holder, Ino(0))..).take_while(move |(h, _)| *h == holder);
-        inodes.filter_map(|(_, ino)| self.get(*ino)).flat_map(move |locks| locks.blockers_of(holder))
+    fn blockers_of(&self, claimant: Claimant) -> impl Iterator<Item = Claimant> + '_ {
+        let inodes = self.waits.range((claimant, Ino(0))..).take_while(move |(h, _)| *h == claimant);
+        inodes.filter_map(|(_, ino)| self.get(*ino)).flat_map(move |locks| locks.blockers_of(claimant))
     }
 }
 
@@ -312,8 +312,8 @@ fn sessions_of(locks: &InodeLocks) -> BTreeSet<SessionId> {
     locks.held().iter().map(|h| h.lock.session).chain(locks.waiting().iter().map(|w| w.session)).collect()
 }
 
-fn waiters_of(locks: &InodeLocks) -> BTreeSet<Holder> {
-    locks.waiting().iter().map(Holder::of).collect()
+fn waiters_of(locks: &InodeLocks) -> BTreeSet<Claimant> {
+    locks.waiting().iter().map(Claimant::of).collect()
 }
 
 /// 0 for an inode without locks, so that the sum does not depend on which inodes had locks before.

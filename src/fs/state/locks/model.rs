@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// Number of bytes of a file in the model. The last one stands for the rest of the file.
 const BYTES: usize = 10;
 
-type Owned = BTreeMap<Holder, LockMode>;
+type Owned = BTreeMap<Claimant, LockMode>;
 
 /// The locks of one inode, byte by byte.
 #[derive(Clone, Default)]
@@ -27,37 +27,37 @@ fn spots(range: LockRange) -> std::ops::Range<usize> {
     (range.start as usize).min(BYTES - 1)..(range.end.min(BYTES as u64 - 1) as usize) + 1
 }
 
-fn clash(a: (Holder, LockMode), b: (Holder, LockMode)) -> bool {
-    let flock = |h: Holder| matches!(h.owner, LockOwner::Flock(_));
+fn clash(a: (Claimant, LockMode), b: (Claimant, LockMode)) -> bool {
+    let flock = |h: Claimant| matches!(h.owner, LockOwner::Flock(_));
     a.0 != b.0 && flock(a.0) == flock(b.0) && (a.1 == LockMode::Exclusive || b.1 == LockMode::Exclusive)
 }
 
 fn waiters_clash(a: &LockHolder, b: &LockHolder) -> bool {
     let shared_spot = spots(a.range).any(|spot| spots(b.range).contains(&spot));
-    shared_spot && clash((Holder::of(a), a.mode), (Holder::of(b), b.mode))
+    shared_spot && clash((Claimant::of(a), a.mode), (Claimant::of(b), b.mode))
 }
 
 impl ModelInode {
-    fn holders_against(&self, r: &LockHolder) -> Vec<Holder> {
+    fn holders_against(&self, r: &LockHolder) -> Vec<Claimant> {
         let all = spots(r.range).flat_map(|spot| self.bytes[spot].iter());
-        all.filter(|(h, m)| clash((**h, **m), (Holder::of(r), r.mode))).map(|(h, _)| *h).collect()
+        all.filter(|(h, m)| clash((**h, **m), (Claimant::of(r), r.mode))).map(|(h, _)| *h).collect()
     }
 
-    fn clear(&mut self, holder: Holder, range: LockRange) {
+    fn clear(&mut self, claimant: Claimant, range: LockRange) {
         spots(range).for_each(|spot| {
-            self.bytes[spot].remove(&holder);
+            self.bytes[spot].remove(&claimant);
         });
     }
 
     fn give(&mut self, r: &LockHolder) {
         self.generation += (r.mode == LockMode::Exclusive) as u64;
         spots(r.range).for_each(|spot| {
-            self.bytes[spot].insert(Holder::of(r), r.mode);
+            self.bytes[spot].insert(Claimant::of(r), r.mode);
         });
     }
 
-    fn earlier_against(&self, location: usize, r: &LockHolder) -> Vec<Holder> {
-        self.waiting[..location].iter().filter(|w| waiters_clash(w, r)).map(Holder::of).collect()
+    fn earlier_against(&self, location: usize, r: &LockHolder) -> Vec<Claimant> {
+        self.waiting[..location].iter().filter(|w| waiters_clash(w, r)).map(Claimant::of).collect()
     }
 
     fn settle(&mut self) {
@@ -74,19 +74,19 @@ impl ModelInode {
 
 impl Model {
     /// All edges of the wait-for graph.
-    fn edges(&self) -> Vec<(Holder, Holder)> {
+    fn edges(&self) -> Vec<(Claimant, Claimant)> {
         let mut edges = Vec::new();
         for inode in self.inodes.values() {
             for (location, w) in inode.waiting.iter().enumerate() {
                 let blockers = inode.holders_against(w).into_iter().chain(inode.earlier_against(location, w));
-                edges.extend(blockers.map(|b| (Holder::of(w), b)));
+                edges.extend(blockers.map(|b| (Claimant::of(w), b)));
             }
         }
         edges.retain(|(a, _)| matches!(a.owner, LockOwner::Posix(_)));
         edges
     }
 
-    fn reaches(&self, from: &[Holder], target: Holder) -> bool {
+    fn reaches(&self, from: &[Claimant], target: Claimant) -> bool {
         let (edges, mut reached) = (self.edges(), from.to_vec());
         loop {
             let more = edges.iter().find(|(a, b)| reached.contains(a) && !reached.contains(b));
@@ -96,10 +96,10 @@ impl Model {
     }
 
     fn lock(&mut self, ino: Ino, r: LockHolder, wait: bool) -> Outcome {
-        let holder = Holder::of(&r);
+        let claimant = Claimant::of(&r);
         if r.mode == LockMode::Unlock {
             let inode = self.inodes.entry(ino).or_default();
-            inode.clear(holder, r.range);
+            inode.clear(claimant, r.range);
             inode.settle();
             return Ok(Reply::Done);
         }
@@ -110,13 +110,13 @@ impl Model {
         }
         let against = [against, inode.earlier_against(inode.waiting.len(), &r)].concat();
         let blocked = !inode.holders_against(&r).is_empty();
-        if blocked && matches!(r.owner, LockOwner::Posix(_)) && self.reaches(&against, holder) {
+        if blocked && matches!(r.owner, LockOwner::Posix(_)) && self.reaches(&against, claimant) {
             return Err(Refusal::Deadlock);
         }
         let inode = self.inodes.entry(ino).or_default();
         let reply = if blocked {
             if matches!(r.owner, LockOwner::Flock(_)) {
-                inode.clear(holder, r.range);
+                inode.clear(claimant, r.range);
             }
             if !inode.waiting.contains(&r) {
                 inode.waiting.push(r);
@@ -130,7 +130,7 @@ impl Model {
         Ok(reply)
     }
 
-    fn drop_where(&mut self, ino: Ino, held: impl Fn(Holder) -> bool, waits: impl Fn(&LockHolder) -> bool) {
+    fn drop_where(&mut self, ino: Ino, held: impl Fn(Claimant) -> bool, waits: impl Fn(&LockHolder) -> bool) {
         let inode = self.inodes.entry(ino).or_default();
         inode.bytes.iter_mut().for_each(|owned| owned.retain(|h, _| !held(*h)));
         inode.waiting.retain(|w| !waits(w));
@@ -142,7 +142,7 @@ impl Model {
 enum Act {
     Lock { ino: u64, lock: LockHolder, wait: bool },
     Cancel { pick: usize },
-    Release { ino: u64, holder: (u64, LockOwner) },
+    Release { ino: u64, claimant: (u64, LockOwner) },
     End { session: u64 },
     Forget { ino: u64 },
 }
@@ -170,7 +170,7 @@ fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
         40 => (1..3u64, lock(), prop::bool::weighted(0.8)).prop_map(|(ino, lock, wait)| Act::Lock { ino, lock, wait }),
         3 => any::<usize>().prop_map(|pick| Act::Cancel { pick }),
-        3 => (1..3u64, (1..4u64, owner())).prop_map(|(ino, holder)| Act::Release { ino, holder }),
+        3 => (1..3u64, (1..4u64, owner())).prop_map(|(ino, claimant)| Act::Release { ino, claimant }),
         1 => (1..4u64).prop_map(|session| Act::End { session }),
         1 => (1..3u64).prop_map(|ino| Act::Forget { ino }),
     ]
@@ -189,11 +189,11 @@ fn step(locks: &mut Locks, model: &mut Model, act: &Act, threads: bool) {
             assert_eq!(locks.cancel(*ino, w.session, w.owner, w.range), Ok(Reply::Done));
             model.drop_where(*ino, |_| false, |other| same(other, w) && other.range == w.range);
         }
-        Act::Release { ino, holder } => {
-            let holder = Holder { session: SessionId(holder.0), owner: holder.1 };
-            locks.release_owner(Ino(*ino), holder.session, holder.owner);
-            let flock = matches!(holder.owner, LockOwner::Flock(_));
-            model.drop_where(Ino(*ino), |h| h == holder, |w| flock && Holder::of(w) == holder);
+        Act::Release { ino, claimant } => {
+            let claimant = Claimant { session: SessionId(claimant.0), owner: claimant.1 };
+            locks.release_owner(Ino(*ino), claimant.session, claimant.owner);
+            let flock = matches!(claimant.owner, LockOwner::Flock(_));
+            model.drop_where(Ino(*ino), |h| h == claimant, |w| flock && Claimant::of(w) == claimant);
         }
         Act::End { session } => {
             locks.end_session(SessionId(*session));
@@ -209,7 +209,7 @@ fn step(locks: &mut Locks, model: &mut Model, act: &Act, threads: bool) {
 }
 
 fn same(a: &LockHolder, b: &LockHolder) -> bool {
-    Holder::of(a) == Holder::of(b)
+    Claimant::of(a) == Claimant::of(b)
 }
 
 fn compare(locks: &Locks, model: &Model) {
@@ -218,7 +218,7 @@ fn compare(locks: &Locks, model: &Model) {
         let mut bytes: [Owned; BYTES] = Default::default();
         for held in locks.held(ino) {
             spots(held.range).for_each(|spot| {
-                bytes[spot].insert(Holder::of(&held), held.mode);
+                bytes[spot].insert(Claimant::of(&held), held.mode);
             });
         }
         assert_eq!(bytes, expected.bytes, "held on {ino:?}");
