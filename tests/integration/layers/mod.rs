@@ -9,6 +9,7 @@ mod source;
 use modules::{Import, Module, Modules, absolute, circles, crates};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::LazyLock;
 
 /// Crates that only one module may name.
 const FOREIGN_CRATES: &[(&str, &str)] = &[
@@ -19,14 +20,17 @@ const FOREIGN_CRATES: &[(&str, &str)] = &[
     ("rcgen", "net"),
     ("webpki", "net"),
 ];
-/// Open to all modules.
-const COMMON: [&str; 5] = ["limits", "durable", "bugs", "telemetry", "text"];
-/// The modules that list their layers.
-const LAYERED: [&str; 7] = ["cli", "client", "fs", "fuse", "log", "raft", "volume"];
+/// The modules that must list their layers. The list of any other module is checked too.
+const LAYERED: &[&str] = &["cli", "client", "fs", "fuse", "log", "protocol", "raft", "server", "volume"];
 /// Circles that are allowed, each with its reason.
 const ALLOWED_CIRCLES: &[(&str, &str)] = &[];
 
-static MODULES: std::sync::LazyLock<Modules> = std::sync::LazyLock::new(|| Modules::read(&source()));
+static MODULES: LazyLock<Modules> = LazyLock::new(|| Modules::read(&source()));
+/// Open to all modules: those of the crate `base`, except `codec`, which has a row in the table.
+static COMMON: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
+    let base = source::parse(&read("base/mod.rs")).expect("Rust");
+    base.children.into_iter().map(|child| child.name).filter(|name| name != "codec").collect()
+});
 
 type Table = BTreeMap<String, BTreeSet<String>>;
 
@@ -67,8 +71,11 @@ fn modules_do_not_import_each_other_in_circles() {
 #[test]
 fn layers_import_only_themselves_and_earlier_ones() {
     let (modules, imports) = (&MODULES, MODULES.imports());
-    for name in LAYERED {
-        let layers = layers(&read(&format!("{name}/mod.rs")));
+    for (name, module) in modules.iter().filter(|(path, _)| *path == top(path) && is_in_table(path)) {
+        let layers = layers(&std::fs::read_to_string(&module.file).expect("a source file"));
+        if layers.is_empty() && !LAYERED.contains(&name.as_str()) {
+            continue;
+        }
         let declared = modules.iter().filter(|(_, module)| !module.is_test).filter_map(|(path, _)| part_of(name, path));
         assert_eq!(
             declared.collect::<BTreeSet<_>>(),
@@ -102,7 +109,7 @@ fn no_feature_is_a_default() {
 #[test]
 fn violations_are_found() {
     let a = "use crate::{a::x, b::{Y, Z},\nc};\nfn f() { crate::limits::L; super::d::e(); openraft::g() }\n\
-        #[cfg(test)]\nmod tests { crate::e::h(); ::fuser::Session }\n// crate::e::f";
+        #[cfg(test)]\nmod tests { fn t() { crate::e::h(); ::fuser::Session } }\n// crate::e::f";
     let modules = modules::modules(&[("a", a), ("b", "use bincode::x;"), ("codec", "use bincode::x;")]);
     let table = table("| `a` | x | `b` |\n| `b` | x | nothing of ours |\n| `codec` | x | all |");
     let expected = ["x.rs:2: `a` may not import `c`", "x.rs:3: `a` may not import `d`"];
@@ -143,7 +150,7 @@ fn forbidden_imports(modules: &Modules, table: &Table) -> Vec<String> {
             let Some(imported) = absolute(path, &named.names).and_then(|names| names.first().cloned()) else {
                 continue;
             };
-            if imported != name && !COMMON.contains(&imported.as_str()) && !allowed.contains(&imported) {
+            if imported != name && !COMMON.contains(&imported) && !allowed.contains(&imported) {
                 let place = format!("{}:{}", module.file.display(), named.line);
                 broken.push(format!("{place}: `{name}` may not import `{imported}`"));
             }
@@ -199,7 +206,7 @@ fn top(path: &str) -> &str {
 }
 
 fn is_in_table(name: &str) -> bool {
-    !name.is_empty() && !COMMON.contains(&name)
+    !name.is_empty() && !COMMON.contains(name)
 }
 
 /// Rows `| `module` | … | may import |` of the architecture.

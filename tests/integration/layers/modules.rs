@@ -5,6 +5,9 @@ use super::source::{Source, Use, parse};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 
+/// The module that only exports items under the paths of earlier releases. It belongs to no layer.
+const RELEASED: &str = "released";
+
 /// By path, such as `raft::storage`; the crate itself has an empty one.
 pub struct Modules(BTreeMap<String, Module>);
 
@@ -39,8 +42,9 @@ impl Modules {
     /// `root`: the path of the file's crate.
     fn add(&mut self, root: &str, path: String, file: PathBuf, directory: &Path, is_test: bool) {
         let text = std::fs::read_to_string(&file).unwrap_or_else(|e| panic!("cannot read {}: {e}", file.display()));
-        let source = parse(&if path.is_empty() { text } else { as_one_crate(&text, root) });
-        for child in &source.children {
+        let text = if path.is_empty() { text } else { as_one_crate(&text, root) };
+        let source = parse(&text).unwrap_or_else(|e| panic!("cannot parse {}: {e}", file.display()));
+        for child in source.children.iter().filter(|child| join(&path, &child.name) != RELEASED) {
             let file = directory.join(format!("{}.rs", child.name));
             let inner = directory.join(&child.name);
             let file = if file.exists() { file } else { inner.join("mod.rs") };
@@ -173,7 +177,7 @@ fn shortest_path<'a>(next: &BTreeMap<&'a str, Vec<&'a str>>, from: &'a str, to: 
 }
 
 pub fn modules(texts: &[(&str, &str)]) -> Modules {
-    let module = |text: &str| Module { file: "x.rs".into(), source: parse(text), is_test: false };
+    let module = |text: &str| Module { file: "x.rs".into(), source: parse(text).unwrap(), is_test: false };
     Modules(texts.iter().map(|(path, text)| ((*path).to_owned(), module(text))).collect())
 }
 

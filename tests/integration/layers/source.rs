@@ -1,9 +1,11 @@
 //! What the checks read from the text of a source file: its child modules, items, `use` declarations and paths.
-//!
-//! It reads tokens, because a syntax tree lacks the paths within macros such as `select!`.
 
-use proc_macro2::{Delimiter, Spacing, TokenStream, TokenTree};
+use proc_macro2::{TokenStream, TokenTree};
 use std::collections::BTreeSet;
+use syn::ext::IdentExt;
+use syn::parse::{ParseStream, Parser};
+use syn::visit::{self, Visit};
+use syn::{Attribute, Expr, Ident, Item, ItemUse, Token, UseTree, Visibility};
 
 #[derive(Default)]
 pub struct Source {
@@ -35,196 +37,173 @@ pub struct NamePath {
     pub is_test: bool,
 }
 
-pub fn parse(text: &str) -> Source {
-    let mut tokens = Vec::new();
-    flatten(text.parse().expect("Rust"), &mut tokens);
-    let mut parser = Parser { tokens: &tokens, at: 0, depth: 0, test_end: 0, source: Source::default() };
-    while parser.at < parser.tokens.len() {
-        parser.step();
+pub fn parse(text: &str) -> syn::Result<Source> {
+    let file = syn::parse_file(text)?;
+    let mut collector = Collector::default();
+    collector.visit_file(&file);
+    for (attributes, name) in file.items.iter().map(attributes_and_name) {
+        if !has_cfg_test(attributes) {
+            collector.source.items.extend(name.map(Ident::to_string));
+        }
     }
-    parser.source
+    Ok(collector.source)
 }
 
-struct Parser<'a> {
-    tokens: &'a [Token],
-    at: usize,
-    /// Of brackets.
-    depth: usize,
-    /// Where the last item under `#[cfg(test)]` ends.
-    test_end: usize,
+#[derive(Default)]
+struct Collector {
     source: Source,
+    /// Within an item under `#[cfg(test)]`.
+    is_test: bool,
 }
 
-const TEST_ATTRIBUTE: [&str; 7] = ["#", "[", "cfg", "(", "test", ")", "]"];
+impl Visit<'_> for Collector {
+    fn visit_item(&mut self, item: &Item) {
+        let (attributes, _) = attributes_and_name(item);
+        let was_test = self.is_test;
+        self.is_test |= has_cfg_test(attributes);
+        visit::visit_item(self, item);
+        self.is_test = was_test;
+    }
 
-impl<'a> Parser<'a> {
-    fn step(&mut self) {
-        if (0..TEST_ATTRIBUTE.len()).all(|ahead| self.text(ahead) == TEST_ATTRIBUTE[ahead]) {
-            self.at += TEST_ATTRIBUTE.len();
-            self.test_end = self.test_end.max(self.end_of_item());
-            return;
+    fn visit_item_mod(&mut self, module: &syn::ItemMod) {
+        let name = module.ident.to_string();
+        match module.content {
+            None => self.source.children.push(Child { name, is_test: self.is_test }),
+            Some(_) => assert!(self.is_test, "the checks do not know modules within a file, such as `{name}`"),
         }
-        match self.text(0) {
-            "{" | "(" | "[" => self.depth += 1,
-            "}" | ")" | "]" => self.depth -= 1,
-            "use" if self.text(1) != "<" => return self.use_declaration(),
-            "mod" => self.child(),
-            "macro_rules" => self.item(2),
-            "fn" | "struct" | "enum" | "union" | "trait" | "type" | "const" | "static" => self.item(1),
-            text if is_name(text) => return self.path(),
-            _ => {}
+        visit::visit_item_mod(self, module);
+    }
+
+    fn visit_item_use(&mut self, declaration: &ItemUse) {
+        self.add_uses(&[], &declaration.tree, !matches!(declaration.vis, Visibility::Inherited));
+    }
+
+    fn visit_path(&mut self, path: &syn::Path) {
+        let names: Vec<Ident> = path.segments.iter().map(|segment| segment.ident.clone()).collect();
+        self.add_unless_variable(&names);
+        visit::visit_path(self, path);
+    }
+
+    /// A constant in a pattern has the syntax of a new variable.
+    fn visit_pat_ident(&mut self, pattern: &syn::PatIdent) {
+        self.add_unless_variable(std::slice::from_ref(&pattern.ident));
+        visit::visit_pat_ident(self, pattern);
+    }
+
+    fn visit_expr_call(&mut self, call: &syn::ExprCall) {
+        if let Expr::Path(function) = &*call.func {
+            self.add_callee(&function.path);
         }
-        self.at += 1;
+        visit::visit_expr_call(self, call);
     }
 
-    /// The token that is so many places ahead; empty after the last one.
-    fn text(&self, ahead: usize) -> &'a str {
-        self.tokens.get(self.at + ahead).map_or("", |token| &token.text)
+    fn visit_macro(&mut self, call: &syn::Macro) {
+        self.add_callee(&call.path);
+        visit::visit_macro(self, call);
     }
 
-    fn before(&self, back: usize) -> &'a str {
-        self.at.checked_sub(back).map_or("", |at| &self.tokens[at].text)
-    }
-
-    fn is_test(&self) -> bool {
-        self.at < self.test_end
-    }
-
-    fn line(&self) -> usize {
-        self.tokens.get(self.at).map_or(0, |token| token.line)
-    }
-
-    /// The end of the item that begins here.
-    fn end_of_item(&self) -> usize {
-        let mut depth = 0;
-        for (at, token) in self.tokens.iter().enumerate().skip(self.at) {
-            match token.text.as_str() {
-                "{" | "(" | "[" => depth += 1,
-                "}" if depth == 1 => return at + 1,
-                "}" | ")" | "]" => depth -= 1,
-                ";" if depth == 0 => return at + 1,
-                _ => {}
-            }
-        }
-        self.tokens.len()
-    }
-
-    fn child(&mut self) {
-        let (name, is_test) = (self.text(1).to_owned(), self.is_test());
-        match self.text(2) {
-            ";" => self.source.children.push(Child { name, is_test }),
-            _ => assert!(is_test, "the checks do not know modules within a file, such as `{name}`"),
-        }
-        self.at += 1;
-    }
-
-    /// Skip to the item's name, so that it does not count as a path.
-    fn item(&mut self, name_ahead: usize) {
-        let name = self.text(name_ahead);
-        if is_name(name) && name != "fn" {
-            self.at += name_ahead;
-            if self.depth == 0 && !self.is_test() {
-                self.source.items.insert(name.to_owned());
-            }
-        }
-    }
-
-    fn path(&mut self) {
-        let is_member = self.before(1) == "." || self.before(2) == ">" && self.before(1) == "::";
-        let (line, is_test) = (self.line(), self.is_test());
-        let mut names = vec![self.text(0).to_owned()];
-        self.at += 1;
-        while self.text(0) == "::" && is_name(self.text(1)) {
-            names.push(self.text(1).to_owned());
-            self.at += 2;
-        }
-        let is_capitalized = names[0].starts_with(char::is_uppercase);
-        if !is_member && (names.len() > 1 || is_capitalized || ["(", "!"].contains(&self.text(0))) {
-            self.source.paths.push(NamePath { line, names, is_test });
-        }
-    }
-
-    fn use_declaration(&mut self) {
-        let is_public = ["pub", ")"].contains(&self.before(1));
-        self.at += 1;
-        self.use_tree(Vec::new(), is_public);
-    }
-
-    fn use_tree(&mut self, mut names: Vec<String>, is_public: bool) {
-        let (mut name, line, is_test) = (None, self.line(), self.is_test());
-        loop {
-            match self.text(0) {
-                "{" => return self.use_group(&names, is_public),
-                "," | "}" | ";" | "" => break,
-                "*" => name = Some("*".to_owned()),
-                "as" => {
-                    name = Some(self.text(1).to_owned());
-                    self.at += 1;
-                }
-                "::" => {}
-                "self" if !names.is_empty() => {}
-                text => names.push(text.to_owned()),
-            }
-            self.at += 1;
-        }
-        let name = name.or_else(|| names.last().cloned()).unwrap_or_default();
-        self.source.uses.push(Use { name, path: NamePath { line, names, is_test }, is_public });
-    }
-
-    fn use_group(&mut self, names: &[String], is_public: bool) {
-        self.at += 1;
-        while !["}", ""].contains(&self.text(0)) {
-            match self.text(0) {
-                "," => self.at += 1,
-                _ => self.use_tree(names.to_vec(), is_public),
-            }
-        }
-        self.at += 1;
+    fn visit_token_stream(&mut self, tokens: &TokenStream) {
+        let scan = |input: ParseStream| self.scan(input);
+        scan.parse2(tokens.clone()).expect("any tokens can be scanned");
     }
 }
 
-fn is_name(text: &str) -> bool {
-    text.starts_with(|c: char| c.is_alphabetic() || c == '_')
-}
-
-struct Token {
-    text: String,
-    line: usize,
-}
-
-/// Append the names, signs and brackets. Literals and lifetimes are left out.
-fn flatten(stream: TokenStream, tokens: &mut Vec<Token>) {
-    let mut trees = stream.into_iter().peekable();
-    while let Some(tree) = trees.next() {
-        let line = tree.span().start().line;
-        let token = |text: &str| Token { text: text.into(), line };
-        match tree {
-            TokenTree::Group(group) => {
-                let (open, close) = match group.delimiter() {
-                    Delimiter::Brace => ("{", "}"),
-                    Delimiter::Bracket => ("[", "]"),
-                    _ => ("(", ")"),
-                };
-                tokens.push(token(open));
-                flatten(group.stream(), tokens);
-                tokens.push(token(close));
+impl Collector {
+    /// Find the paths in the arguments of an attribute, or of a macro such as `select!`. These have no syntax tree.
+    fn scan(&mut self, input: ParseStream) -> syn::Result<()> {
+        while !input.is_empty() {
+            if input.peek(Token![use]) && input.fork().parse::<ItemUse>().is_ok() {
+                self.visit_item_use(&input.parse()?);
+            } else if input.peek(Token![..]) {
+                input.parse::<Token![..]>()?;
+            } else if input.peek(Token![.]) && input.peek2(Ident) {
+                // A field or a method.
+                input.parse::<Token![.]>()?;
+                input.parse::<Ident>()?;
+            } else if input.peek(Ident::peek_any) {
+                self.scan_path(input)?;
+            } else if let TokenTree::Group(group) = input.parse()? {
+                self.visit_token_stream(&group.stream());
             }
-            TokenTree::Punct(sign) if sign.as_char() == '\'' => drop(trees.next()),
-            TokenTree::Punct(sign) if sign.spacing() == Spacing::Joint && ":.".contains(sign.as_char()) => {
-                let is_doubled = trees.next_if(|next| next.to_string() == sign.to_string()).is_some();
-                tokens.push(token(&sign.to_string().repeat(1 + usize::from(is_doubled))));
-            }
-            TokenTree::Literal(_) => {}
-            other => tokens.push(token(&other.to_string())),
+        }
+        Ok(())
+    }
+
+    fn scan_path(&mut self, input: ParseStream) -> syn::Result<()> {
+        let mut names = vec![Ident::parse_any(input)?];
+        while input.peek(Token![::]) && input.peek3(Ident::peek_any) {
+            input.parse::<Token![::]>()?;
+            names.push(Ident::parse_any(input)?);
+        }
+        if input.peek(syn::token::Paren) || input.peek(Token![!]) {
+            self.source.paths.push(self.path(&names));
+        } else {
+            self.add_unless_variable(&names);
+        }
+        Ok(())
+    }
+
+    fn add_unless_variable(&mut self, names: &[Ident]) {
+        if names.len() > 1 || names[0].to_string().starts_with(char::is_uppercase) {
+            self.source.paths.push(self.path(names));
         }
     }
+
+    /// `visit_path` takes the single name of a function or a macro for a variable.
+    fn add_callee(&mut self, path: &syn::Path) {
+        if path.leading_colon.is_none() && path.segments.len() == 1 {
+            self.source.paths.push(self.path(std::slice::from_ref(&path.segments[0].ident)));
+        }
+    }
+
+    fn add_uses(&mut self, prefix: &[Ident], tree: &UseTree, is_public: bool) {
+        let extended = |name: &Ident| [prefix, std::slice::from_ref(name)].concat();
+        let (mut names, alias) = match tree {
+            UseTree::Path(path) => return self.add_uses(&extended(&path.ident), &path.tree, is_public),
+            UseTree::Group(group) => return group.items.iter().for_each(|tree| self.add_uses(prefix, tree, is_public)),
+            UseTree::Name(leaf) => (extended(&leaf.ident), None),
+            UseTree::Rename(leaf) => (extended(&leaf.ident), Some(leaf.rename.to_string())),
+            UseTree::Glob(_) => (prefix.to_vec(), Some("*".to_owned())),
+        };
+        names.pop_if(|name| name == "self");
+        let name = alias.unwrap_or_else(|| names.last().expect("a name").to_string());
+        self.source.uses.push(Use { name, path: self.path(&names), is_public });
+    }
+
+    fn path(&self, names: &[Ident]) -> NamePath {
+        let line = names.last().expect("a name").span().start().line;
+        NamePath { line, names: names.iter().map(Ident::to_string).collect(), is_test: self.is_test }
+    }
+}
+
+fn attributes_and_name(item: &Item) -> (&[Attribute], Option<&Ident>) {
+    match item {
+        Item::Const(item) => (&item.attrs, Some(&item.ident)),
+        Item::Enum(item) => (&item.attrs, Some(&item.ident)),
+        Item::Fn(item) => (&item.attrs, Some(&item.sig.ident)),
+        Item::Macro(item) => (&item.attrs, item.ident.as_ref()),
+        Item::Static(item) => (&item.attrs, Some(&item.ident)),
+        Item::Struct(item) => (&item.attrs, Some(&item.ident)),
+        Item::Trait(item) => (&item.attrs, Some(&item.ident)),
+        Item::Type(item) => (&item.attrs, Some(&item.ident)),
+        Item::Union(item) => (&item.attrs, Some(&item.ident)),
+        Item::Impl(item) => (&item.attrs, None),
+        Item::Mod(item) => (&item.attrs, None),
+        Item::Use(item) => (&item.attrs, None),
+        _ => (&[], None),
+    }
+}
+
+fn has_cfg_test(attributes: &[Attribute]) -> bool {
+    let mut conditions = attributes.iter().filter(|attribute| attribute.path().is_ident("cfg"));
+    conditions.any(|condition| condition.parse_args::<Ident>().is_ok_and(|name| name == "test"))
 }
 
 #[test]
 fn only_code_counts() {
-    let text = "//! crate::a\n/* crate::b */ 'c: loop { \"\\\"crate::d\", r#\"\"crate::e\"#, '\"', '\\'', 'x' } crate::f::g;\n\
-        x.h(); <T>::i(); ::j::k; #[cfg(test)]\nmod tests { crate::l(); }\nuse m::{self, n as o, p::*};";
-    let source = parse(text);
+    let text = "//! crate::a\n/* crate::b */ fn c() { \"crate::d\"; crate::f::g;\n\
+        x.h(); <T>::i(); ::j::k; } #[cfg(test)]\nmod tests { type E = crate::l; }\nuse m::{self, n as o, p::*};";
+    let source = parse(text).unwrap();
     let paths = source.paths.iter().map(|path| (path.line, path.names.join("::"), path.is_test));
     let expected = [(2, "crate::f::g", false), (3, "T", false), (3, "j::k", false), (4, "crate::l", true)];
     assert_eq!(paths.collect::<Vec<_>>(), expected.map(|(line, path, is_test)| (line, path.to_owned(), is_test)));
@@ -233,14 +212,25 @@ fn only_code_counts() {
 }
 
 #[test]
+fn paths_within_macros_count() {
+    let source = parse("select! { x = crate::a::<B>(y.z(), 0..C) => { use d::{e, f}; g() } }").unwrap();
+    let paths: Vec<String> = source.paths.iter().map(|path| path.names.join("::")).collect();
+    assert_eq!(paths, ["select", "crate::a", "B", "C", "g"]);
+    assert_eq!(source.uses.len(), 2);
+}
+
+#[test]
 fn items_are_known_by_name() {
     let text = "mod a;\n#[cfg(test)]\nmod b;\npub const fn c(d: E) {}\nimpl F { fn g(self) -> [u8; 4] { h() } }\n\
         macro_rules! i { () => {} }\n#[cfg(test)]\nfn j() {}\nstatic K: L = 1;";
-    let source = parse(text);
+    let source = parse(text).unwrap();
     assert_eq!(
         source.children.iter().map(|child| (child.name.as_str(), child.is_test)).collect::<Vec<_>>(),
         [("a", false), ("b", true)]
     );
     assert_eq!(source.items, ["K", "c", "i"].map(str::to_owned).into());
-    assert_eq!(source.paths.iter().map(|path| path.names[0].as_str()).collect::<Vec<_>>(), ["E", "F", "h", "L"]);
+    assert_eq!(
+        source.paths.iter().map(|path| path.names[0].as_str()).collect::<Vec<_>>(),
+        ["E", "F", "h", "macro_rules", "L"]
+    );
 }
