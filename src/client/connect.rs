@@ -5,6 +5,7 @@ use super::error::{Error, ErrorKind, Result};
 use super::survey::{choose_cluster, no_response};
 use crate::net::{Keys, NodeList};
 use crate::text::plain;
+use crate::timing::DEFAULT_TIMEOUT;
 use crate::volume;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,7 +16,6 @@ use uuid::Uuid;
 pub const NODES_VARIABLE: &str = "KEELFS_NODES";
 pub const KEYS_VARIABLE: &str = "KEELFS_TLS";
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long connecting may wait for the addresses of all nodes. Later, the client asks for them from time to time.
 const MEMBERS_TIME: Duration = Duration::from_secs(2);
 /// A longer timeout is as good as none, and could overflow a time.

@@ -22,6 +22,7 @@ use crate::fs::{
     Refusal, Reply,
 };
 use crate::limits::{SESSION_LIFETIMES_NS, SESSION_TTL_NS};
+use crate::timing::KEEP_ALIVE_INTERVAL;
 use crate::volume::{Failure, InUse, Sender, ask, since_boot};
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -38,8 +39,6 @@ const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
 /// The time limits of the tries of a renewal. The first ones are short, so that a silent node is left soon.
 const TRY_TIMES: [Duration; 4] =
     [Duration::from_secs(1), Duration::from_secs(1), Duration::from_secs(2), Duration::from_secs(4)];
-/// The longest time between two renewals.
-const RENEW_EVERY_MAX: Duration = Duration::from_secs(5);
 /// The shortest time between two questions whether the lock was granted, however often the tree changes.
 const ASK_PAUSE: Duration = Duration::from_millis(10);
 /// How often the clock is read. Timers do not count sleep.
@@ -259,7 +258,7 @@ impl LockSession {
 
     async fn keep_renewing(self: Arc<Self>) {
         loop {
-            sleep((self.ttl / 6).min(RENEW_EVERY_MAX)).await;
+            sleep((self.ttl / 6).min(KEEP_ALIVE_INTERVAL)).await;
             for time in TRY_TIMES.into_iter().cycle() {
                 match self.renew(Command::KeepAlive { closed: Vec::new() }, Instant::now() + time).await {
                     Ok(_) => break,

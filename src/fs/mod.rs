@@ -56,6 +56,7 @@ pub use interface::snapshot::*;
 pub use interface::syntax;
 pub use interface::transaction::*;
 pub use interface::types::*;
+pub use keelfs_base::timing::{CLOCK_AHEAD_NS_MAX, CLOCK_SKEW_NS_MAX, COURTESY_NS, DELEGATION_LIFETIME_NS};
 pub use queries::subtree::*;
 pub use shadow::{Image, Plan, Receipt, Shadow};
 pub use state::State;

@@ -8,13 +8,6 @@ use serde::{Deserialize, Serialize};
 pub const DELEGATIONS_FORMAT: u32 = 9;
 /// The first format in which a silent holder keeps what nobody needs, and in which losses are recorded.
 pub const COURTESY_FORMAT: u32 = 11;
-/// How long a mount may be silent if nobody needs what it has, in nanoseconds. The term is from Linux's NFS server.
-pub const COURTESY_NS: u64 = 600_000_000_000;
-/// How long others wait for a silent holder by default, and at most if its key is limited, in nanoseconds. It is below
-/// the timeout of other clients, so their calls wait and then succeed.
-pub const DELEGATION_LIFETIME_NS: u64 = 15_000_000_000;
-/// A queued change may move the wall time so far ahead of the leader's clock, in nanoseconds.
-pub const CLOCK_AHEAD_NS_MAX: u64 = 2_000_000_000;
 
 /// Adds inodes to the delegation of its session. It never waits, and leaves out those that it cannot have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

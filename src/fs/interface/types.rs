@@ -1,6 +1,7 @@
 //! Basic types: numbers, names, times, attributes, the state format, and broken invariants.
 
 use keelfs_base::limits::NAME_BYTES_MAX;
+use keelfs_base::timing::CLOCK_SKEW_NS_MAX;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use std::cmp::Ordering;
 use std::fmt;
@@ -16,9 +17,6 @@ pub(crate) const FORMAT_MIN: u32 = 2;
 pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
 /// From this format on, a cluster can have witnesses.
 pub const WITNESSES_FORMAT: u32 = 14;
-/// Changes keep the order of their times while the clocks of leaders differ by at most so many nanoseconds. After a
-/// smaller step back, times stand still for as long, and programs that compare whole seconds miss changes.
-pub const CLOCK_SKEW_NS_MAX: u64 = 10_000_000_000;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
 
