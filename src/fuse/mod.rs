@@ -48,6 +48,8 @@ mod tests;
 
 #[doc(hidden)]
 pub use callers::lineage::{GUARD_NAME, LOST_GUARD_NAME};
+#[doc(hidden)]
+pub use callers::proc;
 pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};

@@ -1,10 +1,11 @@
 //! The files of a thread in `/proc`, and the system calls that tell the same. Only reading `stat` can block.
 
+use procfs_core::{FromRead, ProcessCGroups};
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
 /// Whether `/proc` belongs to the pid namespace of this process. Requests name their threads in that namespace.
-pub fn is_own() -> bool {
+pub(crate) fn is_own() -> bool {
     static IS_OWN: LazyLock<bool> = LazyLock::new(|| {
         std::fs::read_link("/proc/self").is_ok_and(|pid| pid.as_os_str() == std::process::id().to_string().as_str())
     });
@@ -12,33 +13,41 @@ pub fn is_own() -> bool {
 }
 
 /// `None`: the file would be that of another thread.
-pub fn path(tid: u32, file: &str) -> Option<PathBuf> {
+pub(crate) fn path(tid: u32, file: &str) -> Option<PathBuf> {
     is_own().then(|| format!("/proc/{tid}/{file}").into())
 }
 
 /// `None`: the thread has ended, or is hidden from this process.
-pub fn read(tid: u32, file: &str) -> Option<String> {
+pub(crate) fn read(tid: u32, file: &str) -> Option<String> {
     // The name of a thread is bytes: the kernel may have cut it within a character.
     let bytes = std::fs::read(path(tid, file)?).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-pub fn status(tid: u32) -> Option<String> {
+/// As [`read`], with a parser of the crate procfs.
+pub(crate) fn parse<T: FromRead>(tid: u32, file: &str) -> Option<T> {
+    T::from_read(read(tid, file)?.as_bytes()).ok()
+}
+
+pub(crate) fn status(tid: u32) -> Option<String> {
     read(tid, "status")
 }
 
 /// The value after this key in a [`status`].
+///
+/// The parser of the crate procfs does not fit: it cuts a name at a colon, and allocates for each of about 60 lines,
+/// while a request waits.
 pub fn field<'a>(status: &'a str, key: &str) -> Option<&'a str> {
     status.lines().find_map(|line| line.strip_prefix(key)).map(str::trim)
 }
 
 /// The first number after this key in the status of a thread.
-pub fn number(tid: u32, key: &str) -> Option<u32> {
+pub(crate) fn number(tid: u32, key: &str) -> Option<u32> {
     field(&status(tid)?, key)?.split_whitespace().next()?.parse().ok()
 }
 
 /// `None`: the process has ended, or is about to.
-pub fn living_name(tid: u32) -> Option<String> {
+pub(crate) fn living_name(tid: u32) -> Option<String> {
     let status = status(tid)?;
     // A process gives up its memory first.
     field(&status, "VmSize:")?;
@@ -46,24 +55,24 @@ pub fn living_name(tid: u32) -> Option<String> {
 }
 
 /// Whether the thread is ending, and only closes its files.
-pub fn is_exiting(tid: u32) -> bool {
+pub(crate) fn is_exiting(tid: u32) -> bool {
     status(tid).is_some_and(|status| field(&status, "VmSize:").is_none())
 }
 
 /// Whether all threads of a process are exiting, or have ended.
-pub fn is_ending(pid: u32) -> bool {
+pub(crate) fn is_ending(pid: u32) -> bool {
     let Some(Ok(threads)) = path(pid, "task").map(std::fs::read_dir) else { return has_ended(pid) };
     numbers_in(threads).all(|tid| is_exiting(tid) || has_ended(tid))
 }
 
 /// Unlike a failed [`read`], this does not confuse a hidden thread with one that has ended.
-pub fn has_ended(tid: u32) -> bool {
+pub(crate) fn has_ended(tid: u32) -> bool {
     // SAFETY: the call takes only a number.
     tid != 0 && unsafe { libc::getsid(tid as libc::pid_t) } < 0
 }
 
 /// The process session of a thread; 0: unknown.
-pub fn session_of(tid: u32) -> u32 {
+pub(crate) fn session_of(tid: u32) -> u32 {
     if tid == 0 {
         return 0;
     }
@@ -73,25 +82,31 @@ pub fn session_of(tid: u32) -> u32 {
 }
 
 /// The id of a thread's process.
-pub fn process_of(tid: u32) -> Option<u32> {
+pub(crate) fn process_of(tid: u32) -> Option<u32> {
     // SAFETY: the call takes only numbers, and the signal 0 is not sent.
     let is_main_thread = tid == 0 || unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
 }
 
 /// The path of a thread's cgroup in the unified hierarchy.
-pub fn cgroup(tid: u32) -> Option<String> {
-    read(tid, "cgroup")?.lines().find_map(|line| line.strip_prefix("0::")).map(String::from)
+pub(crate) fn cgroup(tid: u32) -> Option<String> {
+    let cgroups: ProcessCGroups = parse(tid, "cgroup")?;
+    cgroups.into_iter().find(|cgroup| cgroup.hierarchy == 0).map(|cgroup| cgroup.pathname)
 }
 
 /// A link for each open file of a thread. Empty if this process may not list them.
-pub fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
+pub(crate) fn descriptors(tid: u32) -> impl Iterator<Item = PathBuf> {
     path(tid, "fd").into_iter().flat_map(std::fs::read_dir).flatten().flatten().map(|entry| entry.path())
 }
 
 /// The ids of all processes.
 pub fn processes() -> impl Iterator<Item = u32> {
     std::fs::read_dir("/proc").into_iter().flat_map(numbers_in)
+}
+
+/// A text that differs after each boot. Empty without `/proc`.
+pub fn boot_id() -> String {
+    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
 }
 
 fn numbers_in(directory: std::fs::ReadDir) -> impl Iterator<Item = u32> {

@@ -1,6 +1,7 @@
 //! One process, as `/proc/<pid>/stat` shows it.
 
 use super::proc;
+use procfs_core::process::{Stat, StatFlags};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -8,10 +9,6 @@ use std::time::Duration;
 pub const GENERATIONS_MAX: usize = 128;
 /// The unit of times in `/proc/<pid>/stat` (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
-/// Flags of include/linux/sched.h: a worker of a workqueue; no `execve` since the fork; any thread of the kernel.
-const PF_WQ_WORKER: u32 = 0x20;
-const PF_FORKNOEXEC: u32 = 0x40;
-const PF_KTHREAD: u32 = 0x0020_0000;
 /// The session of all threads of the kernel, which is named after their parent `kthreadd`. `/proc` shows 0 for them, but
 /// also for all that process 1 starts without `setsid`.
 const KERNEL_SESSION: u32 = 2;
@@ -45,20 +42,17 @@ pub struct Process {
 impl Process {
     /// Blocks while the process is in `execve`, where it may wait for this mount (`do_task_stat` in fs/proc/array.c).
     pub fn read(pid: u32) -> Option<Process> {
-        let stat = proc::read(pid, "stat")?;
-        // The name may contain anything.
-        let (name, rest) = stat.split_once('(')?.1.rsplit_once(')')?;
-        let fields: Vec<&str> = rest.split_whitespace().collect();
-        let flags: u32 = fields.get(6)?.parse().ok()?;
+        let stat: Stat = proc::parse(pid, "stat")?;
+        let is_kernel_thread = stat.flags & StatFlags::PF_KTHREAD.bits() != 0;
         Some(Process {
             pid,
-            name: name.into(),
-            started: Ticks(fields.get(19)?.parse().ok()?),
-            session: if flags & PF_KTHREAD != 0 { KERNEL_SESSION } else { fields.get(3)?.parse().ok()? },
-            is_zombie: *fields.first()? == "Z",
-            parent: fields.get(1)?.parse().ok()?,
-            flags,
-            stack: fields.get(25)?.parse().ok()?,
+            name: stat.comm,
+            started: Ticks(stat.starttime),
+            session: if is_kernel_thread { KERNEL_SESSION } else { stat.session.try_into().ok()? },
+            is_zombie: stat.state == 'Z',
+            parent: stat.ppid.try_into().ok()?,
+            flags: stat.flags,
+            stack: stat.startstack,
         })
     }
 
@@ -86,16 +80,20 @@ impl Process {
     pub fn is_copy_of(&self, parent: &Process) -> bool {
         let is_hidden = self.stack == 0 || parent.stack == 0;
         let has_same_stack = if is_hidden { parent.pid != 1 } else { self.stack == parent.stack };
-        self.flags & PF_FORKNOEXEC != 0 && has_same_stack && !self.is_zombie
+        self.has_flag(StatFlags::PF_FORKNOEXEC) && has_same_stack && !self.is_zombie
     }
 
     pub fn is_kernel_thread(&self) -> bool {
-        self.flags & PF_KTHREAD != 0
+        self.has_flag(StatFlags::PF_KTHREAD)
     }
 
     /// Whether it is a thread of the kernel that works for anybody, as for loop devices and asynchronous IO.
     pub fn is_kernel_worker(&self) -> bool {
-        self.flags & PF_WQ_WORKER != 0
+        self.has_flag(StatFlags::PF_WQ_WORKER)
+    }
+
+    fn has_flag(&self, flag: StatFlags) -> bool {
+        self.flags & flag.bits() != 0
     }
 
     /// `postgres (process 812 in postgresql.service)`

@@ -3,6 +3,7 @@
 //! The kernel does not report that. But `/proc` shows whether the thread has slept or run since.
 
 use super::proc;
+use procfs_core::process::Schedstat;
 use std::time::Duration;
 
 /// Such a section takes microseconds. This is also the least that a limit of processor time grants in each period.
@@ -48,10 +49,9 @@ pub struct Progress {
 impl Progress {
     /// `None`: the thread has ended, or `/proc` does not show its progress.
     pub fn of(tid: u32) -> Option<Progress> {
-        let text = proc::read(tid, "schedstat")?;
-        let count = |position| text.split_whitespace().nth(position)?.parse().ok();
-        let run_time = Duration::from_nanos(count(0)?);
-        (!run_time.is_zero()).then_some(Progress { tid, run_time, turns: count(2)? })
+        let counts: Schedstat = proc::parse(tid, "schedstat")?;
+        let run_time = Duration::from_nanos(counts.sum_exec_runtime);
+        (!run_time.is_zero()).then_some(Progress { tid, run_time, turns: counts.pcount })
     }
 
     /// This value was read while the thread waited for a reply, which has been sent since. Returns whether the thread has

@@ -4,6 +4,7 @@
 //! note must end with the programs, also where `/run` is on a disk. A mount locks its note: after a lazy unmount, it may
 //! still run beside its successor.
 
+use crate::callers::proc::boot_id;
 use rustix::process::geteuid;
 use serde::Serialize;
 use std::fs::{DirBuilder, File};
@@ -98,10 +99,6 @@ fn prefix(mount_point: &Path, cluster: Option<u128>) -> String {
     let point = xxh3_64(mount_point.as_os_str().as_bytes());
     let cluster = cluster.map(|cluster| format!("{cluster:032x}.")).unwrap_or_default();
     format!("{point:016x}.{cluster}")
-}
-
-fn boot_id() -> String {
-    std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default().trim().into()
 }
 
 fn directory_in(place: &Path) -> PathBuf {
