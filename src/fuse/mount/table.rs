@@ -1,6 +1,9 @@
 //! The kernel's table of mounts in the namespace of this thread: `/proc/thread-self/mountinfo` (proc(5)).
 //!
 //! Reading it does not access the mounts, so it works even if one of them is dead.
+//!
+//! The parser of the crate procfs does not fit: it leaves the escapes in paths, and one path that is not UTF-8 makes it
+//! refuse the whole table.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -13,6 +16,60 @@ pub const FILE_SYSTEM_TYPE: &str = "fuse.keelfs";
 pub(super) const WRITE_BEHIND_MARK: &str = "max_read=2147483647";
 
 /// One line of the table.
+#[derive(Clone, Debug)]
+pub struct MountInfo {
+    pub id: u32,
+    /// The id of the mount on which this one is mounted.
+    pub parent: u32,
+    /// The major and minor number of the mounted file system.
+    pub device: (u32, u32),
+    /// The directory of the file system that this mount shows.
+    pub root: PathBuf,
+    pub path: PathBuf,
+    /// Separated by commas: `rw,nosuid,nodev,relatime`.
+    pub flags: String,
+    /// Whether mounts and unmounts of other namespaces reach this mount.
+    pub is_linked: bool,
+    pub fs_type: String,
+    writes_behind: bool,
+}
+
+impl MountInfo {
+    /// The table of the process with this directory in `/proc`. Empty if it cannot be read.
+    pub fn all_of(process: &Path) -> Vec<MountInfo> {
+        MountInfo::parse_all(&std::fs::read(process.join("mountinfo")).unwrap_or_default())
+    }
+
+    pub fn parse_all(text: &[u8]) -> Vec<MountInfo> {
+        text.split(|byte| *byte == b'\n').filter_map(MountInfo::parse).collect()
+    }
+
+    pub fn is_ours(&self) -> bool {
+        self.fs_type == FILE_SYSTEM_TYPE
+    }
+
+    /// `36 35 98:0 /root /mount/point rw,noatime master:1 - ext3 /dev/root rw`
+    fn parse(line: &[u8]) -> Option<MountInfo> {
+        let text = String::from_utf8_lossy;
+        let fields: Vec<&[u8]> = line.split(|byte| *byte == b' ').collect();
+        let [id, parent, device, root, path, flags, ref rest @ ..] = fields[..] else { return None };
+        let (tags, of_file_system) = rest.split_at(rest.iter().position(|field| *field == b"-")?);
+        let fs_type = text(of_file_system.get(1)?);
+        Some(MountInfo {
+            id: text(id).parse().ok()?,
+            parent: text(parent).parse().ok()?,
+            device: parse_device(&text(device))?,
+            root: unescape(root),
+            path: unescape(path),
+            flags: text(flags).into(),
+            is_linked: tags.iter().any(|tag| tag.starts_with(b"shared:") || tag.starts_with(b"master:")),
+            writes_behind: fs_type == FILE_SYSTEM_TYPE && text(of_file_system.last()?).contains(WRITE_BEHIND_MARK),
+            fs_type: fs_type.into(),
+        })
+    }
+}
+
+/// A mount as `mount(8)` lists it, without its relations to other mounts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MountEntry {
     /// The device number of the mounted file system, as `major:minor`.
@@ -30,8 +87,7 @@ impl MountEntry {
 
     /// The major and minor device number.
     pub fn device_numbers(&self) -> Option<(u32, u32)> {
-        let (major, minor) = self.device.split_once(':')?;
-        major.parse().ok().zip(minor.parse().ok())
+        parse_device(&self.device)
     }
 
     /// The mount point of an automounter, at which the real mount appears on first access.
@@ -42,39 +98,36 @@ impl MountEntry {
     pub fn has(&self, option: &str) -> bool {
         self.options.split(',').any(|own| own == option)
     }
+}
 
-    /// `36 35 98:0 /root /mount/point rw,noatime master:1 - ext3 /dev/root rw`
-    fn parse(line: &[u8]) -> Option<MountEntry> {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let device = fields.nth(2)?;
-        let path = unescape(fields.nth(1)?);
-        let options = fields.next()?;
-        fields.find(|field| *field == b"-")?;
-        let fs_type = fields.next()?;
-        let text = |bytes| String::from_utf8_lossy(bytes).into_owned();
-        let mut entry = MountEntry { device: text(device), path, fs_type: text(fs_type), options: text(options) };
-        if entry.is_ours() && fields.next_back().is_some_and(|of_fuse| text(of_fuse).contains(WRITE_BEHIND_MARK)) {
-            entry.options.push_str(",write-behind");
+impl From<MountInfo> for MountEntry {
+    fn from(mount: MountInfo) -> MountEntry {
+        let (major, minor) = mount.device;
+        let mut options = mount.flags;
+        if mount.writes_behind {
+            options.push_str(",write-behind");
         }
-        Some(entry)
+        MountEntry { device: format!("{major}:{minor}"), path: mount.path, fs_type: mount.fs_type, options }
     }
+}
+
+/// `major:minor`
+pub fn parse_device(text: &str) -> Option<(u32, u32)> {
+    let (major, minor) = text.split_once(':')?;
+    major.parse().ok().zip(minor.parse().ok())
 }
 
 /// On what the other mounts in the namespace of a process are mounted, within the file system with this device. Each
 /// is a path from the root of that file system; only a name, if the process cannot see that far.
 pub fn mount_points_in(device: Option<(u32, u32)>, process: &Path) -> Vec<PathBuf> {
-    let text = std::fs::read(process.join("mountinfo")).unwrap_or_default();
-    let lines = text.split(|byte| *byte == b'\n').filter_map(|line| {
-        let mut fields = line.split(|byte| *byte == b' ');
-        Some((fields.next()?, (fields.next()?, unescape(fields.nth(1)?), MountEntry::parse(line)?)))
-    });
-    let mounts: HashMap<_, _> = lines.collect();
-    let points = mounts.values().filter_map(|(parent, _, entry)| match mounts.get(parent) {
-        Some((_, root, below)) if below.device_numbers() == device => {
-            Some(root.join(entry.path.strip_prefix(&below.path).ok()?))
+    let mounts: HashMap<u32, MountInfo> =
+        MountInfo::all_of(process).into_iter().map(|mount| (mount.id, mount)).collect();
+    let points = mounts.values().filter_map(|mount| match mounts.get(&mount.parent) {
+        Some(below) if Some(below.device) == device => {
+            Some(below.root.join(mount.path.strip_prefix(&below.path).ok()?))
         }
         Some(_) => None,
-        None => entry.path.file_name().map(PathBuf::from),
+        None => mount.path.file_name().map(PathBuf::from),
     });
     points.collect()
 }
@@ -113,8 +166,7 @@ pub fn mounts() -> Vec<MountEntry> {
 
 /// The same for the process with this directory in `/proc`.
 pub fn mounts_of(process: &Path) -> Vec<MountEntry> {
-    let text = std::fs::read(process.join("mountinfo")).unwrap_or_default();
-    text.split(|byte| *byte == b'\n').filter_map(MountEntry::parse).collect()
+    MountInfo::all_of(process).into_iter().map(MountEntry::from).collect()
 }
 
 /// The mount at exactly this path, which must be absolute and without symbolic links. The mount point of an automounter
@@ -139,7 +191,7 @@ mod tests {
 
     #[test]
     fn lines_with_optional_fields_and_escapes_are_parsed() {
-        let read = |line: &str| MountEntry::parse(line.as_bytes());
+        let read = |line: &str| MountInfo::parse(line.as_bytes()).map(MountEntry::from);
         let entry = |device: &str, path: &str, fs_type: &str, options: &str| {
             let [device, fs_type, options] = [device, fs_type, options].map(String::from);
             Some(MountEntry { device, path: path.into(), fs_type, options })
