@@ -7,6 +7,7 @@
 use super::abi::polling::Polling;
 use super::abi::start::start;
 use super::abi::{waiting, wire};
+use super::activity::Begun;
 use super::callers::signals;
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
@@ -18,7 +19,6 @@ use super::operations::waiting::FOREVER;
 use super::operations::xattrs;
 use super::replay::answers::Replayed;
 use super::respond::Respond;
-use super::state::activity::Begun;
 use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
 use keelfs_base::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
 use keelfs_fs::{AclKind, Credentials};

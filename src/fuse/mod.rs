@@ -10,11 +10,12 @@
 //! | 2 | `callers` | who has sent a request, and to which program the caller belongs |
 //! | 3 | `abi` | the kernel's types and numbers |
 //! | 4 | `kernel_cache` | what the kernel may cache, and how it loses what has changed |
-//! | 5 | `state` | what the mount remembers between requests: open files, locks, mapped pages |
-//! | 6 | `operations` | what the requests do |
-//! | 7 | `replay` | inotify for the changes of other mounts |
-//! | 8 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
-//! | 9 | `running` `start` | a mount from its start to its end |
+//! | 5 | `files` `locks` `outage` `activity` | files in use; their locks; the last known answers for `hard`; metrics |
+//! | 6 | `fencing` | who has lost a lock or queued changes |
+//! | 7 | `operations` | what the requests do |
+//! | 8 | `replay` | inotify for the changes of other mounts |
+//! | 9 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
+//! | 10 | `running` `start` | a mount from its start to its end |
 //!
 //! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps
 //! answers in memory under a lease. The kernel caches only attributes that have stopped changing, and for a moment the
@@ -24,7 +25,7 @@
 //!
 //! Mappings, executed programs, and on most kernels `sendfile`, use the page cache. They show changes of other mounts
 //! as of the last open or attribute request. The mount does not drop these pages when another mount writes, because the
-//! write would then wait for the reads of all programs. [`state::overlay`] names further costs.
+//! write would then wait for the reads of all programs. [`files::overlay`] names further costs.
 //!
 //! Decision: fuser does not report whether a lock request is `flock` or `fcntl`, so [`abi::wire`] reads it from the
 //! kernel's bytes.
@@ -32,24 +33,31 @@
 //! Sources: linux/Documentation/filesystems/fuse/, linux/fs/fuse/{dir,file,inode}.c, fuser 0.19.
 
 mod abi;
+mod activity;
 mod adapter;
 mod callers;
+mod fencing;
+mod files;
 mod kernel_cache;
+mod locks;
 mod mount;
 mod operations;
+mod outage;
 mod replay;
 mod requests;
 mod respond;
 mod running;
 mod start;
-mod state;
 #[cfg(test)]
 mod tests;
 
+pub use activity::Activity;
 #[doc(hidden)]
 pub use callers::lineage::{GUARD_NAME, LOST_GUARD_NAME};
 #[doc(hidden)]
 pub use callers::proc;
+#[doc(hidden)]
+pub use fencing::queue_note::ForeignNote;
 pub use mount::namespace::Namespace;
 pub use mount::options::{BadOption, MountOptions, Retry, SnapshotAccess, split};
 pub use mount::{MountError, Unmount, flags_of, remount, try_unmount};
@@ -59,6 +67,3 @@ pub use replay::calls::replay_orders;
 pub use respond::log_of_killed_caller;
 pub use running::Mount;
 pub use start::{Unserved, mount};
-pub use state::activity::Activity;
-#[doc(hidden)]
-pub use state::queue_note::ForeignNote;

@@ -7,6 +7,7 @@
 use super::abi::translate::{self, CreateMode};
 use super::abi::wire::{self, ParsedLock};
 use super::adapter::Adapter;
+use super::files::alias::is_alias;
 use super::kernel_cache::places::Route;
 use super::operations::call::Call;
 use super::operations::contents::{Position, Reported, WriteAt};
@@ -14,7 +15,6 @@ use super::operations::locks::LockRequest;
 use super::operations::names::Removal;
 use super::replay::answers;
 use super::respond::{DirectoryReply, EntryReply, XattrReply};
-use super::state::alias::is_alias;
 use bytes::Bytes;
 use fuser::{
     AccessFlags, BsdFileFlags, CopyFileRangeFlags, Errno, FileHandle, Filesystem, FopenFlags, INodeNo, IoctlFlags,

@@ -1,13 +1,13 @@
 //! One trait for all types of replies that fuser has.
 
 use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock_range, statx_attr};
+use super::files::handles::OpenGuard;
 use super::kernel_cache::names::NAME_TIME;
 use super::kernel_cache::places::Route;
 use super::operations::call::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
 use super::operations::names::{Created, Entry, Opened};
 use super::operations::waiting::UNCHECKED;
-use super::state::handles::OpenGuard;
 use bytes::Bytes;
 use fuser::{
     Errno, FileHandle, FopenFlags, INodeNo, ReplyAttr, ReplyCreate, ReplyData, ReplyEmpty, ReplyEntry, ReplyLock,

@@ -1,10 +1,10 @@
 //! A mount that is served, and how it ends.
 
+use crate::activity::Activity;
 use crate::adapter::Adapter;
 use crate::mount::{MountError, table, unmount};
 use crate::operations::call::Mounted;
 use crate::operations::fenced::Fences;
-use crate::state::activity::Activity;
 use fuser::Session;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -1,28 +1,28 @@
 //! How a mount begins: first in the kernel, then with all that serves its requests.
 
 use crate::abi::polling::Polling;
+use crate::activity::Activity;
 use crate::adapter::Adapter;
+use crate::fencing::losses::Losses;
+use crate::fencing::refused::Refusals;
+use crate::files::handles::Handles;
+use crate::files::overlay::Overlay;
 use crate::kernel_cache::attributes::CachedAttributes;
 use crate::kernel_cache::inodes::KernelInodes;
 use crate::kernel_cache::names::CachedNames;
 use crate::kernel_cache::notifier::Notifier;
 use crate::kernel_cache::places::Places;
 use crate::kernel_cache::refresher::Refresher;
+use crate::locks::LockTable;
 use crate::mount::namespace::Namespace;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
 use crate::mount::{self, MountError, kernel, table};
 use crate::operations;
 use crate::operations::call::Mounted;
+use crate::outage::Outage;
 use crate::replay::follow::Follower;
 use crate::running::{Mount, MountedAt};
-use crate::state::activity::Activity;
-use crate::state::handles::Handles;
-use crate::state::lock_table::LockTable;
-use crate::state::losses::Losses;
-use crate::state::outage::Outage;
-use crate::state::overlay::Overlay;
-use crate::state::refusals::Refusals;
 use fuser::{Config, Session, SessionACL};
 use keelfs_fs::{Ino, MountProfile};
 use keelfs_volume::{Freshness, OnDrop, Volume, WriteBehind};
@@ -136,7 +136,7 @@ impl Unserved {
             open_files: Default::default(),
             overlay,
             freshness: self.options.freshness,
-            closes: operations::closes::Closes::start(volume.clone(), &runtime),
+            closes: crate::files::closes::Closes::start(volume.clone(), &runtime),
             activity: Arc::new(Activity::of(volume.clone())),
             replay: Default::default(),
             volume,

@@ -16,6 +16,7 @@
 //! | `threads` | whether it has run since |
 //! | `intent` | which name it is creating |
 //! | `mounts` | what it has mounted |
+//! | `replay` | whether it is the mount's own replay process, and what that process is shown |
 
 pub mod intent;
 pub mod lineage;
@@ -23,6 +24,7 @@ pub mod mounts;
 pub mod proc;
 pub mod process;
 pub mod program;
+pub mod replay;
 pub mod rights;
 pub mod signals;
 pub mod threads;

@@ -7,10 +7,10 @@
 use super::call::{Call, typed};
 use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate;
+use crate::fencing::open_files::Mapper;
+use crate::files::overlay::{Overlay, PageRead, Ticket};
 use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::kernel_cache::times::PROCESS_TIME;
-use crate::state::open_files::Mapper;
-use crate::state::overlay::{Overlay, PageRead, Ticket};
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_base::limits::BODY_BYTES_MAX;

@@ -10,7 +10,7 @@ use super::snapshots::is_hidden;
 use super::waiting::UNCHECKED;
 use crate::abi::translate::file_type;
 use crate::callers::rights::READ;
-use crate::state::handles::Cursor;
+use crate::files::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino};
 use keelfs_volume::ask::{self, Ask, PAGE_ENTRIES, Page};
@@ -79,7 +79,7 @@ impl Call {
         self.cached_for_kernel(&page_query(ino, after).query)?.and_then(typed).ok().map(|Page { entries, .. }| entries)
     }
 
-    /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::state::prefetch).
+    /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::files::prefetch).
     pub async fn prefetch(&self, directory: Ino) {
         if let Some(after) = self.mounted.prefetch.missed(directory)
             && let Some(Answer::Directory { entries, .. }) =

@@ -2,7 +2,7 @@
 
 use super::call::Mounted;
 use crate::callers::process::Process;
-use crate::state::holders::Holder;
+use crate::fencing::holders::Holder;
 use keelfs_fs::{Harm, HitProgram};
 use std::collections::BTreeMap;
 use std::sync::Weak;

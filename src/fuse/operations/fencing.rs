@@ -2,13 +2,13 @@
 //!
 //! Programs lock one file and change others. So while any program of this mount holds a lock, each change is sent for
 //! one session only. If that session has ended, the change gets the next one, unless it comes from a
-//! [holder](crate::state::holders) of a lost lock. Only while such a lock exists does a change read `/proc`.
+//! [holder](crate::fencing::holders) of a lost lock. Only while such a lock exists does a change read `/proc`.
 //!
 //! | fenced | until |
 //! |---|---|
 //! | the changes of a holder | it has unlocked or closed the locked file |
 //! | the handles that a holder had open, unless they get a new lock | they are closed |
-//! | the pages of a file that a holder [has mapped](crate::state::open_files), and new locks on that file | it has unmapped and closed that file |
+//! | the pages of a file that a holder [has mapped](crate::fencing::open_files), and new locks on that file | it has unmapped and closed that file |
 //! | the pages of a command that `keelfs lock` kills | the command has ended |
 //!
 //! The lock of `keelfs lock` has a session of its own, which may end while that of the mount lives on. The other changes
@@ -17,11 +17,11 @@
 use super::call::{Call, Mounted};
 use crate::callers::lineage::Lineage;
 use crate::callers::process::Ticks;
-use crate::state::alias::is_alias;
-use crate::state::holders::Holder;
-use crate::state::lock_table::Requester;
-use crate::state::losses::IDENTIFY_TIME;
-use crate::state::open_files::Mapper;
+use crate::fencing::holders::Holder;
+use crate::fencing::losses::IDENTIFY_TIME;
+use crate::fencing::open_files::Mapper;
+use crate::files::alias::is_alias;
+use crate::locks::Requester;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{Command, Harm, Ino, LockOwner, Refusal, Reply, SessionId};

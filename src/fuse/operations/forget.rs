@@ -1,6 +1,6 @@
 //! Asks the kernel to forget unused inodes that have lost their names, or if it knows too many.
 //!
-//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::state::handles)),
+//! The cluster keeps an inode without a name as long as a kernel knows it ([`handles`](crate::files::handles)),
 //! and the kernel keeps cached inodes until it needs the memory. So whenever the cluster asks about such inodes, the
 //! mount asks the kernel to drop them (`FUSE_NOTIFY_PRUNE`, since Linux 6.18). The kernel keeps those in use and sends
 //! `forget` for the others.

@@ -2,7 +2,7 @@
 //!
 //! The kernel reports a close only by numbers: `flush` names the process's lock owner, whose fcntl locks end; `release`
 //! names the flock owner; nothing names the owner of open file description locks. So the mount records which owner took
-//! locks through which handle ([`lock_table`](crate::state::lock_table)), and releases the remaining ones with
+//! locks through which handle ([`locks`](crate::locks)), and releases the remaining ones with
 //! the handle. Closing an inode without locks needs no log entry.
 //!
 //! The reply to a close does not wait until the locks are released, because that needs a majority. The release
@@ -13,7 +13,7 @@
 //! or with a signal to the caller. If both happen at once, the caller may keep the lock, as POSIX allows. If the caller
 //! is killed, the lock that its request may have got is released.
 //!
-//! On some files, the locks of one mount exclude all other mounts ([`claims`](crate::state::claims)).
+//! On some files, the locks of one mount exclude all other mounts ([`claims`](crate::locks::claims)).
 //!
 //! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
 //! so that a program cannot continue as if it still held the lock. Its other changes are [fenced](super::fencing) too.
@@ -21,8 +21,8 @@
 use super::call::{Call, Mounted};
 use crate::abi::errno::{Kind, of_failure, of_refusal};
 use crate::callers::signals;
-use crate::state::claims::{CLAIM_MODE, CLAIMANT, CLAIMED, LMDB_RANGE};
-use crate::state::lock_table::{Begin, Requester};
+use crate::locks::claims::{CLAIM_MODE, CLAIMANT, CLAIMED, LMDB_RANGE};
+use crate::locks::{Begin, Requester};
 use bytes::Bytes;
 use fuser::Errno;
 use futures_util::future::BoxFuture;

@@ -1,7 +1,6 @@
 //! What the requests of the kernel do, as methods of [`call::Call`].
 
 pub mod call;
-pub mod closes;
 pub mod coherence;
 pub mod contents;
 pub mod directory;

@@ -10,11 +10,11 @@ use super::call::{Call, typed};
 use super::permissions::{mode_permits_open, wanted_by_open};
 use crate::abi::errno::{Kind, of_failure};
 use crate::abi::translate::{self, CreateMode, RenameOptions};
+use crate::files::alias::{SNAPSHOTS, is_alias};
+use crate::files::handles::{LookupGuard, OpenGuard};
 use crate::kernel_cache::inode::{Caller, Purpose};
 use crate::kernel_cache::names::UnsentGrant;
 use crate::kernel_cache::times::PROCESS_TIME;
-use crate::state::alias::{SNAPSHOTS, is_alias};
-use crate::state::handles::{LookupGuard, OpenGuard};
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Location, NewNode, Query, Refusal, RenameMode,

@@ -9,8 +9,8 @@ use super::call::{Call, typed};
 use super::names::Entry;
 use crate::callers::intent;
 use crate::callers::rights::{EXECUTE, WRITE};
+use crate::files::alias::{Alias, SNAPSHOTS, is_alias};
 use crate::mount::options::SnapshotAccess;
-use crate::state::alias::{Alias, SNAPSHOTS, is_alias};
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{

@@ -13,7 +13,7 @@ use super::permissions::ACCESS_LIST;
 use crate::abi::errno::{Kind, of_failure};
 use crate::callers::rights::READ;
 use crate::callers::{mounts, proc};
-use crate::state::outage::Outage;
+use crate::outage::Outage;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, Credentials, FileKind, Ino, Space};
@@ -139,7 +139,7 @@ impl Call {
     }
 
     /// Wait until pages of this file are `written` back. An ending process waits for that, and cannot be killed. The
-    /// pages of a [claimed](crate::state::claims) index may be dropped when all its users are ending, because SQLite and
+    /// pages of a [claimed](crate::locks::claims) index may be dropped when all its users are ending, because SQLite and
     /// LMDB build the index anew when they find no other user.
     pub(super) async fn await_pages(
         &self,

@@ -5,12 +5,12 @@
 
 use super::calls::{PROBE, PROBE_ERROR};
 use crate::abi::translate;
+use crate::callers::replay::stands_for_directory;
 use crate::kernel_cache::inode::Purpose;
 use crate::kernel_cache::times::LATE_TIME;
 use crate::operations::call::Call;
 use crate::operations::contents::Reported;
 use crate::operations::names::Entry;
-use crate::state::replay::stands_for_directory;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, FileKind, Ino, LogIndex, Timestamp};

@@ -14,7 +14,7 @@
 
 use super::loss_record::{Loss, LossRecord, Writers};
 use super::queue_note::{ForeignNote, QueueNote};
-use super::refusals::Refusals;
+use super::refused::Refusals;
 use crate::callers::proc;
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;

@@ -6,7 +6,7 @@
 use keelfs_fs::Ino;
 pub use keelfs_fs::SNAPSHOTS_NAME as SNAPSHOTS;
 
-/// The numbers from here to the [placeholders](super::replay).
+/// The numbers from here to the [placeholders](crate::callers::replay).
 const FIRST: u64 = 1 << 61;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

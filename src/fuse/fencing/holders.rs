@@ -3,9 +3,9 @@
 //! A holder is recorded from the grant until the cluster has confirmed the release. Only then is it known whether the
 //! lock was released or lost.
 
-use super::lock_table::Requester;
 use crate::callers::lineage::Lineage;
 use crate::callers::process::{Process, Ticks};
+use crate::locks::Requester;
 use keelfs_fs::{Ino, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};

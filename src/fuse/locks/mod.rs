@@ -4,7 +4,9 @@
 //! locks must be released. A refused request leaves no trace: its handle is as if it had never requested a lock. A lock
 //! whose outcome is unknown counts as held.
 
-use super::claims::{CLAIMANT, Indexes};
+pub mod claims;
+
+use claims::{CLAIMANT, Indexes};
 use keelfs_fs::{Ino, LockOwner, LockRange, SessionId};
 use parking_lot::Mutex;
 use std::collections::HashMap;
@@ -21,7 +23,7 @@ pub struct LockTable {
     release_notify: Notify,
     cancels: AtomicU64,
     pub indexes: Indexes,
-    pub claimed: super::claims::ClaimedLocks,
+    pub claimed: claims::ClaimedLocks,
 }
 
 #[derive(Default)]
