@@ -7,117 +7,82 @@
 //!
 //! For the cluster, a claim is an ordinary lock. It covers every offset that a program can use, so the exclusion also
 //! works with mounts of earlier releases, which have no claims. The locks of the mount's own programs stay in the mount.
-//!
-//! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
-//! it does right before an open. Other programs use names like those of LMDB, so there the first lock must fit too.
-//!
-//! LMDB tries an exclusive lock on the first byte. With it, LMDB builds the index anew. Without it, LMDB waits for a shared
-//! lock, and then trusts the index (`mdb_env_excl_lock`). That wait must fail if the holder is another mount, whose machine
-//! may end without writing the index.
 
-use crate::kernel_cache::expiring::Expiring;
+use super::indexes::Indexes;
+use super::{LockTable, State};
 use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, Refusal, SessionId};
-use parking_lot::Mutex;
-use std::collections::HashSet;
 
-/// The suffix that SQLite appends to the name of a database.
-const INDEX_SUFFIX: &[u8] = b"-shm";
-/// LMDB's index in the directory of a database, and the suffix for a database that is one file.
-const LMDB_NAME: &[u8] = b"lock.mdb";
-const LMDB_SUFFIX: &[u8] = b"-lock";
-pub const LMDB_RANGE: LockRange = LockRange { start: 0, end: 0 };
-/// An index is remembered until at least this many others have been looked up. At most twice as many are remembered.
-const SEEN_MAX: usize = 32_768;
 /// The owner of a claim. The kernel's owner numbers are scrambled addresses, and never this one.
 pub const CLAIMANT: LockOwner = LockOwner::Posix(u64::MAX);
 /// The range of a claim.
 pub const CLAIMED: LockRange = LockRange { start: 0, end: i64::MAX as u64 };
 pub const CLAIM_MODE: LockMode = LockMode::Exclusive;
 
-/// The locks of programs on claimed files.
-#[derive(Default)]
-pub struct ClaimedLocks(Mutex<(SessionId, Locks)>);
+impl LockTable {
+    /// Whether this mount must claim the inode before this owner may lock it. The answer stays the same while a
+    /// request is counted or a lock is held, whatever names the file gets: a lock must end where it was taken.
+    pub fn needs_claim(&self, ino: Ino, owner: LockOwner) -> bool {
+        self.state.lock().needs_claim(ino, owner, &self.indexes)
+    }
 
-impl ClaimedLocks {
-    /// Use the locks of this session. Those of an earlier one have ended with their claims.
-    pub fn of<T>(&self, session: SessionId, work: impl FnOnce(&mut Locks) -> Result<T, Refusal>) -> Result<T, Refusal> {
-        let mut newest = self.0.lock();
+    /// The session in which this mount is known to have claimed the inode.
+    pub fn claim_session(&self, ino: Ino) -> Option<SessionId> {
+        self.state.lock().claims.get(&ino).copied().flatten()
+    }
+
+    /// Record a claim that was made for a counted request. `None`: its outcome is unknown.
+    pub fn set_claimed(&self, ino: Ino, session: Option<SessionId>) {
+        self.state.lock().claims.insert(ino, session);
+    }
+
+    /// Remove the claim if no program of this mount needs it any more. Returns its owner, whose release counts as in
+    /// progress.
+    pub fn take_unused_claim(&self, ino: Ino) -> Option<LockOwner> {
+        let mut state = self.state.lock();
+        let owner = state.take_unused_claim(ino)?;
+        state.release_started(ino, 1);
+        Some(owner)
+    }
+
+    /// Use the locks on claimed files in this session. Those of an earlier one have ended with their claims.
+    pub fn with_claimed<T>(
+        &self,
+        session: SessionId,
+        work: impl FnOnce(&mut Locks) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        let mut newest = self.claimed.lock();
         if session > newest.0 {
             *newest = (session, Locks::default());
         }
         if session == newest.0 { work(&mut newest.1) } else { Err(Refusal::SessionEnded) }
     }
 
-    pub fn release(&self, ino: Ino, owner: LockOwner) {
-        let (session, locks) = &mut *self.0.lock();
+    pub fn release_claimed(&self, ino: Ino, owner: LockOwner) {
+        let (session, locks) = &mut *self.claimed.lock();
         if owner == CLAIMANT { locks.forget(ino) } else { locks.release_owner(ino, *session, owner) }
     }
 }
 
-/// The most recently looked up indexes.
-#[derive(Default)]
-pub struct Indexes {
-    recognized: Mutex<Seen>,
-    /// Files with a name that LMDB uses.
-    candidates: Mutex<Seen>,
-    /// The handles whose exclusive lock on an index of LMDB has just failed because of another mount.
-    pub turned_away: Mutex<Expiring<(Ino, u64), ()>>,
-}
-
-#[derive(Default)]
-struct Seen {
-    newer: HashSet<Ino>,
-    older: HashSet<Ino>,
-}
-
-impl Seen {
-    fn insert(&mut self, ino: Ino) {
-        self.newer.insert(ino);
-        if self.newer.len() >= SEEN_MAX {
-            self.older = std::mem::take(&mut self.newer);
+impl State {
+    pub(super) fn needs_claim(&self, ino: Ino, owner: LockOwner, indexes: &Indexes) -> bool {
+        if matches!(owner, LockOwner::Flock(_)) {
+            return false;
+        }
+        if self.claims.contains_key(&ino) {
+            return true;
+        }
+        let mut entries = self.entries.get(&ino).into_iter().flatten();
+        match entries.find(|entry| matches!(entry.requester.owner, LockOwner::Posix(_))) {
+            Some(earlier) => earlier.is_claimed,
+            None => indexes.contains(ino),
         }
     }
 
-    fn contains(&self, ino: Ino) -> bool {
-        self.newer.contains(&ino) || self.older.contains(&ino)
-    }
-}
-
-impl Indexes {
-    pub fn record(&self, ino: Ino, name: &[u8]) {
-        if name.ends_with(INDEX_SUFFIX) {
-            self.recognize(ino);
-        } else if name == LMDB_NAME || name.ends_with(LMDB_SUFFIX) {
-            self.candidates.lock().insert(ino);
+    pub(super) fn take_unused_claim(&mut self, ino: Ino) -> Option<LockOwner> {
+        let mut entries = self.entries.get(&ino).into_iter().flatten();
+        if entries.any(|entry| matches!(entry.requester.owner, LockOwner::Posix(_)) && entry.is_active()) {
+            return None;
         }
-    }
-
-    pub fn recognize(&self, ino: Ino) {
-        self.recognized.lock().insert(ino);
-    }
-
-    pub fn contains(&self, ino: Ino) -> bool {
-        self.recognized.lock().contains(ino)
-    }
-
-    pub fn has_name_of_lmdb(&self, ino: Ino) -> bool {
-        self.candidates.lock().contains(ino)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_index_is_remembered_until_enough_others_were_looked_up() {
-        let indexes = Indexes::default();
-        indexes.record(Ino(1), b"db-shm");
-        indexes.record(Ino(2), b"db-wal");
-        assert!(indexes.contains(Ino(1)) && !indexes.contains(Ino(2)));
-        (10..10 + SEEN_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
-        assert!(indexes.contains(Ino(1)) && indexes.contains(Ino(10)));
-        (10..10 + SEEN_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
-        assert!(!indexes.contains(Ino(1)) && indexes.contains(Ino(10)));
+        self.claims.remove(&ino).map(|_| CLAIMANT)
     }
 }

@@ -21,7 +21,8 @@
 use super::call::{Call, Mounted};
 use crate::abi::errno::{Kind, of_failure, of_refusal};
 use crate::callers::signals;
-use crate::locks::claims::{CLAIM_MODE, CLAIMANT, CLAIMED, LMDB_RANGE};
+use crate::locks::claims::{CLAIM_MODE, CLAIMANT, CLAIMED};
+use crate::locks::indexes::LMDB_RANGE;
 use crate::locks::{Begin, Requester};
 use bytes::Bytes;
 use fuser::Errno;
@@ -87,11 +88,8 @@ impl Call {
         let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
         let holder = if self.mounted.locks.needs_claim(ino, owner) {
-            let own = self
-                .mounted
-                .locks
-                .claimed
-                .of(session, |locks| locks.test(ino, LockHolder { session, owner, range, mode, pid: 0 }));
+            let wanted = LockHolder { session, owner, range, mode, pid: 0 };
+            let own = self.mounted.locks.with_claimed(session, |locks| locks.test(ino, wanted));
             test(CLAIMANT, CLAIMED, CLAIM_MODE).await?.or(own.map_err(|refusal| of_refusal(&refusal))?)
         } else {
             test(owner, range, mode).await?
@@ -102,7 +100,7 @@ impl Call {
     pub async fn lock(&self, request: LockRequest) -> Result<(), Errno> {
         match request.mode {
             LockMode::Unlock => self.unlock(request).await,
-            _ if request.range == LMDB_RANGE && self.mounted.locks.indexes.has_name_of_lmdb(request.ino) => {
+            _ if request.range == LMDB_RANGE && self.mounted.locks.indexes().has_name_of_lmdb(request.ino) => {
                 Box::pin(self.acquire_for_lmdb(request)).await
             }
             LockMode::Shared | LockMode::Exclusive => self.acquire(request).await,
@@ -111,14 +109,14 @@ impl Call {
 
     async fn acquire_for_lmdb(&self, request: LockRequest) -> Result<(), Errno> {
         let (locks, ino) = (&self.mounted.locks, request.ino);
-        let was_turned_away = locks.indexes.turned_away.lock().remove(&(ino, request.handle)).is_some();
+        let was_turned_away = locks.indexes().take_turned_away(ino, request.handle);
         match (request.mode, request.wait) {
             (LockMode::Exclusive, false) => {
-                locks.indexes.recognize(ino);
+                locks.indexes().recognize(ino);
                 let acquired = self.acquire(request).await;
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
                     let until = Instant::now() + self.mounted.timeout;
-                    locks.indexes.turned_away.lock().insert((ino, request.handle), (), until);
+                    locks.indexes().note_turned_away(ino, request.handle, until);
                 }
                 acquired
             }
@@ -252,7 +250,7 @@ impl Call {
         let deadline = Instant::now() + SIGNAL_INTERVAL;
         if request.is_claimed {
             let standing =
-                || self.mounted.locks.claimed.of(session, |locks| Ok(locks.standing(ino, session, owner, range)));
+                || self.mounted.locks.with_claimed(session, |locks| Ok(locks.standing(ino, session, owner, range)));
             return match self.volume().confirm_session(session, deadline).await.and_then(|()| Ok(standing()?)) {
                 Err(Failure::Refused(_)) => Some(LockStatus::Gone),
                 standing => standing.ok(),
@@ -413,7 +411,7 @@ impl Mounted {
         let mounted = self.clone();
         self.runtime.spawn(async move {
             for owner in owners {
-                mounted.locks.claimed.release(ino, owner);
+                mounted.locks.release_claimed(ino, owner);
                 mounted.submit_until_done(Command::ReleaseOwner { ino, owner }).await;
                 mounted.locks.release_ended(ino);
             }
@@ -438,7 +436,7 @@ impl Mounted {
     }
 
     fn under_claim(&self, session: SessionId, command: &Command) -> Result<Reply, Failure> {
-        Ok(self.locks.claimed.of(session, |locks| locks.apply(session, command))?)
+        Ok(self.locks.with_claimed(session, |locks| locks.apply(session, command))?)
     }
 
     fn release_unused_claim(self: &Arc<Self>, ino: Ino) {

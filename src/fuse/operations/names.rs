@@ -87,7 +87,7 @@ impl Call {
                 (Some(query), found)
             }
         };
-        self.mounted.locks.indexes.record(found.ino, name.as_encoded_bytes());
+        self.mounted.locks.indexes().record(found.ino, name.as_encoded_bytes());
         let mut entry = self.entry(found).await?;
         if let Some(Query::Lookup { parent, name }) = &query {
             entry.grant = self.after_lookup(*parent, name, &found).await;
@@ -237,7 +237,7 @@ impl Call {
             outcome => {
                 let reply = outcome.map_err(|failure| of_failure(&failure, Kind::Change))?;
                 let made: Attributes = typed(reply)?;
-                self.mounted.locks.indexes.record(made.ino, location.name.as_bytes());
+                self.mounted.locks.indexes().record(made.ino, location.name.as_bytes());
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
                 self.mounted.handles.note_written(made.ino);
@@ -257,7 +257,7 @@ impl Call {
         if !is_own || !mode_permits_open(&found, self.credentials, flags) {
             return Err(Errno::ESTALE);
         }
-        self.mounted.locks.indexes.record(found.ino, location.name.as_bytes());
+        self.mounted.locks.indexes().record(found.ino, location.name.as_bytes());
         let Opened { attributes, open, .. } = self.open(found.ino, flags).await?;
         Ok(Created { entry: self.entry(attributes).await?, flags, open })
     }

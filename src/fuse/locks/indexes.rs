@@ -1,0 +1,99 @@
+//! Recognizes the files that need a [claim](super::claims).
+//!
+//! A lock request does not contain the file's name. So an index is recognized when the kernel looks up its name, which
+//! it does right before an open. Other programs use names like those of LMDB, so there the first lock must fit too.
+//!
+//! LMDB tries an exclusive lock on the first byte. With it, LMDB builds the index anew. Without it, LMDB waits for a shared
+//! lock, and then trusts the index (`mdb_env_excl_lock`). That wait must fail if the holder is another mount, whose machine
+//! may end without writing the index.
+
+use crate::kernel_cache::expiring::Expiring;
+use keelfs_fs::{Ino, LockRange};
+use parking_lot::Mutex;
+use std::collections::HashSet;
+use std::time::Instant;
+
+/// The suffix that SQLite appends to the name of a database.
+const INDEX_SUFFIX: &[u8] = b"-shm";
+/// LMDB's index in the directory of a database, and the suffix for a database that is one file.
+const LMDB_NAME: &[u8] = b"lock.mdb";
+const LMDB_SUFFIX: &[u8] = b"-lock";
+pub const LMDB_RANGE: LockRange = LockRange { start: 0, end: 0 };
+/// An index is remembered until at least this many others have been looked up. At most twice as many are remembered.
+const SEEN_MAX: usize = 32_768;
+
+/// The most recently looked up indexes.
+#[derive(Default)]
+pub struct Indexes {
+    recognized: Mutex<Seen>,
+    /// Files with a name that LMDB uses.
+    candidates: Mutex<Seen>,
+    /// The handles whose exclusive lock on an index of LMDB has just failed because of another mount.
+    turned_away: Mutex<Expiring<(Ino, u64), ()>>,
+}
+
+#[derive(Default)]
+struct Seen {
+    newer: HashSet<Ino>,
+    older: HashSet<Ino>,
+}
+
+impl Seen {
+    fn insert(&mut self, ino: Ino) {
+        self.newer.insert(ino);
+        if self.newer.len() >= SEEN_MAX {
+            self.older = std::mem::take(&mut self.newer);
+        }
+    }
+
+    fn contains(&self, ino: Ino) -> bool {
+        self.newer.contains(&ino) || self.older.contains(&ino)
+    }
+}
+
+impl Indexes {
+    pub fn record(&self, ino: Ino, name: &[u8]) {
+        if name.ends_with(INDEX_SUFFIX) {
+            self.recognize(ino);
+        } else if name == LMDB_NAME || name.ends_with(LMDB_SUFFIX) {
+            self.candidates.lock().insert(ino);
+        }
+    }
+
+    pub fn recognize(&self, ino: Ino) {
+        self.recognized.lock().insert(ino);
+    }
+
+    pub fn contains(&self, ino: Ino) -> bool {
+        self.recognized.lock().contains(ino)
+    }
+
+    pub fn has_name_of_lmdb(&self, ino: Ino) -> bool {
+        self.candidates.lock().contains(ino)
+    }
+
+    pub fn note_turned_away(&self, ino: Ino, handle: u64, until: Instant) {
+        self.turned_away.lock().insert((ino, handle), (), until);
+    }
+
+    pub fn take_turned_away(&self, ino: Ino, handle: u64) -> bool {
+        self.turned_away.lock().remove(&(ino, handle)).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_index_is_remembered_until_enough_others_were_looked_up() {
+        let indexes = Indexes::default();
+        indexes.record(Ino(1), b"db-shm");
+        indexes.record(Ino(2), b"db-wal");
+        assert!(indexes.contains(Ino(1)) && !indexes.contains(Ino(2)));
+        (10..10 + SEEN_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
+        assert!(indexes.contains(Ino(1)) && indexes.contains(Ino(10)));
+        (10..10 + SEEN_MAX as u64).for_each(|ino| indexes.record(Ino(ino), b"other-shm"));
+        assert!(!indexes.contains(Ino(1)) && indexes.contains(Ino(10)));
+    }
+}
