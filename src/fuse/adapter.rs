@@ -12,7 +12,8 @@ use super::callers::signals;
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
 use super::mount::table::{self, MountEntry};
-use super::operations::call::{Call, Mounted};
+use super::mounted::Mounted;
+use super::operations::call::Call;
 use super::operations::locks::LockRequest;
 use super::operations::permissions::NOBODY;
 use super::operations::waiting::FOREVER;
@@ -113,7 +114,7 @@ impl Adapter {
             return Err(std::io::Error::from_raw_os_error(libc::EPROTONOSUPPORT));
         }
         if config.kernel_abi() >= PRUNES_SINCE {
-            self.mounted.handles.set_forgets_on_request();
+            self.mounted.files.handles().set_forgets_on_request();
         }
         self.supports_acls = config.capabilities().contains(ACCESS_LISTS);
         if !self.supports_acls {
@@ -138,8 +139,8 @@ impl Adapter {
     }
 
     fn call(&self, request: &Request) -> Call {
-        self.mounted.places.note_request(request.pid(), wire::node(request));
-        if let Some(names) = &self.mounted.cached_names
+        self.mounted.kernel.places().note_request(request.pid(), wire::node(request));
+        if let Some(names) = self.mounted.kernel.names()
             && !wire::may_be_asynchronous(request)
         {
             names.note_request(request.pid());
@@ -289,7 +290,7 @@ impl Adapter {
             let (tid, locked) = (call.tid, mounted.watch_for_outage(Box::pin(call.lock(lock))));
             // If the caller is in a pid namespace that this process cannot see, its signals are unknown.
             let outcome = match tid {
-                0 => waiting::bounded(tid, call.arrived + mounted.timeout, locked).await,
+                0 => waiting::bounded(tid, call.arrived + mounted.options.timeout, locked).await,
                 _ => waiting::unless_killed(tid, locked).await,
             };
             if tid == 0 && outcome == Err(Errno::ETIMEDOUT) && !has_warned.swap(true, Ordering::Relaxed) {

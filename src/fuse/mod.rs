@@ -12,7 +12,7 @@
 //! | 4 | `kernel_cache` | what the kernel may cache, and how it loses what has changed |
 //! | 5 | `files` `locks` `outage` `activity` | files in use; their locks; the last known answers for `hard`; metrics |
 //! | 6 | `fencing` | who has lost a lock or queued changes |
-//! | 7 | `operations` | what the requests do |
+//! | 7 | `mounted` `operations` | the state that all requests share; what the requests do |
 //! | 8 | `replay` | inotify for the changes of other mounts |
 //! | 9 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //! | 10 | `running` `start` | a mount from its start to its end |
@@ -41,6 +41,7 @@ mod files;
 mod kernel_cache;
 mod locks;
 mod mount;
+mod mounted;
 mod operations;
 mod outage;
 mod replay;

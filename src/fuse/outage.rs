@@ -26,7 +26,7 @@ pub struct Outage {
     is_on: watch::Sender<bool>,
     probing: Arc<tokio::sync::Mutex<()>>,
     /// For a mount whose root the kernel has never asked for.
-    pub first_root: OnceLock<Attributes>,
+    first_root: OnceLock<Attributes>,
     /// The last answer about the access list of the root.
     root_list: Mutex<Option<Result<Bytes, Errno>>>,
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
@@ -95,6 +95,14 @@ impl Outage {
 
     pub fn has_just_answered(&self, tid: u32) -> bool {
         self.answered.lock().get(&tid).is_some()
+    }
+
+    pub fn note_first_root(&self, attributes: Attributes) {
+        self.first_root.get_or_init(|| attributes);
+    }
+
+    pub fn first_root(&self) -> Option<Attributes> {
+        self.first_root.get().copied()
     }
 
     pub fn note_root_list(&self, list: &Result<Bytes, Errno>) {

@@ -55,7 +55,7 @@ impl Adapter {
     /// Without write-behind, completed writes are durable. The kernel takes `ENOSYS` for success, and never asks again.
     /// It still writes mapped pages back first, and reports their errors (fs/fuse/file.c, `fuse_fsync`).
     fn sync(&self, request: &Request, inode: INodeNo, handle: Option<u64>, reply: ReplyEmpty) {
-        if self.mounted.losses.is_none() {
+        if self.mounted.fencing.losses().is_none() {
             return reply.error(Errno::ENOSYS);
         }
         self.run(request, 0, reply, |call| async move { call.sync(call.ino(inode), handle).await });
@@ -80,7 +80,7 @@ impl Filesystem for Adapter {
     }
 
     fn destroy(&mut self) {
-        self.mounted.handles.close_all();
+        self.mounted.files.handles().close_all();
         for (ino, owner) in self.mounted.locks.all_released() {
             self.mounted.release(ino, vec![owner]);
         }
@@ -104,8 +104,8 @@ impl Filesystem for Adapter {
     }
 
     fn forget(&self, _: &Request, inode: INodeNo, lookups: u64) {
-        self.mounted.places.forget(inode, lookups);
-        self.mounted.handles.forget(self.mounted.ino(inode), lookups);
+        self.mounted.kernel.places().forget(inode, lookups);
+        self.mounted.files.handles().forget(self.mounted.ino(inode), lookups);
     }
 
     fn mknod(
@@ -244,25 +244,26 @@ impl Filesystem for Adapter {
         if handle.0 == answers::HANDLE {
             return reply.ok();
         }
+        let ino = self.mounted.ino(inode);
         if flags.0 & libc::O_ACCMODE != libc::O_RDONLY
-            && self.mounted.handles.take_written(self.mounted.ino(inode))
-            && !self.mounted.volume.queue_close(self.mounted.ino(inode))
+            && self.mounted.files.handles().take_written(ino)
+            && !self.mounted.volume.queue_close(ino)
         {
-            self.mounted.closes.add(self.mounted.ino(inode));
+            self.mounted.files.closes().add(ino);
         }
-        let owners = self.mounted.locks.released(self.mounted.ino(inode), handle.0);
+        let owners = self.mounted.locks.released(ino, handle.0);
         if !owners.is_empty() {
-            self.mounted.release(self.mounted.ino(inode), owners);
+            self.mounted.release(ino, owners);
         }
-        self.mounted.remove_open_file(self.mounted.ino(inode), handle.0);
-        self.mounted.handles.close(self.mounted.ino(inode));
+        self.mounted.remove_open_file(ino, handle.0);
+        self.mounted.files.handles().close(ino);
         reply.ok();
         self.polling.after_request(0, true);
     }
 
     fn releasedir(&self, _: &Request, inode: INodeNo, handle: FileHandle, _: OpenFlags, reply: ReplyEmpty) {
         let ino = self.mounted.root.closed(handle.0).unwrap_or(self.mounted.ino(inode));
-        self.mounted.handles.close_directory(ino, handle.0);
+        self.mounted.files.handles().close_directory(ino, handle.0);
         reply.ok();
     }
 
@@ -296,8 +297,8 @@ impl Filesystem for Adapter {
         self.run(request, size as usize, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
             let page_read = is_page_read.then(|| {
-                call.mounted.inodes.with(from.ino, |inode| inode.note_page_read(call.caller()));
-                call.mounted.overlay.page_read_arrived(from.ino, offset)
+                call.inodes().with(from.ino, |inode| inode.note_page_read(call.caller()));
+                call.mounted.files.overlay().page_read_arrived(from.ino, offset)
             });
             async move { call.read(from, handle.0, size, page_read).await }
         });
@@ -320,7 +321,7 @@ impl Filesystem for Adapter {
         let keeps_setuid = !write_flags.contains(WriteFlags::FUSE_WRITE_KILL_SUIDGID);
         let work = |call: Call| {
             let ino = call.ino(inode);
-            let ticket = target.register(&call.mounted.overlay, ino, data.len());
+            let ticket = target.register(call.mounted.files.overlay(), ino, data.len());
             let (call, data) = (call.into_writer(keeps_setuid), Bytes::copy_from_slice(data));
             async move {
                 let written = call.write(Position { ino, offset }, handle.0, target, data, ticket).await?;
@@ -389,8 +390,14 @@ impl Filesystem for Adapter {
             return self.run_replayed(request, reply, |past| past.get_attributes(inode));
         }
         // At once: the requests that wait for this one may have used up the limit of those in flight.
-        if self.mounted.refresher.as_ref().is_some_and(|refresher| refresher.tid == request.pid()) {
-            return match self.mounted.inodes.with(self.mounted.ino(inode), |inode| inode.size.refreshing).flatten() {
+        if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
+            return match self
+                .mounted
+                .kernel
+                .inodes()
+                .with(self.mounted.ino(inode), |inode| inode.size.refreshing)
+                .flatten()
+            {
                 Some(attributes) => reply.attr(&Duration::ZERO, &translate::file_attr(&attributes)),
                 None => reply.error(Errno::EAGAIN),
             };

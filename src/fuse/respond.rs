@@ -4,7 +4,7 @@ use super::abi::translate::{GENERATION, file_attr, kernel_lock_kind, kernel_lock
 use super::files::handles::OpenGuard;
 use super::kernel_cache::names::NAME_TIME;
 use super::kernel_cache::places::Route;
-use super::operations::call::Mounted;
+use super::mounted::Mounted;
 use super::operations::contents::{READS_PAGES, Reported, SYNCS};
 use super::operations::names::{Created, Entry, Opened};
 use super::operations::waiting::UNCHECKED;
@@ -43,29 +43,29 @@ impl Mounted {
     /// Send a reply with attributes, and with the time for which the kernel may cache them as the answer to this query.
     fn send_with_time(&self, query: &Query, Reported { attributes, caller }: &Reported, send: impl FnOnce(Duration)) {
         let (ino, drops_acls) = (attributes.ino, !matches!(query, Query::Lookup { .. }));
-        let is_settled = self.places.is_at_rest(ino)
-            && self.inodes.with(ino, |inode| inode.settle(attributes, drops_acls, *caller)) == Some(true);
-        if let Some(alias) = self.handles.alias(ino) {
+        let is_settled = self.kernel.places().is_at_rest(ino)
+            && self.kernel.inodes().with(ino, |inode| inode.settle(attributes, drops_acls, *caller)) == Some(true);
+        if let Some(alias) = self.files.handles().alias(ino) {
             return send(if alias.is_list() { Duration::ZERO } else { SNAPSHOT_TIME });
         }
         // A handle that has lost its locks must not read cached pages.
-        let may_cache = is_settled && !(self.reads_pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
+        let may_cache = is_settled && !(self.options.pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
         // Held until the reply is sent, so that no notification comes first.
         let held = may_cache.then(|| self.volume.hold_cache()).flatten();
         let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
-        send(validity.map_or(Duration::ZERO, |validity| self.cached_attributes.grant(ino, &validity)));
+        send(validity.map_or(Duration::ZERO, |validity| self.kernel.grant_attributes(ino, &validity)));
     }
 
     /// The reply to a program that opens a file with these flags.
     fn opened(&self, ino: Ino, flags: i32, open: OpenGuard) -> (FileHandle, FopenFlags) {
         let handle = FileHandle(open.into_handle().0 | if flags & libc::O_DSYNC == 0 { 0 } else { SYNCS });
-        if !self.reads_pages {
+        if !self.options.pages {
             return (handle, FILE_FLAGS);
         }
         let mut kept = FopenFlags::empty();
-        if self.inodes.with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages()) == Some(true) {
+        if self.kernel.inodes().with(ino, |inode| inode.has_pages() && !inode.has_outdated_pages()) == Some(true) {
             // The overlay has forgotten them if nobody had the file open.
-            drop(self.overlay.page_read_arrived(ino, 0));
+            drop(self.files.overlay().page_read_arrived(ino, 0));
             kept = FopenFlags::FOPEN_KEEP_CACHE;
         }
         match flags & (libc::O_ACCMODE | libc::O_DIRECT) {
@@ -105,15 +105,14 @@ respond!(ReplyStatx, Reported, |reply, mounted, reported| {
 });
 respond!(ReplyOpen, Opened, |reply, mounted, Opened { attributes, flags, open, tid, .. }| {
     let (handle, reply_flags) = mounted.opened(attributes.ino, flags, open);
-    mounted.open_files.opened(attributes.ino, handle.0, tid, flags, mounted.volume.live_session());
+    mounted.fencing.note_open(attributes.ino, handle.0, tid, flags);
     reply.opened(handle, reply_flags)
 });
 respond!(ReplyCreate, Created, |reply, mounted, created| {
     created.entry.lookup.sent();
     let attributes = created.entry.attributes;
     let (handle, flags) = mounted.opened(attributes.ino, libc::O_RDWR | created.flags & libc::O_DSYNC, created.open);
-    let session = mounted.volume.live_session();
-    mounted.open_files.opened(attributes.ino, handle.0, created.entry.caller.tid, created.flags, session);
+    mounted.fencing.note_open(attributes.ino, handle.0, created.entry.caller.tid, created.flags);
     reply.created(&Duration::ZERO, &file_attr(&attributes), GENERATION, handle, flags)
 });
 respond!(ReplyWrite, u32, |reply, length| reply.written(length));
@@ -158,7 +157,7 @@ impl Respond for EntryReply {
         if attributes.ino == mounted.root.ino() {
             attr.ino = INodeNo::ROOT;
         } else if attributes.kind == FileKind::Directory {
-            attr.ino = mounted.places.node_for_reply(attributes.ino, route, caller);
+            attr.ino = mounted.kernel.places().node_for_reply(attributes.ino, route, caller);
         }
         let name_time = if grant.is_some() { NAME_TIME } else { Duration::ZERO };
         let send = |time| reply.entry_with_ttls(&time, &name_time, &attr, GENERATION);

@@ -3,7 +3,7 @@
 use crate::activity::Activity;
 use crate::adapter::Adapter;
 use crate::mount::{MountError, table, unmount};
-use crate::operations::call::Mounted;
+use crate::mounted::Mounted;
 use crate::operations::fenced::Fences;
 use fuser::Session;
 use std::path::{Path, PathBuf};

@@ -3,27 +3,20 @@
 use crate::abi::polling::Polling;
 use crate::activity::Activity;
 use crate::adapter::Adapter;
-use crate::fencing::losses::Losses;
-use crate::fencing::refused::Refusals;
-use crate::files::handles::Handles;
-use crate::files::overlay::Overlay;
-use crate::kernel_cache::attributes::CachedAttributes;
-use crate::kernel_cache::inodes::KernelInodes;
-use crate::kernel_cache::names::CachedNames;
-use crate::kernel_cache::notifier::Notifier;
-use crate::kernel_cache::places::Places;
-use crate::kernel_cache::refresher::Refresher;
+use crate::fencing::Fencing;
+use crate::files::Files;
+use crate::kernel_cache::KernelCache;
 use crate::locks::LockTable;
 use crate::mount::namespace::Namespace;
 use crate::mount::options::MountOptions;
 use crate::mount::root::Root;
 use crate::mount::{self, MountError, kernel, table};
+use crate::mounted::Mounted;
 use crate::operations;
-use crate::operations::call::Mounted;
 use crate::outage::Outage;
 use crate::replay::follow::Follower;
 use crate::running::{Mount, MountedAt};
-use fuser::{Config, Session, SessionACL};
+use fuser::{Config, SessionACL};
 use keelfs_fs::{Ino, MountProfile};
 use keelfs_volume::{Freshness, OnDrop, Volume, WriteBehind};
 use std::os::fd::{AsFd, OwnedFd};
@@ -31,7 +24,6 @@ use std::path::Path;
 use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
-use tokio::sync::Semaphore;
 
 /// Threads that read requests from the kernel.
 const EVENT_LOOPS: usize = 4;
@@ -102,97 +94,59 @@ impl Unserved {
         (root, path): (Ino, &[u8]),
         runtime: tokio::runtime::Handle,
     ) -> Result<Mount, MountError> {
-        let root = Arc::new(Root::new(root, mount::root::names(path)));
-        let session_error = |error: std::io::Error| MountError::Session { why: error.to_string() };
+        let failed = |error: std::io::Error| MountError::Session { why: error.to_string() };
         let Some(requests) = &self.requests else {
             return Err(MountError::Session { why: "it has been unmounted".into() });
         };
-        let device = || requests.try_clone().map_err(session_error);
-        let overlay = Arc::new(Overlay::new(page_bytes()));
-        let places = Arc::new(Places::default());
-        let notifier = Arc::new(Notifier { device: device()?, root: root.clone(), places: places.clone() });
-        let inodes = KernelInodes::new(root.clone());
-        let handles = Handles::new(volume.clone(), overlay.clone(), inodes.clone(), self.options.memory_bytes);
-        let cluster = volume.nodes().cluster().as_u128();
-        let writes_behind = self.options.write_behind.is_some();
-        let refusals = Arc::new(Refusals::default());
-        let losses = Losses::new(cluster, &self.at.path, writes_behind, inodes.clone(), refusals.clone());
-        volume.register_mount(MountProfile {
-            release: env!("CARGO_PKG_VERSION").into(),
-            options: self.options.summary(),
-        });
-        // The replay process of `notify` must get other answers than programs do.
-        let caches_names = self.options.freshness == Freshness::Linearizable && !self.options.notify;
-        let mounted = Arc::new(Mounted {
-            cached_names: CachedNames::new().filter(|_| caches_names),
-            cached_attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
-            inodes,
-            places,
-            handles,
-            notifier,
-            refresher: self.device_numbers.and_then(|device| Refresher::start(device).ok()),
-            locks: Arc::new(LockTable::default()),
-            holders: Default::default(),
-            open_files: Default::default(),
-            overlay,
-            freshness: self.options.freshness,
-            closes: crate::files::closes::Closes::start(volume.clone(), &runtime),
-            activity: Arc::new(Activity::of(volume.clone())),
-            replay: Default::default(),
-            volume,
-            root,
-            runtime,
-            write_back: Semaphore::new(operations::contents::WRITE_BACK_BYTES_MAX),
-            rechecks: Default::default(),
-            prefetch: Default::default(),
-            warnings: Default::default(),
-            writes_behind,
-            losses,
-            refusals,
-            timeout: self.options.timeout,
-            outage: self.options.hard.then(|| Outage::new(&self.at.path)),
-            reads_pages: self.options.pages,
-            has_read_only_attributes: self.options.read_only_attributes,
-            snapshots: self.options.snapshots,
-            device: self.device_numbers,
-        });
+        let device = || requests.try_clone().map_err(failed);
+        let root = Arc::new(Root::new(root, mount::root::names(path)));
+        let kernel = KernelCache::new(device()?, self.device_numbers, &root, &self.options);
+        let mounted = Arc::new(self.shared_state(volume, runtime, root, kernel));
+        let profile = MountProfile { release: env!("CARGO_PKG_VERSION").into(), options: self.options.summary() };
+        mounted.volume.register_mount(profile);
+
         let adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, Polling::new(device()?, EVENT_LOOPS));
         // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
-        let session = Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(session_error)?;
-        let notifier = session.notifier();
-        if self.options.freshness == Freshness::Linearizable {
-            let _context = mounted.runtime.enter();
-            mounted.volume.enable_cache(self.options.memory_bytes, invalidate_kernel(&mounted));
-        }
-        if let Some(names) = mounted.cached_names.clone() {
-            mounted.volume.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
-        }
-        if let Some((lifetime, losses)) = self.options.write_behind.zip(mounted.losses.clone()) {
-            let (inodes, overlay, _context) =
-                (mounted.inodes.clone(), mounted.overlay.clone(), mounted.runtime.enter());
-            // Versions tell which of the kernel's pages are current.
-            let has_pages =
-                move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
-            mounted.volume.write_behind(WriteBehind {
-                lifetime,
-                close_time: self.options.timeout,
-                needs_versions: Box::new(has_pages),
-            });
-            mounted.volume.tell_programs_apart(losses);
-        }
-        if self.options.freshness == Freshness::Nearest {
-            mounted.volume.peek_own_changes();
-        }
+        let event_loops = fuser::Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(failed)?;
+        let notifier = event_loops.notifier();
+        configure_volume(&mounted);
         let follow = || mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone()));
         let follower = self.options.notify.then(follow);
-        let mount = Mount::start(self.at.clone(), session, &mounted).map_err(session_error)?;
+
+        let mount = Mount::start(self.at.clone(), event_loops, &mounted).map_err(failed)?;
         self.requests = None;
         if let Some(follower) = follower {
             mounted.runtime.spawn(follower.run(mount.ended()));
         }
         mounted.runtime.spawn(mounted.clone().prepare_for_outage());
-        operations::forget::start(mounted, notifier, mount.ended()).map_err(session_error)?;
+        operations::forget::start(mounted, notifier, mount.ended()).map_err(failed)?;
         Ok(mount)
+    }
+
+    fn shared_state(
+        &self,
+        volume: Volume,
+        runtime: tokio::runtime::Handle,
+        root: Arc<Root>,
+        kernel: KernelCache,
+    ) -> Mounted {
+        let locks = Arc::new(LockTable::default());
+        let writes_behind = self.options.write_behind.is_some();
+        Mounted {
+            options: self.options.clone(),
+            device: self.device_numbers,
+            files: Files::new(&volume, &runtime, kernel.inodes().clone(), self.options.memory_bytes),
+            fencing: Fencing::new(volume.clone(), locks.clone(), kernel.inodes().clone(), &self.at.path, writes_behind),
+            outage: self.options.hard.then(|| Outage::new(&self.at.path)),
+            replay: Default::default(),
+            activity: Arc::new(Activity::of(volume.clone())),
+            warnings: Default::default(),
+            volume,
+            runtime,
+            root,
+            kernel,
+            locks,
+        }
     }
 }
 
@@ -206,22 +160,37 @@ impl Drop for Unserved {
     }
 }
 
+/// Turn on the volume's cache and its queue, as far as the mount options ask for them.
+fn configure_volume(mounted: &Arc<Mounted>) {
+    let Mounted { volume, options, .. } = &**mounted;
+    let _context = mounted.runtime.enter();
+    if options.freshness == Freshness::Linearizable {
+        volume.enable_cache(options.memory_bytes, invalidate_kernel(mounted));
+    }
+    if let Some(names) = mounted.kernel.names().cloned() {
+        volume.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
+    }
+    if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
+        let inodes = mounted.kernel.inodes().clone();
+        let overlay = mounted.files.overlay().clone();
+        // Versions tell which of the kernel's pages are current.
+        let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
+        volume.write_behind(WriteBehind { lifetime, close_time: options.timeout, needs_versions: Box::new(has_pages) });
+        volume.tell_programs_apart(losses);
+    }
+    if options.freshness == Freshness::Nearest {
+        volume.peek_own_changes();
+    }
+}
+
 /// The function that invalidates in the kernel what the volume drops.
 fn invalidate_kernel(mounted: &Arc<Mounted>) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {
         if let Some(mounted) = mounted.upgrade() {
-            if let Some(names) = &mounted.cached_names {
-                names.touch(objects);
-            }
-            mounted.cached_attributes.invalidate(objects);
+            mounted.kernel.invalidate(objects);
         }
     })
-}
-
-fn page_bytes() -> usize {
-    // SAFETY: the call takes only a number.
-    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
 }
 
 fn config() -> Config {

@@ -10,8 +10,134 @@
 //! | `refused` | the processes that have lately got an error because of a loss |
 
 pub mod holders;
-pub mod loss_record;
+mod loss_record;
 pub mod losses;
 pub mod open_files;
 pub mod queue_note;
-pub mod refused;
+mod refused;
+
+use crate::callers::lineage::Lineage;
+use crate::callers::proc;
+use crate::callers::process::{Process, Ticks};
+use crate::kernel_cache::inodes::KernelInodes;
+use crate::kernel_cache::refresher::Refresher;
+use crate::locks::{LockTable, Requester};
+use holders::{Holder, Holders};
+use keelfs_fs::{Harm, Ino, LockOwner, SessionId};
+use keelfs_volume::Volume;
+use losses::Losses;
+use open_files::OpenFiles;
+use refused::Refusals;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+
+/// The mutex of `holders` is taken before those of `locks` and `open_files`.
+pub struct Fencing {
+    volume: Volume,
+    locks: Arc<LockTable>,
+    holders: Holders,
+    open_files: OpenFiles,
+    losses: Option<Arc<Losses>>,
+    refusals: Arc<Refusals>,
+}
+
+impl Fencing {
+    pub fn new(
+        volume: Volume,
+        locks: Arc<LockTable>,
+        inodes: Arc<KernelInodes>,
+        mount_point: &Path,
+        writes_behind: bool,
+    ) -> Fencing {
+        let cluster = volume.nodes().cluster().as_u128();
+        let refusals = Arc::new(Refusals::default());
+        let losses = Losses::new(cluster, mount_point, writes_behind, inodes, refusals.clone());
+        Fencing { volume, locks, holders: Holders::default(), open_files: OpenFiles::default(), losses, refusals }
+    }
+
+    /// `Some`: this mount writes behind, or an earlier one at its path has.
+    pub fn losses(&self) -> Option<&Arc<Losses>> {
+        self.losses.as_ref()
+    }
+
+    pub fn open_files(&self) -> &OpenFiles {
+        &self.open_files
+    }
+
+    /// This thread gets a new handle, for an `open(2)` with these flags.
+    pub fn note_open(&self, ino: Ino, handle: u64, tid: u32, flags: i32) {
+        self.open_files.opened(ino, handle, tid, flags, self.volume.live_session());
+    }
+
+    /// The process `locker` has got a lock, which the lock table already has.
+    pub fn add_holder(&self, ino: Ino, requester: Requester, locker: u32) {
+        let opener = match requester.owner {
+            LockOwner::Flock(_) => self.open_files.opener(ino, requester.handle),
+            LockOwner::Posix(_) => None,
+        };
+        self.holders.add(Holder { ino, requester, locker, opener, since: Ticks::now() });
+    }
+
+    /// Remove the holders whose locks on this file are released. If a lock was lost, their files stay fenced.
+    pub fn remove_former_holders(&self, ino: Ino) {
+        let is_done = |holder: &Holder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
+        self.holders.remove(ino, is_done, |holder| {
+            if holder.requester.session != self.volume.live_session() {
+                self.open_files.fence_pages(&holder);
+                self.open_files.fence_handles(&holder);
+            }
+        });
+    }
+
+    pub fn has_holders(&self) -> bool {
+        !self.holders.is_empty()
+    }
+
+    /// The holders in all sessions before this one.
+    pub fn lost_holders(&self, live: SessionId) -> Vec<Holder> {
+        self.holders.lost(live)
+    }
+
+    /// The processes that have asked for the locks on this file, in any session.
+    pub fn lockers(&self, ino: Ino) -> Vec<u32> {
+        self.holders.lockers(ino)
+    }
+
+    /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
+    pub fn is_heir(&self, lineage: &Lineage, holder: &Holder, live: SessionId, refresher: Option<&Refresher>) -> bool {
+        let (Some(refresher), Some(process)) = (refresher, lineage.process()) else { return false };
+        self.locks.holds(holder.ino, holder.requester)
+            && holder.running().next().is_none()
+            && !self.holders.includes(live, holder.ino, lineage)
+            && refresher.find(process.pid, holder.ino).is_some()
+    }
+
+    /// This thread gets an error because of a loss.
+    pub fn note_refusal(&self, tid: u32, harm: Harm) {
+        if let Some(pid) = proc::process_of(tid) {
+            self.refusals.note(pid, harm);
+        }
+    }
+
+    /// The running processes that have lost a lock or changes, by their ids. Blocks as [`Process::read`] does.
+    pub fn hit_processes(&self) -> Vec<(Process, Harm)> {
+        let holders = self.holders_of_lost_locks().into_iter().map(|process| (process, Harm::LostLock));
+        let writers = self.losses.iter().flat_map(|losses| losses.hit_processes());
+        let all = self.refusals.processes().into_iter().chain(holders);
+        let all = all.chain(writers.map(|process| (process, Harm::LostChanges)));
+        let by_id: BTreeMap<u32, _> = all.map(|(process, harm)| (process.pid, (process, harm))).collect();
+        by_id.into_values().collect()
+    }
+
+    fn holders_of_lost_locks(&self) -> Vec<Process> {
+        let mappers = self.open_files.fenced_mappers();
+        let mut found: Vec<Process> =
+            mappers.iter().filter_map(|mapper| Process::still_running(mapper.pid, mapper.started)).collect();
+        let mut lost = self.holders.lost(self.volume.live_session());
+        lost.retain(|holder| self.locks.holds(holder.ino, holder.requester));
+        // Heirs of a descriptor are known only once they are refused.
+        found.extend(lost.iter().flat_map(Holder::running));
+        found
+    }
+}

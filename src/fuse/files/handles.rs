@@ -36,7 +36,7 @@ pub struct Handles {
     /// The kernel should not know more inodes than this, and no more names are recorded.
     known_max: usize,
     /// Notified when it knows more.
-    pub crowded: Notify,
+    crowded: Notify,
     names: Mutex<Names>,
     /// By handle of an open directory.
     cursors: Mutex<HashMap<u64, Cursor>>,
@@ -107,6 +107,11 @@ impl Handles {
 
     fn forgets_on_request(&self) -> bool {
         self.forgets_on_request.load(Ordering::Relaxed)
+    }
+
+    /// Wait until the kernel knows too many inodes.
+    pub async fn crowded(&self) {
+        self.crowded.notified().await;
     }
 
     pub fn is_open(&self, ino: Ino) -> bool {

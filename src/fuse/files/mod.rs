@@ -8,7 +8,68 @@
 //! | `prefetch` | when a directory is read ahead |
 
 pub mod alias;
-pub mod closes;
+mod closes;
 pub mod handles;
 pub mod overlay;
 pub mod prefetch;
+
+use crate::kernel_cache::inodes::KernelInodes;
+use closes::Closes;
+use handles::Handles;
+use keelfs_volume::Volume;
+use overlay::Overlay;
+use prefetch::Prefetch;
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
+
+/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in
+/// flight, so that other requests can proceed.
+const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
+
+pub struct Files {
+    handles: Arc<Handles>,
+    overlay: Arc<Overlay>,
+    write_back_bytes: Semaphore,
+    closes: Closes,
+    prefetch: Prefetch,
+}
+
+impl Files {
+    pub fn new(volume: &Volume, runtime: &Handle, inodes: Arc<KernelInodes>, memory_bytes: u64) -> Files {
+        let overlay = Arc::new(Overlay::new(page_bytes()));
+        Files {
+            handles: Handles::new(volume.clone(), overlay.clone(), inodes, memory_bytes),
+            overlay,
+            write_back_bytes: Semaphore::new(WRITE_BACK_BYTES_MAX),
+            closes: Closes::start(volume.clone(), runtime),
+            prefetch: Prefetch::default(),
+        }
+    }
+
+    pub fn handles(&self) -> &Arc<Handles> {
+        &self.handles
+    }
+
+    pub fn overlay(&self) -> &Arc<Overlay> {
+        &self.overlay
+    }
+
+    pub fn closes(&self) -> &Closes {
+        &self.closes
+    }
+
+    pub fn prefetch(&self) -> &Prefetch {
+        &self.prefetch
+    }
+
+    /// Wait until so many more bytes of mapped pages may be written back.
+    pub async fn admit_write_back(&self, bytes: u32) -> Result<SemaphorePermit<'_>, AcquireError> {
+        self.write_back_bytes.acquire_many(bytes).await
+    }
+}
+
+fn page_bytes() -> usize {
+    // SAFETY: the call takes only a number.
+    unsafe { libc::sysconf(libc::_SC_PAGESIZE) as usize }
+}

@@ -1,6 +1,6 @@
 //! What the kernel may cache, and how it loses what has changed. docs/kernel.md has the rules.
 
-pub mod attributes;
+mod attributes;
 pub mod expiring;
 pub mod inode;
 pub mod inodes;
@@ -10,3 +10,100 @@ pub mod places;
 pub mod readers;
 pub mod refresher;
 pub mod times;
+
+use crate::mount::options::MountOptions;
+use crate::mount::root::Root;
+use attributes::CachedAttributes;
+use expiring::Expiring;
+use inodes::KernelInodes;
+use keelfs_fs::{Ino, Object};
+use keelfs_volume::{Freshness, Validity};
+use names::CachedNames;
+use notifier::Notifier;
+use parking_lot::Mutex;
+use places::Places;
+use refresher::Refresher;
+use std::os::fd::OwnedFd;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// What the kernel has cached of one mount, and the means to correct it.
+pub struct KernelCache {
+    inodes: Arc<KernelInodes>,
+    places: Arc<Places>,
+    attributes: CachedAttributes,
+    names: Option<Arc<CachedNames>>,
+    /// Directory, thread and user: the kernel may have checked this search with old permissions.
+    rechecks: Mutex<Expiring<(Ino, u32, u32), ()>>,
+    notifier: Arc<Notifier>,
+    refresher: Option<Refresher>,
+}
+
+impl KernelCache {
+    /// `connection`: the open FUSE device. `device`: the major and minor number of the mount.
+    pub fn new(
+        connection: OwnedFd,
+        device: Option<(u32, u32)>,
+        root: &Arc<Root>,
+        options: &MountOptions,
+    ) -> KernelCache {
+        let inodes = KernelInodes::new(root.clone());
+        let places = Arc::new(Places::default());
+        let notifier = Arc::new(Notifier { device: connection, root: root.clone(), places: places.clone() });
+        // The replay process of `notify` must get other answers than programs do.
+        let caches_names = options.freshness == Freshness::Linearizable && !options.notify;
+        KernelCache {
+            attributes: CachedAttributes::new(inodes.clone(), notifier.clone()),
+            names: CachedNames::new().filter(|_| caches_names),
+            rechecks: Mutex::default(),
+            refresher: device.and_then(|device| Refresher::start(device).ok()),
+            inodes,
+            places,
+            notifier,
+        }
+    }
+
+    pub fn inodes(&self) -> &Arc<KernelInodes> {
+        &self.inodes
+    }
+
+    pub fn places(&self) -> &Places {
+        &self.places
+    }
+
+    pub fn notifier(&self) -> &Arc<Notifier> {
+        &self.notifier
+    }
+
+    /// `None`: the kernel caches no names.
+    pub fn names(&self) -> Option<&Arc<CachedNames>> {
+        self.names.as_ref()
+    }
+
+    /// `None`: before Linux 5.9, or without `/proc`.
+    pub fn refresher(&self) -> Option<&Refresher> {
+        self.refresher.as_ref()
+    }
+
+    /// See [`CachedAttributes::grant`].
+    pub fn grant_attributes(&self, ino: Ino, validity: &Validity) -> Duration {
+        self.attributes.grant(ino, validity)
+    }
+
+    /// The volume has dropped its answers about these objects; `None`: all.
+    pub fn invalidate(&self, objects: Option<&[Object]>) {
+        if let Some(names) = &self.names {
+            names.touch(objects);
+        }
+        self.attributes.invalidate(objects);
+    }
+
+    /// The next lookup of this caller in the directory must check the permissions again.
+    pub fn note_recheck(&self, directory: Ino, tid: u32, uid: u32, until: Instant) {
+        self.rechecks.lock().insert((directory, tid, uid), (), until);
+    }
+
+    pub fn take_recheck(&self, directory: Ino, tid: u32, uid: u32) -> bool {
+        self.rechecks.lock().remove(&(directory, tid, uid)).is_some()
+    }
+}

@@ -24,9 +24,9 @@ const INODES_MAX: usize = 4096;
 const STORE_BYTES_MAX: u64 = 1 << 30;
 
 pub struct Notifier {
-    pub device: OwnedFd,
-    pub root: Arc<Root>,
-    pub places: Arc<Places>,
+    pub(super) device: OwnedFd,
+    pub(super) root: Arc<Root>,
+    pub(super) places: Arc<Places>,
 }
 
 impl Notifier {

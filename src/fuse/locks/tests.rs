@@ -1,4 +1,3 @@
-
 use super::claims::CLAIMANT;
 use super::ranges::{RANGES_MAX, WHOLE_FILE};
 use super::*;

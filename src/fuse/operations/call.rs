@@ -1,91 +1,16 @@
 //! The context of one request: the caller, the deadline, and the calls to the volume.
 
 use crate::abi::errno::{Kind, of_failure};
-use crate::activity::Activity;
-use crate::callers::proc;
-use crate::callers::replay::ReplayState;
-use crate::fencing::holders::Holders;
-use crate::fencing::losses::Losses;
-use crate::fencing::open_files::OpenFiles;
-use crate::fencing::refused::Refusals;
-use crate::files::closes::Closes;
 use crate::files::handles::Handles;
-use crate::files::overlay::Overlay;
-use crate::files::prefetch::Prefetch;
-use crate::kernel_cache::attributes::CachedAttributes;
-use crate::kernel_cache::expiring::Expiring;
 use crate::kernel_cache::inodes::KernelInodes;
-use crate::kernel_cache::names::CachedNames;
-use crate::kernel_cache::notifier::Notifier;
-use crate::kernel_cache::places::{Places, inode_of};
-use crate::kernel_cache::refresher::Refresher;
-use crate::locks::LockTable;
-use crate::mount::options::SnapshotAccess;
-use crate::mount::root::Root;
-use crate::outage::Outage;
+use crate::mounted::Mounted;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
-use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::{Answer, Attributes, Command, Credentials, FileKind, Harm, Ino, Query, Refusal, Reply, SessionId};
 use keelfs_volume::ask::{self, Ask, Within};
 use keelfs_volume::{Failure, Freshness, Volume};
-use parking_lot::Mutex;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use tokio::sync::Semaphore;
-
-/// What all requests of one mount share.
-pub struct Mounted {
-    pub volume: Volume,
-    pub root: Arc<Root>,
-    pub handles: Arc<Handles>,
-    pub notifier: Arc<Notifier>,
-    /// `None`: before Linux 5.9, or without `/proc`.
-    pub refresher: Option<Refresher>,
-    pub cached_attributes: CachedAttributes,
-    /// `None`: the kernel caches no names.
-    pub cached_names: Option<Arc<CachedNames>>,
-    pub inodes: Arc<KernelInodes>,
-    pub places: Arc<Places>,
-    /// Directory, thread and user: the kernel may have checked this search with old permissions.
-    pub rechecks: Mutex<Expiring<(Ino, u32, u32), ()>>,
-    pub prefetch: Prefetch,
-    pub locks: Arc<LockTable>,
-    pub holders: Holders,
-    pub open_files: OpenFiles,
-    pub overlay: Arc<Overlay>,
-    pub runtime: tokio::runtime::Handle,
-    /// Limits the bytes of mapped pages that are being written back.
-    pub write_back: Semaphore,
-    /// What reads and lookups may return. Changes do not depend on it.
-    pub freshness: Freshness,
-    pub activity: Arc<Activity>,
-    pub warnings: Repeated,
-    /// The mount option `pages`.
-    pub reads_pages: bool,
-    pub writes_behind: bool,
-    /// `Some`: this mount writes behind, or an earlier one at its path has.
-    pub losses: Option<Arc<Losses>>,
-    pub refusals: Arc<Refusals>,
-    /// The mount option `timeout=`.
-    pub timeout: Duration,
-    /// `Some`: the mount option `hard`.
-    pub outage: Option<Arc<Outage>>,
-    /// The mount option `ro_attributes`.
-    pub has_read_only_attributes: bool,
-    pub snapshots: SnapshotAccess,
-    /// The major and minor number of the mount.
-    pub device: Option<(u32, u32)>,
-    pub closes: Closes,
-    pub replay: ReplayState,
-}
-
-impl Mounted {
-    /// The inode of a number that the kernel sent. The kernel gives the root of every mount the same number.
-    pub fn ino(&self, number: INodeNo) -> Ino {
-        if number == INodeNo::ROOT { self.root.ino() } else { inode_of(number) }
-    }
-}
+use std::time::Instant;
 
 /// One request.
 #[derive(Clone)]
@@ -134,6 +59,14 @@ impl Call {
         &self.mounted.volume
     }
 
+    pub fn handles(&self) -> &Arc<Handles> {
+        self.mounted.files.handles()
+    }
+
+    pub fn inodes(&self) -> &KernelInodes {
+        self.mounted.kernel.inodes()
+    }
+
     /// Submit a command without a body. For callers that handle some refusals themselves.
     pub async fn try_submit(&self, command: Command) -> Result<Reply, Failure> {
         self.submit_unless_fenced(None, command, Bytes::new()).await
@@ -166,7 +99,7 @@ impl Call {
 
     /// The numbers in the query and in the answer are those that the kernel knows.
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
-        match query.inode().and_then(|ino| self.mounted.handles.alias(ino)) {
+        match query.inode().and_then(|ino| self.handles().alias(ino)) {
             Some(alias) => Box::pin(self.query_alias(alias, query)).await,
             None => self.query_volume(query).await,
         }
@@ -182,12 +115,12 @@ impl Call {
 
     /// The answer, if this mount has it in memory.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Errno>> {
-        let answer = self.volume().cached(query).filter(|_| self.mounted.freshness != Freshness::Confirmed)?;
+        let answer = self.volume().cached(query).filter(|_| self.mounted.options.freshness != Freshness::Confirmed)?;
         Some(answer.map_err(|refusal| of_failure(&refusal.into(), Kind::Query)))
     }
 
     async fn query_node(&self, query: Query) -> Result<Answer, Errno> {
-        let answer = match self.mounted.freshness {
+        let answer = match self.mounted.options.freshness {
             Freshness::Linearizable => self.volume().query(query, self.deadline).await,
             Freshness::Nearest => self.volume().peek(query, self.deadline).await,
             Freshness::Confirmed => self.volume().confirmed_query(query, self.deadline).await,
@@ -207,9 +140,7 @@ impl Call {
 
     /// The caller gets an error because of a loss.
     pub fn note_refusal(&self, harm: Harm) {
-        if let Some(pid) = proc::process_of(self.tid) {
-            self.mounted.refusals.note(pid, harm);
-        }
+        self.mounted.fencing.note_refusal(self.tid, harm);
     }
 
     pub fn is_past_deadline(&self) -> bool {

@@ -21,9 +21,10 @@
 //! Cost: these notifications wait for pages that are being read. If this process is killed meanwhile, the mount hangs
 //! until `umount -f`. So they are sent when no page is being read, if possible.
 
-use super::call::{Call, Mounted};
+use super::call::Call;
 use crate::kernel_cache::inode::{Caller, KernelInode, Purpose, Update};
 use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
+use crate::mounted::Mounted;
 use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Ino};
 use keelfs_volume::Head;
@@ -50,7 +51,7 @@ impl Call {
 
     /// Prepare the kernel for a reply with attributes. Returns those to reply with: these, or newer ones.
     pub async fn for_kernel(&self, found: Attributes, purpose: Purpose) -> Attributes {
-        let (inodes, caller, is_open) = (&self.mounted.inodes, self.caller(), self.is_open(&found));
+        let (inodes, caller, is_open) = (self.inodes(), self.caller(), self.is_open(&found));
         let (lock, update) = inodes.learn(&found, |it| (it.lock.clone(), it.update(caller, is_open, purpose)));
         if update.is_some() {
             self.wait_for_protected(found.ino).await;
@@ -87,8 +88,8 @@ impl Call {
     /// Bring the kernel the size of a file that has shrunk, and that the caller has open. If that fails, only the reply
     /// to the caller can.
     pub async fn lower_size(&self, ino: Ino) -> Result<(), Errno> {
-        let (inodes, caller, mounted) = (&self.mounted.inodes, self.caller(), self.mounted.clone());
-        let find = move || mounted.refresher.as_ref()?.find(caller.tid, ino);
+        let (inodes, caller, mounted) = (self.inodes(), self.caller(), self.mounted.clone());
+        let find = move || mounted.kernel.refresher()?.find(caller.tid, ino);
         let Ok(Some(file)) = tokio::task::spawn_blocking(find).await else {
             let message = "a file that has just shrunk may seem longer, because this mount cannot see the caller's descriptors in \
                            /proc: it needs Linux 5.9, the machine's pid namespace, and the capability SYS_PTRACE";
@@ -109,10 +110,10 @@ impl Call {
         let Some(drops_pages) = begun else { return Ok(()) };
         let refresh = move |mounted: &Mounted| {
             if drops_pages {
-                mounted.notifier.drop_pages(ino, 0);
+                mounted.kernel.notifier().drop_pages(ino, 0);
             }
-            let is_taken = mounted.refresher.as_ref().is_some_and(|refresher| refresher.refresh(file, LATE_TIME));
-            mounted.inodes.with(ino, |inode| inode.end_refresh(is_taken, caller));
+            let is_taken = mounted.kernel.refresher().is_some_and(|refresher| refresher.refresh(file, LATE_TIME));
+            mounted.kernel.inodes().with(ino, |inode| inode.end_refresh(is_taken, caller));
         };
         self.with_lock(ino, lock, refresh).await;
         Ok(())
@@ -122,7 +123,7 @@ impl Call {
     /// size.
     pub async fn after_change(&self, ino: Ino, changed: Option<&Attributes>, size: u64) {
         let Some(lock) = self.lock_after_protected(ino).await else { return };
-        let update = self.mounted.inodes.with(ino, |inode| {
+        let update = self.inodes().with(ino, |inode| {
             changed.inspect(|changed| inode.learn(changed));
             let update = inode.update_before_growth(size);
             inode.note_change(size, self.caller());
@@ -134,7 +135,7 @@ impl Call {
     /// Prepare the kernel for the reply to a change of attributes, which it never discards. Returns the
     /// attributes to reply with. `time`: how long the thread is given to process the reply.
     pub async fn before_unconditional_reply(&self, found: Attributes, time: Duration) -> Attributes {
-        let (inodes, caller, is_open) = (&self.mounted.inodes, self.caller(), self.is_open(&found));
+        let (inodes, caller, is_open) = (self.inodes(), self.caller(), self.is_open(&found));
         let lock = inodes.learn(&found, |inode| inode.lock.clone());
         self.wait_for_protected(found.ino).await;
         let lock = lock.lock_owned().await;
@@ -147,7 +148,7 @@ impl Call {
 
     /// The same for a truncation, whose reply must have its own size.
     pub async fn after_truncation(&self, changed: &Attributes) {
-        let (inodes, end) = (&self.mounted.inodes, Instant::now() + EXTEND_TIME);
+        let (inodes, end) = (self.inodes(), Instant::now() + EXTEND_TIME);
         // Not the lock: its holder may wait for pages, and the kernel writes none back during a truncation.
         while inodes.learn(changed, |inode| inode.size.is_extending) && Instant::now() < end {
             sleep(POLL_PAUSE).await;
@@ -163,10 +164,10 @@ impl Call {
         if offset > head.size {
             sleep(PROCESS_TIME).await;
             self.wait_for_protected(ino).await;
-            let _ = timeout(PAGE_READS_TIME, self.mounted.overlay.page_reads_ended(ino, offset)).await;
+            let _ = timeout(PAGE_READS_TIME, self.mounted.files.overlay().page_reads_ended(ino, offset)).await;
         }
         let end = offset.max(head.size);
-        self.mounted.inodes.with(ino, |inode| inode.note_short_read(end, head.version, self.caller())) != Some(false)
+        self.inodes().with(ino, |inode| inode.note_short_read(end, head.version, self.caller())) != Some(false)
     }
 
     /// Have the kernel write back what programs have stored through mappings of this file.
@@ -174,34 +175,33 @@ impl Call {
         // First the lock: its holder may be writing them back.
         let Some(lock) = self.lock_updates(ino).await else { return };
         let update = self
-            .mounted
-            .inodes
+            .inodes()
             .with(ino, |inode| inode.drop_pages(0).inspect(|update| inode.note_update(*update, self.caller())));
         self.notify(ino, update.flatten(), lock).await;
         // Older kernels write copies of pages back, and do not wait for those that were on their way already.
-        let ticket = self.mounted.overlay.write_arrived(ino, None);
+        let ticket = self.mounted.files.overlay().write_arrived(ino, None);
         ticket.wait_in_queue().await;
     }
 
     /// Run a change that removes a name of this inode.
     pub async fn unlinking<T, E>(&self, seen: &Attributes, change: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         if seen.kind == FileKind::Directory || seen.nlink == 1 {
-            self.mounted.handles.note_removal(seen.ino);
+            self.handles().note_removal(seen.ino);
             return change.await;
         }
         let _lock = self.lock_updates(seen.ino).await;
         let changed = change.await?;
-        self.mounted.inodes.with(seen.ino, |inode| inode.replies.unlinking.add(self.tid, Instant::now(), PROCESS_TIME));
+        self.inodes().with(seen.ino, |inode| inode.replies.unlinking.add(self.tid, Instant::now(), PROCESS_TIME));
         Ok(changed)
     }
 
     fn is_open(&self, inode: &Attributes) -> bool {
-        inode.kind == FileKind::File && self.mounted.handles.is_open(inode.ino)
+        inode.kind == FileKind::File && self.handles().is_open(inode.ino)
     }
 
     /// `None`: the kernel does not know the inode.
     async fn lock_updates(&self, ino: Ino) -> Option<UpdateGuard> {
-        Some(self.mounted.inodes.with(ino, |inode| inode.lock.clone())?.lock_owned().await)
+        Some(self.inodes().with(ino, |inode| inode.lock.clone())?.lock_owned().await)
     }
 
     /// The same, when no reply is protected: not even that of the request which had the lock before.
@@ -225,7 +225,7 @@ impl Call {
     }
 
     fn protected_until(&self, ino: Ino) -> Option<Instant> {
-        let until = self.mounted.inodes.with(ino, |inode| inode.replies.protected.until(self.caller())).flatten();
+        let until = self.inodes().with(ino, |inode| inode.replies.protected.until(self.caller())).flatten();
         until.filter(|until| *until > Instant::now())
     }
 
@@ -234,24 +234,25 @@ impl Call {
         let caller = self.caller();
         let send = move |mounted: &Mounted| {
             match drop_from {
-                Some(offset) => mounted.notifier.drop_pages(ino, offset),
-                None if discards => _ = mounted.notifier.drop_attributes(ino),
+                Some(offset) => mounted.kernel.notifier().drop_pages(ino, offset),
+                None if discards => _ = mounted.kernel.notifier().drop_attributes(ino),
                 None => {}
             }
             if awaits_readers {
                 mounted
-                    .inodes
+                    .kernel
+                    .inodes()
                     .with(ino, |inode| inode.pages.readers.take_others(caller.tid))
                     .unwrap_or_default()
                     .wait();
             }
             // The file may have been truncated meanwhile.
-            let size = mounted.inodes.with(ino, |inode| {
+            let size = mounted.kernel.inodes().with(ino, |inode| {
                 inode.size.is_extending = extend_to.is_some();
                 extend_to.unwrap_or(0).min(inode.newest.size)
             });
-            size.filter(|size| *size > 0).inspect(|size| mounted.notifier.extend(ino, *size));
-            mounted.inodes.with(ino, |inode| {
+            size.filter(|size| *size > 0).inspect(|size| mounted.kernel.notifier().extend(ino, *size));
+            mounted.kernel.inodes().with(ino, |inode| {
                 inode.size.is_extending = false;
                 inode.note_change(size.unwrap_or(0), caller);
             });
@@ -264,7 +265,7 @@ impl Call {
     async fn with_lock(&self, ino: Ino, lock: UpdateGuard, update: impl FnOnce(&Mounted) + Send + 'static) {
         let mounted = self.mounted.clone();
         let sent = self.mounted.runtime.spawn(async move {
-            let _ = timeout(PAGE_READS_TIME, mounted.overlay.page_reads_ended(ino, u64::MAX)).await;
+            let _ = timeout(PAGE_READS_TIME, mounted.files.overlay().page_reads_ended(ino, u64::MAX)).await;
             let run = move || {
                 update(&mounted);
                 drop(lock);

@@ -36,9 +36,6 @@ const CHECKED_ALLOCATION_BYTES: u64 = 64 << 20;
 const STATFS_TIME: Duration = Duration::from_secs(2);
 /// How often pages are read at most, if the file grows each time before the reply is sent.
 const PAGE_READ_TRIES: u32 = 3;
-/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in
-/// flight, so that other requests can proceed.
-pub const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
 /// How long one try to write pages back may take. It needs an end: after a request with an unknown outcome, the client
 /// does not take it for an answer that a node does not know the command.
 const WRITE_BACK_TRY_TIME: Duration = Duration::from_secs(10);
@@ -107,7 +104,7 @@ impl Call {
             errno
         };
         let file = self.volume_ino(ino);
-        let freshness = self.mounted.freshness;
+        let freshness = self.mounted.options.freshness;
         // Only pages need the version of the file, which any write changes.
         if page_read.is_none() && freshness == Freshness::Linearizable {
             return self.volume().read(file, offset, length, self.deadline).await.map_err(failed);
@@ -138,12 +135,12 @@ impl Call {
             }
         };
         let found = self.attributes(ino).await?;
-        if handle.is_some() && self.mounted.inodes.learn(&found, |inode| inode.may_seem_longer()) {
+        if handle.is_some() && self.inodes().learn(&found, |inode| inode.may_seem_longer()) {
             // Boxed: most requests do not need this future.
             Box::pin(self.lower_size(ino)).await?;
         }
         // The kernel ends the watches of a directory without links, and they would miss the removal of its entries.
-        if found.kind == FileKind::Directory && found.nlink == 0 && !self.mounted.handles.is_removed_here(ino) {
+        if found.kind == FileKind::Directory && found.nlink == 0 && !self.handles().is_removed_here(ino) {
             Box::pin(self.mounted.replay.replayed(found.change)).await;
         }
         self.before_search(&found).await;
@@ -168,7 +165,7 @@ impl Call {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
             WriteAt::Pages(offset) => {
-                self.mounted.handles.note_written(ino);
+                self.handles().note_written(ino);
                 let pages = ticket.with_newer_writes(offset, data);
                 let written = self.await_pages(ino, Box::pin(self.write_back(Position { ino, offset }, pages))).await;
                 return written.inspect_err(|errno| self.note_lost_pages(ino, *errno)).map(|()| length);
@@ -187,7 +184,7 @@ impl Call {
         self.identify_mappers(at.ino, None).await;
         // Acquired only after the turn has come. Otherwise pages that wait for their turn could block those that they
         // wait for.
-        let permit = self.mounted.write_back.acquire_many(pages.len() as u32).await;
+        let permit = self.mounted.files.admit_write_back(pages.len() as u32).await;
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
             match self.overwrite(at, &pages).await {
@@ -218,8 +215,8 @@ impl Call {
 
     /// The program that stored in these pages may have closed the file, and then never learns of the error.
     fn note_lost_pages(&self, ino: Ino, errno: Errno) {
-        self.mounted.inodes.with(ino, |inode| inode.note_lost_pages());
-        self.mounted.open_files.note_failed_write_back(ino);
+        self.inodes().with(ino, |inode| inode.note_lost_pages());
+        self.mounted.fencing.open_files().note_failed_write_back(ino);
         let (why, number) = (std::io::Error::from_raw_os_error(errno.code()).to_string(), ino.0);
         let message = format!(
             "stores through a mapping of inode {number} are lost: {why}; `find -inum {number}` finds the file, and msync reports \
@@ -230,7 +227,7 @@ impl Call {
 
     /// Without a handle, the caller syncs a directory.
     pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
-        let Some(losses) = &self.mounted.losses else { return Ok(()) };
+        let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
         self.volume().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
         if let Some(handle) = handle {
             self.check_worker(ino, handle).await?;
@@ -258,7 +255,7 @@ impl Call {
         let changed = self.change(ino, handle, Command::SetAttributes { ino, changes }, Bytes::new()).await?;
         let attributes: Attributes = typed(changed)?;
         let Some(size) = size else { return Ok(self.before_unconditional_reply(attributes, PROCESS_TIME).await) };
-        self.mounted.overlay.cleared(ino, size..u64::MAX, attributes.version);
+        self.mounted.files.overlay().cleared(ino, size..u64::MAX, attributes.version);
         self.after_truncation(&attributes).await;
         Ok(attributes)
     }
@@ -268,7 +265,7 @@ impl Call {
         let Some(handle) = handle else { return self.submit_with(command, body).await };
         self.check_worker(ino, handle).await?;
         let lock_session = self.lock_session(ino, handle).await?;
-        self.mounted.handles.note_written(ino);
+        self.handles().note_written(ino);
         let changed = match lock_session {
             Some(session) => {
                 self.check_caller(session, Some(ino)).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
@@ -289,8 +286,8 @@ impl Call {
         let command = Command::Allocate { ino, mode, offset, length };
         let allocated: Attributes = typed(self.change(ino, Some(handle), command, Bytes::new()).await?)?;
         if matches!(mode, AllocateMode::PunchHole | AllocateMode::ZeroRange { .. }) {
-            self.mounted.overlay.cleared(ino, offset..offset.saturating_add(length), allocated.version);
-            self.mounted.inodes.with(ino, |inode| inode.note_hole(self.tid));
+            self.mounted.files.overlay().cleared(ino, offset..offset.saturating_add(length), allocated.version);
+            self.inodes().with(ino, |inode| inode.note_hole(self.tid));
         }
         self.after_change(ino, Some(&allocated), end).await;
         self.sync_for(ino, handle).await
@@ -316,7 +313,7 @@ impl Call {
         let offset = u64::try_from(offset).map_err(|_| Errno::ENXIO)?;
         let Attributes { size, allocated, .. } = self.attributes(ino).await?;
         // A store through a mapping may have filled a hole.
-        if allocated < size && !self.mounted.open_files.mappers(ino).is_empty() {
+        if allocated < size && !self.mounted.fencing.open_files().mappers(ino).is_empty() {
             self.write_back_pages(ino).await;
         }
         let block_of = |offset| offset - offset % HOLE_BLOCK_BYTES;
@@ -365,7 +362,7 @@ impl Call {
 
     /// The bytes of a copy that is faster as a write, because that can be queued.
     async fn small_source(&self, from: Position, to: Position, length: u64) -> Result<Option<Bytes>, Errno> {
-        if !self.mounted.writes_behind || from.ino == to.ino {
+        if !self.mounted.writes_behind() || from.ino == to.ino {
             return Ok(None);
         }
         let Attributes { size, allocated, .. } = self.attributes(from.ino).await?;
@@ -380,7 +377,7 @@ impl Call {
     /// The capacity of the cluster's disks, the usage by all files, and what quotas leave at this inode.
     pub async fn capacity(&self, ino: Ino) -> Result<(Capacity, Space), Errno> {
         let query_error = |failure| of_failure(&failure, Kind::Query);
-        let ino = self.mounted.handles.alias(ino).map_or(ino, |alias| alias.entered);
+        let ino = self.handles().alias(ino).map_or(ino, |alias| alias.entered);
         let space = match self.usage(ask::space(ino)).await {
             // Nodes of earlier releases have no quotas.
             Err(Failure::Refused(Refusal::Unsupported)) => {

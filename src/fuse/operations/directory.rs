@@ -43,7 +43,7 @@ impl Call {
         if offset < OFFSET_DOT_DOT && !self.list_dots(ino, offset, listing).await? {
             return Ok(());
         }
-        let (cursor, listed) = (self.mounted.handles.cursor(handle).filter(|_| offset != 0), cookie(offset));
+        let (cursor, listed) = (self.handles().cursor(handle).filter(|_| offset != 0), cookie(offset));
         let ahead = cursor.as_ref().map(|cursor| cursor.ahead.clone()).unwrap_or_default();
         let lock = ahead.clone().lock_owned().await;
         let first = cursor.as_ref().map_or(listed, |at| resume(at.page, listed, |page| self.cached_page(ino, page)));
@@ -53,7 +53,7 @@ impl Call {
             let (page, end) = self.page(ino, from).await?;
             self.volume().note_listed(ino, &page);
             let end = *listing_end.get_or_insert(end);
-            self.mounted.handles.set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
+            self.handles().set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
             (after, last) = (fill(before(&page, end), listed, listing), from);
         }
         self.read_ahead(ino, last, lock);
@@ -81,12 +81,12 @@ impl Call {
 
     /// A name in this directory was not in the cache: read a page ahead, if it is [due](crate::files::prefetch).
     pub async fn prefetch(&self, directory: Ino) {
-        if let Some(after) = self.mounted.prefetch.missed(directory)
+        if let Some(after) = self.mounted.files.prefetch().missed(directory)
             && let Some(Answer::Directory { entries, .. }) =
                 self.volume().prefetch(page_query(directory, after).query, self.deadline).await
             && let Some(next) = next_page(&entries)
         {
-            self.mounted.prefetch.continues(directory, next);
+            self.mounted.files.prefetch().continues(directory, next);
         }
     }
 

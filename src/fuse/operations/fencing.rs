@@ -14,17 +14,16 @@
 //! The lock of `keelfs lock` has a session of its own, which may end while that of the mount lives on. The other changes
 //! of its command need nothing here: a mount sends no command for a caller that was killed.
 
-use super::call::{Call, Mounted};
+use super::call::Call;
 use crate::callers::lineage::Lineage;
-use crate::callers::process::Ticks;
 use crate::fencing::holders::Holder;
 use crate::fencing::losses::IDENTIFY_TIME;
 use crate::fencing::open_files::Mapper;
 use crate::files::alias::is_alias;
-use crate::locks::Requester;
+use crate::mounted::Mounted;
 use bytes::Bytes;
 use fuser::Errno;
-use keelfs_fs::{Command, Harm, Ino, LockOwner, Refusal, Reply, SessionId};
+use keelfs_fs::{Command, Harm, Ino, Refusal, Reply, SessionId};
 use keelfs_volume::{Caller, Failure, Programs};
 use std::time::{Duration, Instant};
 
@@ -44,20 +43,20 @@ impl Call {
     ) -> Result<Reply, Failure> {
         self.check_inherited_losses().await?;
         let check_handle = |lost: &[Holder]| match through {
-            Some((ino, handle)) if self.mounted.open_files.is_fenced(ino, handle, lost) => {
+            Some((ino, handle)) if self.mounted.fencing.open_files().is_fenced(ino, handle, lost) => {
                 self.note_refusal(Harm::LostLock);
                 Err(FENCED)
             }
             _ => Ok(()),
         };
-        if self.mounted.holders.is_empty() {
+        if !self.mounted.fencing.has_holders() {
             check_handle(&[])?;
             return self.volume().submit(self.credentials, command, body, self.deadline).await;
         }
         loop {
             let session = self.volume().session(self.deadline).await?;
             self.check_caller(session, None).await?;
-            check_handle(&self.mounted.holders.lost(session))?;
+            check_handle(&self.mounted.fencing.lost_holders(session))?;
             let submitted =
                 self.volume().submit_within(session, self.credentials, command.clone(), body.clone(), self.deadline);
             match submitted.await {
@@ -69,16 +68,16 @@ impl Call {
 
     /// Fails if an earlier mount has lost changes of the caller. A volume that writes behind checks that itself.
     pub(super) async fn check_inherited_losses(&self) -> Result<(), Failure> {
-        match &self.mounted.losses {
-            Some(losses) if !self.mounted.writes_behind && losses.has_lost(self.tid).await => Err(FENCED),
+        match self.mounted.fencing.losses() {
+            Some(losses) if !self.mounted.writes_behind() && losses.has_lost(self.tid).await => Err(FENCED),
             _ => Ok(()),
         }
     }
 
     /// Fails if a worker of the kernel uses a handle through which changes may have been lost.
     pub(super) async fn check_worker(&self, ino: Ino, handle: u64) -> Result<(), Errno> {
-        let opened = || self.mounted.open_files.opening(ino, handle).map(|opening| opening.at);
-        match &self.mounted.losses {
+        let opened = || self.mounted.fencing.open_files().opening(ino, handle).map(|opening| opening.at);
+        match self.mounted.fencing.losses() {
             Some(losses) if losses.fails_worker(self.tid, ino, opened).await => Err(Errno::EIO),
             _ => Ok(()),
         }
@@ -89,7 +88,7 @@ impl Call {
         if errno != Errno::ESTALE || is_alias(ino) {
             return;
         }
-        let opened_in = self.mounted.open_files.opening(ino, handle).map(|opening| opening.session);
+        let opened_in = self.mounted.fencing.open_files().opening(ino, handle).map(|opening| opening.session);
         if opened_in.is_some_and(|session| session != SessionId(0) && session != self.volume().live_session()) {
             self.note_refusal(Harm::LostChanges);
         }
@@ -97,7 +96,7 @@ impl Call {
 
     /// Fails if the caller relies on a lock of an earlier session. `relocked`: it changes this file under a new lock.
     pub(super) async fn check_caller(&self, session: SessionId, relocked: Option<Ino>) -> Result<(), Failure> {
-        let mut lost = self.mounted.holders.lost(session);
+        let mut lost = self.mounted.fencing.lost_holders(session);
         lost.retain(|holder| Some(holder.ino) != relocked && self.mounted.locks.holds(holder.ino, holder.requester));
         if lost.is_empty() {
             return Ok(());
@@ -117,9 +116,9 @@ impl Call {
 
     /// Record who may store in the pages of this file. `reader`: who reads pages now.
     pub(super) async fn identify_mappers(&self, ino: Ino, reader: Option<Mapper>) {
-        for mapper in self.mounted.open_files.unknown_mappers(ino, reader) {
+        for mapper in self.mounted.fencing.open_files().unknown_mappers(ino, reader) {
             let add = move |mounted: &Mounted| {
-                mounted.open_files.add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
+                mounted.fencing.open_files().add_mapper(ino, mapper, Lineage::of_former_caller(mapper.tid))
             };
             // After a timeout, the mapper is added later.
             self.inspect(Instant::now() + INSPECTION_TIME, add).await;
@@ -138,7 +137,7 @@ impl Call {
         self.check_pages(ino, session).await?;
         // No other mount uses a claimed file, and the other programs of this mount need its pages.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
-        let mappers = self.mounted.open_files.mappers(ino);
+        let mappers = self.mounted.fencing.open_files().mappers(ino);
         let is_lost = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
         let submitted = self.volume().submit_within(session, self.credentials, command, pages, deadline);
         match Caller::until(is_lost.clone(), submitted).await {
@@ -151,8 +150,8 @@ impl Call {
 
     /// Fails if a process that has mapped this file has lost a lock of an earlier session.
     pub(super) async fn check_pages(&self, ino: Ino, session: SessionId) -> Result<(), Failure> {
-        let open_files = &self.mounted.open_files;
-        let lost = self.mounted.holders.lost(session);
+        let open_files = self.mounted.fencing.open_files();
+        let lost = self.mounted.fencing.lost_holders(session);
         lost.iter().for_each(|holder| open_files.fence_pages(holder));
         if open_files.has_fenced_pages(ino) {
             return Err(FENCED);
@@ -184,50 +183,22 @@ impl Call {
 impl Mounted {
     /// The file of a lost lock on which this process relies. Blocks.
     fn lost_lock_of(&self, process: &Lineage, lost: &[Holder], live: SessionId) -> Option<Ino> {
-        let found = lost.iter().find(|holder| holder.includes(process) || self.is_heir(process, holder, live));
+        let is_heir = |holder| self.fencing.is_heir(process, holder, live, self.kernel.refresher());
+        let found = lost.iter().find(|holder| holder.includes(process) || is_heir(holder));
         found.map(|holder| holder.ino)
-    }
-
-    /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
-    fn is_heir(&self, lineage: &Lineage, holder: &Holder, live: SessionId) -> bool {
-        let (Some(refresher), Some(process)) = (&self.refresher, lineage.process()) else { return false };
-        self.locks.holds(holder.ino, holder.requester)
-            && holder.running().next().is_none()
-            && !self.holders.includes(live, holder.ino, lineage)
-            && refresher.find(process.pid, holder.ino).is_some()
-    }
-
-    /// The process `locker` has got a lock, which the lock table already has.
-    pub(super) fn add_holder(&self, ino: Ino, requester: Requester, locker: u32) {
-        let opener = match requester.owner {
-            LockOwner::Flock(_) => self.open_files.opener(ino, requester.handle),
-            LockOwner::Posix(_) => None,
-        };
-        self.holders.add(Holder { ino, requester, locker, opener, since: Ticks::now() });
     }
 
     /// The kernel has released a handle.
     pub fn remove_open_file(&self, ino: Ino, handle: u64) {
-        self.remove_former_holders(ino);
-        let has_failed_write_back = self.open_files.released(ino, handle);
+        self.fencing.remove_former_holders(ino);
+        let has_failed_write_back = self.fencing.open_files().released(ino, handle);
         if has_failed_write_back {
             // The kernel keeps the error with the inode, and would report it to the next program.
-            let notifier = self.notifier.clone();
+            let notifier = self.kernel.notifier().clone();
             self.runtime.spawn_blocking(move || {
                 std::thread::sleep(RELEASE_TIME);
                 notifier.prune(&[ino]);
             });
         }
-    }
-
-    /// Remove the holders whose locks on this file are released. If a lock was lost, their files stay fenced.
-    pub(super) fn remove_former_holders(&self, ino: Ino) {
-        let is_done = |holder: &Holder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
-        self.holders.remove(ino, is_done, |holder| {
-            if holder.requester.session != self.volume.live_session() {
-                self.open_files.fence_pages(&holder);
-                self.open_files.fence_handles(&holder);
-            }
-        });
     }
 }

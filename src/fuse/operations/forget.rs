@@ -13,7 +13,7 @@
 //!
 //! Each inode that the kernel knows takes memory of this process too. Above a limit, all unused ones are pruned.
 
-use super::call::Mounted;
+use crate::mounted::Mounted;
 use fuser::Notifier;
 use keelfs_fs::Ino;
 use std::ffi::OsStr;
@@ -45,14 +45,14 @@ fn run(mounted: &Mounted, notifier: &Notifier, ended: impl Future<Output = Resul
         let task = mounted.runtime.block_on(async {
             tokio::select! {
                 nameless = mounted.volume.nameless() => Some(Prune::Nameless(nameless)),
-                () = mounted.handles.crowded.notified() => Some(Prune::All),
+                () = mounted.files.handles().crowded() => Some(Prune::All),
                 _ = &mut ended => None,
             }
         });
         match task {
             Some(Prune::Nameless(inodes)) => prune_nameless(mounted, notifier, inodes),
             Some(Prune::All) => {
-                mounted.notifier.prune(&mounted.handles.known());
+                mounted.kernel.notifier().prune(&mounted.files.handles().known());
                 std::thread::sleep(PRUNE_PAUSE);
             }
             None => return,
@@ -61,14 +61,14 @@ fn run(mounted: &Mounted, notifier: &Notifier, ended: impl Future<Output = Resul
 }
 
 fn prune_nameless(mounted: &Mounted, notifier: &Notifier, nameless: Vec<Ino>) {
-    let unopened = mounted.handles.not_open(nameless);
+    let unopened = mounted.files.handles().not_open(nameless);
     for directory in &unopened {
-        for name in mounted.handles.take_names(*directory) {
-            for node in mounted.places.ids(*directory) {
+        for name in mounted.files.handles().take_names(*directory) {
+            for node in mounted.kernel.places().ids(*directory) {
                 // An error means that the kernel has already forgotten the name.
                 let _ = notifier.inval_entry(node, OsStr::from_bytes(&name));
             }
         }
     }
-    mounted.notifier.prune(&unopened);
+    mounted.kernel.notifier().prune(&unopened);
 }

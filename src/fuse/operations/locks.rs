@@ -18,12 +18,13 @@
 //! Locks end with the session that took them. After that, the handle fails with `EIO` until the file is opened again,
 //! so that a program cannot continue as if it still held the lock. Its other changes are [fenced](super::fencing) too.
 
-use super::call::{Call, Mounted};
+use super::call::Call;
 use crate::abi::errno::{Kind, of_failure, of_refusal};
 use crate::callers::signals;
 use crate::locks::claims::{CLAIM_MODE, CLAIMANT, CLAIMED};
 use crate::locks::indexes::LMDB_RANGE;
 use crate::locks::{Begin, Requester};
+use crate::mounted::Mounted;
 use bytes::Bytes;
 use fuser::Errno;
 use futures_util::future::BoxFuture;
@@ -115,7 +116,7 @@ impl Call {
                 locks.indexes().recognize(ino);
                 let acquired = self.acquire(request).await;
                 if acquired.is_err() && locks.claim_session(ino).is_none() {
-                    let until = Instant::now() + self.mounted.timeout;
+                    let until = Instant::now() + self.mounted.options.timeout;
                     locks.indexes().note_turned_away(ino, request.handle, until);
                 }
                 acquired
@@ -147,7 +148,7 @@ impl Call {
         }
         self.mounted.locks.unlocked(request.ino, request.owner, request.range, grants);
         self.mounted.release_unused_claim(request.ino);
-        self.mounted.remove_former_holders(request.ino);
+        self.mounted.fencing.remove_former_holders(request.ino);
         Ok(())
     }
 
@@ -369,7 +370,7 @@ impl Attempt {
         self.ended = true;
         self.mounted.locks.end(self.request.ino, self.requester, holds.then_some(self.request.range));
         if holds {
-            self.mounted.add_holder(self.request.ino, self.requester, self.request.pid);
+            self.mounted.fencing.add_holder(self.request.ino, self.requester, self.request.pid);
         }
         self.mounted.release_unused_claim(self.request.ino);
     }
@@ -400,7 +401,7 @@ impl Drop for Attempt {
             mounted.undo(request, requester).await;
             mounted.release_unused_claim(request.ino);
             mounted.locks.release_ended(request.ino);
-            mounted.remove_former_holders(request.ino);
+            mounted.fencing.remove_former_holders(request.ino);
         });
     }
 }
@@ -415,7 +416,7 @@ impl Mounted {
                 mounted.submit_until_done(Command::ReleaseOwner { ino, owner }).await;
                 mounted.locks.release_ended(ino);
             }
-            mounted.remove_former_holders(ino);
+            mounted.fencing.remove_former_holders(ino);
         })
     }
 

@@ -72,13 +72,13 @@ impl Call {
             bytes => {
                 let name = translate::name(name)?;
                 self.check_lookup(parent).await?;
-                if let Some(alias) = self.mounted.handles.alias(parent) {
+                if let Some(alias) = self.handles().alias(parent) {
                     match Box::pin(self.successor(alias)).await? {
                         Some(real) => parent = real,
                         None => return Box::pin(self.lookup_in_alias(alias, name)).await,
                     }
                 }
-                self.mounted.handles.note_name(parent, bytes);
+                self.handles().note_name(parent, bytes);
                 let query = Query::Lookup { parent, name };
                 let found: Attributes = match self.lookup_and_prefetch(parent, &query).await {
                     Err(Errno::ENOENT) if bytes == SNAPSHOTS => return Box::pin(self.lookup_list(parent)).await,
@@ -111,7 +111,7 @@ impl Call {
     /// not wait for it.
     pub async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
-        let lookup = self.mounted.handles.count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
+        let lookup = self.handles().count_lookup(attributes.ino).ok_or(Errno::ESTALE)?;
         Ok(Entry {
             attributes: self.for_kernel(attributes, Purpose::Unknown).await,
             query: None,
@@ -124,7 +124,7 @@ impl Call {
     /// An inode by the number in an NFS file handle. An inode without a name is found only while this mount uses it.
     async fn by_number(&self, ino: Ino) -> Result<Attributes, Errno> {
         let found = self.attributes(ino).await?;
-        let is_deleted = found.nlink == 0 && !self.mounted.handles.is_held(ino);
+        let is_deleted = found.nlink == 0 && !self.handles().is_held(ino);
         if is_deleted { Err(Errno::ESTALE) } else { Ok(found) }
     }
 
@@ -136,15 +136,15 @@ impl Call {
     pub async fn link(&self, ino: Ino, parent: Ino, name: &OsStr) -> Result<Entry, Errno> {
         let name = translate::name(name)?;
         // Only the kernel knows whether a file of `O_TMPFILE` may get a name. It sends no request if the file may not.
-        let command = if self.mounted.handles.is_nameless(ino) {
+        let command = if self.handles().is_nameless(ino) {
             Command::LinkNameless { ino, parent, name }
         } else {
             Command::Link { ino, parent, name }
         };
         let linked: Attributes = typed(self.submit(command).await?)?;
-        self.mounted.handles.set_named(ino);
+        self.handles().set_named(ino);
         let entry = self.entry(linked).await?;
-        self.mounted.inodes.with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
+        self.inodes().with(ino, |inode| inode.note_unconditional(self.tid, PROCESS_TIME));
         Ok(entry)
     }
 
@@ -154,7 +154,7 @@ impl Call {
         while !self.is_past_deadline() {
             let made: Attributes = typed(self.submit(Command::MakeNameless { parent, mode, umask }).await?)?;
             // This fails if the cluster has already asked whether this mount uses the inode, and the answer was no.
-            if let Some(open) = self.mounted.handles.open_nameless(made.ino) {
+            if let Some(open) = self.handles().open_nameless(made.ino) {
                 return Ok(Created { entry: self.entry(made).await?, flags, open });
             }
         }
@@ -195,7 +195,7 @@ impl Call {
             if let Some(Some(replaced)) = &replaced {
                 self.check_remove(to.parent, replaced).await?;
             }
-            self.mounted.closes.before_rename(moved.ino).await;
+            self.mounted.files.closes().before_rename(moved.ino).await;
             let command = Command::Rename {
                 from: from.clone(),
                 to: to.clone(),
@@ -216,9 +216,9 @@ impl Call {
                 }
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
                 Ok(_) => {
-                    self.mounted.places.note_rename(moved.ino, from_node, to_node);
+                    self.mounted.kernel.places().note_rename(moved.ino, from_node, to_node);
                     if let Some(other) = replaced.flatten().filter(|_| options.mode == RenameMode::Exchange) {
-                        self.mounted.places.note_rename(other.ino, to_node, from_node);
+                        self.mounted.kernel.places().note_rename(other.ino, to_node, from_node);
                     }
                     return Ok(());
                 }
@@ -240,7 +240,7 @@ impl Call {
                 self.mounted.locks.indexes().record(made.ino, location.name.as_bytes());
                 // If another mount has already removed the file, ESTALE makes the kernel create it again.
                 let open = self.count_open(made.ino).await?;
-                self.mounted.handles.note_written(made.ino);
+                self.handles().note_written(made.ino);
                 Ok(Created { entry: self.entry(made).await?, flags, open })
             }
         }
@@ -265,7 +265,7 @@ impl Call {
     /// Open an inode whose permissions the kernel has checked.
     pub async fn open_checked(&self, ino: Ino, flags: i32) -> Result<Opened, Errno> {
         let opened = self.open(ino, flags).await?;
-        self.mounted.inodes.with(ino, |inode| inode.learn(&opened.attributes));
+        self.inodes().with(ino, |inode| inode.learn(&opened.attributes));
         self.check_new_permissions(ino, wanted_by_open(flags)).await?;
         Ok(opened)
     }
@@ -288,11 +288,11 @@ impl Call {
     async fn count_open(&self, ino: Ino) -> Result<OpenGuard, Errno> {
         // With stale reads allowed, files can be opened without a majority and so without a session. The cluster does
         // not ask such a mount about orphans.
-        if self.mounted.freshness != Freshness::Nearest {
+        if self.mounted.options.freshness != Freshness::Nearest {
             let session = self.volume().session(self.deadline).await;
             session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         }
-        self.mounted.handles.open(ino).ok_or(Errno::ESTALE)
+        self.handles().open(ino).ok_or(Errno::ESTALE)
     }
 
     /// The inode at a name that a change is about to use. If the nearest state does not have the name, it is looked up

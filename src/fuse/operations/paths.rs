@@ -10,7 +10,7 @@ impl Call {
     /// The reply to a lookup need not wait: the kernel may cache new attributes only after it has asked for them alone.
     pub async fn before_search(&self, parent: &Attributes) {
         if parent.kind == FileKind::Directory
-            && let Some(names) = &self.mounted.cached_names
+            && let Some(names) = self.mounted.kernel.names()
         {
             names.outdated_expired(parent, self.volume().has_lease()).await;
         }
@@ -18,8 +18,8 @@ impl Call {
 
     /// Prepare the reply to a lookup. `Some`: the kernel may cache the name.
     pub async fn after_lookup(&self, parent: Ino, name: &Name, found: &Attributes) -> Option<UnsentGrant> {
-        let names = self.mounted.cached_names.as_ref().filter(|_| found.kind == FileKind::Directory)?;
-        let has_moved = self.mounted.inodes.with(found.ino, |inode| {
+        let names = self.mounted.kernel.names().filter(|_| found.kind == FileKind::Directory)?;
+        let has_moved = self.inodes().with(found.ino, |inode| {
             inode.note_lookup(parent, name);
             inode.has_moved_lately()
         })?;
@@ -41,9 +41,9 @@ impl Call {
     /// Prepare the reply to a rename or a removal. The kernel keeps the time of the old name for a new one.
     pub async fn after_name_change(&self, moved: &Attributes) {
         if moved.kind == FileKind::Directory
-            && let Some(names) = &self.mounted.cached_names
+            && let Some(names) = self.mounted.kernel.names()
         {
-            self.mounted.inodes.with(moved.ino, |inode| inode.note_rename());
+            self.inodes().with(moved.ino, |inode| inode.note_rename());
             names.directory_expired(moved.ino).await;
         }
     }
@@ -51,16 +51,17 @@ impl Call {
     /// The current attributes of the parent, if the kernel may cache this name of a directory.
     fn parent_of_cacheable(&self, parent: Ino, name: &Name, directory: Ino) -> Option<Attributes> {
         let mounted = &self.mounted;
-        let is_suitable = mounted.inodes.with(directory, |inode| inode.has_busy_stable_name())?
+        let is_suitable = mounted.kernel.inodes().with(directory, |inode| inode.has_busy_stable_name())?
             && mounted.volume.has_lease()
-            && mounted.places.is_at_rest(directory)
+            && mounted.kernel.places().is_at_rest(directory)
             // Another directory can become the root without any change of this one.
             && !mounted.root.is_followed(parent);
         if !is_suitable {
             return None;
         }
         let current = self.cached_attributes(&Query::Attributes { ino: parent })?;
-        let is_known = mounted.inodes.with(parent, |inode| inode.newest == current && inode.has_known_permissions())?;
+        let is_known =
+            mounted.kernel.inodes().with(parent, |inode| inode.newest == current && inode.has_known_permissions())?;
         (is_known && self.cached_ino(parent, name) == Some(directory)).then_some(current)
     }
 

@@ -28,10 +28,10 @@ impl Call {
     pub fn note_recheck(&self, inode: &Attributes) {
         if self.credentials.uid != 0
             && inode.kind == FileKind::Directory
-            && self.mounted.inodes.with(inode.ino, |inode| inode.needs_recheck()) == Some(true)
+            && self.inodes().with(inode.ino, |inode| inode.needs_recheck()) == Some(true)
         {
-            let until = Instant::now() + self.mounted.timeout;
-            self.mounted.rechecks.lock().insert((inode.ino, self.tid, self.credentials.uid), (), until);
+            let until = Instant::now() + self.mounted.options.timeout;
+            self.mounted.kernel.note_recheck(inode.ino, self.tid, self.credentials.uid, until);
         }
     }
 
@@ -39,8 +39,8 @@ impl Call {
         if self.take_unchecked(directory) {
             return Box::pin(self.check_current_access(directory, EXECUTE)).await;
         }
-        let recheck = self.mounted.rechecks.lock().remove(&(directory, self.tid, self.credentials.uid));
-        if recheck.is_some() { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
+        let needs_recheck = self.mounted.kernel.take_recheck(directory, self.tid, self.credentials.uid);
+        if needs_recheck { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
     }
 
     /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply
@@ -49,7 +49,7 @@ impl Call {
         if self.credentials.uid == 0 {
             return Ok(());
         }
-        let changed = self.mounted.inodes.with(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
+        let changed = self.inodes().with(ino, |inode| inode.has_new_permissions.then_some(inode.newest));
         let Some(inode) = changed.flatten() else { return Ok(()) };
         self.check_access(&inode, wanted).await
     }

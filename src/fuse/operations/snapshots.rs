@@ -25,7 +25,7 @@ impl Call {
     pub(super) async fn lookup_list(&self, directory: Ino) -> Result<Entry, Errno> {
         let tid = self.tid;
         let uid = self.credentials.uid;
-        let access = self.mounted.snapshots;
+        let access = self.mounted.options.snapshots;
         let is_denied = access == SnapshotAccess::Off || (access == SnapshotAccess::Root && uid != 0);
         if is_denied || self.mounted.replay.is_replay(tid) {
             return Err(Errno::ENOENT);
@@ -94,7 +94,7 @@ impl Call {
     }
 
     async fn alias_entry(&self, alias: Alias, shown: Attributes) -> Result<Entry, Errno> {
-        let _recorded = self.mounted.handles.count_alias(alias).ok_or(Errno::EOVERFLOW)?;
+        let _recorded = self.handles().count_alias(alias).ok_or(Errno::EOVERFLOW)?;
         self.entry(shown).await
     }
 
@@ -137,7 +137,7 @@ impl Call {
 
     /// As [`Call::cached`], with the numbers that the kernel knows.
     pub(super) fn cached_for_kernel(&self, query: &Query) -> Option<Result<Answer, Errno>> {
-        let Some(alias) = self.mounted.handles.alias(query.inode()?) else { return self.cached(query) };
+        let Some(alias) = self.handles().alias(query.inode()?) else { return self.cached(query) };
         let answer = self.cached(&query.about(alias.ino))?;
         if alias.is_list() {
             return None;
@@ -147,13 +147,13 @@ impl Call {
 
     /// The number in the cluster of an inode that the kernel knows.
     pub fn volume_ino(&self, ino: Ino) -> Ino {
-        self.mounted.handles.alias(ino).map_or(ino, |alias| alias.ino)
+        self.handles().alias(ino).map_or(ino, |alias| alias.ino)
     }
 
     /// An inode that a request changes. In place of `.snapshots` itself, a real directory is created: `rsync` and `git`
     /// take it for the one that they wanted to create.
     pub async fn changed(&self, number: INodeNo) -> Result<Ino, Errno> {
-        if let Some(list) = self.mounted.handles.alias(self.ino(number)).filter(|alias| alias.is_list()) {
+        if let Some(list) = self.handles().alias(self.ino(number)).filter(|alias| alias.is_list()) {
             Box::pin(self.make_real(list.ino)).await?;
         }
         self.live(number).await
@@ -161,7 +161,7 @@ impl Call {
 
     /// An inode that must not be one of snapshots.
     pub async fn live(&self, number: INodeNo) -> Result<Ino, Errno> {
-        match self.mounted.handles.alias(self.ino(number)) {
+        match self.handles().alias(self.ino(number)) {
             Some(alias) => Box::pin(self.successor(alias)).await?.ok_or(Errno::EROFS),
             None => Ok(self.ino(number)),
         }
@@ -225,8 +225,8 @@ impl Call {
 
     /// The attributes of `.snapshots` in this live directory.
     fn as_list(&self, live: Attributes) -> Attributes {
-        let users = if self.mounted.snapshots == SnapshotAccess::All { 0o777 } else { 0o700 };
-        let uid = if self.mounted.snapshots == SnapshotAccess::Root { 0 } else { live.uid };
+        let users = if self.mounted.options.snapshots == SnapshotAccess::All { 0o777 } else { 0o700 };
+        let uid = if self.mounted.options.snapshots == SnapshotAccess::Root { 0 } else { live.uid };
         Attributes { ino: Alias::of_list(live.ino).number(), uid, mode: (live.mode | 0o555) & users, nlink: 1, ..live }
     }
 }

@@ -6,13 +6,14 @@
 //!
 //! A killed process must end meanwhile, although its exit releases locks and writes pages back.
 
-use super::call::{Call, Mounted, typed};
+use super::call::{Call, typed};
 use super::contents::Reported;
 use super::names::Opened;
 use super::permissions::ACCESS_LIST;
 use crate::abi::errno::{Kind, of_failure};
 use crate::callers::rights::READ;
 use crate::callers::{mounts, proc};
+use crate::mounted::Mounted;
 use crate::outage::Outage;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
@@ -61,7 +62,7 @@ impl Mounted {
             Call { mounted: self, credentials: Credentials::default(), tid: 0, arrived, deadline: arrived + FOREVER };
         let attributes = call.volume().peek(ask::attributes(root).query, call.deadline).await;
         if let Ok(attributes) = attributes.and_then(ask::typed) {
-            outage.first_root.get_or_init(|| attributes);
+            outage.note_first_root(attributes);
         }
         let list = call.volume().peek(ask::xattr(root, ACCESS_LIST.into()).query, call.deadline).await;
         outage.note_root_list(&list.map_err(|failure| of_failure(&failure, Kind::Query)).and_then(typed));
@@ -85,7 +86,7 @@ impl Call {
     pub async fn open_directory(&self, inode: INodeNo) -> Result<Opened, Errno> {
         let last_known = async |outage: &Outage| {
             let attributes = self.last_known_mount_root(outage, inode).await?;
-            let open = self.mounted.handles.open(attributes.ino)?;
+            let open = self.handles().open(attributes.ino)?;
             Some(Opened { attributes, flags: 0, open, tid: self.tid, is_unchecked: true })
         };
         let current = async {
@@ -147,7 +148,7 @@ impl Call {
         written: impl Future<Output = Result<(), Errno>>,
     ) -> Result<(), Errno> {
         let is_abandoned = || {
-            let users = self.mounted.holders.lockers(ino);
+            let users = self.mounted.fencing.lockers(ino);
             self.mounted.locks.claim_session(ino).is_some()
                 && !users.is_empty()
                 && users.into_iter().all(proc::is_ending)
@@ -191,9 +192,9 @@ impl Call {
     /// `None`: the caller has no mount of this inode.
     async fn last_known_mount_root(&self, outage: &Outage, inode: INodeNo) -> Option<Attributes> {
         let (ino, tid, device) = (self.ino(inode), self.tid, self.mounted.device);
-        let newest = || self.mounted.inodes.with(ino, |inode| inode.newest);
+        let newest = || self.inodes().with(ino, |inode| inode.newest);
         if inode == INodeNo::ROOT {
-            return newest().or(outage.first_root.get().copied());
+            return newest().or(outage.first_root());
         }
         let is_mounted = tokio::task::spawn_blocking(move || mounts::has_mounted(tid, device, ino)).await.ok()?;
         newest().filter(|found| is_mounted && found.kind == FileKind::Directory)

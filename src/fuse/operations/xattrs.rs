@@ -108,7 +108,7 @@ impl Call {
 
     async fn check_xattr_change(&self, ino: Ino, name: &OsStr) -> Result<(), Errno> {
         let name = name.as_bytes();
-        if self.mounted.has_read_only_attributes && syntax::virtual_name(name).is_some() {
+        if self.mounted.options.read_only_attributes && syntax::virtual_name(name).is_some() {
             return Err(Errno::EPERM);
         }
         let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);

@@ -56,7 +56,7 @@ impl Replayed {
         let mounted = &self.0.mounted;
         self.change_names(&[(mounted.ino(from), name), (mounted.ino(to), new_name)])?;
         if let Some(moved) = mounted.replay.shown(mounted.ino(from), &translate::name(name)?).flatten() {
-            mounted.places.note_rename(moved, from, to);
+            mounted.kernel.places().note_rename(moved, from, to);
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl Replayed {
         }
         match self.0.attributes(ino).await {
             // The kernel may still watch an inode that the cluster has deleted.
-            Err(Errno::ESTALE) => self.0.mounted.inodes.with(ino, |inode| inode.newest).ok_or(Errno::ESTALE),
+            Err(Errno::ESTALE) => self.0.inodes().with(ino, |inode| inode.newest).ok_or(Errno::ESTALE),
             found => found,
         }
     }

@@ -8,7 +8,7 @@ use super::plan::{Planner, Step};
 use super::process::Process;
 use super::restores::{Restores, Shown};
 use crate::mount::table;
-use crate::operations::call::Mounted;
+use crate::mounted::Mounted;
 use bytes::Bytes;
 use keelfs_fs::{Attributes, DirectoryEntry, Event, EventKind, FileKind, Ino, LogIndex, Refusal, Site};
 use keelfs_volume::{Events, Failure};
@@ -99,7 +99,7 @@ impl Follower {
                     Shown::Entries(event, of) => self.replay(&event, is_late).await && self.create_entries(&of).await,
                 };
             }
-            let handles = &self.mounted.handles;
+            let handles = self.mounted.files.handles();
             let closed: Vec<_> = self.deferred.extract_if(|ino, _| !handles.is_open(*ino)).collect();
             for (_, event) in closed {
                 self.has_gap |= !self.replay(&event, true).await;
@@ -148,7 +148,10 @@ impl Follower {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
             if !matches!(self.execute(steps).await, Err(Missed::ForNow)) {
                 // New kernels raise `IN_DELETE_SELF` only when they have dropped all former names of the inode.
-                self.mounted.notifier.prune(event.deleted.filter(|ino| self.mounted.handles.is_known(*ino)).as_slice());
+                self.mounted
+                    .kernel
+                    .notifier()
+                    .prune(event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino)).as_slice());
                 return true;
             }
         }
@@ -176,7 +179,8 @@ impl Follower {
     /// Tell all watchers at or below a path to look again. `false`: the cluster has not answered.
     async fn rescan(&mut self, below: &[u8]) -> bool {
         let root = self.mounted.root.ino();
-        for ino in [root].into_iter().chain(self.mounted.handles.known().into_iter().filter(|ino| *ino != root)) {
+        for ino in [root].into_iter().chain(self.mounted.files.handles().known().into_iter().filter(|ino| *ino != root))
+        {
             let Ok(step) = self.planner().rescan(ino, below).await else { return false };
             // If the inode has moved meanwhile, that has its own event.
             if self.execute(Vec::from_iter(step)).await.is_err() && self.process.is_none() {

@@ -9,7 +9,7 @@
 
 use super::calls::{At, PROBE, Syscall};
 use crate::mount::table;
-use crate::operations::call::Mounted;
+use crate::mounted::Mounted;
 use bytes::Bytes;
 use keelfs_fs::{
     Answer, Attributes, DirectoryEntry, Event, EventKind, FileKind, Ino, Location, Name, Query, Refusal, Site,
@@ -68,7 +68,7 @@ impl Planner<'_> {
         };
         let places: Vec<&Place> = from.iter().chain([&place]).collect();
         let in_use: Vec<&Place> = places.iter().copied().filter(|place| self.used(place).is_some()).collect();
-        let is_open = |it: Attributes| it.kind != FileKind::Directory && self.mounted.handles.is_open(it.ino);
+        let is_open = |it: Attributes| it.kind != FileKind::Directory && self.mounted.files.handles().is_open(it.ino);
         let is_harmed = |place: &&Place| is_late && place.present.is_some_and(is_open) || self.is_mounted_on(place);
         if in_use.iter().any(is_harmed) {
             let directories = places.iter().filter(|place| place.detour.is_none());
@@ -86,7 +86,7 @@ impl Planner<'_> {
     /// Whether this is the close of a program that is open here. Its placeholder would make it appear as deleted.
     pub async fn must_wait(&self, event: &Event) -> bool {
         event.kind == EventKind::Close
-            && self.mounted.handles.is_open(event.ino)
+            && self.mounted.files.handles().is_open(event.ino)
             && matches!(self.find(Query::Attributes { ino: event.ino }).await, Ok(Some(file)) if is_executable(&file))
     }
 
@@ -144,9 +144,9 @@ impl Planner<'_> {
         };
         // While a program is open for writing, nobody can execute it. So a placeholder is opened.
         let program = place.present.filter(|it| event.kind == EventKind::Close && is_executable(it));
-        if program
-            .is_some_and(|it| it.ino != event.ino && self.mounted.handles.is_open(it.ino) || self.is_mounted_on(&place))
-        {
+        if program.is_some_and(|it| {
+            it.ino != event.ino && self.mounted.files.handles().is_open(it.ino) || self.is_mounted_on(&place)
+        }) {
             return Ok(Vec::new());
         }
         let shown = place
@@ -200,7 +200,7 @@ impl Planner<'_> {
     }
 
     fn is_known(&self, ino: Ino) -> bool {
-        ino == self.mounted.root.ino() || self.mounted.handles.is_known(ino)
+        ino == self.mounted.root.ino() || self.mounted.files.handles().is_known(ino)
     }
 
     /// The present inode at a name, if programs may be using it.

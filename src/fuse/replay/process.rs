@@ -1,7 +1,7 @@
 //! The mount's side of the replay process.
 
 use super::calls::Syscall;
-use crate::operations::call::Mounted;
+use crate::mounted::Mounted;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 use std::io::{Error, Result};
 use std::os::fd::OwnedFd;
@@ -47,7 +47,7 @@ impl Process {
             .map_err(|_| Error::other("it does not answer"))??;
         // The kernel has processed the reply, so those with a larger size need not wait any longer.
         if let Some(ino) = self.mounted.replay.take_changed() {
-            self.mounted.inodes.with(ino, |inode| inode.end_unconditional(self.child.id()));
+            self.mounted.kernel.inodes().with(ino, |inode| inode.end_unconditional(self.child.id()));
         }
         line.trim().parse().map_err(|_| Error::other("it has ended"))
     }
