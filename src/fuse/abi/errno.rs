@@ -11,6 +11,10 @@ use fuser::Errno;
 use keelfs_fs::{BadName, Refusal};
 use keelfs_volume::Failure;
 
+/// The error of a change whose time has run out before the cluster got it. Unlike `ETIMEDOUT`, it tells the program
+/// that the change has no effect.
+pub const NOT_APPLIED: Errno = Errno::EROFS;
+
 pub fn of_refusal(refusal: &Refusal) -> Errno {
     match refusal {
         Refusal::NoSuchName => Errno::ENOENT,
@@ -58,7 +62,7 @@ pub fn of_failure(failure: &Failure, kind: Kind) -> Errno {
     match failure {
         Failure::Refused(refusal) => of_refusal(refusal),
         Failure::NoMajority | Failure::Borrowed => match kind {
-            Kind::Change => Errno::EROFS,
+            Kind::Change => NOT_APPLIED,
             Kind::Query => Errno::ETIMEDOUT,
         },
         Failure::Unknown => Errno::ETIMEDOUT,

@@ -314,6 +314,7 @@ pub fn try_unmount(path: &Path, how: Unmount) -> Result<bool, MountError> {
     }
     match Command::new(FUSERMOUNT).args([flag, "--"]).arg(path).stdin(Stdio::null()).output() {
         Ok(output) if output.status.success() => Ok(true),
+        // The program exits with 1 after any failure, so only its message tells the cause.
         Ok(output) if message(&output.stderr).ends_with("busy") => Ok(false),
         Ok(output) => Err(refused(&message(&output.stderr))),
         Err(error) => Err(no_fusermount(&error)),

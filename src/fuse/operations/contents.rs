@@ -5,7 +5,8 @@
 //! handle the kernel writes them back with.
 
 use super::call::{Call, typed};
-use crate::abi::errno::{Kind, of_failure};
+use super::fencing::PagesError;
+use crate::abi::errno::{Kind, NOT_APPLIED, of_failure};
 use crate::abi::translate;
 use crate::fencing::open_files::Mapper;
 use crate::files::overlay::{Overlay, PageRead, Ticket};
@@ -160,7 +161,7 @@ impl Call {
     ) -> Result<u32, Errno> {
         let (ino, length) = (at.ino, u32::try_from(data.len()).map_err(|_| Errno::EINVAL)?);
         let turn = tokio::time::timeout_at(self.deadline.into(), ticket.wait_in_queue()).await;
-        turn.map_err(|_| of_failure(&Failure::NoMajority, Kind::Change))?;
+        turn.map_err(|_| NOT_APPLIED)?;
         let command = match target {
             WriteAt::At(offset) => Command::Write { ino, offset, length },
             WriteAt::End => Command::Append { ino, length },
@@ -188,23 +189,25 @@ impl Call {
         let _permit = permit.map_err(|_| Errno::EIO)?;
         loop {
             match self.overwrite(at, &pages).await {
+                Ok(()) => return Ok(()),
+                Err(PagesError::CheckOutdated) => {}
                 // The pages may have been written, but writing them again is harmless: the mapping still shows these
                 // bytes.
-                Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown) if !self.is_past_deadline() => {
-                    tokio::time::sleep(WRITE_BACK_PAUSE).await;
-                }
-                written => return written.map_err(|failure| of_failure(&failure, Kind::Change)),
+                Err(PagesError::Failed(Failure::NoMajority | Failure::Borrowed | Failure::Unknown))
+                    if !self.is_past_deadline() => {}
+                Err(PagesError::Failed(failure)) => return Err(of_failure(&failure, Kind::Change)),
             }
+            tokio::time::sleep(WRITE_BACK_PAUSE).await;
         }
     }
 
     /// A store never extends a file. But the kernel cuts pages at the size that it knows, and another mount may have
     /// truncated the file since.
-    async fn overwrite(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), Failure> {
+    async fn overwrite(&self, Position { ino, offset }: Position, pages: &Bytes) -> Result<(), PagesError> {
         let deadline = Instant::now() + WRITE_BACK_TRY_TIME;
         let submit = |command, body| Box::pin(self.submit_pages(ino, command, body, deadline));
         match submit(Command::Overwrite { ino, offset, length: pages.len() as u32 }, pages.clone()).await {
-            Err(Failure::Refused(Refusal::Unsupported)) => {}
+            Err(PagesError::Failed(Failure::Refused(Refusal::Unsupported))) => {}
             written => return written.map(drop),
         }
         // With nodes of earlier releases it takes two steps, between which a truncation can still come.

@@ -33,6 +33,19 @@ const INSPECTION_TIME: Duration = Duration::from_secs(2);
 const RELEASE_TIME: Duration = Duration::from_millis(50);
 const FENCED: Failure = Failure::Refused(Refusal::SessionEnded);
 
+/// Why one try to write pages back has failed.
+pub(super) enum PagesError {
+    /// The session ended after the pages were checked. The next try checks them for the next session.
+    CheckOutdated,
+    Failed(Failure),
+}
+
+impl From<Failure> for PagesError {
+    fn from(failure: Failure) -> PagesError {
+        PagesError::Failed(failure)
+    }
+}
+
 impl Call {
     /// Submit a change, unless the caller has lost a lock. `through`: the file and the handle that it uses.
     pub(super) async fn submit_unless_fenced(
@@ -132,7 +145,7 @@ impl Call {
         command: Command,
         pages: Bytes,
         deadline: Instant,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, PagesError> {
         let session = self.volume().session(deadline).await?;
         self.check_pages(ino, session).await?;
         // No other mount uses a claimed file, and the other programs of this mount need its pages.
@@ -141,10 +154,9 @@ impl Call {
         let is_lost = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
         let submitted = self.volume().submit_within(session, self.credentials, command, pages, deadline);
         match Caller::until(is_lost.clone(), submitted).await {
-            Err(_) if is_lost() => Err(FENCED),
-            // The next try judges the pages for the next session.
-            Err(Failure::Refused(Refusal::SessionEnded)) => Err(Failure::NoMajority),
-            outcome => outcome,
+            Err(_) if is_lost() => Err(FENCED.into()),
+            Err(Failure::Refused(Refusal::SessionEnded)) => Err(PagesError::CheckOutdated),
+            outcome => Ok(outcome?),
         }
     }
 
