@@ -22,12 +22,12 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub struct Polling {
     device: OwnedFd,
     threads: usize,
-    state: Mutex<State>,
+    state: Mutex<PollingState>,
     ended: Condvar,
 }
 
 #[derive(Default)]
-struct State {
+struct PollingState {
     caller: u32,
     streak: u32,
     resting: usize,
@@ -83,7 +83,7 @@ impl Polling {
         }
     }
 
-    fn end(&self, state: &mut State) {
+    fn end(&self, state: &mut PollingState) {
         state.streak = 0;
         self.ended.notify_all();
     }

@@ -11,10 +11,10 @@ use tokio::runtime::Handle;
 
 struct Waiting {
     runtime: Handle,
-    state: Mutex<State>,
+    state: Mutex<TaskState>,
 }
 
-enum State {
+enum TaskState {
     FirstPoll,
     Pending(BoxFuture<'static, ()>),
     Woken,
@@ -22,8 +22,8 @@ enum State {
 
 impl Wake for Waiting {
     fn wake(self: Arc<Self>) {
-        let before = std::mem::replace(&mut *self.state.lock(), State::Woken);
-        if let State::Pending(task) = before {
+        let before = std::mem::replace(&mut *self.state.lock(), TaskState::Woken);
+        if let TaskState::Pending(task) = before {
             self.runtime.spawn(task);
         }
     }
@@ -32,13 +32,13 @@ impl Wake for Waiting {
 /// Returns whether the task has ended already.
 pub fn start(runtime: &Handle, mut task: BoxFuture<'static, ()>) -> bool {
     let _context = runtime.enter();
-    let waiting = Arc::new(Waiting { runtime: runtime.clone(), state: Mutex::new(State::FirstPoll) });
+    let waiting = Arc::new(Waiting { runtime: runtime.clone(), state: Mutex::new(TaskState::FirstPoll) });
     let waker = Waker::from(waiting.clone());
     if task.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
         return true;
     }
-    let before = std::mem::replace(&mut *waiting.state.lock(), State::Pending(task));
-    if matches!(before, State::Woken) {
+    let before = std::mem::replace(&mut *waiting.state.lock(), TaskState::Pending(task));
+    if matches!(before, TaskState::Woken) {
         waker.wake();
     }
     false

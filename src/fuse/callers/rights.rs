@@ -33,19 +33,19 @@ pub fn may_access(tid: u32, credentials: Credentials, file: &Attributes, list: O
     if list.is_none() && [false, true].iter().all(|is_in| file.grants(None, credentials.uid, |_| *is_in, wanted)) {
         return true;
     }
-    let Some(thread) = Thread::with_credentials(tid, credentials) else { return true };
+    let Some(thread) = ThreadRights::with_credentials(tid, credentials) else { return true };
     let only_reads = wanted == READ || (wanted & WRITE == 0 && file.kind == FileKind::Directory);
     let capabilities = CAP_DAC_OVERRIDE | if only_reads { CAP_DAC_READ_SEARCH } else { 0 };
     file.grants(list, credentials.uid, |gid| gid == credentials.gid || thread.groups.contains(&gid), wanted)
-        || thread.has(capabilities, credentials, || Namespace::of(tid), |namespace| namespace.maps(file))
+        || thread.has(capabilities, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
 }
 
 /// Whether the setgid bit of this file stays when the caller changes it: `in_group_or_capable` in the kernel.
 pub fn may_keep_setgid(tid: u32, credentials: Credentials, file: &Attributes) -> bool {
     credentials.gid == file.gid
-        || Thread::read(tid).is_some_and(|thread| {
+        || ThreadRights::read(tid).is_some_and(|thread| {
             thread.groups.contains(&file.gid)
-                || thread.has(CAP_FSETID, credentials, || Namespace::of(tid), |namespace| namespace.maps(file))
+                || thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), |namespace| namespace.maps(file))
         })
 }
 
@@ -57,7 +57,7 @@ pub fn may_act_as_owner(tid: u32, credentials: Credentials, file: &Attributes) -
 
 /// Whether the caller is root, and its capabilities are unknown. Then it counts as having all.
 pub fn is_unknown_root(tid: u32, credentials: Credentials) -> bool {
-    credentials.uid == 0 && Thread::read(tid).is_none()
+    credentials.uid == 0 && ThreadRights::read(tid).is_none()
 }
 
 /// Whether a capability lets the caller remove this file from a sticky directory of another user.
@@ -67,7 +67,7 @@ pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes
 
 /// Whether a capability lets the caller modify files without clearing their setuid and setgid bits.
 pub fn may_keep_setuid(tid: u32) -> bool {
-    Thread::read(tid).is_some_and(|thread| thread.capabilities & CAP_FSETID != 0)
+    ThreadRights::read(tid).is_some_and(|thread| thread.capabilities & CAP_FSETID != 0)
 }
 
 /// Whether a capability lets the caller change the owner and group of this file.
@@ -77,44 +77,45 @@ pub fn may_change_owner(tid: u32, credentials: Credentials, file: &Attributes) -
 
 /// Whether the caller administers this machine, and so may read `trusted.*` attributes and change quotas. The kernel
 /// refuses this to root without the capability `CAP_SYS_ADMIN` (as in most containers) and to root in a user namespace.
-/// Where the capabilities are unknown ([`Thread::uses_other_credentials`]), root counts as having it.
+/// Where the capabilities are unknown ([`ThreadRights::uses_other_credentials`]), root counts as having it.
 pub fn is_administrator(tid: u32, credentials: Credentials) -> bool {
-    match Thread::with_credentials(tid, credentials) {
+    match ThreadRights::with_credentials(tid, credentials) {
         Some(thread) => thread.capabilities & CAP_SYS_ADMIN != 0 && is_in_our_namespace(tid),
         None => credentials.uid == 0,
     }
 }
 
-fn has(tid: u32, capability: u64, credentials: Credentials, reaches: impl FnOnce(&Namespace) -> bool) -> bool {
-    Thread::read(tid).is_some_and(|thread| thread.has(capability, credentials, || Namespace::of(tid), reaches))
+fn has(tid: u32, capability: u64, credentials: Credentials, reaches: impl FnOnce(&UserNamespace) -> bool) -> bool {
+    ThreadRights::read(tid)
+        .is_some_and(|thread| thread.has(capability, credentials, || UserNamespace::of(tid), reaches))
 }
 
 /// The fields of `/proc/<tid>/status` that matter here.
 #[derive(Debug, PartialEq, Eq)]
-struct Thread {
+struct ThreadRights {
     uid: u32,
     groups: Vec<u32>,
     /// The effective capabilities, valid in the thread's user namespace.
     capabilities: u64,
 }
 
-impl Thread {
+impl ThreadRights {
     /// `None`: the thread is unknown here.
-    fn read(tid: u32) -> Option<Thread> {
-        Thread::parse(&status(tid)?)
+    fn read(tid: u32) -> Option<ThreadRights> {
+        ThreadRights::parse(&status(tid)?)
     }
 
     /// `None` also if the request does not carry the thread's own credentials.
-    fn with_credentials(tid: u32, credentials: Credentials) -> Option<Thread> {
-        Thread::read(tid).filter(|thread| !thread.uses_other_credentials(credentials))
+    fn with_credentials(tid: u32, credentials: Credentials) -> Option<ThreadRights> {
+        ThreadRights::read(tid).filter(|thread| !thread.uses_other_credentials(credentials))
     }
 
-    fn parse(status: &str) -> Option<Thread> {
+    fn parse(status: &str) -> Option<ThreadRights> {
         let value = |key| field(status, key);
         let groups = value("Groups:")?.split_whitespace().map(str::parse).collect::<Result<_, _>>().ok()?;
         // The fields are the real, effective, saved and file system uid.
         let uid = value("Uid:")?.split_whitespace().nth(3)?.parse().ok()?;
-        Some(Thread { uid, groups, capabilities: u64::from_str_radix(value("CapEff:")?, 16).ok()? })
+        Some(ThreadRights { uid, groups, capabilities: u64::from_str_radix(value("CapEff:")?, 16).ok()? })
     }
 
     /// Whether the request carries the credentials of another user than the thread's. overlayfs sends those of the user
@@ -128,8 +129,8 @@ impl Thread {
         &self,
         capability: u64,
         credentials: Credentials,
-        namespace: impl FnOnce() -> Option<Namespace>,
-        reaches: impl FnOnce(&Namespace) -> bool,
+        namespace: impl FnOnce() -> Option<UserNamespace>,
+        reaches: impl FnOnce(&UserNamespace) -> bool,
     ) -> bool {
         let is_other = self.uses_other_credentials(credentials);
         if !is_other && self.capabilities & capability == 0 {
@@ -142,18 +143,18 @@ impl Thread {
 }
 
 /// The user and group ids that are mapped in a user namespace.
-struct Namespace {
+struct UserNamespace {
     uids: IdMap,
     gids: IdMap,
 }
 
-impl Namespace {
-    fn of(tid: u32) -> Option<Namespace> {
+impl UserNamespace {
+    fn of(tid: u32) -> Option<UserNamespace> {
         if is_in_our_namespace(tid) {
-            return Some(Namespace { uids: IdMap::all(), gids: IdMap::all() });
+            return Some(UserNamespace { uids: IdMap::all(), gids: IdMap::all() });
         }
         let map = |which: &str| IdMap::parse(&proc::read(tid, which)?);
-        Some(Namespace { uids: map("uid_map")?, gids: map("gid_map")? })
+        Some(UserNamespace { uids: map("uid_map")?, gids: map("gid_map")? })
     }
 
     fn maps_owner(&self, file: &Attributes) -> bool {
@@ -211,16 +212,16 @@ mod tests {
     fn a_status_file_is_parsed() {
         let status =
             "Name:\tsetfacl\nUid:\t1\t2\t3\t4\nGid:\t5\t5\t5\t5\nGroups:\t100 4294967294 \nCapEff:\t0000000000000010\n";
-        let thread = Thread { uid: 4, groups: vec![100, 4_294_967_294], capabilities: CAP_FSETID };
-        assert_eq!(Thread::parse(status), Some(thread));
-        assert_eq!(Thread::parse("Name:\tcat\n"), None);
+        let thread = ThreadRights { uid: 4, groups: vec![100, 4_294_967_294], capabilities: CAP_FSETID };
+        assert_eq!(ThreadRights::parse(status), Some(thread));
+        assert_eq!(ThreadRights::parse("Name:\tcat\n"), None);
     }
 
     #[test]
     fn a_thread_whose_name_is_cut_within_a_character_is_known() {
         let named = std::thread::spawn(|| {
             rustix::thread::set_name(c"резервное-копирование").unwrap();
-            Thread::read(rustix::thread::gettid().as_raw_nonzero().get() as u32)
+            ThreadRights::read(rustix::thread::gettid().as_raw_nonzero().get() as u32)
         });
         assert!(named.join().unwrap().is_some());
     }
@@ -230,11 +231,11 @@ mod tests {
         // Uids 0 to 9 inside are 100 to 109 outside, uid 10 is 5; gids 0 to 9 are 200 to 209.
         let namespace = || {
             let (uids, gids) = (IdMap::parse("  0   100   10\n 10 5 1\n")?, IdMap::parse("0 200 10\n")?);
-            Some(Namespace { uids, gids })
+            Some(UserNamespace { uids, gids })
         };
         let root = Credentials { uid: 100, gid: 200 };
-        let thread = |uid, capabilities| Thread { uid, groups: vec![], capabilities };
-        let may = |thread: Thread, credentials, file| {
+        let thread = |uid, capabilities| ThreadRights { uid, groups: vec![], capabilities };
+        let may = |thread: ThreadRights, credentials, file| {
             thread.has(CAP_FOWNER, credentials, namespace, |namespace| namespace.maps(&file))
         };
         for (uid, gid, expected) in
@@ -260,6 +261,6 @@ mod tests {
         assert!(!may_keep_setgid(0, USER, &file(1, 8)));
         assert!(!may_keep_setgid(u32::MAX, USER, &file(1, 8)));
         assert!(!may_act_as_owner(0, USER, &file(1, 1)) && !may_change_owner(0, USER, &file(1, 1)));
-        assert!(Namespace::of(std::process::id()).is_some_and(|ours| ours.uids.inside(7) == Some(7)));
+        assert!(UserNamespace::of(std::process::id()).is_some_and(|ours| ours.uids.inside(7) == Some(7)));
     }
 }

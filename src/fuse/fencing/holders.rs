@@ -10,8 +10,9 @@ use keelfs_fs::{Ino, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 
+/// The processes of this machine that hold one lock. The cluster knows only the session and the owner.
 #[derive(Clone, Copy, Debug)]
-pub struct Holder {
+pub struct LocalHolder {
     pub ino: Ino,
     pub requester: Requester,
     /// The process that has asked for the lock.
@@ -21,7 +22,7 @@ pub struct Holder {
     pub since: Ticks,
 }
 
-impl Holder {
+impl LocalHolder {
     pub fn pids(&self) -> impl Iterator<Item = u32> {
         self.opener.into_iter().chain([self.locker])
     }
@@ -38,7 +39,7 @@ impl Holder {
 }
 
 #[derive(Default)]
-pub struct Holders(Mutex<BTreeMap<SessionId, HashMap<Ino, Vec<Holder>>>>);
+pub struct Holders(Mutex<BTreeMap<SessionId, HashMap<Ino, Vec<LocalHolder>>>>);
 
 impl Holders {
     pub fn is_empty(&self) -> bool {
@@ -46,7 +47,7 @@ impl Holders {
     }
 
     /// Of several locks of one requester, the first counts.
-    pub fn add(&self, holder: Holder) {
+    pub fn add(&self, holder: LocalHolder) {
         let mut sessions = self.0.lock();
         let of_file = sessions.entry(holder.requester.session).or_default().entry(holder.ino).or_default();
         if of_file.iter().all(|known| known.requester != holder.requester) {
@@ -55,7 +56,7 @@ impl Holders {
     }
 
     /// The holders in all sessions before this one.
-    pub fn lost(&self, live: SessionId) -> Vec<Holder> {
+    pub fn lost(&self, live: SessionId) -> Vec<LocalHolder> {
         self.0.lock().range(..live).flat_map(|(_, files)| files.values().flatten().copied()).collect()
     }
 
@@ -72,7 +73,7 @@ impl Holders {
     }
 
     /// Remove holders of this file. `before_removal` runs while no other thread can find the holder missing.
-    pub fn remove(&self, ino: Ino, is_done: impl Fn(&Holder) -> bool, before_removal: impl Fn(Holder)) {
+    pub fn remove(&self, ino: Ino, is_done: impl Fn(&LocalHolder) -> bool, before_removal: impl Fn(LocalHolder)) {
         let mut sessions = self.0.lock();
         for files in sessions.values_mut() {
             let Some(of_file) = files.get_mut(&ino) else { continue };

@@ -14,7 +14,7 @@
 
 use super::loss_record::{Loss, LossRecord, Writers};
 use super::queue_note::{ForeignNote, QueueNote};
-use super::refused::Refusals;
+use super::refused::RefusedProcesses;
 use crate::callers::proc;
 use crate::callers::process::{Process, Ticks};
 use crate::callers::program::Program;
@@ -51,7 +51,7 @@ pub struct Losses {
     programs: Mutex<Expiring<CallerKey, (Arc<Program>, Instant)>>,
     queued: Mutex<Queued>,
     inodes: Arc<KernelInodes>,
-    refusals: Arc<Refusals>,
+    refused: Arc<RefusedProcesses>,
     warnings: Repeated,
 }
 
@@ -71,7 +71,7 @@ impl Losses {
         path: &Path,
         writes_behind: bool,
         inodes: Arc<KernelInodes>,
-        refusals: Arc<Refusals>,
+        refused: Arc<RefusedProcesses>,
     ) -> Option<Arc<Losses>> {
         let earlier = ForeignNote::all(path, Some(cluster));
         if earlier.is_empty() && !writes_behind {
@@ -84,7 +84,7 @@ impl Losses {
             programs: Mutex::default(),
             queued: Mutex::default(),
             inodes,
-            refusals,
+            refused,
             warnings: Repeated::default(),
         };
         losses.follow_earlier();
@@ -144,7 +144,7 @@ impl Losses {
         }
         let why = match program.first_process() {
             Some(first) => {
-                self.refusals.note(first.pid, Harm::LostChanges);
+                self.refused.note(first.pid, Harm::LostChanges);
                 "it or its shell began before changes were lost; restart the service, or log in again"
             }
             None => {

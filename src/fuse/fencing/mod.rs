@@ -22,12 +22,12 @@ use crate::callers::process::{Process, Ticks};
 use crate::kernel_cache::inodes::KernelInodes;
 use crate::kernel_cache::refresher::Refresher;
 use crate::locks::{LockTable, Requester};
-use holders::{Holder, Holders};
+use holders::{Holders, LocalHolder};
 use keelfs_fs::{Harm, Ino, LockOwner, SessionId};
 use keelfs_volume::Volume;
 use losses::Losses;
 use open_files::OpenFiles;
-use refused::Refusals;
+use refused::RefusedProcesses;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub struct Fencing {
     holders: Holders,
     open_files: OpenFiles,
     losses: Option<Arc<Losses>>,
-    refusals: Arc<Refusals>,
+    refused: Arc<RefusedProcesses>,
 }
 
 impl Fencing {
@@ -51,9 +51,9 @@ impl Fencing {
         writes_behind: bool,
     ) -> Fencing {
         let cluster = volume.nodes().cluster().as_u128();
-        let refusals = Arc::new(Refusals::default());
-        let losses = Losses::new(cluster, mount_point, writes_behind, inodes, refusals.clone());
-        Fencing { volume, locks, holders: Holders::default(), open_files: OpenFiles::default(), losses, refusals }
+        let refused = Arc::new(RefusedProcesses::default());
+        let losses = Losses::new(cluster, mount_point, writes_behind, inodes, refused.clone());
+        Fencing { volume, locks, holders: Holders::default(), open_files: OpenFiles::default(), losses, refused }
     }
 
     /// `Some`: this mount writes behind, or an earlier one at its path has.
@@ -76,12 +76,12 @@ impl Fencing {
             LockOwner::Flock(_) => self.open_files.opener(ino, requester.handle),
             LockOwner::Posix(_) => None,
         };
-        self.holders.add(Holder { ino, requester, locker, opener, since: Ticks::now() });
+        self.holders.add(LocalHolder { ino, requester, locker, opener, since: Ticks::now() });
     }
 
     /// Remove the holders whose locks on this file are released. If a lock was lost, their files stay fenced.
     pub fn remove_former_holders(&self, ino: Ino) {
-        let is_done = |holder: &Holder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
+        let is_done = |holder: &LocalHolder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
         self.holders.remove(ino, is_done, |holder| {
             if holder.requester.session != self.volume.live_session() {
                 self.open_files.fence_pages(&holder);
@@ -95,7 +95,7 @@ impl Fencing {
     }
 
     /// The holders in all sessions before this one.
-    pub fn lost_holders(&self, live: SessionId) -> Vec<Holder> {
+    pub fn lost_holders(&self, live: SessionId) -> Vec<LocalHolder> {
         self.holders.lost(live)
     }
 
@@ -105,7 +105,13 @@ impl Fencing {
     }
 
     /// Whether the lock has outlived those who took it, and this process has the file open without a newer lock.
-    pub fn is_heir(&self, lineage: &Lineage, holder: &Holder, live: SessionId, refresher: Option<&Refresher>) -> bool {
+    pub fn is_heir(
+        &self,
+        lineage: &Lineage,
+        holder: &LocalHolder,
+        live: SessionId,
+        refresher: Option<&Refresher>,
+    ) -> bool {
         let (Some(refresher), Some(process)) = (refresher, lineage.process()) else { return false };
         self.locks.holds(holder.ino, holder.requester)
             && holder.running().next().is_none()
@@ -114,9 +120,9 @@ impl Fencing {
     }
 
     /// This thread gets an error because of a loss.
-    pub fn note_refusal(&self, tid: u32, harm: Harm) {
+    pub fn note_harm(&self, tid: u32, harm: Harm) {
         if let Some(pid) = proc::process_of(tid) {
-            self.refusals.note(pid, harm);
+            self.refused.note(pid, harm);
         }
     }
 
@@ -124,7 +130,7 @@ impl Fencing {
     pub fn hit_processes(&self) -> Vec<(Process, Harm)> {
         let holders = self.holders_of_lost_locks().into_iter().map(|process| (process, Harm::LostLock));
         let writers = self.losses.iter().flat_map(|losses| losses.hit_processes());
-        let all = self.refusals.processes().into_iter().chain(holders);
+        let all = self.refused.processes().into_iter().chain(holders);
         let all = all.chain(writers.map(|process| (process, Harm::LostChanges)));
         let by_id: BTreeMap<u32, _> = all.map(|(process, harm)| (process.pid, (process, harm))).collect();
         by_id.into_values().collect()
@@ -137,7 +143,7 @@ impl Fencing {
         let mut lost = self.holders.lost(self.volume.live_session());
         lost.retain(|holder| self.locks.holds(holder.ino, holder.requester));
         // Heirs of a descriptor are known only once they are refused.
-        found.extend(lost.iter().flat_map(Holder::running));
+        found.extend(lost.iter().flat_map(LocalHolder::running));
         found
     }
 }

@@ -4,7 +4,7 @@
 //! and writing, and a page that was read. So the *mappers* of such a handle are its opener and the threads that read
 //! pages through it. They are identified at the first page, because they may have ended before the write-back.
 
-use super::holders::Holder;
+use super::holders::LocalHolder;
 use crate::callers::lineage::Lineage;
 use crate::callers::proc;
 use crate::callers::process::{Process, Ticks};
@@ -44,7 +44,7 @@ pub struct Opening {
 }
 
 impl OpenFile {
-    fn belongs_to(&self, holder: &Holder) -> bool {
+    fn belongs_to(&self, holder: &LocalHolder) -> bool {
         let is_of_holder = self.opener.is_none_or(|opener| holder.pids().any(|pid| pid == opener));
         self.opened.session <= holder.requester.session && is_of_holder
     }
@@ -115,21 +115,21 @@ impl OpenFiles {
     }
 
     /// Fence the handles that this holder had open when it lost its lock.
-    pub fn fence_handles(&self, holder: &Holder) {
+    pub fn fence_handles(&self, holder: &LocalHolder) {
         for file in self.0.lock().values_mut() {
             file.is_fenced |= file.belongs_to(holder);
         }
     }
 
     /// `lost`: the holders whose handles are not marked yet.
-    pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[Holder]) -> bool {
+    pub fn is_fenced(&self, ino: Ino, handle: u64, lost: &[LocalHolder]) -> bool {
         let files = self.0.lock();
         let Some(file) = files.get(&(ino, handle)) else { return false };
         file.is_fenced || lost.iter().any(|holder| file.belongs_to(holder))
     }
 
     /// Fence all that this holder of a lost lock has mapped.
-    pub fn fence_pages(&self, holder: &Holder) {
+    pub fn fence_pages(&self, holder: &LocalHolder) {
         for ((_, handle), file) in self.0.lock().iter_mut() {
             let has_the_lock = *handle == holder.requester.handle;
             file.has_fenced_pages |= file.mappers.values().any(|mapper| has_the_lock || holder.includes(mapper));

@@ -12,7 +12,7 @@ const RECOVERY_TIME: Duration = Duration::from_secs(60);
 
 /// By process id.
 #[derive(Default)]
-pub struct Refusals(Mutex<HashMap<u32, Refused>>);
+pub struct RefusedProcesses(Mutex<HashMap<u32, Refused>>);
 
 #[derive(Clone, Copy)]
 struct Refused {
@@ -21,8 +21,8 @@ struct Refused {
     until: Instant,
 }
 
-impl Refusals {
-    /// The oldest refusal makes space: a script may start thousands of commands that fail.
+impl RefusedProcesses {
+    /// The oldest record makes space: a script may start thousands of commands that fail.
     pub fn note(&self, pid: u32, harm: Harm) {
         let mut all = self.0.lock();
         all.insert(pid, Refused { harm, at: Ticks::now(), until: Instant::now() + RECOVERY_TIME });

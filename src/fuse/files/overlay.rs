@@ -51,13 +51,13 @@ const ZEROS_BEFORE_END_MAX: u64 = 64;
 /// The writes and write-backs of one mount that are in flight, and the recently completed writes.
 pub struct Overlay {
     page_bytes: u64,
-    state: Mutex<State>,
+    state: Mutex<OverlayState>,
     ended: Notify,
 }
 
 #[derive(Default)]
-struct State {
-    inodes: HashMap<Ino, Inode>,
+struct OverlayState {
+    inodes: HashMap<Ino, InodeWrites>,
     /// The remembered writes, oldest first. Some of them may have been forgotten since.
     remembered: VecDeque<Remembered>,
     bytes: usize,
@@ -73,7 +73,7 @@ struct Remembered {
 
 /// Exists only while there is something to record.
 #[derive(Default)]
-struct Inode {
+struct InodeWrites {
     /// The kernel may have cached pages since the inode was opened.
     has_pages: bool,
     /// The offsets of the reads into pages that are in flight.
@@ -313,7 +313,7 @@ impl Drop for PageRead {
     }
 }
 
-impl Inode {
+impl InodeWrites {
     /// The ranges of these pages that the kernel may have zeroed: the zeros at the end of each page, from a former end
     /// of the file on.
     fn zeroed(&self, offset: u64, pages: &[u8], page_bytes: u64) -> Vec<Range<u64>> {
@@ -386,7 +386,7 @@ fn intersection(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
     one.start.max(other.start)..one.end.min(other.end)
 }
 
-impl State {
+impl OverlayState {
     /// Forget the writes that are too old, and the oldest ones while there are too many bytes.
     fn forget_old(&mut self, now: Instant) {
         while let Some(&Remembered { since, ino, id }) = self.remembered.front() {
@@ -421,7 +421,7 @@ impl State {
     }
 
     fn remove_idle(&mut self, ino: Ino) {
-        let is_idle = |inode: &Inode| {
+        let is_idle = |inode: &InodeWrites| {
             !inode.has_pages && inode.page_reads.is_empty() && inode.in_flight.is_empty() && inode.completed.is_empty()
         };
         if self.inodes.get(&ino).is_some_and(is_idle) {

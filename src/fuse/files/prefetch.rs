@@ -17,10 +17,10 @@ const REMEMBERED_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub struct Prefetch {
-    directories: Mutex<Expiring<Ino, Progress>>,
+    directories: Mutex<Expiring<Ino, ReadAhead>>,
 }
 
-struct Progress {
+struct ReadAhead {
     misses_left: u32,
     /// The cookie after which the next page begins. `None`: a page is being read, or the last one was.
     next: Option<u64>,
@@ -30,18 +30,18 @@ impl Prefetch {
     /// A name in this directory was not in the cache. Returns the cookie after which a page should be read now.
     pub fn missed(&self, directory: Ino) -> Option<u64> {
         let mut directories = self.directories.lock();
-        let mut progress =
-            directories.remove(&directory).unwrap_or(Progress { misses_left: MISSES_FIRST, next: Some(0) });
-        progress.misses_left = progress.misses_left.saturating_sub(1);
-        let due = progress.next.take_if(|_| progress.misses_left == 0);
-        directories.insert(directory, progress, Instant::now() + REMEMBERED_TIME);
+        let mut ahead =
+            directories.remove(&directory).unwrap_or(ReadAhead { misses_left: MISSES_FIRST, next: Some(0) });
+        ahead.misses_left = ahead.misses_left.saturating_sub(1);
+        let due = ahead.next.take_if(|_| ahead.misses_left == 0);
+        directories.insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
         due
     }
 
     /// A page was read, and the directory may have more entries after this cookie.
     pub fn continues(&self, directory: Ino, after: u64) {
-        let progress = Progress { misses_left: MISSES_PER_PAGE, next: Some(after) };
-        self.directories.lock().insert(directory, progress, Instant::now() + REMEMBERED_TIME);
+        let ahead = ReadAhead { misses_left: MISSES_PER_PAGE, next: Some(after) };
+        self.directories.lock().insert(directory, ahead, Instant::now() + REMEMBERED_TIME);
     }
 }
 

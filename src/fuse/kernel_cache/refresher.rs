@@ -18,8 +18,8 @@ use std::time::Duration;
 /// How often the thread asks. Each reply that was on its way before can make it fail once.
 const TRIES: usize = 8;
 
-/// A file that a thread has open.
-pub struct OpenFile {
+/// The descriptors that a thread has of one file.
+pub struct FileDescriptors {
     /// The major and minor device number, and the inode.
     id: (u32, u32, u64),
     /// All of them, because other threads may close any but the one that the caller is using.
@@ -27,7 +27,7 @@ pub struct OpenFile {
 }
 
 /// The file, and who waits for the result.
-type Order = (OpenFile, Sender<bool>);
+type Order = (FileDescriptors, Sender<bool>);
 
 /// Its thread ends when it is dropped.
 pub struct Refresher {
@@ -47,15 +47,15 @@ impl Refresher {
 
     /// `None`: the thread has no descriptor of the file, or this process may not list them. Takes time in proportion to
     /// all its descriptors, but sends no request.
-    pub fn find(&self, tid: u32, ino: Ino) -> Option<OpenFile> {
+    pub fn find(&self, tid: u32, ino: Ino) -> Option<FileDescriptors> {
         let id = (self.device.0, self.device.1, ino.0);
         let descriptors: Vec<_> = proc::descriptors(tid).filter(|path| id_of(CWD, path) == Some(id)).collect();
-        (!descriptors.is_empty()).then_some(OpenFile { id, descriptors })
+        (!descriptors.is_empty()).then_some(FileDescriptors { id, descriptors })
     }
 
     /// Have the thread ask for the attributes of this file. Blocks for this time at most. `true`: the kernel has taken
     /// the reply.
-    pub fn refresh(&self, file: OpenFile, time: Duration) -> bool {
+    pub fn refresh(&self, file: FileDescriptors, time: Duration) -> bool {
         let (done, result) = channel();
         self.orders.send((file, done)).is_ok() && result.recv_timeout(time) == Ok(true)
     }
@@ -68,7 +68,7 @@ fn run(started: &Sender<std::io::Result<u32>>, orders: &Receiver<Order>) {
     let result = unsafe { libc::syscall(libc::SYS_close_range, 0, u32::MAX, libc::CLOSE_RANGE_UNSHARE) };
     let tid = rustix::thread::gettid().as_raw_pid() as u32;
     let _ = started.send(if result == 0 { Ok(tid) } else { Err(std::io::Error::last_os_error()) });
-    for (OpenFile { id, descriptors }, done) in orders {
+    for (FileDescriptors { id, descriptors }, done) in orders {
         let mut opened = descriptors.iter().filter_map(|path| rustix::fs::open(path, OFlags::PATH, Mode::empty()).ok());
         let file = opened.find(|file| id_of(file, Path::new("")) == Some(id));
         let is_taken =

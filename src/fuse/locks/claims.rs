@@ -9,7 +9,7 @@
 //! works with mounts of earlier releases, which have no claims. The locks of the mount's own programs stay in the mount.
 
 use super::indexes::Indexes;
-use super::{LockTable, State};
+use super::{LockTable, TableState};
 use keelfs_fs::{Ino, LockMode, LockOwner, LockRange, Locks, Refusal, SessionId};
 
 /// The owner of a claim. The kernel's owner numbers are scrambled addresses, and never this one.
@@ -63,7 +63,7 @@ impl LockTable {
     }
 }
 
-impl State {
+impl TableState {
     pub(super) fn needs_claim(&self, ino: Ino, owner: LockOwner, indexes: &Indexes) -> bool {
         if matches!(owner, LockOwner::Flock(_)) {
             return false;

@@ -24,14 +24,14 @@ pub use requests::Begin;
 use indexes::Indexes;
 use keelfs_fs::{Ino, LockOwner, Locks, SessionId};
 use parking_lot::Mutex;
-use ranges::Granted;
+use ranges::GrantedRanges;
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use tokio::sync::Notify;
 
 #[derive(Default)]
 pub struct LockTable {
-    state: Mutex<State>,
+    state: Mutex<TableState>,
     release_notify: Notify,
     cancels: AtomicU64,
     indexes: Indexes,
@@ -40,8 +40,8 @@ pub struct LockTable {
 }
 
 #[derive(Default)]
-struct State {
-    entries: HashMap<Ino, Vec<Entry>>,
+struct TableState {
+    entries: HashMap<Ino, Vec<LockEntry>>,
     /// The number of releases in progress, by inode.
     releasing: HashMap<Ino, usize>,
     /// The number of requests that were granted so far, on any inode.
@@ -60,13 +60,13 @@ pub struct Requester {
 
 /// The requests and locks of one requester on an inode.
 #[derive(Debug)]
-struct Entry {
+struct LockEntry {
     requester: Requester,
     /// The number of requests without an outcome.
     pending: usize,
     /// The number of pending requests whose caller was killed. What they get must be released.
     abandoned: usize,
-    granted: Granted,
+    granted: GrantedRanges,
     /// The mount keeps these locks, under its claim.
     is_claimed: bool,
 }
@@ -79,7 +79,7 @@ impl LockTable {
     /// The session in which locks were taken through this handle.
     pub fn session(&self, ino: Ino, handle: u64) -> Option<SessionId> {
         let state = self.state.lock();
-        let holds = |entry: &&Entry| entry.requester.handle == handle && entry.granted.is_any();
+        let holds = |entry: &&LockEntry| entry.requester.handle == handle && entry.granted.is_any();
         state.entries.get(&ino)?.iter().find(holds).map(|entry| entry.requester.session)
     }
 
@@ -94,22 +94,22 @@ impl LockTable {
     }
 }
 
-impl State {
-    fn entry(&mut self, ino: Ino, requester: Requester) -> Option<&mut Entry> {
+impl TableState {
+    fn entry(&mut self, ino: Ino, requester: Requester) -> Option<&mut LockEntry> {
         self.entries.get_mut(&ino)?.iter_mut().find(|entry| entry.requester == requester)
     }
 
     /// Remove the entries that neither hold nor request a lock.
     fn remove_idle(&mut self, ino: Ino) {
         let Some(entries) = self.entries.get_mut(&ino) else { return };
-        entries.retain(Entry::is_active);
+        entries.retain(LockEntry::is_active);
         if entries.is_empty() {
             self.entries.remove(&ino);
         }
     }
 }
 
-impl Entry {
+impl LockEntry {
     fn is_active(&self) -> bool {
         self.pending > 0 || self.granted.is_any()
     }

@@ -8,16 +8,16 @@ pub const WHOLE_FILE: LockRange = LockRange { start: 0, end: u64::MAX };
 
 /// The ranges that were granted and not unlocked since. They include everything that is held, and may include more.
 #[derive(Debug, Default)]
-pub struct Granted(Vec<Grant>);
+pub struct GrantedRanges(Vec<LockGrant>);
 
 #[derive(Clone, Copy, Debug)]
-pub struct Grant {
+pub struct LockGrant {
     /// The mount numbers its grants on all inodes in ascending order.
     pub number: u64,
     pub range: LockRange,
 }
 
-impl Granted {
+impl GrantedRanges {
     pub fn is_any(&self) -> bool {
         !self.0.is_empty()
     }
@@ -27,7 +27,7 @@ impl Granted {
         !std::mem::take(&mut self.0).is_empty()
     }
 
-    pub fn add(&mut self, grant: Grant) {
+    pub fn add(&mut self, grant: LockGrant) {
         // The new grant replaces the older ones that it covers, whatever their mode.
         self.0.retain(|older| !(grant.range.start <= older.range.start && older.range.end <= grant.range.end));
         self.0.push(grant);
@@ -35,9 +35,10 @@ impl Granted {
     }
 
     pub fn unlocked(&mut self, range: LockRange, up_to: u64) {
-        let (older, mut left): (Vec<Grant>, Vec<Grant>) = self.0.iter().partition(|grant| grant.number <= up_to);
+        let (older, mut left): (Vec<LockGrant>, Vec<LockGrant>) =
+            self.0.iter().partition(|grant| grant.number <= up_to);
         for grant in older {
-            left.extend(outside(grant.range, range).map(|range| Grant { range, ..grant }));
+            left.extend(outside(grant.range, range).map(|range| LockGrant { range, ..grant }));
         }
         self.0 = left;
         self.limit();
@@ -46,7 +47,7 @@ impl Granted {
     fn limit(&mut self) {
         if self.0.len() > RANGES_MAX {
             let number = self.0.iter().map(|grant| grant.number).max().unwrap_or_default();
-            self.0 = vec![Grant { number, range: WHOLE_FILE }];
+            self.0 = vec![LockGrant { number, range: WHOLE_FILE }];
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Which locks a close ends, and the releases that are in progress.
 
-use super::{Entry, LockTable, Requester, State};
+use super::{LockEntry, LockTable, Requester, TableState};
 use keelfs_fs::{Ino, LockOwner};
 
 impl LockTable {
@@ -34,7 +34,7 @@ impl LockTable {
         users: impl Fn(&Requester) -> bool,
     ) -> Vec<LockOwner> {
         let mut state = self.state.lock();
-        let mut entries: Vec<&mut Entry> = state.entries.get_mut(&ino).into_iter().flatten().collect();
+        let mut entries: Vec<&mut LockEntry> = state.entries.get_mut(&ino).into_iter().flatten().collect();
         let held =
             entries.iter_mut().filter_map(|e| (chosen(&e.requester) && e.granted.take()).then_some(e.requester.owner));
         let mut owners: Vec<LockOwner> = held.collect();
@@ -82,7 +82,7 @@ impl LockTable {
     }
 }
 
-impl State {
+impl TableState {
     pub(super) fn release_started(&mut self, ino: Ino, owners: usize) {
         if owners > 0 {
             *self.releasing.entry(ino).or_default() += owners;

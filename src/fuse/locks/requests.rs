@@ -1,7 +1,7 @@
 //! A request for a lock, from before it is sent until its outcome is known.
 
-use super::ranges::{Grant, Granted};
-use super::{Entry, LockTable, Requester, State};
+use super::ranges::{GrantedRanges, LockGrant};
+use super::{LockEntry, LockTable, Requester, TableState};
 use keelfs_fs::{Ino, LockOwner, LockRange};
 use std::sync::atomic::Ordering;
 
@@ -40,9 +40,13 @@ impl LockTable {
         let entries = state.entries.entry(ino).or_default();
         match entries.iter_mut().find(|entry| entry.requester == requester) {
             Some(entry) => entry.pending += 1,
-            None => {
-                entries.push(Entry { requester, pending: 1, abandoned: 0, granted: Granted::default(), is_claimed })
-            }
+            None => entries.push(LockEntry {
+                requester,
+                pending: 1,
+                abandoned: 0,
+                granted: GrantedRanges::default(),
+                is_claimed,
+            }),
         }
         Begin::Counted
     }
@@ -105,13 +109,13 @@ impl LockTable {
     }
 }
 
-impl State {
+impl TableState {
     fn end(&mut self, ino: Ino, requester: Requester, granted: Option<LockRange>) {
         self.grants += u64::from(granted.is_some());
         let number = self.grants;
         if let Some(entry) = self.entry(ino, requester) {
             entry.pending = entry.pending.saturating_sub(1);
-            granted.into_iter().for_each(|range| entry.granted.add(Grant { number, range }));
+            granted.into_iter().for_each(|range| entry.granted.add(LockGrant { number, range }));
         }
         self.remove_idle(ino);
     }

@@ -87,7 +87,7 @@ impl Call {
         self.check_inherited_losses().await.or(Err(Errno::EIO))?;
         let reply = self.volume().submit_within(session, self.credentials, command, body, self.deadline).await;
         if reply == Err(Failure::Refused(Refusal::SessionEnded)) {
-            self.note_refusal(Harm::LostLock);
+            self.note_harm(Harm::LostLock);
         }
         reply.map_err(|failure| of_failure(&failure, Kind::Change))
     }
@@ -139,8 +139,8 @@ impl Call {
     }
 
     /// The caller gets an error because of a loss.
-    pub fn note_refusal(&self, harm: Harm) {
-        self.mounted.fencing.note_refusal(self.tid, harm);
+    pub fn note_harm(&self, harm: Harm) {
+        self.mounted.fencing.note_harm(self.tid, harm);
     }
 
     pub fn is_past_deadline(&self) -> bool {

@@ -16,7 +16,7 @@
 
 use super::call::Call;
 use crate::callers::lineage::Lineage;
-use crate::fencing::holders::Holder;
+use crate::fencing::holders::LocalHolder;
 use crate::fencing::losses::IDENTIFY_TIME;
 use crate::fencing::open_files::Mapper;
 use crate::files::alias::is_alias;
@@ -55,9 +55,9 @@ impl Call {
         body: Bytes,
     ) -> Result<Reply, Failure> {
         self.check_inherited_losses().await?;
-        let check_handle = |lost: &[Holder]| match through {
+        let check_handle = |lost: &[LocalHolder]| match through {
             Some((ino, handle)) if self.mounted.fencing.open_files().is_fenced(ino, handle, lost) => {
-                self.note_refusal(Harm::LostLock);
+                self.note_harm(Harm::LostLock);
                 Err(FENCED)
             }
             _ => Ok(()),
@@ -103,7 +103,7 @@ impl Call {
         }
         let opened_in = self.mounted.fencing.open_files().opening(ino, handle).map(|opening| opening.session);
         if opened_in.is_some_and(|session| session != SessionId(0) && session != self.volume().live_session()) {
-            self.note_refusal(Harm::LostChanges);
+            self.note_harm(Harm::LostChanges);
         }
     }
 
@@ -118,7 +118,7 @@ impl Call {
         let find = move |mounted: &Mounted| mounted.lost_lock_of(&Lineage::of_thread(tid), &lost, session);
         let found = self.inspect(self.deadline.min(Instant::now() + IDENTIFY_TIME), find).await;
         let Some(Ino(number)) = found.ok_or(FENCED)? else { return Ok(()) };
-        self.note_refusal(Harm::LostLock);
+        self.note_harm(Harm::LostLock);
         let message = format!(
             "process {tid} has lost its lock on inode {number}, so its changes fail until it closes that file; \
              restart the program"
@@ -194,7 +194,7 @@ impl Call {
 
 impl Mounted {
     /// The file of a lost lock on which this process relies. Blocks.
-    fn lost_lock_of(&self, process: &Lineage, lost: &[Holder], live: SessionId) -> Option<Ino> {
+    fn lost_lock_of(&self, process: &Lineage, lost: &[LocalHolder], live: SessionId) -> Option<Ino> {
         let is_heir = |holder| self.fencing.is_heir(process, holder, live, self.kernel.refresher());
         let found = lost.iter().find(|holder| holder.includes(process) || is_heir(holder));
         found.map(|holder| holder.ino)

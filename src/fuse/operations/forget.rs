@@ -14,7 +14,6 @@
 //! Each inode that the kernel knows takes memory of this process too. Above a limit, all unused ones are pruned.
 
 use crate::mounted::Mounted;
-use fuser::Notifier;
 use keelfs_fs::Ino;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
@@ -32,14 +31,14 @@ enum Prune {
 /// Start the thread that does this until the mount has `ended`. It must not be one that serves requests.
 pub fn start(
     mounted: Arc<Mounted>,
-    notifier: Notifier,
+    notifier: fuser::Notifier,
     ended: impl Future<Output = Result<(), String>> + Send + 'static,
 ) -> std::io::Result<()> {
     let run = move || run(&mounted, &notifier, ended);
     std::thread::Builder::new().name("fuse-forget".into()).spawn(run).map(drop)
 }
 
-fn run(mounted: &Mounted, notifier: &Notifier, ended: impl Future<Output = Result<(), String>>) {
+fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output = Result<(), String>>) {
     let mut ended = std::pin::pin!(ended);
     loop {
         let task = mounted.runtime.block_on(async {
@@ -60,7 +59,7 @@ fn run(mounted: &Mounted, notifier: &Notifier, ended: impl Future<Output = Resul
     }
 }
 
-fn prune_nameless(mounted: &Mounted, notifier: &Notifier, nameless: Vec<Ino>) {
+fn prune_nameless(mounted: &Mounted, notifier: &fuser::Notifier, nameless: Vec<Ino>) {
     let unopened = mounted.files.handles().not_open(nameless);
     for directory in &unopened {
         for name in mounted.files.handles().take_names(*directory) {

@@ -204,7 +204,7 @@ impl Call {
                 return Ok(Outcome::Retry);
             }
             Begin::Lapsed => {
-                self.note_refusal(Harm::LostLock);
+                self.note_harm(Harm::LostLock);
                 return Err(Failure::Refused(Refusal::SessionEnded));
             }
         }
@@ -314,7 +314,7 @@ impl Call {
         match session.map_err(|failure| of_failure(&failure, Kind::Query))? {
             session if session == taken_in => Ok(Some(session)),
             _ => {
-                self.note_refusal(Harm::LostLock);
+                self.note_harm(Harm::LostLock);
                 Err(Errno::EIO)
             }
         }

@@ -13,7 +13,7 @@ use crate::abi::translate::{self, CreateMode, RenameOptions};
 use crate::files::alias::{SNAPSHOTS, is_alias};
 use crate::files::handles::{LookupGuard, OpenGuard};
 use crate::kernel_cache::inode::{Caller, Purpose};
-use crate::kernel_cache::names::UnsentGrant;
+use crate::kernel_cache::names::UnsentNameGrant;
 use crate::kernel_cache::times::PROCESS_TIME;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{
@@ -37,7 +37,7 @@ pub struct Entry {
     pub query: Option<Query>,
     pub lookup: LookupGuard,
     /// `Some`: the kernel may cache the name.
-    pub grant: Option<UnsentGrant>,
+    pub grant: Option<UnsentNameGrant>,
     pub caller: Caller,
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the [names that the kernel caches](crate::kernel_cache::names) current.
 
 use super::call::{Call, typed};
-use crate::kernel_cache::names::UnsentGrant;
+use crate::kernel_cache::names::UnsentNameGrant;
 use keelfs_fs::{Attributes, FileKind, Ino, Name, Query};
 
 impl Call {
@@ -17,7 +17,7 @@ impl Call {
     }
 
     /// Prepare the reply to a lookup. `Some`: the kernel may cache the name.
-    pub async fn after_lookup(&self, parent: Ino, name: &Name, found: &Attributes) -> Option<UnsentGrant> {
+    pub async fn after_lookup(&self, parent: Ino, name: &Name, found: &Attributes) -> Option<UnsentNameGrant> {
         let names = self.mounted.kernel.names().filter(|_| found.kind == FileKind::Directory)?;
         let has_moved = self.inodes().with(found.ino, |inode| {
             inode.note_lookup(parent, name);

@@ -4,8 +4,8 @@
 //! gets one, which tells its watchers to look again.
 
 use super::calls::NOT_THE_MOUNT;
-use super::plan::{Planner, Step};
-use super::process::Process;
+use super::plan::{Planner, ReplayStep};
+use super::process::ReplayProcess;
 use super::restores::{Restores, Shown};
 use crate::mount::table;
 use crate::mounted::Mounted;
@@ -36,7 +36,7 @@ pub struct Follower {
     through: Option<LogIndex>,
     /// Events are missing.
     has_gap: bool,
-    process: Option<Process>,
+    process: Option<ReplayProcess>,
     restores: Restores,
     /// Closes that [must wait](Planner::must_wait).
     deferred: HashMap<Ino, Event>,
@@ -195,8 +195,8 @@ impl Follower {
         Planner { mounted: &self.mounted, mount_points: &self.mount_points.1, top: &self.top, deadline }
     }
 
-    async fn execute(&mut self, steps: Vec<Step>) -> Result<(), Missed> {
-        for Step { call, names } in steps {
+    async fn execute(&mut self, steps: Vec<ReplayStep>) -> Result<(), Missed> {
+        for ReplayStep { call, names } in steps {
             self.mounted.replay.show(names);
             let result = match self.process() {
                 Ok(process) => process.execute(&call).await,
@@ -225,9 +225,9 @@ impl Follower {
         Ok(())
     }
 
-    fn process(&mut self) -> std::io::Result<&mut Process> {
+    fn process(&mut self) -> std::io::Result<&mut ReplayProcess> {
         let process =
-            self.process.take().map_or_else(|| Process::start(self.mounted.clone(), &self.mount_point), Ok)?;
+            self.process.take().map_or_else(|| ReplayProcess::start(self.mounted.clone(), &self.mount_point), Ok)?;
         Ok(self.process.insert(process))
     }
 

@@ -21,14 +21,14 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 /// A call, and the names that are not those of the present while it is executed.
-pub struct Step {
+pub struct ReplayStep {
     pub call: Syscall,
     pub names: Vec<(Location, Option<Ino>)>,
 }
 
-impl From<Syscall> for Step {
-    fn from(call: Syscall) -> Step {
-        Step { call, names: Vec::new() }
+impl From<Syscall> for ReplayStep {
+    fn from(call: Syscall) -> ReplayStep {
+        ReplayStep { call, names: Vec::new() }
     }
 }
 
@@ -52,7 +52,7 @@ struct Place {
 
 impl Planner<'_> {
     /// `is_late`: programs have had time to use the new names. `is_last_try`: the kernel could not move the inode.
-    pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<Step>, Failure> {
+    pub async fn plan(&self, event: &Event, is_late: bool, is_last_try: bool) -> Result<Vec<ReplayStep>, Failure> {
         let mut inodes = event.sites().map(|site| self.directory(site)).chain([event.ino]).chain(event.deleted);
         if !inodes.any(|ino| self.is_known(ino)) {
             return Ok(Vec::new());
@@ -74,7 +74,7 @@ impl Planner<'_> {
             let directories = places.iter().filter(|place| place.detour.is_none());
             let directories = directories.map(|place| Syscall::Touch(place.at.directory.clone()));
             let files = in_use.iter().filter_map(|place| Some(look_again(place.at.path(), place.present?.kind)));
-            return Ok(directories.chain(files).map(Step::from).collect());
+            return Ok(directories.chain(files).map(ReplayStep::from).collect());
         }
         let mut steps = self.change_names(event, (from.as_ref(), &place), is_last_try);
         // So that a working directory gets its path back.
@@ -100,7 +100,7 @@ impl Planner<'_> {
     }
 
     /// The call that tells the watchers of an inode to look again, if it is at or below this path of the mount.
-    pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<Step>, Failure> {
+    pub async fn rescan(&self, ino: Ino, below: &[u8]) -> Result<Option<ReplayStep>, Failure> {
         let Some(path) = self.path_of(ino).await?.filter(|path| path_below(&path[1..], below).is_some()) else {
             return Ok(None);
         };
@@ -108,7 +108,12 @@ impl Planner<'_> {
         Ok(found.map(|found| look_again(path, found.kind).into()))
     }
 
-    fn change_names(&self, event: &Event, (from, place): (Option<&Place>, &Place), is_last_try: bool) -> Vec<Step> {
+    fn change_names(
+        &self,
+        event: &Event,
+        (from, place): (Option<&Place>, &Place),
+        is_last_try: bool,
+    ) -> Vec<ReplayStep> {
         let (at, is_directory) = (place.at.clone(), event.file == FileKind::Directory);
         let real_or_placeholder = |ino: Option<Ino>| {
             ino.filter(|ino| !is_last_try && self.is_known(*ino))
@@ -135,7 +140,7 @@ impl Planner<'_> {
     }
 
     /// The watchers of the directory get the event with the name of that time, those of the inode wherever it is now.
-    async fn change_inode(&self, event: &Event, place: Place) -> Result<Vec<Step>, Failure> {
+    async fn change_inode(&self, event: &Event, place: Place) -> Result<Vec<ReplayStep>, Failure> {
         let call = |path, found: Option<Attributes>| match event.kind {
             EventKind::Close if found.is_some_and(|it| it.kind != FileKind::File) => None,
             EventKind::Close => Some(Syscall::Close(path)),
@@ -155,7 +160,7 @@ impl Planner<'_> {
             .map_or_else(|| self.mounted.replay.placeholder(event.file == FileKind::Directory), |it| it.ino);
         let mut steps = Vec::from_iter(call(place.at.path(), place.present).map(|call| place.step(call, Some(shown))));
         if shown != event.ino && event.kind != EventKind::Close && self.is_known(event.ino) {
-            steps.extend(self.path_of(event.ino).await?.and_then(|path| call(path, None)).map(Step::from));
+            steps.extend(self.path_of(event.ino).await?.and_then(|path| call(path, None)).map(ReplayStep::from));
         }
         Ok(steps)
     }
@@ -217,8 +222,8 @@ impl Planner<'_> {
 }
 
 impl Place {
-    fn step(&self, call: Syscall, shown: Option<Ino>) -> Step {
-        Step { call, names: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
+    fn step(&self, call: Syscall, shown: Option<Ino>) -> ReplayStep {
+        ReplayStep { call, names: self.detour.iter().cloned().chain([(self.location.clone(), shown)]).collect() }
     }
 }
 

@@ -18,14 +18,14 @@ use tokio::time::timeout;
 const ORDER_TIME: Duration = Duration::from_secs(20);
 
 /// It ends with its input, so also when the mount's process is killed.
-pub struct Process {
+pub struct ReplayProcess {
     mounted: Arc<Mounted>,
     child: Child,
     calls: BufReader<UnixStream>,
 }
 
-impl Process {
-    pub fn start(mounted: Arc<Mounted>, mount_point: &Path) -> Result<Process> {
+impl ReplayProcess {
+    pub fn start(mounted: Arc<Mounted>, mount_point: &Path) -> Result<ReplayProcess> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let calls = BufReader::new(UnixStream::from_std(ours)?);
@@ -34,7 +34,7 @@ impl Process {
         command.arg0("keelfs").arg("replay").arg(mount_point).current_dir("/").stderr(Stdio::null());
         let child = command.stdin(OwnedFd::from(theirs.try_clone()?)).stdout(OwnedFd::from(theirs)).spawn()?;
         mounted.replay.set_process(Some(child.id()));
-        Ok(Process { mounted, child, calls })
+        Ok(ReplayProcess { mounted, child, calls })
     }
 
     /// Returns the error number of the call, or 0. `Err`: the process has ended, or hangs.
@@ -54,7 +54,7 @@ impl Process {
 
     /// Its id counts until it can send no more requests, and not after another process could have got it.
     pub async fn stop(self) {
-        let Process { mounted, mut child, .. } = self;
+        let ReplayProcess { mounted, mut child, .. } = self;
         let stop = move || {
             let (_, pid) = (child.kill(), Pid::from_child(&child));
             let _ =

@@ -1,6 +1,6 @@
 //! The [grants](super::grants) of a mount, with the kernel's clock and its threads.
 
-use super::grants::{Grants, Stage};
+use super::grants::{NameGrants, Stage};
 use crate::callers::proc;
 use crate::callers::threads::Progress;
 use keelfs_fs::{Attributes, Ino, Name, Object};
@@ -21,10 +21,10 @@ const CHANGE_WAIT_TIME: Duration = Duration::from_millis(50);
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
 
-pub struct CachedNames(Mutex<State>);
+pub struct CachedNames(Mutex<NamesState>);
 
-struct State {
-    grants: Grants,
+struct NamesState {
+    grants: NameGrants,
     /// The grants for which the next confirmation of changes must wait.
     touched: Vec<u64>,
     last_wait: Option<Duration>,
@@ -33,7 +33,7 @@ struct State {
 }
 
 /// Drop this only after the reply was sent. Until then its thread sleeps, which would pass for having processed it.
-pub struct UnsentGrant {
+pub struct UnsentNameGrant {
     names: Arc<CachedNames>,
     number: u64,
 }
@@ -44,8 +44,8 @@ impl CachedNames {
         let tick = Duration::try_from(clock_getres(ClockId::MonotonicCoarse)).ok()?;
         // A name is still valid during the tick in which its time ends (`fuse_dentry_revalidate`).
         let ticks = NAME_TIME.as_nanos().div_ceil(tick.as_nanos().max(1)) as u32 + 1;
-        let grants = Grants::new(tick * ticks);
-        let state = State {
+        let grants = NameGrants::new(tick * ticks);
+        let state = NamesState {
             grants,
             touched: Vec::new(),
             last_wait: None,
@@ -56,7 +56,13 @@ impl CachedNames {
     }
 
     /// Record that this thread is about to get a name that the kernel may cache. `None`: the kernel may not.
-    pub fn grant(self: &Arc<Self>, parent: Attributes, name: &Name, directory: Ino, tid: u32) -> Option<UnsentGrant> {
+    pub fn grant(
+        self: &Arc<Self>,
+        parent: Attributes,
+        name: &Name,
+        directory: Ino,
+        tid: u32,
+    ) -> Option<UnsentNameGrant> {
         let is_paused = now() < self.0.lock().paused_until;
         if is_paused {
             return None;
@@ -64,7 +70,7 @@ impl CachedNames {
         let caller = Progress::of(tid)?;
         self.sweep();
         let number = self.current().grants.add(parent, name.clone(), directory, caller)?;
-        Some(UnsentGrant { names: self.clone(), number })
+        Some(UnsentNameGrant { names: self.clone(), number })
     }
 
     /// This thread waits for the reply to a new request.
@@ -74,7 +80,7 @@ impl CachedNames {
 
     /// These objects are about to change. `None`: any, and the lease may have ended.
     pub fn touch(&self, objects: Option<&[Object]>) {
-        let State { grants, touched, .. } = &mut *self.current();
+        let NamesState { grants, touched, .. } = &mut *self.current();
         touched.retain(|number| grants.stage(*number).is_some());
         touched.extend(grants.touch(objects));
     }
@@ -149,20 +155,20 @@ impl CachedNames {
     }
 
     /// The state without the names that have expired. Ticks can be late, and only the coarse clock follows them.
-    fn current(&self) -> MutexGuard<'_, State> {
+    fn current(&self) -> MutexGuard<'_, NamesState> {
         let mut state = self.0.lock();
         state.grants.expire(read_clock(ClockId::MonotonicCoarse));
         state
     }
 }
 
-impl UnsentGrant {
+impl UnsentNameGrant {
     pub fn withdraw(self) {
         self.names.0.lock().grants.withdraw(self.number);
     }
 }
 
-impl Drop for UnsentGrant {
+impl Drop for UnsentNameGrant {
     fn drop(&mut self) {
         self.names.0.lock().grants.note_sent(self.number);
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 const GRANTS_MAX: usize = 128;
 
 /// One reply that lets the kernel cache the name of a directory.
-struct Grant {
+struct NameGrant {
     number: u64,
     /// An [`Object::Name`].
     name: Object,
@@ -27,16 +27,16 @@ pub enum Stage {
     Processed { expires: Duration },
 }
 
-pub struct Grants {
-    grants: Vec<Grant>,
+pub struct NameGrants {
+    grants: Vec<NameGrant>,
     last_number: u64,
     /// The longest time for which the kernel uses a name after the reply was processed.
     lifetime: Duration,
 }
 
-impl Grants {
-    pub fn new(lifetime: Duration) -> Grants {
-        Grants { grants: Vec::new(), last_number: 0, lifetime }
+impl NameGrants {
+    pub fn new(lifetime: Duration) -> NameGrants {
+        NameGrants { grants: Vec::new(), last_number: 0, lifetime }
     }
 
     /// Returns the number of the new grant. `None`: there are too many.
@@ -45,7 +45,7 @@ impl Grants {
             return None;
         }
         self.last_number += 1;
-        self.grants.push(Grant {
+        self.grants.push(NameGrant {
             number: self.last_number,
             name: Object::Name(parent.ino, name),
             directory,
@@ -128,14 +128,14 @@ impl Grants {
 
     /// The number and the thread of each reply that was sent, but may be unprocessed.
     pub fn unprocessed(&self) -> Vec<(u64, Progress)> {
-        let sent = |grant: &Grant| match grant.stage {
+        let sent = |grant: &NameGrant| match grant.stage {
             Stage::Sent { caller } => Some((grant.number, caller)),
             Stage::Unsent { .. } | Stage::Processed { .. } => None,
         };
         self.grants.iter().filter_map(sent).collect()
     }
 
-    fn find(&mut self, number: u64) -> Option<&mut Grant> {
+    fn find(&mut self, number: u64) -> Option<&mut NameGrant> {
         self.grants.iter_mut().find(|grant| grant.number == number)
     }
 }

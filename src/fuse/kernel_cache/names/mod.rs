@@ -14,4 +14,4 @@ mod grants;
 #[cfg(test)]
 mod tests;
 
-pub use cached::{CachedNames, NAME_TIME, UnsentGrant};
+pub use cached::{CachedNames, NAME_TIME, UnsentNameGrant};

@@ -1,9 +1,9 @@
-//! A model of the kernel's cache of names drives the real [`Grants`], in random orders.
+//! A model of the kernel's cache of names drives the real [`NameGrants`], in random orders.
 //!
 //! One directory moves between two parents. Three threads walk to it, and can stall before each step for any time. So
 //! a change does not wait here: that wait has a limit, and only spares the paths theirs.
 
-use super::grants::Grants;
+use super::grants::NameGrants;
 use crate::callers::threads::Progress;
 use keelfs_fs::{Attributes, Ino, LogIndex, Name, Object};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
@@ -67,7 +67,7 @@ struct World {
     parents: [Attributes; 2],
     place: usize,
     /// The mount.
-    grants: Grants,
+    grants: NameGrants,
     has_lease: bool,
     has_moved: bool,
     modes_at_grant: Vec<u32>,
@@ -88,7 +88,7 @@ impl World {
             now: Duration::ZERO,
             parents: [2, 3].map(|ino| Attributes { ino: Ino(ino), ..crate::tests::attributes() }),
             place: 0,
-            grants: Grants::new(2 * TICK),
+            grants: NameGrants::new(2 * TICK),
             has_lease: true,
             has_moved: false,
             modes_at_grant: vec![0],
