@@ -44,7 +44,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 ///   when it sends a separate one, so truncated bytes could return.
 /// * SETXATTR_EXT: fuser 0.19 cannot parse the extended requests.
 /// * ALLOW_IDMAP: requests would not contain the caller's ids, which permission checks need.
-/// * ABORT_ERROR: fuser would report the normal end of the session as an error.
+/// * ABORT_ERROR: fuser would report the normal end of the mount as an error.
 const CAPABILITIES: [InitFlags; 10] = [
     // Without these two, the kernel of each machine grants locks by itself.
     InitFlags::FUSE_POSIX_LOCKS,

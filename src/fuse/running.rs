@@ -5,7 +5,6 @@ use crate::adapter::Adapter;
 use crate::mount::{MountError, table, unmount};
 use crate::mounted::Mounted;
 use crate::operations::fenced::Fences;
-use fuser::Session;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -46,10 +45,14 @@ pub struct Mount {
 }
 
 impl Mount {
-    pub(crate) fn start(at: MountedAt, session: Session<Adapter>, mounted: &Arc<Mounted>) -> std::io::Result<Mount> {
+    pub(crate) fn start(
+        at: MountedAt,
+        event_loops: fuser::Session<Adapter>,
+        mounted: &Arc<Mounted>,
+    ) -> std::io::Result<Mount> {
         let (ended, end) = watch::channel(None);
         std::thread::Builder::new().name("fuse".into()).spawn(move || {
-            let outcome = session.run().map_err(|error| error.to_string());
+            let outcome = event_loops.run().map_err(|error| error.to_string());
             ended.send_replace(Some(outcome));
         })?;
         Ok(Mount { at, end, activity: mounted.activity.clone(), fences: Fences(Arc::downgrade(mounted)) })

@@ -49,8 +49,8 @@ impl Lineage {
         guards.any(|guard| match proc::living_name(guard.pid) {
             Some(name) if name.as_bytes() == GUARD_NAME.to_bytes() => false,
             Some(name) if name.as_bytes() == LOST_GUARD_NAME.to_bytes() => true,
-            // A guard waits for all processes of its session, unless it is killed.
-            _ => proc::number(process.pid, "NSsid:") == Some(guard.session),
+            // A guard waits for all processes with its SID, unless it is killed.
+            _ => proc::number(process.pid, "NSsid:") == Some(guard.sid),
         })
     }
 }

@@ -1,8 +1,11 @@
 //! Who has sent a request. The kernel names only a thread, so all else comes from `/proc`, and only through this module.
 //!
-//! A [program](program::Program) is what a loss of changes concerns: a process session in the sense of setsid(2), with
-//! the sessions that work for it. A lock concerns a part of a program: the [lineage](lineage::Lineage) that descends from
-//! the process that took the lock.
+//! A [program](program::Program) is what a loss of changes concerns: the processes with one *SID*, and those that work
+//! for them. The SID is the id that setsid(2) assigns and children inherit. In this crate, "session" always means the
+//! mount's session with the cluster.
+//!
+//! A lock concerns a part of a program: the [lineage](lineage::Lineage) that descends from the process that took the
+//! lock.
 //!
 //! **A caller that cannot be identified counts as whoever has suffered a loss.** The kernel gives all callers from
 //! other pid namespaces the id 0. These can be mistaken only for each other, so they count as one old process.

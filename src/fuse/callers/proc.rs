@@ -71,14 +71,14 @@ pub(crate) fn has_ended(tid: u32) -> bool {
     tid != 0 && unsafe { libc::getsid(tid as libc::pid_t) } < 0
 }
 
-/// The process session of a thread; 0: unknown.
-pub(crate) fn session_of(tid: u32) -> u32 {
+/// The SID of a thread; 0: unknown.
+pub(crate) fn sid_of(tid: u32) -> u32 {
     if tid == 0 {
         return 0;
     }
     // SAFETY: the call takes only a number.
-    let session = unsafe { libc::getsid(tid as libc::pid_t) };
-    u32::try_from(session).unwrap_or(0)
+    let sid = unsafe { libc::getsid(tid as libc::pid_t) };
+    u32::try_from(sid).unwrap_or(0)
 }
 
 /// The id of a thread's process.

@@ -9,9 +9,9 @@ use std::time::Duration;
 pub const GENERATIONS_MAX: usize = 128;
 /// The unit of times in `/proc/<pid>/stat` (`USER_HZ`).
 const TICK: Duration = Duration::from_millis(10);
-/// The session of all threads of the kernel, which is named after their parent `kthreadd`. `/proc` shows 0 for them, but
+/// The SID of all threads of the kernel, which is named after their parent `kthreadd`. `/proc` shows 0 for them, but
 /// also for all that process 1 starts without `setsid`.
-const KERNEL_SESSION: u32 = 2;
+const KERNEL_SID: u32 = 2;
 /// So many characters of a cgroup's name are shown. That of a container has an id of 64 digits.
 const CGROUP_CHARACTERS_SHOWN: usize = 48;
 
@@ -31,7 +31,7 @@ pub struct Process {
     pub pid: u32,
     pub name: String,
     pub started: Ticks,
-    pub session: u32,
+    pub sid: u32,
     pub is_zombie: bool,
     parent: u32,
     flags: u32,
@@ -48,7 +48,7 @@ impl Process {
             pid,
             name: stat.comm,
             started: Ticks(stat.starttime),
-            session: if is_kernel_thread { KERNEL_SESSION } else { stat.session.try_into().ok()? },
+            sid: if is_kernel_thread { KERNEL_SID } else { stat.session.try_into().ok()? },
             is_zombie: stat.state == 'Z',
             parent: stat.ppid.try_into().ok()?,
             flags: stat.flags,

@@ -1,6 +1,7 @@
 //! The program to which a caller belongs.
 //!
-//! A program is a process session, such as a login, a service or a container. It includes the sessions that work for it:
+//! A program is all processes with one SID, such as a login, a service or a container. It includes the processes that
+//! work for it under another SID:
 //!
 //! * those that it has begun by `fork` without `exec`, in its own cgroup, as PostgreSQL does for each connection;
 //! * those that it has begun through `su` or `sudo`.
@@ -12,13 +13,13 @@ use super::proc;
 use super::process::{GENERATIONS_MAX, Process, Ticks};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// These programs run a command in a new session, and their caller waits for it.
+/// These programs run a command with a new SID, and their caller waits for it.
 const USER_SWITCHERS: [&str; 3] = ["su", "sudo", "runuser"];
 
 /// The default is a caller that cannot be identified.
 #[derive(Debug, Default)]
 pub struct Program {
-    /// The oldest known process of the caller's session, then that of the session for which it works, and so on.
+    /// The oldest known process with the caller's SID, then the same for the process for which it works, and so on.
     heads: Vec<Process>,
     /// A hash of its path.
     pub cgroup: u64,
@@ -29,8 +30,8 @@ pub struct Program {
 impl Program {
     /// Blocks as [`Process::read`] does.
     pub fn of_thread(tid: u32) -> Program {
-        let first = Process::of_thread(tid).map(head_of_session);
-        let heads = std::iter::successors(first, |head| employer_of(head).map(head_of_session));
+        let first = Process::of_thread(tid).map(head_of_sid);
+        let heads = std::iter::successors(first, |head| employer_of(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
         let cgroup = heads.last().and_then(|head| proc::cgroup(head.pid)).unwrap_or_else(|| "/".into());
         let is_service = cgroup != "/" && !cgroup.contains("/user.slice/");
@@ -42,41 +43,41 @@ impl Program {
         self.heads.last()
     }
 
-    /// The caller's session comes first.
-    pub fn sessions(&self) -> impl Iterator<Item = u32> {
-        self.heads.iter().map(|head| head.session)
+    /// The caller's SID comes first.
+    pub fn sids(&self) -> impl Iterator<Item = u32> {
+        self.heads.iter().map(|head| head.sid)
     }
 
-    /// The caller's session, if its leader runs. Then the program is the same for all threads of that session.
-    pub fn session_with_leader(&self) -> Option<u32> {
-        self.heads.first().filter(|head| head.pid == head.session && head.pid != 0).map(|head| head.session)
+    /// The caller's SID, if its leader runs. Then the program is the same for all threads with that SID.
+    pub fn sid_with_leader(&self) -> Option<u32> {
+        self.heads.first().filter(|head| head.pid == head.sid && head.pid != 0).map(|head| head.sid)
     }
 
     pub fn is_kernel_worker(&self) -> bool {
         self.heads.iter().any(Process::is_kernel_worker)
     }
 
-    /// Whether a chosen session of the program may have existed at that time. A worker of the kernel is no program.
+    /// Whether a process of the program with a chosen SID may have existed at that time. A worker of the kernel is no program.
     pub fn may_have_run(&self, at: Ticks, is_chosen: impl Fn(u32) -> bool) -> bool {
-        let has_run = |head: &Process| head.started <= at && is_chosen(head.session) && !head.is_kernel_worker();
+        let has_run = |head: &Process| head.started <= at && is_chosen(head.sid) && !head.is_kernel_worker();
         self.heads.is_empty() || self.heads.iter().any(has_run)
     }
 }
 
-/// The leader of a process's session. If the leader has ended, the oldest ancestor in that session.
-fn head_of_session(member: Process) -> Process {
-    // All threads of the kernel have one session, and one parent that began at the boot.
+/// The leader of a process's SID. If the leader has ended, the oldest ancestor with that SID.
+fn head_of_sid(member: Process) -> Process {
+    // All threads of the kernel have one SID, and one parent that began at the boot.
     if member.is_kernel_thread() {
         return member;
     }
-    let session = member.session;
-    let oldest = || member.clone().with_ancestors().take_while(|process| process.session == session).last();
-    Process::read(session).or_else(oldest).unwrap_or(member)
+    let sid = member.sid;
+    let oldest = || member.clone().with_ancestors().take_while(|process| process.sid == sid).last();
+    Process::read(sid).or_else(oldest).unwrap_or(member)
 }
 
-/// The process for which the session of this head works.
+/// The process for which this head works.
 fn employer_of(head: &Process) -> Option<Process> {
-    let parent = head.parent().filter(|parent| parent.session != head.session)?;
+    let parent = head.parent().filter(|parent| parent.sid != head.sid)?;
     let is_part_of_parent = head.is_copy_of(&parent) && proc::cgroup(head.pid) == proc::cgroup(parent.pid);
     (is_part_of_parent || USER_SWITCHERS.contains(&parent.name.as_str())).then_some(parent)
 }
@@ -90,14 +91,14 @@ mod tests {
         let (unknown, own) = (Program::of_thread(u32::MAX >> 1), Program::of_thread(std::process::id()));
         assert!(unknown.may_have_run(Ticks::default(), |_| false));
         assert!(!own.may_have_run(Ticks::now(), |_| false));
-        assert!(own.may_have_run(Ticks::now(), |session| session == proc::session_of(std::process::id())));
+        assert!(own.may_have_run(Ticks::now(), |sid| sid == proc::sid_of(std::process::id())));
     }
 
     #[test]
-    fn a_thread_of_the_kernel_shares_no_session_with_the_children_of_process_1() {
+    fn a_thread_of_the_kernel_shares_no_sid_with_the_children_of_process_1() {
         let Some(thread) = proc::processes().filter_map(Process::read).find(Process::is_kernel_thread) else {
             return eprintln!("SKIPPED: kernel: its threads are hidden in this pid namespace");
         };
-        assert!(Program::of_thread(thread.pid).sessions().all(|session| session != 0));
+        assert!(Program::of_thread(thread.pid).sids().all(|sid| sid != 0));
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 /// Beyond so many losses, the oldest ones are merged.
 const LOSSES_MAX: usize = 16;
-/// Beyond so many process sessions with changes, all sessions count as having some.
+/// Beyond so many SIDs with changes, all programs count as having some.
 const WRITERS_MAX: usize = 256;
 
 /// The next mount may be of another release.
@@ -35,7 +35,8 @@ pub struct Loss {
 /// A set of programs.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Writers {
-    pub sessions: BTreeSet<u32>,
+    #[serde(rename = "sessions")]
+    pub sids: BTreeSet<u32>,
     #[serde(default)]
     cgroups: BTreeSet<u64>,
     includes_all: bool,
@@ -46,28 +47,24 @@ impl Writers {
         let mut writers = Writers::default();
         for program in programs {
             let includes_all = program.first_process().is_none();
-            writers.add(Writers {
-                sessions: program.sessions().collect(),
-                cgroups: [program.cgroup].into(),
-                includes_all,
-            });
+            writers.add(Writers { sids: program.sids().collect(), cgroups: [program.cgroup].into(), includes_all });
         }
         writers
     }
 
-    pub fn includes(&self, session: u32) -> bool {
-        self.includes_all || self.sessions.contains(&session)
+    pub fn includes(&self, sid: u32) -> bool {
+        self.includes_all || self.sids.contains(&sid)
     }
 
     fn is_empty(&self) -> bool {
-        self.sessions.is_empty() && !self.includes_all
+        self.sids.is_empty() && !self.includes_all
     }
 
     fn add(&mut self, more: Writers) {
-        if more.includes_all || self.sessions.len() + more.sessions.len() > WRITERS_MAX {
+        if more.includes_all || self.sids.len() + more.sids.len() > WRITERS_MAX {
             self.includes_all = true;
         } else {
-            self.sessions.extend(more.sessions);
+            self.sids.extend(more.sids);
             self.cgroups.extend(more.cgroups);
         }
     }
@@ -79,7 +76,7 @@ impl Loss {
     }
 
     pub fn may_have_hit(&self, program: &Program) -> bool {
-        program.may_have_run(self.at, |session| self.writers.includes(session))
+        program.may_have_run(self.at, |sid| self.writers.includes(sid))
     }
 
     pub fn has_changed(&self, ino: Ino) -> bool {

@@ -39,7 +39,7 @@ pub const IDENTIFY_TIME: Duration = Duration::from_secs(10);
 /// How often a sync looks whether an earlier mount has sent its queue.
 const EARLIER_POLL: Duration = Duration::from_millis(10);
 
-/// A process session, and the thread unless its program is that of the whole session.
+/// A SID, and the thread unless its program is the same for all threads with that SID.
 type CallerKey = (u32, Option<u32>);
 
 pub struct Losses {
@@ -60,7 +60,7 @@ pub struct Losses {
 struct Queued {
     /// How many changes were ever queued.
     changes: usize,
-    /// By the caller's process session, with the number of its last change. `None`: the caller cannot be identified.
+    /// By the caller's SID, with the number of its last change. `None`: the caller cannot be identified.
     writers: HashMap<Option<u32>, (Arc<Program>, usize)>,
 }
 
@@ -116,7 +116,7 @@ impl Losses {
             return;
         }
         let program = self.program_of(thread).await;
-        let includes_program = |writers: &Writers| program.sessions().any(|session| writers.includes(session));
+        let includes_program = |writers: &Writers| program.sids().any(|sid| writers.includes(sid));
         while self.follow_earlier().iter().any(includes_program) {
             tokio::time::sleep(EARLIER_POLL).await;
         }
@@ -175,8 +175,8 @@ impl Losses {
     }
 
     fn known_program(&self, thread: u32) -> Option<(Arc<Program>, Instant)> {
-        let (session, programs) = (proc::session_of(thread), self.programs.lock());
-        let known = [programs.get(&(session, None)), programs.get(&(session, Some(thread)))];
+        let (sid, programs) = (proc::sid_of(thread), self.programs.lock());
+        let known = [programs.get(&(sid, None)), programs.get(&(sid, Some(thread)))];
         known.into_iter().flatten().max_by_key(|(_, read)| *read).cloned()
     }
 
@@ -188,9 +188,9 @@ impl Losses {
         }
         let reading = tokio::task::spawn_blocking(move || Program::of_thread(thread));
         let Ok(Ok(program)) = tokio::time::timeout(IDENTIFY_TIME, reading).await else { return Arc::default() };
-        let key = match program.session_with_leader() {
-            Some(session) => (session, None),
-            None => (proc::session_of(thread), Some(thread)),
+        let key = match program.sid_with_leader() {
+            Some(sid) => (sid, None),
+            None => (proc::sid_of(thread), Some(thread)),
         };
         let (program, now) = (Arc::new(program), Instant::now());
         self.programs.lock().insert(key, (program.clone(), now), now + KEPT_TIME);
@@ -206,9 +206,9 @@ impl Losses {
 
 /// The first process of each program that the loss names. Blocks as [`Process::read`] does.
 fn running_writers(loss: &Loss) -> Vec<Process> {
-    // The session 0 stands for unknown ones.
-    let is_named = |session| session != 0 && loss.writers.sessions.contains(&session);
-    let members = proc::processes().filter(|pid| is_named(proc::session_of(*pid))).filter_map(Process::read);
+    // The SID 0 stands for unknown ones.
+    let is_named = |sid| sid != 0 && loss.writers.sids.contains(&sid);
+    let members = proc::processes().filter(|pid| is_named(proc::sid_of(*pid))).filter_map(Process::read);
     let mut writers = Vec::new();
     for member in members.filter(|member| !member.is_zombie) {
         let program = Program::of_thread(member.pid);
@@ -224,11 +224,11 @@ impl Programs for Losses {
         let program = self.known_program(thread).map(|(program, _)| program).unwrap_or_default();
         let mut queued = self.queued.lock();
         queued.changes += 1;
-        let (session, number) = (program.sessions().next(), queued.changes);
-        if let Some((_, last)) = queued.writers.get_mut(&session) {
+        let (sid, number) = (program.sids().next(), queued.changes);
+        if let Some((_, last)) = queued.writers.get_mut(&sid) {
             *last = number;
         } else {
-            queued.writers.insert(session, (program, number));
+            queued.writers.insert(sid, (program, number));
             self.store_writers(&queued);
         }
     }
