@@ -391,13 +391,8 @@ impl Filesystem for Adapter {
         }
         // At once: the requests that wait for this one may have used up the limit of those in flight.
         if self.mounted.kernel.refresher().is_some_and(|refresher| refresher.tid == request.pid()) {
-            return match self
-                .mounted
-                .kernel
-                .inodes()
-                .with(self.mounted.ino(inode), |inode| inode.size.refreshing)
-                .flatten()
-            {
+            let ino = self.mounted.ino(inode);
+            return match self.mounted.kernel.inodes().with(ino, |inode| inode.size.refreshing).flatten() {
                 Some(attributes) => reply.attr(&Duration::ZERO, &translate::file_attr(&attributes)),
                 None => reply.error(Errno::EAGAIN),
             };

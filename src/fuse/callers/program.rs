@@ -57,7 +57,8 @@ impl Program {
         self.heads.iter().any(Process::is_kernel_worker)
     }
 
-    /// Whether a process of the program with a chosen SID may have existed at that time. A worker of the kernel is no program.
+    /// Whether a process of the program with a chosen SID may have existed at that time. A worker of the kernel is no
+    /// program.
     pub fn may_have_run(&self, at: Ticks, is_chosen: impl Fn(u32) -> bool) -> bool {
         let has_run = |head: &Process| head.started <= at && is_chosen(head.sid) && !head.is_kernel_worker();
         self.heads.is_empty() || self.heads.iter().any(has_run)

@@ -239,12 +239,8 @@ impl Call {
                 None => {}
             }
             if awaits_readers {
-                mounted
-                    .kernel
-                    .inodes()
-                    .with(ino, |inode| inode.pages.readers.take_others(caller.tid))
-                    .unwrap_or_default()
-                    .wait();
+                let readers = mounted.kernel.inodes().with(ino, |inode| inode.pages.readers.take_others(caller.tid));
+                readers.unwrap_or_default().wait();
             }
             // The file may have been truncated meanwhile.
             let size = mounted.kernel.inodes().with(ino, |inode| {

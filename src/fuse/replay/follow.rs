@@ -148,10 +148,8 @@ impl Follower {
             let Ok(steps) = self.planner().plan(event, is_late, is_last_try).await else { return false };
             if !matches!(self.execute(steps).await, Err(Missed::ForNow)) {
                 // New kernels raise `IN_DELETE_SELF` only when they have dropped all former names of the inode.
-                self.mounted
-                    .kernel
-                    .notifier()
-                    .prune(event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino)).as_slice());
+                let deleted = event.deleted.filter(|ino| self.mounted.files.handles().is_known(*ino));
+                self.mounted.kernel.notifier().prune(deleted.as_slice());
                 return true;
             }
         }
@@ -179,8 +177,8 @@ impl Follower {
     /// Tell all watchers at or below a path to look again. `false`: the cluster has not answered.
     async fn rescan(&mut self, below: &[u8]) -> bool {
         let root = self.mounted.root.ino();
-        for ino in [root].into_iter().chain(self.mounted.files.handles().known().into_iter().filter(|ino| *ino != root))
-        {
+        let others = self.mounted.files.handles().known().into_iter().filter(|ino| *ino != root);
+        for ino in [root].into_iter().chain(others) {
             let Ok(step) = self.planner().rescan(ino, below).await else { return false };
             // If the inode has moved meanwhile, that has its own event.
             if self.execute(Vec::from_iter(step)).await.is_err() && self.process.is_none() {

@@ -149,9 +149,8 @@ impl Planner<'_> {
         };
         // While a program is open for writing, nobody can execute it. So a placeholder is opened.
         let program = place.present.filter(|it| event.kind == EventKind::Close && is_executable(it));
-        if program.is_some_and(|it| {
-            it.ino != event.ino && self.mounted.files.handles().is_open(it.ino) || self.is_mounted_on(&place)
-        }) {
+        let is_other_and_open = |ino| ino != event.ino && self.mounted.files.handles().is_open(ino);
+        if program.is_some_and(|program| is_other_and_open(program.ino) || self.is_mounted_on(&place)) {
             return Ok(Vec::new());
         }
         let shown = place
