@@ -18,6 +18,7 @@
 //! | `KEELFS_KERNEL_MINUTES` | continue with further seeds for so long (0) |
 //! | `KEELFS_KERNEL_SIZE` | the sequences for each kind of mount; the length of the races is in proportion (48) |
 //! | `KEELFS_PROGRAM` | the program to test |
+//! | `KEELFS_MOUNT_OPTIONS` | further options of the mounts, such as `write-behind` |
 
 mod change;
 mod findings;

@@ -40,7 +40,9 @@ pub fn pages() -> impl Iterator<Item = String> {
 
 /// [`pages`], and the pages at the top of the repository.
 fn all_pages() -> impl Iterator<Item = String> {
-    pages().chain(["README.md", "SEMANTICS.md", "CONTRIBUTING.md"].map(str::to_owned))
+    let of_tests = ["chaos", "integration/kernel", "machines", "posix", "sim"];
+    let of_tests = of_tests.map(|folder| format!("tests/{folder}/README.md"));
+    pages().chain(["README.md", "SEMANTICS.md", "CONTRIBUTING.md"].map(str::to_owned)).chain(of_tests)
 }
 
 /// The code blocks in this language, in order.
