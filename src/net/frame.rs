@@ -8,9 +8,9 @@
 //! ```
 
 use super::message::Message;
-use super::wire::UNACKNOWLEDGED_MAX;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use keelfs_base::limits::{FRAME_BODY_BYTES_MAX, FRAME_HEADER_BYTES_MAX};
+use keelfs_base::timing::UNACKNOWLEDGED_MAX;
 use std::io::{Error, ErrorKind, Result};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -3,6 +3,7 @@
 use super::message::Purpose;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use keelfs_base::timing::{CONTROL_UNACKNOWLEDGED_MAX, UNACKNOWLEDGED_MAX};
 use rustix::net::sockopt;
 use std::cell::RefCell;
 use std::io::{ErrorKind, Result};
@@ -12,14 +13,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
-/// How long sent data may stay unacknowledged, or the receive window closed, before the connection is closed
-/// (`TCP_USER_TIMEOUT`). A network or a disk that stalls for ten seconds breaks no connection.
-pub(super) const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(20);
-/// The same for connections that this process opens for votes and heartbeats. These messages are small, so a live peer
-/// accepts them at once. A leader that can send but not receive must stop sending soon, so that another can be elected.
-/// A new connection costs little.
-const CONTROL_UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(8);
-/// An idle connection is probed after this time, and then at this interval, until the time above is over.
+/// An idle connection is probed after this time, and then at this interval, until [`UNACKNOWLEDGED_MAX`] is over.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 /// Connections that wait to be accepted. The kernel reduces this to its own limit.

@@ -55,6 +55,7 @@ use client::cache::Cache;
 use client::contents::Needs;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use keelfs_base::timing::{RECALL_TIME_MIN, SESSION_CONFIRMED_TIME};
 use keelfs_fs::{
     Answer, Command, Credentials, DirectoryEntry, Ino, LogIndex, MountProfile, Query, Refusal, Reply, Request,
     SessionId,
@@ -67,9 +68,6 @@ use std::time::{Duration, Instant};
 
 /// How long closing a volume may take to end its session.
 const CLOSE_TIME: Duration = Duration::from_secs(5);
-
-/// A session that has executed a command so recently counts as alive.
-const CONFIRMED_TIME: Duration = Duration::from_millis(500);
 
 /// The file system, for one front end. Clones share the session.
 #[derive(Clone)]
@@ -155,7 +153,7 @@ impl Volume {
     /// Fails unless this session was alive a moment ago. That takes an entry if no other one has shown it.
     pub async fn confirm_session(&self, session: SessionId, deadline: Instant) -> Result<(), Failure> {
         let live = self.shared.current.session(deadline).await?;
-        if live.id == session && since_boot() < *live.confirmed.lock() + CONFIRMED_TIME {
+        if live.id == session && since_boot() < *live.confirmed.lock() + SESSION_CONFIRMED_TIME {
             return Ok(());
         }
         let sign = Command::KeepAlive { closed: Vec::new() };
@@ -276,7 +274,7 @@ impl Volume {
     /// Get an answer into memory, unless that would recall a delegation. The result may lack queued changes.
     #[inline(never)]
     pub fn prefetch(&self, query: Query, deadline: Instant) -> BoxFuture<'_, Option<Answer>> {
-        let wait_ms = server::delegations::RECALL_TIME_MIN.as_millis() as u32 - 1;
+        let wait_ms = RECALL_TIME_MIN.as_millis() as u32 - 1;
         Box::pin(async move { self.query_to_keep(&query, wait_ms, deadline).await?.ok() })
     }
 

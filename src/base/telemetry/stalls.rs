@@ -3,6 +3,7 @@
 //! A task measures how late it wakes up. A busy machine makes it late too. So only two things are reported as defects,
 //! for which the tests search the logs: processor time that the thread has used meanwhile, and a call to the disk.
 
+use crate::timing::LEASE_TIME;
 use rustix::time::{ClockId, clock_gettime};
 use std::backtrace::Backtrace;
 use std::cell::Cell;
@@ -12,8 +13,7 @@ use std::time::{Duration, Instant};
 /// How the report of a defect begins.
 pub const REPORT: &str = "the thread of all tasks";
 const INTERVAL: Duration = Duration::from_millis(100);
-/// Half of a lease.
-const COMPUTED_MAX: Duration = Duration::from_millis(225);
+const COMPUTED_MAX: Duration = LEASE_TIME.checked_div(2).unwrap();
 
 static LONGEST_MICROS: AtomicU64 = AtomicU64::new(0);
 

@@ -4,11 +4,9 @@
 //! long ago, or before the last *barrier*: the moment at which a lock was taken from a holder whose changes may still be
 //! on their way. The response has a newer time. A client whose caller still waits sends the command again.
 
+use keelfs_base::timing::COMMAND_AGE_NS_MAX;
 use keelfs_fs::{ClusterTime, Command};
 use parking_lot::Mutex;
-
-/// An idle client hears the time every five seconds.
-const AGE_NS_MAX: u64 = 10_000_000_000;
 
 /// The term, and the time of its last barrier.
 #[derive(Default)]
@@ -28,7 +26,7 @@ impl Barrier {
         let mut last = self.0.lock();
         last.take_if(|(of, _)| *of < term);
         let (_, barrier) = last.get_or_insert((term, applied));
-        heard >= *barrier && heard.0.saturating_add(AGE_NS_MAX) >= applied.0
+        heard >= *barrier && heard.0.saturating_add(COMMAND_AGE_NS_MAX) >= applied.0
     }
 }
 

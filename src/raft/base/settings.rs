@@ -3,6 +3,7 @@
 use anyhow::Context;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::{SCRUB_BYTES_PER_SECOND, SNAPSHOT_AFTER_BYTES};
+use keelfs_base::timing::{ELECTION_TIMEOUT_MAX, ELECTION_TIMEOUT_MIN, HEARTBEAT_INTERVAL};
 use openraft::{Config, SnapshotPolicy};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use std::time::Duration;
 /// The most messages that wait for openraft's core.
 const CORE_QUEUE_MAX: u64 = 8192;
 
-/// Raft's timing. Defaults: heartbeat 200 ms, election 500 to 900 ms.
+/// Raft's timing. Only tests change the defaults.
 ///
 /// A follower starts an election after a lease of `election_max` without a heartbeat, plus a random time between
 /// `election_min` and `election_max` (openraft, `Leased::is_expired`). With the defaults this is 1.4 to 1.8 s after the
@@ -26,11 +27,7 @@ pub struct Timing {
 
 impl Default for Timing {
     fn default() -> Timing {
-        Timing {
-            heartbeat: Duration::from_millis(200),
-            election_min: Duration::from_millis(500),
-            election_max: Duration::from_millis(900),
-        }
+        Timing { heartbeat: HEARTBEAT_INTERVAL, election_min: ELECTION_TIMEOUT_MIN, election_max: ELECTION_TIMEOUT_MAX }
     }
 }
 

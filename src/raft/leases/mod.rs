@@ -37,6 +37,7 @@ use super::peers::messages::{LeaseAnswer, LeaseRequest};
 use clients::{Clients, Touched};
 use holders::Holders;
 use keelfs_base::bugs::{self, Bug};
+use keelfs_base::timing::{LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_fs::{LogIndex, Object, Sequence, SessionId, State as Tree};
 use keelfs_log::EntryId;
 use keelfs_net::NodeId;
@@ -56,10 +57,6 @@ const FORMAT: u32 = 4;
 const CARRIED_REPORTS_FORMAT: u32 = 6;
 /// How long a report waits for such a response. A slow disk of a holder delays changes by no more.
 const CARRY_TIME: Duration = Duration::from_millis(1);
-/// How long a lease lasts. A holder that dies delays changes by as much.
-const LEASE: Duration = Duration::from_millis(450);
-/// When a holder asks for a longer lease.
-const RENEW_AFTER: Duration = Duration::from_millis(150);
 /// A node without readers for this time hands its lease back.
 const IDLE_TIME: Duration = Duration::from_secs(10);
 
@@ -386,7 +383,7 @@ impl Leases {
         if dropped.is_none() {
             return none;
         }
-        let (renewal, mut changed) = (arrived + RENEW_AFTER, self.changed.subscribe());
+        let (renewal, mut changed) = (arrived + LEASE_RENEW_AFTER, self.changed.subscribe());
         loop {
             changed.mark_unchanged();
             let now = Instant::now();
@@ -395,7 +392,7 @@ impl Leases {
                 let mut state = self.state.lock();
                 match end.filter(|_| !state.is_stopping) {
                     Some(end) if now >= renewal || !state.clients.is_up_to_date(client, now) => {
-                        let until = end.min(now + LEASE);
+                        let until = end.min(now + LEASE_TIME);
                         let received = state.received();
                         let invalidation = state.clients.extend(client, received, until, now);
                         return (invalidation, until.saturating_duration_since(arrived));
@@ -460,7 +457,7 @@ impl State {
         let Some(leading) = leading else { return LeaseAnswer::default() };
         // What a node has heard of another leader says nothing about this one's entries.
         let heard = if leading.id.term == request.term { request.heard } else { 0 };
-        let longest = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE) };
+        let longest = if self.is_stopping { arrived } else { leading.until.min(arrived + LEASE_TIME) };
         let first = self.received();
         let until = self.holders.renew(holder, heard, first, longest, arrived);
         if self.is_stopping {

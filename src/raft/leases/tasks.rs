@@ -1,10 +1,11 @@
 //! The messages of leases: a node with readers asks the leader for a lease and reports what it has heard; a leader
 //! tells such nodes at once that entries are committed, because their readers wait for that.
 
-use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, LEASE, Lease, Leases, RENEW_AFTER, State};
+use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Lease, Leases, State};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::peers::Peers;
 use crate::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
+use keelfs_base::timing::{CLOCK_RATE_MARGIN, LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_net::{NodeId, Purpose};
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -12,8 +13,6 @@ use tokio::time::{sleep, timeout};
 
 /// The pause after a leader has given no lease.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// The part of a lease that its holder does not use, because two clocks may run at different rates.
-const MARGIN: f64 = 0.1;
 
 impl Leases {
     /// While this node has readers, hold a lease of the leader. `run` identifies this run of the process.
@@ -26,7 +25,7 @@ impl Leases {
                 Ok((leader, request)) => {
                     let sent = Instant::now();
                     let answer = match peers.address_of(leader.node_id) {
-                        Some(address) => peers.ask((leader.node_id, address), KIND, &request, LEASE).await.ok(),
+                        Some(address) => peers.ask((leader.node_id, address), KIND, &request, LEASE_TIME).await.ok(),
                         None => None,
                     };
                     let answer = answer.map(|(answer, _)| answer);
@@ -64,7 +63,7 @@ impl Leases {
     /// What this node has to report to its leader now. `Err`: nothing for so long, unless something changes.
     fn to_report(&self, own: NodeId) -> Result<(LeaderId, LeaseRequest), Duration> {
         let leader = self.trust.leader().filter(|leader| leader.node_id != own && self.is_enabled());
-        let leader = leader.ok_or(RENEW_AFTER)?;
+        let leader = leader.ok_or(LEASE_RENEW_AFTER)?;
         let (mut state, now) = (self.state.lock(), Instant::now());
         let is_read = state.last_read.is_some_and(|last| now < last + IDLE_TIME) && !state.is_stopping;
         if !is_read && !state.clients.any(now) {
@@ -78,7 +77,8 @@ impl Leases {
             Some(received) if received.term == leader.term => state.heard(now),
             _ => 0,
         };
-        let renewal = state.lease.filter(|lease| lease.term == leader.term).map(|lease| lease.since + RENEW_AFTER);
+        let renewal =
+            state.lease.filter(|lease| lease.term == leader.term).map(|lease| lease.since + LEASE_RENEW_AFTER);
         let due = if heard > state.confirmed { renewal.min(state.report_by) } else { renewal };
         match due.filter(|due| now < *due) {
             Some(due) => Err(due - now),
@@ -103,7 +103,7 @@ impl Leases {
     /// The leader has answered a request that was sent at this time, or has not. Returns whether it gives a lease.
     fn take(&self, request: &LeaseRequest, answer: Option<LeaseAnswer>, sent: Instant) -> bool {
         let Some(answer) = answer else { return false };
-        let until = sent + Duration::from_micros(answer.micros).mul_f64(1.0 - MARGIN);
+        let until = sent + Duration::from_micros(answer.micros).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let (mut state, now) = (self.state.lock(), Instant::now());
         state.confirmed = request.heard;
         let is_given = answer.micros > 0 && answer.term == request.term && until > now;
@@ -145,5 +145,5 @@ fn announce(peers: &Peers, node: NodeId, id: LogId) {
     let request = AppendRequest { vote, prev_log_id: Some(id), leader_commit: Some(id), entries: Vec::new() };
     let (Ok(message), Some(address)) = (messages::append_message(&request), peers.address_of(node)) else { return };
     let link = peers.link(node, address, Purpose::Control);
-    tokio::spawn(async move { link.call(message, Instant::now() + LEASE).await });
+    tokio::spawn(async move { link.call(message, Instant::now() + LEASE_TIME).await });
 }

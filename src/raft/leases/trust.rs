@@ -19,12 +19,10 @@
 use super::awake::Awake;
 use crate::base::types::{LeaderId, Reports, Types};
 use keelfs_base::bugs::{self, Bug};
+use keelfs_base::timing::CLOCK_RATE_MARGIN;
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
-
-/// The part of a voter lease that is not used, because two clocks may run at different rates.
-const MARGIN: f64 = 0.1;
 
 pub struct Trust {
     voter_lease: Duration,
@@ -65,7 +63,7 @@ impl Trust {
     /// have shown. The caller may rely on the result until its end: this node remembers it.
     pub fn leading(&self) -> Option<Leading> {
         let (id, sent) = self.reports.read(last_round)?;
-        let until = sent + self.voter_lease.mul_f64(1.0 - MARGIN);
+        let until = sent + self.voter_lease.mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut promised = self.promised.lock();
         if until <= Instant::now() || !self.awake.since(sent) || promised.ending == Some(id) {
             return None;

@@ -19,6 +19,7 @@ use crate::base::pauses::until_next;
 use crate::base::payload;
 use crate::base::published::Published;
 use crate::base::types::Reports;
+use keelfs_base::timing::DOWNTIME_MIN;
 use keelfs_fs::ClusterTime;
 use keelfs_log::Log;
 use parking_lot::Mutex;
@@ -29,8 +30,6 @@ use std::time::{Duration, Instant};
 
 /// How often the last stamp is recorded.
 const NOTE_EVERY: Duration = Duration::from_secs(1);
-/// A leader that has seen a stamp so recently asks nobody: a fail-over is no downtime.
-pub const RECENT: Duration = Duration::from_secs(10);
 /// After a reboot the wall clock comes from a clock that counts whole seconds.
 const WALL_CLOCK_GRAIN: Duration = Duration::from_secs(1);
 /// If the wall clock moves by so much against the steady clock, somebody has set it.
@@ -133,7 +132,7 @@ impl Downtime {
 
     /// Whether this process has seen the last stamp recently.
     pub fn has_just_seen(&self, term: u64) -> bool {
-        let is_recent = |seen: &Seen| matches!(seen.at, At::Here(at) if at.elapsed() < RECENT);
+        let is_recent = |seen: &Seen| matches!(seen.at, At::Here(at) if at.elapsed() < DOWNTIME_MIN);
         self.seen.lock().is_some_and(|seen| seen.term == term && is_recent(&seen))
     }
 }

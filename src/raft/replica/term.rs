@@ -3,11 +3,11 @@
 use super::Replica;
 use crate::base::errors::TryError;
 use crate::base::types::LeaderId;
-use crate::members::downtime::RECENT;
 use crate::parts::Parts;
 use crate::peers::messages::TIME_PASSED;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keelfs_base::timing::DOWNTIME_MIN;
 use keelfs_fs::ClusterTime;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
@@ -36,7 +36,7 @@ impl Replica {
         let applied = self.parts.published.root().cluster_time();
         let time = confirmed.map_or(applied, |time| time.max(applied));
         let passed = Duration::from_nanos(time.0 - applied.0);
-        if passed >= RECENT {
+        if passed >= DOWNTIME_MIN {
             tracing::info!("no cluster has run for {} s, as a majority of the clocks confirms", passed.as_secs());
         }
         self.clock.begin(leader.term, time, Instant::now());

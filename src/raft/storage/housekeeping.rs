@@ -25,6 +25,7 @@ use crate::members::disks::{Decision, SILENT_AFTER};
 use crate::members::progress;
 use crate::members::voters::Voters;
 use crate::parts::Parts;
+use keelfs_base::timing::FULL_RAFT_SNAPSHOT_INTERVAL;
 use keelfs_fs::{Answer, LogIndex, Query, State};
 use keelfs_log::Compaction;
 use std::cell::Cell;
@@ -50,9 +51,8 @@ const RESERVE_INTERVAL: Duration = Duration::from_millis(50);
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(120);
 /// The pause between two rounds of compaction. Each moves at most 32 MiB.
 const COMPACT_INTERVAL: Duration = Duration::from_secs(2);
-/// The intervals while space is short.
+/// How often space is reclaimed while it is short.
 const SHORT_RECLAIM_INTERVAL: Duration = Duration::from_secs(1);
-const SHORT_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(30);
 const SHORT_SNAPSHOT_AFTER_BYTES: u64 = 4 << 20;
 /// How often freed memory is returned to the system.
 const TRIM_INTERVAL: Duration = Duration::from_secs(60);
@@ -247,7 +247,7 @@ impl Housekeeping {
         }
         let (free, needed) = self.parts.log.space_for_snapshot();
         let enough = SHORT_SNAPSHOT_AFTER_BYTES.max(4 * needed).min(self.tuning.snapshot_after_bytes);
-        let overdue = done.full && since > 0 && done.snapshot_at.elapsed() >= SHORT_SNAPSHOT_INTERVAL;
+        let overdue = done.full && since > 0 && done.snapshot_at.elapsed() >= FULL_RAFT_SNAPSHOT_INTERVAL;
         (since >= enough || overdue) && free >= needed
     }
 

@@ -8,7 +8,8 @@ use super::policy::{Policy, Reason};
 use super::queue::{Load, Queue};
 use super::walk::Walk;
 use crate::client::changes::Touch;
-use keelfs_base::limits::{DELEGATION_LIFETIMES_NS, QUEUED_ITEMS_MAX};
+use keelfs_base::limits::QUEUED_ITEMS_MAX;
+use keelfs_base::timing::{DELEGATION_HOLD_TIME, SHADOW_VALID_TIME};
 use keelfs_fs::{
     Attributes, CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Queued, QueuedStep, Receipt, SessionId,
     Shadow, Timestamp,
@@ -16,13 +17,6 @@ use keelfs_fs::{
 use keelfs_raft::since_boot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
-
-/// A shadow is used for so long after its last confirmed entry was first sent. Its session lives much longer.
-const VALID_TIME: Duration = Duration::from_secs(2);
-/// Everything is returned after this time, so that a holder that dies blocks only what it has just used.
-const HOLD_TIME: Duration = Duration::from_secs(10);
-
-const _: () = assert!(VALID_TIME.as_nanos() as u64 * 4 < *DELEGATION_LIFETIMES_NS.start());
 
 #[derive(Default)]
 pub struct Holder {
@@ -80,7 +74,7 @@ impl Delegation {
 
     /// Whether it must be returned, however busy the client is.
     fn is_due(&self, now: Instant) -> bool {
-        !self.is_usable() || self.shadow.is_full() || now > self.begun + HOLD_TIME
+        !self.is_usable() || self.shadow.is_full() || now > self.begun + DELEGATION_HOLD_TIME
     }
 
     pub fn end(&mut self) {
@@ -184,7 +178,7 @@ impl Holder {
         let recalled = receipt.recalled;
         match (receipt.delegation, &mut self.delegation) {
             (Some(id), held) => {
-                let valid_until = sent.since_boot + VALID_TIME;
+                let valid_until = sent.since_boot + SHADOW_VALID_TIME;
                 let time_max = receipt.clock.after(CLOCK_AHEAD_NS_MAX / 4 * 3);
                 let clock =
                     LeaderClock::measured(sent.at, receipt.clock, receipt.answered.unwrap_or(receipt.clock), now);

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;
 use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_base::timing::{FLUSH_TRY_TIME, TRY_TIME};
 use keelfs_fs::{Cause, Queued, QueuedStep, Receipt, Refusal};
 use keelfs_raft::since_boot;
 use std::collections::VecDeque;
@@ -27,9 +28,6 @@ use tokio::time::{sleep, timeout};
 const GATHER_TIME: Duration = Duration::from_millis(20);
 /// How often an idle task checks whether its volume still exists.
 const IDLE_TIME: Duration = Duration::from_secs(5);
-/// After this time, and that for sending its data, a request goes to another node. It doubles up to the longest.
-const TRY_TIME: Duration = Duration::from_secs(2);
-const TRY_TIME_MAX: Duration = Duration::from_secs(8);
 /// The slowest link that is waited for. A try ends earlier if its node falls silent, or loses the leader.
 const BYTES_PER_SECOND_MIN: usize = 16 << 10;
 /// The most requests in flight.
@@ -83,7 +81,7 @@ impl Behind {
 
     /// The live session, if all nodes know delegations. That is asked first, because an entry cannot be taken back.
     async fn session_for_grant(&self) -> Option<Arc<Session>> {
-        let session = self.shared.current.session(Instant::now() + TRY_TIME).await.ok()?;
+        let session = self.shared.current.session(Instant::now() + FLUSH_TRY_TIME).await.ok()?;
         if self.shared.client.holder.load(SeqCst) == 0
             && let Err(failure) = self.ask_node(&session).await
         {
@@ -98,7 +96,7 @@ impl Behind {
     }
 
     async fn ask_node(&self, session: &Session) -> Result<Receipt, Failure> {
-        self.shared.client.flush(&request(session, Vec::new()), &Bytes::new(), Instant::now() + TRY_TIME).await
+        self.shared.client.flush(&request(session, Vec::new()), &Bytes::new(), Instant::now() + FLUSH_TRY_TIME).await
     }
 
     async fn send_next(&self, session: &Session) {
@@ -118,13 +116,13 @@ impl Behind {
     async fn stream(&self, session: &Session, first: Flight) -> VecDeque<Flight> {
         // A receipt describes the state after all entries that have arrived. So a grant or a return travels alone.
         let has_only_changes = first.flush.entries.iter().all(|entry| matches!(entry.step, QueuedStep::Changes(_)));
-        let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, TRY_TIME)]);
+        let mut tries = FuturesOrdered::from_iter([self.try_to_deliver(&first, FLUSH_TRY_TIME)]);
         let mut flights = VecDeque::from([first]);
         while !flights.is_empty() {
             while has_only_changes && flights.len() < FLIGHTS_MAX {
                 let Some(next) = self.holder.lock().further_request(Instant::now()) else { break };
                 let flight = Flight::new(session, next);
-                tries.push_back(self.try_to_deliver(&flight, TRY_TIME));
+                tries.push_back(self.try_to_deliver(&flight, FLUSH_TRY_TIME));
                 flights.push_back(flight);
             }
             let tried = tokio::select! {
@@ -185,10 +183,10 @@ impl Behind {
         if let Some(delegation) = &mut self.holder.lock().delegation {
             delegation.may_stream = false;
         }
-        let mut time = TRY_TIME;
+        let mut time = FLUSH_TRY_TIME;
         loop {
             sleep(GATHER_TIME).await;
-            time = TRY_TIME_MAX.min(time * 2);
+            time = TRY_TIME.min(time * 2);
             if let Some(delivered) = self.try_to_deliver(flight, time).await {
                 return delivered;
             }

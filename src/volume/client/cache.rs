@@ -14,6 +14,7 @@ use crate::protocol::{FileRange, Head, LeasedAnswer, Renewal};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
+use keelfs_base::timing::CLOCK_RATE_MARGIN;
 use keelfs_fs::syntax;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, Request, Sequence, SessionId};
 use keelfs_raft::{Awake, Invalidation};
@@ -37,8 +38,6 @@ const ANSWER_BYTES: usize = 400;
 const HOT_PART: f64 = 0.5;
 /// The kernel rounds times up.
 const KERNEL_MARGIN: Duration = Duration::from_millis(20);
-/// The part of a lease that is not used, because two clocks may run at different rates.
-const MARGIN: f64 = 0.1;
 
 /// Called before the client confirms that it has dropped what was touched; `None`: everything.
 pub type OnDrop = Box<dyn Fn(Option<&[Object]>) + Send + Sync>;
@@ -223,7 +222,7 @@ impl Cache {
     /// Drop what was touched, then keep answers for longer. `sent`: when the request was sent that this answers.
     /// `is_new`: the lease begins with it. `false`: this lease cannot continue.
     pub(crate) fn take(&self, node: SocketAddr, renewal: &Renewal, sent: Instant, is_new: bool) -> bool {
-        let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - MARGIN);
+        let until = sent + Duration::from_micros(renewal.lease_us).mul_f64(1.0 - CLOCK_RATE_MARGIN);
         let mut lease = self.lease.write();
         lease.is_abandoned &= !is_new;
         if lease.is_abandoned {

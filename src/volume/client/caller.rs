@@ -1,10 +1,8 @@
 //! The program for which a mount sends a command. Once it is killed, another one may get its lock, so the command must
 //! not be sent any more.
 
-use std::time::{Duration, Instant};
-
-/// A caller counts as alive for so long, because asking takes time. A lock passes on at least three times later.
-const ALIVE_FOR: Duration = Duration::from_millis(100);
+use keelfs_base::timing::CALLER_ALIVE_TIME;
+use std::time::Instant;
 
 tokio::task_local! {
     static CALLER: Caller;
@@ -34,7 +32,8 @@ pub fn is_gone() -> bool {
     if let Ok(is_gone) = IS_GONE.try_with(|is_gone| is_gone()) {
         return is_gone;
     }
-    CALLER.try_with(|caller| caller.arrived.elapsed() > ALIVE_FOR && (caller.is_killed)(caller.thread)) == Ok(true)
+    CALLER.try_with(|caller| caller.arrived.elapsed() > CALLER_ALIVE_TIME && (caller.is_killed)(caller.thread))
+        == Ok(true)
 }
 
 /// `None`: no thread waits for the command.

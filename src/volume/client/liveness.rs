@@ -12,6 +12,7 @@ use crate::protocol::GetRoster;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use keelfs_base::timing::{PROBE_TIME, ROSTER_INTERVAL, ROSTER_LATE_TIME};
 use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;
@@ -20,21 +21,16 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
-/// How often a client asks for the members, and how long that may take.
-const MEMBERS_EVERY: Duration = Duration::from_secs(1);
+/// How long a node may take to name the members.
 const MEMBERS_TIME: Duration = Duration::from_secs(5);
-/// The nodes are probed when that answer takes longer than this.
-const LATE_TIME: Duration = Duration::from_millis(150);
-/// How long a node may take to answer a probe. With the times above, this is about as long as an election.
-const PROBE_TIME: Duration = Duration::from_millis(600);
-/// The same for the second probe, before a large request is given up. Such a request may itself fill the link.
+/// How long the second probe may take, before a large request is given up. Such a request may itself fill the link.
 const SECOND_PROBE_TIME: Duration = Duration::from_secs(2);
 
 /// Follow the members, and keep the client at a node that answers, as long as the client exists. `node_changed`: the
 /// client has gone to a node of which it knows nothing.
 async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
     loop {
-        let _ = timeout(MEMBERS_EVERY, node_changed.notified()).await;
+        let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
         let client = Client { inner, holder: Arc::default() };
         tokio::select! {
@@ -70,7 +66,7 @@ impl Client {
 
     async fn leave_silent_nodes(&self) -> Infallible {
         loop {
-            sleep(LATE_TIME).await;
+            sleep(ROSTER_LATE_TIME).await;
             let Some(node) = self.address() else { continue };
             if let Some(substitute) = self.substitute_for(node).await {
                 self.inner.nodes.lock().replace(node, substitute);

@@ -24,9 +24,9 @@ use super::links::{Lane, Links, To};
 use super::protocol::*;
 use super::results::Failure;
 use super::server::Server;
-use super::server::delegations::RECALL_TIME_MIN;
 use super::status::NodeStatus;
 use bytes::Bytes;
+use keelfs_base::timing::{LEASED_REQUEST_TIME, RECALL_TIME_MIN, TRY_TIME};
 use keelfs_fs::{self as fs, Answer, Command, LogIndex, Query, Refusal};
 use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
 use keelfs_raft::{MemberChange, MemberChanged, Roster, TryError};
@@ -39,8 +39,6 @@ use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 use tokio::time::sleep_until;
 
-/// How long one node may work on a request before the client tries the next one. It is longer than an election.
-const TRY_TIME: Duration = Duration::from_secs(8);
 /// How often a late command is repeated before its body is sent again.
 const TRIES_WITHOUT_BODY: u32 = 16;
 /// A node that keeps failing a request for so long is left.
@@ -50,8 +48,6 @@ const GRACE: Duration = Duration::from_millis(500);
 /// The pause before the second retry. It doubles up to the longest. The first retry comes at once.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// How long a node may take to answer a client that keeps answers: longer than a lease.
-const RENEWAL_TIME: Duration = Duration::from_millis(600);
 /// How long the test of the preferred node may take.
 const TEST_TIME: Duration = Duration::from_secs(1);
 
@@ -370,13 +366,13 @@ impl Client {
         dropped: Option<u64>,
     ) -> Result<Renewal, TryError> {
         let to = To { address: node, node: None, lane: Lane::Renewal };
-        let (request, deadline) = (RenewLease { client, dropped }, Instant::now() + RENEWAL_TIME);
+        let (request, deadline) = (RenewLease { client, dropped }, Instant::now() + LEASED_REQUEST_TIME);
         self.inner.links.ask(to, request, Bytes::new(), deadline).await.map(|(renewal, _)| renewal)
     }
 
     /// Read ahead at one node, once, without delaying small requests.
     pub(super) async fn read_ahead(&self, node: SocketAddr, range: FileRange) -> Option<(LeasedHead, Bytes)> {
-        let (to, deadline) = (To { address: node, node: None, lane: Lane::Bulk }, Instant::now() + RENEWAL_TIME);
+        let (to, deadline) = (To { address: node, node: None, lane: Lane::Bulk }, Instant::now() + LEASED_REQUEST_TIME);
         let request = LeasedRead { range, wait_ms: wait_ms(deadline) };
         let (response, bytes) =
             self.inner.links.send(to, self.as_holder(request), Bytes::new(), deadline).await.ok()?;
@@ -390,7 +386,7 @@ impl Client {
         request: impl FnOnce(u32) -> C,
         deadline: Instant,
     ) -> Option<(C::Response, Bytes)> {
-        let deadline = deadline.min(Instant::now() + RENEWAL_TIME);
+        let deadline = deadline.min(Instant::now() + LEASED_REQUEST_TIME);
         self.try_at(&Route::At(node), request(wait_ms(deadline)), &Bytes::new(), deadline).await.ok()
     }
 

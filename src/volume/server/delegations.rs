@@ -7,6 +7,7 @@ use crate::results::Tried;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
+use keelfs_base::timing::{HOLDER_SILENT_NS, RECALL_TIME_MIN};
 use keelfs_fs::{
     Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request,
     Sequence, SessionId,
@@ -19,14 +20,9 @@ use std::time::{Duration, Instant};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout_at};
 
-/// A request with less time recalls nothing. A listing that is only read ahead has less.
-pub(crate) const RECALL_TIME_MIN: Duration = Duration::from_millis(100);
 /// With less free space, all changes are synchronous, so that the call which finds the disks full gets the error.
 const FREE_BYTES_MIN: u64 = 2 * (DELEGATIONS_MAX * QUEUE_BYTES_MAX) as u64;
-/// A node that stops does not wait for a holder that has been silent for so long, in nanoseconds. A holder on a slow link
-/// sends at least a sign of life every five seconds.
-const SILENT_NS: u64 = 7_000_000_000;
-/// How often it checks whether the holders have returned.
+/// How often a node that stops checks whether the holders have returned.
 const DRAIN_POLL: Duration = Duration::from_millis(20);
 
 pub(crate) struct Delegations {
@@ -95,7 +91,7 @@ impl Delegations {
         let cause = if self.replica.state().format() >= COURTESY_FORMAT { Cause::Shutdown } else { Cause::Upgrade };
         let mut recalled = Vec::new();
         while Instant::now() < deadline {
-            let mut delegations = self.replica.state().delegations_heard_within(SILENT_NS);
+            let mut delegations = self.replica.state().delegations_heard_within(HOLDER_SILENT_NS);
             if delegations.is_empty() {
                 return;
             }

@@ -21,6 +21,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use keelfs_base::telemetry::timings::Timings;
+use keelfs_base::timing::{LEADERLESS_TIME, RECALL_TRY_TIME};
 use keelfs_fs::{
     self as fs, Blocked, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State,
 };
@@ -34,17 +35,12 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::time::{sleep, timeout_at};
 
-/// A node that has not heard of a leader for so long reports this to its clients, which then try another node. It is
-/// longer than an election.
-const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 /// A request waits at least so long for a leader. Otherwise clients would ask all nodes in turn without a pause.
 const LEADER_TIME_MIN: Duration = Duration::from_millis(500);
 /// How often a node checks whether it still hears of a leader.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long a client waits for a node that lags behind because its disk is full.
 const LAGGING_TIME: Duration = Duration::from_millis(200);
-/// How long one try of a command waits for a delegation. Each try renews its session.
-const BLOCKED_TIME: Duration = Duration::from_millis(400);
 /// A client whose node falls silent goes to the node that is first to send its roster. That must not be a witness, which
 /// might send the client back to the silent node.
 const WITNESS_ROSTER_DELAY: Duration = Duration::from_millis(100);
@@ -424,7 +420,7 @@ impl Server {
             match self.inner.leader.propose(request, body.clone(), heard, deadline, self.is_leaderless()).await? {
                 Err(Refusal::Delegated(blocked)) => {
                     let ended =
-                        self.inner.reader.delegations.ended(blocked, deadline.min(Instant::now() + BLOCKED_TIME));
+                        self.inner.reader.delegations.ended(blocked, deadline.min(Instant::now() + RECALL_TRY_TIME));
                     next = ended.await.ok().and_then(|()| again.clone());
                 }
                 outcome => return Ok(outcome),

@@ -18,14 +18,13 @@ use crate::results::{Capacity, Tried};
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
+use keelfs_base::timing::READ_INDEX_TIME;
 use keelfs_fs::{Answer, Blocked, Cause, Content, Ino, LogIndex, Object, Piece, Query, Refusal, SessionId, State};
 use keelfs_raft::{Local, Replica, StorageError, TryError, compute};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
 
-/// How long one round of the gate may take. An election is shorter.
-const ROUND_TIME: Duration = Duration::from_secs(5);
 /// How long one node may take to send a piece that this disk has lost.
 const FETCH_TIME: Duration = Duration::from_secs(3);
 /// The pieces of one read are read in batches, so many at the same time.
@@ -55,7 +54,7 @@ impl Reader {
         let asked = leader.clone();
         let gate = ReadGate::new(move || {
             let leader = asked.clone();
-            async move { leader.read_index(false, Instant::now() + ROUND_TIME).await }.boxed()
+            async move { leader.read_index(false, Instant::now() + READ_INDEX_TIME).await }.boxed()
         });
         Reader { delegations: Delegations::new(replica.clone(), leader.clone()), replica, leader, gate }
     }

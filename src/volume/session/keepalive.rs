@@ -4,7 +4,7 @@ use super::current::State;
 use super::shared::Shared;
 use crate::protocol::GetOrphans;
 use bytes::Bytes;
-use keelfs_base::limits::SESSION_TTL_NS;
+use keelfs_base::timing::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME};
 use keelfs_fs::{Command, Credentials, Ino, SessionId};
 use std::sync::Weak;
 use std::time::{Duration, Instant};
@@ -14,14 +14,8 @@ use tokio::time::sleep;
 /// without a pause: each takes memory and disk space until it is answered for, and many files may be deleted in a
 /// second.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
-/// The time between two signs of life.
-const ALIVE_EVERY: Duration = Duration::from_secs(5);
 /// How long the query for orphans may take. It delays the sign of life.
 const ORPHANS_TIME: Duration = Duration::from_secs(2);
-/// How long one sign of life may take.
-const ALIVE_TIME: Duration = Duration::from_nanos(SESSION_TTL_NS / 2);
-
-const _: () = assert!(ALIVE_EVERY.as_nanos() as u64 * 4 < SESSION_TTL_NS);
 
 /// Keep the session of this volume until the volume is closed or dropped.
 pub(crate) async fn keep(volume: Weak<Shared>) {
@@ -44,12 +38,12 @@ pub(crate) async fn keep(volume: Weak<Shared>) {
             Some(session) => shared.orphans_to_answer(session, &mut after, Instant::now() + ORPHANS_TIME).await,
             None => Vec::new(),
         };
-        if session.is_some() && closed.is_empty() && last_sign.elapsed() < ALIVE_EVERY {
+        if session.is_some() && closed.is_empty() && last_sign.elapsed() < KEEP_ALIVE_INTERVAL {
             continue;
         }
         // If there is no session, this opens one.
         let (now, sign) = (Instant::now(), Command::KeepAlive { closed });
-        match shared.submit(None, Credentials::default(), sign, Bytes::new(), now + ALIVE_TIME).await {
+        match shared.submit(None, Credentials::default(), sign, Bytes::new(), now + KEEP_ALIVE_TIME).await {
             Ok(_) => {
                 last_sign = now;
                 if let State::Live(session) = shared.current.state() {
