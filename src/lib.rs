@@ -36,13 +36,16 @@ pub mod node;
 use {
     keelfs_archive as archive,
     keelfs_base::{durable, text},
+    keelfs_protocol as protocol, keelfs_server as server,
 };
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub use {
     keelfs_base::{bugs, codec, limits, telemetry, timing},
     keelfs_fs as fs, keelfs_fuse as fuse, keelfs_log as log, keelfs_net as net, keelfs_raft as raft,
-    keelfs_volume as volume,
+    released::volume,
 };
+
+mod released;
 
 // Released names.
 #[doc(hidden)]

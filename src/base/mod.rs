@@ -7,3 +7,4 @@ pub mod limits;
 pub mod telemetry;
 pub mod text;
 pub mod timing;
+pub mod uptime;

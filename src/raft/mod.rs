@@ -41,32 +41,35 @@ mod transport;
 
 pub use base::blocking::compute;
 pub use base::clock::wall as wall_clock;
-pub use base::errors::{Ending, TryError};
-pub use base::history::{Events, Gap, History};
+pub use base::errors::Ending;
+pub use base::history::History;
 pub use base::pauses;
 pub use base::payload::{Recorded, StoredVote, decode_vote, recorded};
 pub use base::settings::{Timing, Tuning};
-pub use base::types::{Member, TargetRole};
 /// The error of [`Replica::read_body`].
 pub use keelfs_log::StorageError;
-pub use leases::{Awake, Invalidation, LeaseHolders, Local, since_boot};
+pub use keelfs_protocol::{
+    Comparison, Events, FailureTolerance, Finding, Gap, Invalidation, Member, MemberChange, MemberChanged, NodeKind,
+    ReplicaStatus, Roster, RosterEntry, ScrubStatus, TargetRole, TryError,
+};
+pub use leases::{LeaseHolders, Local};
 pub use members::catching_up::CatchUp;
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
-pub use members::changes::{
-    FailureTolerance, MemberChange, MemberChanged, MemberError, NodeKind, Roster, RosterEntry, member_name,
-};
+pub use members::changes::{MemberError, member_name};
 pub use recover::{LogEnd, lead_alone, log_end};
-pub use repair::compare::Comparison;
-pub use repair::scrub::{Finding, ScrubStatus};
+pub use replica::Replica;
 pub use replica::gauges::Gauges;
 pub use replica::rewriter::Rewriting;
-pub use replica::{Replica, ReplicaStatus};
 pub use storage::entries::supply;
 pub use stored::StoredTree;
 
 // Released names.
 #[doc(hidden)]
-pub use {LogEnd as Remains, TargetRole as Becomes, log_end as remains};
+pub use {
+    LogEnd as Remains, TargetRole as Becomes,
+    keelfs_base::uptime::{Awake, since_boot},
+    log_end as remains,
+};
 
 /// The default log filter of a node. openraft's messages are for its developers: it warns several times a second about
 /// an unreachable peer, and reports calls that fail during a stop as errors.

@@ -5,10 +5,11 @@
 
 use super::base::blocking::{durable, io_error};
 use super::base::payload::{Recorded, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
-use super::base::types::{Entry, Member, Membership, log_id};
+use super::base::types::{Entry, Membership, log_id};
 use keelfs_fs::Timestamp;
 use keelfs_log::{EntryId, Log};
 use keelfs_net::{NodeAddress, NodeId};
+use keelfs_protocol::Member;
 use openraft::EntryPayload;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

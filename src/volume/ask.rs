@@ -3,9 +3,9 @@
 //! On the wire, every query has an [`Answer`] and every command a [`Reply`]. Each function here builds a query, and
 //! names the type of its answer. [`typed`] is the only place that handles a result of another kind.
 
-use super::results::Failure;
 use bytes::Bytes;
 use keelfs_fs::*;
+use keelfs_protocol::Failure;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 

@@ -10,27 +10,20 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `results` `status` `protocol` `links` | requests and responses on the wire, and connections to nodes |
-//! | 2 | `ask` | queries and commands with typed results |
-//! | 3 | `server` | how a node answers; it leaves most retries to the client |
-//! | 4 | `client` | how a client sends a request, and repeats it until its deadline. Also the cache of a mount, and views for backups |
-//! | 5 | `session` | sequence numbers, files in use, and how a session is used and kept alive |
-//! | 6 | `behind` | write-behind: changes that complete in memory, and are sent later |
-//! | 7 | `transaction` | the several commands of one transaction |
+//! | 1 | `ask` | queries and commands with typed results |
+//! | 2 | `client` | how a client sends a request, and repeats it until its deadline. Also the cache of a mount, and views for backups |
+//! | 3 | `session` | sequence numbers, files in use, and how a session is used and kept alive |
+//! | 4 | `behind` | write-behind: changes that complete in memory, and are sent later |
+//! | 5 | `transaction` | the several commands of one transaction |
 //!
-//! Deliberately absent: errno, and everything else that only some front ends need.
+//! Deliberately absent: Raft and the server, errno, and everything else that only some front ends need.
 //!
 //! The design of sessions is from Ongaro's thesis, chapter 6.
 
 pub mod ask;
 mod behind;
 mod client;
-mod links;
-mod protocol;
-mod results;
-mod server;
 mod session;
-mod status;
 mod transaction;
 
 pub use behind::{Programs, WriteBehind, WriteBehindStatus};
@@ -38,14 +31,8 @@ pub use client::cache::{Delay, Held, OnDrop, Validity};
 pub use client::caller::Caller;
 pub use client::view::View;
 pub use client::{Client, NoAddress};
-pub use protocol::{Freshness, Head, KIND_FIRST};
-pub use results::{Capacity, Failure};
-pub use server::dispatch::Dispatch;
-pub use server::limited::Limited;
-pub use server::{Server, Traffic};
-pub use status::NodeStatus;
-
-pub use keelfs_raft::{Events, Gap, since_boot};
+pub use keelfs_base::uptime::since_boot;
+pub use keelfs_protocol::{Capacity, Events, Failure, Freshness, Gap, Head, NodeStatus};
 pub use transaction::{InUse, Sender};
 
 use behind::Behind;
@@ -60,7 +47,7 @@ use keelfs_fs::{
     Answer, Command, Credentials, DirectoryEntry, Ino, LogIndex, MountProfile, Query, Refusal, Reply, Request,
     SessionId,
 };
-use protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedQuery};
+use keelfs_protocol::{AwaitChange, FileRange, GetCapacity, KeepView, LeasedQuery};
 use session::shared::Shared;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -482,12 +469,6 @@ impl Volume {
     pub fn hold_answers(&self) -> Option<Held<'_>> {
         self.hold_cache()
     }
-}
-
-/// For fuzz tests: whether this is a request or a response of this module.
-#[doc(hidden)]
-pub fn fuzz_message(message: &keelfs_net::Message) -> bool {
-    protocol::Request::from_message(message).is_ok() || protocol::Response::from_message(message).is_ok()
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 
 use super::Volume;
 use super::ask::typed;
-use super::results::Failure;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{Attributes, Command, Credentials, Ino, Refusal, Reply, SessionId, Step, Transaction};
+use keelfs_protocol::Failure;
 use std::time::{Duration, Instant};
 
 /// Pieces that are sent at the same time.

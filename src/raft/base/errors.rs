@@ -4,45 +4,14 @@
 //! each storage error is reported to [`Endings`] before openraft gets it. Only the first report counts.
 
 use keelfs_log::StorageError;
-use keelfs_net::NodeId;
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::sync::SetOnce;
 use tokio_util::sync::CancellationToken;
 
 /// The reason of refused calls after an orderly stop has begun.
 pub const STOPPING: &str = "this node is stopping";
-
-/// Why one try, at one node, had no result.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum TryError {
-    /// Not done: the node does not lead. `leader`: the leader and its address, if they are known.
-    #[error("the node does not lead{}", leader.map(|(node, _)| format!("; node {node} does")).unwrap_or_default())]
-    NotLeader { leader: Option<(NodeId, SocketAddr)> },
-    /// Not done: the node could not be reached, or it reaches no majority.
-    #[error("no majority answers")]
-    NoMajority,
-    /// It may have been done, or may still be.
-    #[error("the outcome is unknown")]
-    Unknown,
-    /// The data exists, but the node could not get an intact copy.
-    #[error("cannot read stored data: {why}")]
-    Unreadable { why: String },
-    /// The node runs an earlier release, which does not know the request.
-    #[error("a node of an earlier release does not know this request")]
-    Unsupported,
-    /// The key of this client does not allow the request.
-    #[error("the key of this client does not allow this")]
-    Denied,
-    /// The node has stopped or is stopping.
-    #[error("the node has stopped: {why}")]
-    Stopped { why: String },
-    /// Not done: a client that writes behind has not returned an inode yet. Every other node would wait for it too.
-    #[error("a mount that writes behind has borrowed the file")]
-    Borrowed,
-}
 
 /// Why a replica has failed.
 #[derive(Clone, Debug)]

@@ -8,8 +8,8 @@
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::limits::HISTORY_BYTES_MAX;
 use keelfs_fs::{Event, LogIndex, SessionId};
+use keelfs_protocol::{Events, Gap};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound::{Included, Unbounded};
 use std::time::Instant;
@@ -19,23 +19,6 @@ use tokio::time::timeout_at;
 /// An answer ends with the entry that reaches this size, in bytes, or this number of examined events.
 const ANSWER_BYTES: usize = 256 << 10;
 const EXAMINED_MAX: usize = 10_000;
-
-/// All events for one watcher, of whole entries.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Events {
-    pub events: Vec<Event>,
-    /// The last entry that was examined.
-    pub through: LogIndex,
-}
-
-/// Why a node has no events after an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Gap {
-    /// It has only those after this later entry.
-    Gone { oldest: LogIndex },
-    /// The log ends before it.
-    Future { newest: LogIndex },
-}
 
 pub struct History(Mutex<Kept>);
 

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
 use keelfs_fs::{ClusterTime, Request, Timestamp};
 use keelfs_log::{self as log, Body, EntryId};
+use keelfs_protocol::Member;
 use openraft::EntryPayload;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::{BTreeMap, BTreeSet};
@@ -203,6 +204,7 @@ impl StoredMeta {
 mod tests {
     use super::*;
     use keelfs_fs::{Command, Credentials, Ino, Sequence, SessionId};
+    use keelfs_protocol::TargetRole;
 
     /// Bytes of these formats are on disks, so they may never change their meaning. Each line is a name and bytes in
     /// hex.

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use keelfs_fs::{ClusterTime, Outcome, Request, Timestamp};
 use keelfs_log::{Body, EntryId};
-use keelfs_net::NodeId;
+use keelfs_protocol::Member;
 use openraft::RaftMetrics;
 use openraft::async_runtime::watch::WatchReceiver;
 use serde::{Deserialize, Serialize};
@@ -72,34 +72,6 @@ impl Reports {
             Some(metrics) => part(&metrics.borrow_watched()),
             None => part(&RaftMetrics::new_initial(0)),
         }
-    }
-}
-
-/// A member of the cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Member {
-    /// `HOST:PORT`, where the other members connect to it.
-    pub address: String,
-    /// For people; may be empty.
-    pub name: String,
-    /// For a learner.
-    pub becomes: TargetRole,
-}
-
-/// What a learner becomes once it has caught up.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TargetRole {
-    #[default]
-    Voter,
-    /// A voter that replaces this node. The old node is removed in the same step.
-    Instead(NodeId),
-    /// It stays a learner until it is promoted.
-    Learner,
-}
-
-impl Member {
-    pub fn at(address: impl ToString) -> Member {
-        Member { address: address.to_string(), name: String::new(), becomes: TargetRole::Voter }
     }
 }
 

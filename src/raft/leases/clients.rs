@@ -7,7 +7,7 @@
 
 use keelfs_base::limits::OBJECTS_MAX;
 use keelfs_fs::{Object, Sequence, SessionId};
-use serde::{Deserialize, Serialize};
+use keelfs_protocol::Invalidation;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
 
@@ -48,13 +48,6 @@ impl Lease {
         let both = self.own.zip(entry.request);
         both.is_some_and(|((own, first), (session, sequence))| own == session && sequence >= first)
     }
-}
-
-/// What a client is to drop. `None`: all that it keeps.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Invalidation {
-    pub through: u64,
-    pub objects: Option<Vec<Object>>,
 }
 
 impl Clients {

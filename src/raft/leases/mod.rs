@@ -19,15 +19,12 @@
 //!
 //! `tests/models/leases.rs` searches a model of these rules for a stale read.
 
-mod awake;
 mod clients;
 mod holders;
 mod tasks;
 mod touches;
 mod trust;
 
-pub use awake::{Awake, since_boot};
-pub use clients::Invalidation;
 pub use trust::Trust;
 
 use super::base::blocking::compute;
@@ -41,6 +38,7 @@ use keelfs_base::timing::{LEASE_RENEW_AFTER, LEASE_TIME};
 use keelfs_fs::{LogIndex, Object, Sequence, SessionId, State as Tree};
 use keelfs_log::EntryId;
 use keelfs_net::NodeId;
+use keelfs_protocol::Invalidation;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::convert::Infallible;

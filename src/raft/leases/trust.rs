@@ -16,10 +16,10 @@
 //!   may just have become the only one, or have restarted. So a node's vote for itself waits like its vote for any
 //!   other. Cost: when the only node is replaced, changes wait for one voter lease.
 
-use super::awake::Awake;
 use crate::base::types::{LeaderId, Reports, Types};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::CLOCK_RATE_MARGIN;
+use keelfs_base::uptime::Awake;
 use openraft::{Instant as _, RaftMetrics};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};

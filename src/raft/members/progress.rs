@@ -47,8 +47,9 @@ pub fn successor(report: &RaftMetrics<Types>, within: Duration, able: impl Fn(No
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::types::{Member, Membership, StoredMembership, log_id};
+    use crate::base::types::{Membership, StoredMembership, log_id};
     use keelfs_log::EntryId;
+    use keelfs_protocol::Member;
     use openraft::type_config::alias::InstantOf;
     use std::sync::Arc;
 

@@ -17,6 +17,7 @@ use crate::storage::machine::Raft;
 use futures_util::future::join_all;
 use keelfs_fs::LogIndex;
 use keelfs_net::NodeId;
+use keelfs_protocol::Comparison;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,16 +30,6 @@ const COMPARE_TIME: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// How long one response may take. The other node may have to apply the entry first.
 const ANSWER_TIME: Duration = Duration::from_secs(5);
-
-/// The result of the last comparison.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct Comparison {
-    /// The index at which the states were compared.
-    pub index: u64,
-    /// The voters with the same state as this node, including this node if it is a voter.
-    pub agree: Vec<NodeId>,
-    pub differ: Vec<NodeId>,
-}
 
 #[derive(Debug, PartialEq, Eq)]
 enum Decision {

@@ -17,8 +17,8 @@ use crate::storage::entries;
 use crate::storage::machine::Raft;
 use keelfs_fs::LogIndex;
 use keelfs_log::{Log, ReadAhead, StorageError};
+use keelfs_protocol::{Finding, ScrubStatus};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -38,33 +38,6 @@ const FILES_MAX: usize = 3;
 const SNAPSHOT_TIME: Duration = Duration::from_secs(60);
 /// The most requested passes that wait.
 const DEMANDS_MAX: usize = 4;
-
-/// The findings of the current pass, or of the last one.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScrubStatus {
-    pub running: bool,
-    /// The passes that were completed since this process started.
-    pub passes: u64,
-    /// The number of the last requested pass that is done.
-    pub demand_done: u64,
-    /// The records and bytes that were read.
-    pub records: u64,
-    pub bytes: u64,
-    /// How many parts were damaged or missing, and how many of them were repaired.
-    pub damaged: u64,
-    pub mended: u64,
-    /// The first ones.
-    pub findings: Vec<Finding>,
-}
-
-/// A damaged or missing part.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Finding {
-    pub what: String,
-    /// The paths of files that refer to it.
-    pub files: Vec<String>,
-    pub mended: bool,
-}
 
 /// A requested pass.
 struct Demand {
@@ -307,13 +280,13 @@ impl Pass<'_> {
             return None;
         }
         let mut files = Vec::new();
-        if !self.status.lock().is_long() {
+        if !has_many_findings(&self.status.lock()) {
             let root = self.parts.published.root();
             let paths = blocking(move || Ok(root.files_of_body(LogIndex(index), FILES_MAX))).await.unwrap_or_default();
             files.extend(paths.iter().map(|path| path.escape_ascii().to_string()));
             tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {repaired}");
         }
-        self.status.lock().note(Finding { what: damage.to_string(), files, mended: repaired });
+        note(&mut self.status.lock(), Finding { what: damage.to_string(), files, mended: repaired });
         Some(repaired)
     }
 
@@ -326,7 +299,10 @@ impl Pass<'_> {
             Err(damage) => {
                 let repaired = self.repair && self.rebuild_snapshot().await;
                 tracing::warn!("the scrub found: {damage}; replaced: {repaired}");
-                self.status.lock().note(Finding { what: damage.to_string(), files: Vec::new(), mended: repaired });
+                note(
+                    &mut self.status.lock(),
+                    Finding { what: damage.to_string(), files: Vec::new(), mended: repaired },
+                );
             }
         }
     }
@@ -340,18 +316,16 @@ impl Pass<'_> {
     }
 }
 
-impl ScrubStatus {
-    /// Whether further findings are only counted.
-    fn is_long(&self) -> bool {
-        self.findings.len() >= FINDINGS_MAX
-    }
+/// Whether further findings are only counted.
+fn has_many_findings(status: &ScrubStatus) -> bool {
+    status.findings.len() >= FINDINGS_MAX
+}
 
-    fn note(&mut self, finding: Finding) {
-        self.damaged += 1;
-        self.mended += u64::from(finding.mended);
-        if !self.is_long() {
-            self.findings.push(finding);
-        }
+fn note(status: &mut ScrubStatus, finding: Finding) {
+    status.damaged += 1;
+    status.mended += u64::from(finding.mended);
+    if !has_many_findings(status) {
+        status.findings.push(finding);
     }
 }
 

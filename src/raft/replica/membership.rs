@@ -4,14 +4,13 @@
 //! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
 
 use super::Replica;
-use crate::base::errors::TryError;
-use crate::base::types::{Member, TargetRole};
-use crate::members::changes::{Changes, MemberChange, MemberChanged, MemberError, Roster, RosterEntry, Step, View};
-use crate::members::changes::{NodeKind, member_name, why_not};
+use crate::members::changes::{Changes, MemberError, Step, View};
+use crate::members::changes::{member_name, why_not};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_fs::{Command, NodeCommand, Outcome, Reply, Request, WITNESSES_FORMAT};
 use keelfs_net::{NodeAddress, NodeId};
+use keelfs_protocol::{Member, MemberChange, MemberChanged, NodeKind, Roster, RosterEntry, TargetRole, TryError};
 use openraft::ChangeMembers;
 use openraft::raft::Precondition;
 use std::collections::{BTreeMap, BTreeSet};

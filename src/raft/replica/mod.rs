@@ -1,4 +1,4 @@
-//! One node's replica, as the modules `volume` and `node` use it.
+//! One node's replica, as the modules `server` and `node` use it.
 
 pub mod activity;
 pub mod formats;
@@ -14,7 +14,7 @@ pub mod witnesses;
 use super::base::barrier::Barrier;
 use super::base::blocking::blocking;
 use super::base::clock::{self, Clock};
-use super::base::errors::{Ending, STOPPING, TryError, unless_stopped};
+use super::base::errors::{Ending, STOPPING, unless_stopped};
 use super::base::history::History;
 use super::base::late_bodies::LateBodies;
 use super::base::types::*;
@@ -24,9 +24,8 @@ use super::members::admission::{AdmissionControl, noted};
 use super::members::progress;
 use super::parts::Parts;
 use super::repair::bodies::repair_body;
-use super::repair::compare::Comparison;
 use super::repair::install::Installer;
-use super::repair::scrub::{ScrubHandle, ScrubStatus};
+use super::repair::scrub::ScrubHandle;
 use super::repair::state::Exports;
 use super::storage::machine::Raft;
 use super::transport::lane::Lane;
@@ -37,6 +36,7 @@ use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{ClusterTime, LogIndex, NodeStart, Piece, Sequence, SessionId, SnapshotCommand, State};
 use keelfs_log::StorageError;
 use keelfs_net::{AdmissionCheck, NodeId, Start};
+use keelfs_protocol::{Comparison, Member, ReplicaStatus, TryError};
 use openraft::errors::{Fatal, LinearizableReadError, RaftError};
 use openraft::{RaftMetrics, ReadPolicy};
 use std::collections::BTreeMap;
@@ -51,28 +51,6 @@ use tokio::sync::{Semaphore, watch};
 const FOUNDING_TIME: Duration = Duration::from_secs(10);
 /// How long a transfer of leadership may take.
 const TRANSFER_TIME: Duration = Duration::from_secs(3);
-
-/// The status of a replica.
-#[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub struct ReplicaStatus {
-    /// `leader`, `follower`, `candidate`, `learner` or `shutdown`.
-    pub role: String,
-    pub term: u64,
-    pub leader: Option<NodeId>,
-    pub last_log: u64,
-    pub applied: u64,
-    /// Hexadecimal, at `applied`.
-    pub state_hash: String,
-    pub snapshot: u64,
-    pub purged: u64,
-    pub log_bytes: u64,
-    pub compared: Comparison,
-    pub scrub: ScrubStatus,
-    /// The bytes that can be written on this node's disk before the reserve is used.
-    pub free_bytes: u64,
-    /// The disk is full: this node accepts no command that makes the tree grow.
-    pub storage_full: bool,
-}
 
 /// One node's replica of the file system: its Raft, its log, and its published state. Clones are the same replica.
 #[derive(Clone)]

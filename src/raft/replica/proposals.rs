@@ -2,7 +2,6 @@
 
 use super::Replica;
 use crate::base::blocking::compute;
-use crate::base::errors::TryError;
 use crate::base::types::*;
 use crate::base::{clock, payload};
 use crate::members::disks::{Decision, SILENT_AFTER};
@@ -14,6 +13,7 @@ use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use keelfs_fs::{ClusterTime, Command, Outcome, Refusal, Request, SnapshotCommand};
 use keelfs_log::Body;
 use keelfs_net::NodeId;
+use keelfs_protocol::TryError;
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;

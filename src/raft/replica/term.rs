@@ -1,7 +1,6 @@
 //! The start of a leader's term: at which cluster time does it begin?
 
 use super::Replica;
-use crate::base::errors::TryError;
 use crate::base::types::LeaderId;
 use crate::parts::Parts;
 use crate::peers::messages::TIME_PASSED;
@@ -9,6 +8,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keelfs_base::timing::DOWNTIME_MIN;
 use keelfs_fs::ClusterTime;
+use keelfs_protocol::TryError;
 use openraft::async_runtime::watch::WatchReceiver;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -12,7 +12,6 @@
 
 use super::Replica;
 use crate::base::blocking::blocking;
-use crate::base::errors::TryError;
 use crate::base::pauses::until_next;
 use crate::members::changes::{MemberError, View};
 use crate::peers::messages::{COVERED, HORIZON};
@@ -21,6 +20,7 @@ use futures_util::future::{BoxFuture, join_all};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Coverage, LogIndex, NodeCommand};
 use keelfs_net::NodeId;
+use keelfs_protocol::TryError;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! Replicas over real sockets, and over real files or simulated disks.
 
-use super::base::errors::{Endings, TryError};
+use super::base::errors::Endings;
 use super::base::payload::StoredMeta;
 use super::base::published::Published;
 use super::base::types::{Reports, Vote};

@@ -28,6 +28,7 @@ use crate::storage::tail::weight;
 use bytes::Bytes;
 use futures_util::Stream;
 use keelfs_net::{Link, NetError, NodeId, Purpose};
+use keelfs_protocol::Member;
 use openraft::OptionalSend;
 use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Unreachable};

@@ -2,12 +2,12 @@
 
 use super::holder::Holder;
 use super::programs::Programs;
-use crate::results::Failure;
 use crate::session::shared::Shared;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::{Answer, Ino, SessionId, Shadow};
+use keelfs_protocol::Failure;
 use parking_lot::Mutex;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};

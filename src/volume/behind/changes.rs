@@ -13,8 +13,6 @@ use super::walk::Forecast;
 use crate::ask;
 use crate::client::caller;
 use crate::client::changes::Touch;
-use crate::protocol::check_body;
-use crate::results::Failure;
 use crate::session::shared::is_about_locks;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -22,6 +20,7 @@ use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{
     Answer, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Plan, Query, Refusal, Reply, SessionId,
 };
+use keelfs_protocol::{Failure, check_body};
 use std::time::Instant;
 
 /// The most directories that are listed ahead for one grant.

@@ -10,11 +10,11 @@ use super::walk::Walk;
 use crate::client::changes::Touch;
 use keelfs_base::limits::QUEUED_ITEMS_MAX;
 use keelfs_base::timing::{DELEGATION_HOLD_TIME, SHADOW_VALID_TIME};
+use keelfs_base::uptime::since_boot;
 use keelfs_fs::{
     Attributes, CLOCK_AHEAD_NS_MAX, Cause, FORMAT, Grant, Ino, LogIndex, Queued, QueuedStep, Receipt, SessionId,
     Shadow, Timestamp,
 };
-use keelfs_raft::since_boot;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 

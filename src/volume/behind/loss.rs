@@ -7,11 +7,11 @@
 use super::calls::Behind;
 use super::holder::Holder;
 use crate::client::caller;
-use crate::results::Failure;
 use crate::session::shared::Shared;
 use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Command, Credentials, SessionId};
+use keelfs_protocol::Failure;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 

@@ -4,12 +4,12 @@
 //! cluster recognizes a repetition by the number alone.
 
 use crate::client::changes::Touch;
-use crate::protocol::FileRange;
 use bytes::Bytes;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::codec;
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX, QUEUE_BYTES_MAX, QUEUE_CHANGES_MAX, QUEUED_ITEMS_MAX};
 use keelfs_fs::{Change, Command, Ino, Object, Queued, QueuedStep, Reply};
+use keelfs_protocol::FileRange;
 use std::collections::{HashMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;

@@ -5,9 +5,8 @@
 
 use super::calls::{Asked, Behind};
 use super::holder::Holder;
-use crate::protocol::{FileRange, READ_BYTES_MAX};
-use crate::results::Failure;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, LogIndex, Query, Refusal, syntax};
+use keelfs_protocol::{Failure, FileRange, READ_BYTES_MAX};
 use std::time::Instant;
 
 /// Who answers a query.

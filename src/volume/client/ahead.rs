@@ -1,10 +1,10 @@
 //! Reading ahead: while a program reads a file from one end to the other, the next windows of it are on their way into
 //! the cache. They are kept answers like all others, so a change makes them outdated.
 
-use crate::protocol::FileRange;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use keelfs_fs::Ino;
+use keelfs_protocol::FileRange;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 

@@ -10,14 +10,14 @@
 
 use super::ahead::ReadAhead;
 use super::changes::{Changes, Touch};
-use crate::protocol::{FileRange, Head, LeasedAnswer, Renewal};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::CLOCK_RATE_MARGIN;
+use keelfs_base::uptime::Awake;
 use keelfs_fs::syntax;
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino, Object, Query, Refusal, Request, Sequence, SessionId};
-use keelfs_raft::{Awake, Invalidation};
+use keelfs_protocol::{FileRange, Head, Invalidation, LeasedAnswer, Renewal};
 use parking_lot::{RwLock, RwLockReadGuard};
 use quick_cache::{OptionsBuilder, Weighter};
 use std::net::SocketAddr;

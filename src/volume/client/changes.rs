@@ -3,9 +3,9 @@
 //! A node names only the objects that other clients have touched. Of its own writes, a client also knows the ranges. So
 //! such a write outdates the attributes of its file, but of the content only the blocks that it covers.
 
-use crate::protocol::FileRange;
 use keelfs_base::bugs::{self, Bug};
 use keelfs_fs::{Command, Ino, Object};
+use keelfs_protocol::FileRange;
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::hash::Hash;

@@ -1,13 +1,11 @@
 //! How a client gets events: one request after the other, each of which waits at a node until there are some.
 
 use super::{Client, Route};
-use crate::protocol::{AwaitEvents, wait_ms};
-use crate::results::Failure;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keelfs_fs::{LogIndex, Refusal, SessionId};
-use keelfs_raft::{Events, Gap, TryError};
+use keelfs_protocol::{AwaitEvents, Events, Failure, Gap, TryError, wait_ms};
 use std::time::{Duration, Instant};
 
 /// A node that is silent for so long is left. One without events responds after half of it.

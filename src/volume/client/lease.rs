@@ -2,8 +2,7 @@
 
 use super::Client;
 use super::cache::Cache;
-use crate::protocol::NameSession;
-use keelfs_raft::TryError;
+use keelfs_protocol::{NameSession, TryError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};

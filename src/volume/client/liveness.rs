@@ -7,12 +7,12 @@
 //! or cut keeps its requests in flight.
 
 use super::{Client, Inner, Route};
-use crate::links::{Lane, To};
-use crate::protocol::GetRoster;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use keelfs_base::timing::{PROBE_TIME, ROSTER_INTERVAL, ROSTER_LATE_TIME};
+use keelfs_protocol::GetRoster;
+use keelfs_protocol::links::{Lane, To};
 use std::convert::Infallible;
 use std::future::pending;
 use std::net::SocketAddr;

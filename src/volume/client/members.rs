@@ -1,14 +1,12 @@
 //! What a client learns about its cluster: the members, their addresses, and the revoked keys.
 
 use super::{Client, Route};
-use crate::links::{Lane, To};
-use crate::protocol::GetRoster;
-use crate::results::Failure;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keelfs_net::keys::Scope;
 use keelfs_net::{Link, NodeId, gossip};
-use keelfs_raft::Roster;
+use keelfs_protocol::links::{Lane, To};
+use keelfs_protocol::{Failure, GetRoster, Roster};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};

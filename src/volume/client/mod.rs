@@ -20,16 +20,12 @@ pub mod nodes;
 mod reading;
 pub mod view;
 
-use super::links::{Lane, Links, To};
-use super::protocol::*;
-use super::results::Failure;
-use super::server::Server;
-use super::status::NodeStatus;
 use bytes::Bytes;
 use keelfs_base::timing::{LEASED_REQUEST_TIME, RECALL_TIME_MIN, TRY_TIME};
 use keelfs_fs::{self as fs, Answer, Command, LogIndex, Query, Refusal};
 use keelfs_net::{Identity, Keys, NetError, NodeAddress, NodeId, Resolver, Start};
-use keelfs_raft::{MemberChange, MemberChanged, Roster, TryError};
+use keelfs_protocol::links::{Lane, Links, To};
+use keelfs_protocol::*;
 use nodes::Nodes;
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -61,7 +57,7 @@ pub struct Client {
 
 struct Inner {
     /// The node of this process. `None`: the client uses `nodes`.
-    here: Option<Server>,
+    here: Option<Arc<dyn LocalNode>>,
     nodes: Mutex<Nodes>,
     links: Links,
     resolver: Resolver,
@@ -79,7 +75,7 @@ pub struct NoAddress;
 /// Where a request goes.
 #[derive(Clone)]
 pub(super) enum Route {
-    Here(Server),
+    Here(Arc<dyn LocalNode>),
     At(SocketAddr),
 }
 
@@ -117,11 +113,11 @@ impl Client {
     }
 
     /// A client of the node in this process.
-    pub fn within(server: Server) -> Client {
-        Client::of(server.inner.own.clone(), Vec::new(), Some(server))
+    pub fn within(server: impl LocalNode) -> Client {
+        Client::of(server.identity().clone(), Vec::new(), Some(Arc::new(server)))
     }
 
-    fn of(own: Identity, addresses: Vec<SocketAddr>, here: Option<Server>) -> Client {
+    fn of(own: Identity, addresses: Vec<SocketAddr>, here: Option<Arc<dyn LocalNode>>) -> Client {
         let inner = Inner {
             here,
             nodes: Mutex::new(Nodes::new(addresses)),
@@ -186,7 +182,7 @@ impl Client {
 
     /// The node of this process. `None`: this client uses nodes of other processes.
     pub fn node(&self) -> Option<NodeId> {
-        self.inner.here.as_ref()?.inner.own.node
+        self.inner.here.as_ref()?.identity().node
     }
 
     /// The membership as this member knows it. `None`: the member does not answer.
@@ -468,7 +464,7 @@ impl Client {
                 Err(TryError::NotLeader { leader: Some((_, address)) }) => redirect = Some(Route::At(address)),
                 Err(TryError::NotLeader { leader: None }) => {}
                 Err(TryError::NoMajority | TryError::Stopped { .. }) => match &target {
-                    Route::Here(server) => redirect = server.inner.replica.data_node().map(Route::At),
+                    Route::Here(server) => redirect = server.data_node().map(Route::At),
                     Route::At(_) => self.leave(&target),
                 },
                 Err(TryError::Unknown | TryError::Unsupported) => uncertain = true,
@@ -529,7 +525,7 @@ impl Client {
     ) -> Result<(C::Response, Bytes), TryError> {
         let request = self.as_holder(request);
         let (response, body) = match target {
-            Route::Here(server) => server.answer(None, request, body.clone()).await,
+            Route::Here(server) => server.answer_client(request, body.clone()).await,
             Route::At(address) => {
                 let to = To { address: *address, node: None, lane: Lane::of(body) };
                 self.inner.links.send(to, request, body.clone(), deadline).await?

@@ -3,11 +3,11 @@
 use super::Client;
 use super::cache::Cache;
 use super::contents::{Baseline, Needs};
-use crate::protocol::{FileRange, Freshness, Head, LeasedHead, LeasedRead, ReadFile};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all};
 use keelfs_fs::Refusal;
+use keelfs_protocol::{FileRange, Freshness, Head, LeasedHead, LeasedRead, ReadFile};
 use std::sync::Arc;
 use std::time::Instant;
 use tokio::time::timeout_at;

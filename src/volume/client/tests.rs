@@ -1,8 +1,8 @@
 //! A client and scripted nodes.
 
 use super::*;
-use crate::tests::scripted::{Act, Scripted, nobody};
 use keelfs_fs::{Command, Ino, Reply, Sequence, SessionId, Usage};
+use keelfs_protocol::scripted::{Act, Scripted, nobody};
 
 const LONG: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(300);

@@ -1,13 +1,12 @@
 //! The tree as of one log entry, while others continue to change it.
 //!
-//! One node keeps that state for the client ([`crate::protocol::KeepView`]), so only this node can answer. It
+//! One node keeps that state for the client ([`keelfs_protocol::KeepView`]), so only this node can answer. It
 //! ends the view when it restarts, when the client is silent for too long, or when a full disk needs the space.
 
 use super::{Answered, Client, Route};
-use crate::protocol::{EndView, FileRange, QueryView, ReadView};
-use crate::results::Failure;
 use bytes::{Bytes, BytesMut};
 use keelfs_fs::{Answer, Ino, LogIndex, Query, Refusal};
+use keelfs_protocol::{EndView, Failure, FileRange, QueryView, ReadView};
 use std::time::{Duration, Instant};
 
 /// How long the end of a view may take. Without it, the node ends the view later.

@@ -3,11 +3,10 @@
 use super::Session;
 use crate::ask::typed;
 use crate::client::Client;
-use crate::protocol::Executed;
-use crate::results::Failure;
 use bytes::Bytes;
 use keelfs_base::limits::SESSION_LABEL_BYTES_MAX;
 use keelfs_fs::{Command, Credentials, MountProfile, Request};
+use keelfs_protocol::{Executed, Failure};
 use parking_lot::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};

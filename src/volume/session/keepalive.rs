@@ -2,10 +2,10 @@
 
 use super::current::State;
 use super::shared::Shared;
-use crate::protocol::GetOrphans;
 use bytes::Bytes;
 use keelfs_base::timing::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME};
 use keelfs_fs::{Command, Credentials, Ino, SessionId};
+use keelfs_protocol::GetOrphans;
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;

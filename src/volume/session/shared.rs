@@ -4,12 +4,12 @@ use super::current::CurrentSession;
 use super::opens::Opens;
 use crate::client::Client;
 use crate::client::cache::Cache;
-use crate::protocol::{Executed, Freshness, check_body};
-use crate::results::Failure;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_base::uptime::since_boot;
 use keelfs_fs::{Command, Credentials, Query, Refusal, Reply, SessionId};
+use keelfs_protocol::{Executed, Failure, Freshness, check_body};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -84,7 +84,7 @@ impl Shared {
         let ticket = session.begin(deadline).await.ok_or(Failure::NoMajority)?;
         let request = ticket.request(credentials, command.clone());
         let change = self.cache.get().map(|cache| cache.begin_change(&request));
-        let sent = keelfs_raft::since_boot();
+        let sent = since_boot();
         let executed = self.client.submit(&request, body, deadline).await;
         if matches!(executed, Ok(Executed { outcome: Ok(_), .. })) {
             *session.confirmed.lock() = sent;

@@ -7,19 +7,15 @@ use keelfs_fs::{
     AttributeChanges, ClusterTime, LockMode, NewNode, Piece, Refusal, Request, Sequence, Stamp, State, Timestamp,
 };
 use keelfs_net::{Caller, Handler, Identity, Message, Server as NetServer};
-use keelfs_raft::Roster;
-use parking_lot::Mutex;
-use protocol::{
-    FileRange, GetOrphans, READ_BYTES_MAX, ReadFile, Request as ToNode, Response, RunQuery, Submit, Submitted,
+use keelfs_protocol::scripted::nobody;
+use keelfs_protocol::{
+    FileRange, GetOrphans, READ_BYTES_MAX, ReadFile, Request as ToNode, Response, Roster, RunQuery, Submit, Submitted,
 };
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use tokio::net::TcpListener;
 use tokio_util::sync::{CancellationToken, DropGuard};
-
-pub(super) mod scripted;
-
-use scripted::nobody;
 
 /// What happens to the next command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

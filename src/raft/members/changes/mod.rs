@@ -16,17 +16,15 @@
 use super::catching_up::CLOSE_BYTES;
 use super::progress::{lacking_bytes, lag, responding};
 use super::voters::Voters;
-use crate::base::errors::TryError;
-use crate::base::types::{LogId, Member, TargetRole, Types};
+use crate::base::types::{LogId, Types};
 use keelfs_base::limits::MEMBER_NAME_BYTES_MAX;
 use keelfs_fs::State;
 use keelfs_log::Log;
 use keelfs_net::{NodeAddress, NodeId};
+use keelfs_protocol::{Member, NodeKind, TargetRole, TryError};
 use openraft::errors::{ChangeMembershipError, ClientWriteError, PreconditionFailed, RaftError};
 use openraft::{ChangeMembers, RaftMetrics};
-use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 /// A learner that lacks at most so many entries has caught up, unless they are large. The rest is in flight.
@@ -34,67 +32,6 @@ const LAG_ENTRIES_MAX: u64 = 256;
 /// The refusal that ends by itself, usually within a second.
 pub const IN_PROGRESS: &str = "another change of the membership is in progress: wait a moment and try again";
 const SHRINK_ADVICE: &str = ". To shrink the cluster, name a data node and a witness in one `keelfs member remove`";
-
-/// A change that an operator may request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MemberChange {
-    /// Add a node, as a learner. Its node id is returned.
-    Add {
-        address: SocketAddr,
-        name: String,
-        becomes: TargetRole,
-    },
-    /// Make a learner that has caught up a voter.
-    Promote {
-        node: NodeId,
-    },
-    Remove {
-        node: NodeId,
-    },
-    /// As `Add`, for a node with a host name.
-    AddNamed {
-        place: NodeAddress,
-        name: String,
-        becomes: TargetRole,
-    },
-    /// Change the address of a node.
-    Move {
-        node: NodeId,
-        place: NodeAddress,
-    },
-    /// As `AddNamed`, with a kind. Without one, a node gets the kind of the node that it replaces, or is a data node.
-    AddAs {
-        place: NodeAddress,
-        name: String,
-        becomes: TargetRole,
-        kind: NodeKind,
-    },
-    /// Remove several voters in one step.
-    RemoveWith {
-        node: NodeId,
-        others: BTreeSet<NodeId>,
-    },
-}
-
-/// Which contents of files a node stores.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum NodeKind {
-    /// All of them.
-    Data,
-    /// Those that too few data nodes have.
-    Witness,
-}
-
-/// A change that was made.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum MemberChanged {
-    Added(NodeId),
-    Promoted(NodeId),
-    Removed(NodeId),
-    /// The membership was already as requested.
-    Nothing(NodeId),
-    Moved(NodeId),
-}
 
 /// Why a change was not made.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -113,51 +50,6 @@ pub enum MemberError {
 impl From<String> for MemberError {
     fn from(why: String) -> MemberError {
         if why == IN_PROGRESS { MemberError::InProgress } else { MemberError::Refused(why) }
-    }
-}
-
-/// The membership as one node knows it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Roster {
-    pub leader: Option<NodeId>,
-    /// The voters are changing: two sets of them count.
-    pub changing: bool,
-    pub nodes: BTreeMap<NodeId, RosterEntry>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RosterEntry {
-    pub member: Member,
-    pub voter: bool,
-    /// The number of its last start that the cluster knows.
-    pub incarnation: Option<u64>,
-    /// The cluster knows that its log is durable up to this entry.
-    pub holds: u64,
-    /// Entries of the leader's log that the node is not known to have. Only the leader knows this.
-    pub lag: Option<u64>,
-    /// It has responded recently. Only the leader knows this.
-    pub answers: Option<bool>,
-}
-
-/// How many failures the cluster can survive.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FailureTolerance {
-    pub voters: usize,
-    /// So many of the voters that respond may fail before the majority is lost.
-    pub may_fail: usize,
-    /// Voters that do not respond.
-    pub silent: Vec<NodeId>,
-}
-
-impl Roster {
-    /// `None`: this roster is not the leader's. Only the leader knows which nodes respond.
-    pub fn failure_tolerance(&self) -> Option<FailureTolerance> {
-        let voters = self.nodes.iter().filter(|(_, entry)| entry.voter);
-        let answers: Vec<_> = voters.map(|(node, entry)| Some((*node, entry.answers?))).collect::<Option<_>>()?;
-        let silent: Vec<_> = answers.iter().filter(|(_, answers)| !answers).map(|(node, _)| *node).collect();
-        let voters = answers.len();
-        let may_fail = (voters - silent.len()).saturating_sub(voters / 2 + 1);
-        Some(FailureTolerance { voters, may_fail, silent })
     }
 }
 

@@ -1,6 +1,7 @@
 use super::*;
 use crate::base::types::log_id;
 use keelfs_log::EntryId;
+use keelfs_protocol::{Roster, RosterEntry};
 use openraft::errors::{ForwardToLeader, InProgress};
 
 fn set(nodes: &[NodeId]) -> BTreeSet<NodeId> {

@@ -4,9 +4,9 @@
 //! such a read fetches only its own range. That range is kept as it is, because a database repeats its ranges exactly.
 
 use super::cache::{Cache, CacheFill, Cached, Key, Lease, Value};
-use crate::protocol::{FileRange, Head};
 use bytes::{Bytes, BytesMut};
 use keelfs_fs::{Ino, LogIndex, Object};
+use keelfs_protocol::{FileRange, Head};
 use std::sync::Arc;
 
 const PIECE_BYTES: u64 = 128 << 10;

@@ -2,9 +2,8 @@
 
 use super::*;
 use crate::client::changes::Touch;
-use crate::protocol::Renewal;
 use keelfs_fs::Command;
-use keelfs_raft::Invalidation;
+use keelfs_protocol::{Invalidation, Renewal};
 use proptest::prelude::*;
 use std::time::Instant;
 

@@ -17,10 +17,7 @@
 //! * A key reads and ends only the views that it has kept. Limited keys together get half of the views, so that they
 //!   cannot prevent the backup of the whole tree.
 
-use super::{Server, respond};
-use crate::protocol::*;
-use crate::results::{Capacity, Failure, Tried};
-use crate::status::NodeStatus;
+use super::requests::{Server, respond};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -30,7 +27,8 @@ use keelfs_fs::{
     State, only_reads,
 };
 use keelfs_net::{Limit, Message};
-use keelfs_raft::{MemberChanged, ReplicaStatus, Roster, RosterEntry, TryError, compute};
+use keelfs_protocol::*;
+use keelfs_raft::compute;
 use parking_lot::Mutex;
 use quick_cache::sync::Cache;
 use std::sync::Arc;

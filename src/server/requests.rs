@@ -1,21 +1,7 @@
-//! The requests that a node answers, for clients and for other nodes.
-//!
-//! A node reports a failure at once, and the client decides whether and where to try again. The node itself repeats
-//! only a query or a snapshot that a delegation has blocked, and a read whose data was freed meanwhile.
-//!
-//! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body
-//! whose length is not the command's, sizes beyond the limits.
+//! The response to each request.
 
-pub mod delegations;
-pub mod dispatch;
-pub mod gate;
-pub mod leader;
-pub mod limited;
-pub mod reading;
-
-use super::protocol::*;
-use super::results::Tried;
-use super::status::NodeStatus;
+use super::leader::LeaderPath;
+use super::reading::{Reader, Terms};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
@@ -26,10 +12,10 @@ use keelfs_fs::{
     self as fs, Blocked, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State,
 };
 use keelfs_net::{Identity, Message, NodeId, reaches};
-use keelfs_raft::{Events, Gap, MemberError, Replica, Roster, TryError, compute};
-use leader::LeaderPath;
-use reading::{Reader, Terms};
+use keelfs_protocol::*;
+use keelfs_raft::{MemberError, Replica, compute};
 use std::future::pending;
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -50,15 +36,15 @@ const ORPHANS_MAX: usize = 4096;
 /// Handles messages of kinds from [`KIND_FIRST`] on. Cloning is cheap.
 #[derive(Clone)]
 pub struct Server {
-    pub(super) inner: Arc<Inner>,
+    pub(crate) inner: Arc<Inner>,
 }
 
-pub(super) struct Inner {
-    pub(super) replica: Replica,
+pub(crate) struct Inner {
+    pub(crate) replica: Replica,
     leader: Arc<LeaderPath<Replica>>,
-    pub(super) reader: Reader,
-    pub(super) own: Identity,
-    pub(super) status: Box<dyn Fn() -> NodeStatus + Send + Sync>,
+    pub(crate) reader: Reader,
+    pub(crate) own: Identity,
+    pub(crate) status: Box<dyn Fn() -> NodeStatus + Send + Sync>,
     requests: Arc<Timings>,
     traffic: Arc<Traffic>,
     metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
@@ -74,7 +60,7 @@ pub struct Traffic {
 }
 
 /// The response to one request. Its type is checked by the compiler.
-pub(super) fn respond<C: Call>(result: Result<C::Response, TryError>) -> Response {
+pub(crate) fn respond<C: Call>(result: Result<C::Response, TryError>) -> Response {
     C::to_response(result)
 }
 
@@ -118,7 +104,7 @@ impl Server {
     }
 
     /// The request in a message. `Err`: the response, because no node answers it.
-    pub(super) fn decode(message: &Message) -> Result<Request, Message> {
+    pub(crate) fn decode(message: &Message) -> Result<Request, Message> {
         if message.header.len() > COMMAND_BYTES_MAX {
             return Err(Message::refused("the request is too large"));
         }
@@ -135,7 +121,7 @@ impl Server {
 
     /// Answer one request, with the body of the response.
     #[inline(never)]
-    pub(super) fn answer(
+    pub(crate) fn answer(
         &self,
         from: Option<NodeId>,
         request: Request,
@@ -258,7 +244,7 @@ impl Server {
         (response, Bytes::new())
     }
 
-    async fn respond_with_roster(&self, roster: Roster) -> (Response, Bytes) {
+    pub(crate) async fn respond_with_roster(&self, roster: Roster) -> (Response, Bytes) {
         if self.inner.replica.is_witness() {
             sleep(WITNESS_ROSTER_DELAY).await;
         }
@@ -288,7 +274,7 @@ impl Server {
     }
 
     /// The body for [`Response::time`].
-    pub(super) fn time(&self) -> Bytes {
+    pub(crate) fn time(&self) -> Bytes {
         let state = self.inner.replica.state();
         let own = (state.format() >= Command::Barrier.format()).then(|| state.cluster_time());
         let newest = own.max(*self.inner.leader.links.heard.lock());
@@ -310,13 +296,13 @@ impl Server {
         }
     }
 
-    async fn keep_view(&self, KeepView { wait_ms }: KeepView, path: Bytes) -> Response {
+    pub(crate) async fn keep_view(&self, KeepView { wait_ms }: KeepView, path: Bytes) -> Response {
         let kept = self.inner.reader.keep_view(path, self.patience(deadline(wait_ms))).boxed();
         respond::<KeepView>(self.unless_leaderless(Freshness::Linearizable, kept).await)
     }
 
     /// Look at this node's state, as fresh as requested. `look` returns also what its result depends on.
-    pub(super) async fn look<T: Send>(
+    pub(crate) async fn look<T: Send>(
         &self,
         freshness: Freshness,
         deadline: Instant,
@@ -391,7 +377,7 @@ impl Server {
         }
     }
 
-    pub(super) async fn submit(
+    pub(crate) async fn submit(
         &self,
         request: fs::Request,
         body: Bytes,
@@ -431,7 +417,7 @@ impl Server {
     }
 
     /// Pass queued entries on, unless this node no longer hears of a leader. Sending them again is always safe.
-    pub(super) async fn flush(&self, flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<fs::Receipt>> {
+    pub(crate) async fn flush(&self, flush: Flush, body: Bytes, is_forwarded: bool) -> Tried<Box<fs::Receipt>> {
         let flushed = self.inner.reader.delegations.flush(flush, body, is_forwarded);
         self.unless_leaderless(Freshness::Linearizable, flushed).await
     }
@@ -462,6 +448,20 @@ impl Server {
             Ok(checked) => Ok(checked.err().map(|broken| broken.to_string())),
             Err(e) => Err(TryError::Stopped { why: e.to_string() }),
         }
+    }
+}
+
+impl LocalNode for Server {
+    fn identity(&self) -> &Identity {
+        &self.inner.own
+    }
+
+    fn data_node(&self) -> Option<SocketAddr> {
+        self.inner.replica.data_node()
+    }
+
+    fn answer_client(&self, request: Request, body: Bytes) -> BoxFuture<'_, (Response, Bytes)> {
+        self.answer(None, request, body)
     }
 }
 

@@ -1,17 +1,17 @@
 //! Where the messages that arrive at a node go.
 
-use super::Server;
 use super::limited::Limited;
-use crate::protocol::{KIND_FIRST, Request};
+use super::requests::Server;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use keelfs_net::{AdmissionCheck, Caller, Handler, Identity, Message, NodeId, Rejection, Start};
+use keelfs_protocol::{KIND_FIRST, Request};
 use keelfs_raft::Replica;
 use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-/// Passes Raft messages to the replica, and all others to the volume's server.
+/// Passes Raft messages to the replica, and all others to the server.
 pub struct Dispatch {
     replica: Replica,
     server: Server,

@@ -1,9 +1,9 @@
 //! Requests to scripted leaders.
 
 use super::*;
-use crate::protocol::Response;
-use crate::tests::scripted::{Act, Scripted, identity, nobody};
 use keelfs_fs::{Command, Ino, Reply, Sequence, SessionId};
+use keelfs_protocol::Response;
+use keelfs_protocol::scripted::{Act, Scripted, identity, nobody};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::time::sleep;

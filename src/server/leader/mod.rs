@@ -1,19 +1,20 @@
-//! Requests of this node to the leader, one try each. Clients repeat them ([`crate::client`]).
+//! Requests of this node to the leader, one try each. Clients repeat them.
 //!
 //! Decision: a try ends as soon as another leader is known, not only when its time is up. The old leader may be paused
 //! with its connections open, and the new one is known within an election. Cost: the log may contain the command twice,
 //! if the old leader's entry survives too. The session's sequence number prevents a second execution.
 
-use crate::links::{Lane, Links, To, lost};
-use crate::protocol::{Call, ConfirmIndex, Flush, GetWritable, Propose, ReadIndex, Request, TimelyPropose, wait_ms};
-use crate::results::Tried;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::Either;
 use keelfs_base::limits::COMMAND_BYTES_MAX;
 use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Receipt, Refusal};
 use keelfs_net::{Identity, NodeId};
-use keelfs_raft::{Replica, TryError};
+use keelfs_protocol::links::{Lane, Links, To, lost};
+use keelfs_protocol::{
+    Call, ConfirmIndex, Flush, GetWritable, Propose, ReadIndex, Request, TimelyPropose, Tried, TryError, wait_ms,
+};
+use keelfs_raft::Replica;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -70,12 +71,12 @@ impl<P: Proposer> LeaderPath<P> {
     }
 
     /// Whether this node leads, as far as it knows.
-    pub(super) fn is_here(&self) -> bool {
+    pub(crate) fn is_here(&self) -> bool {
         *self.replica.leader().borrow() == Some(self.own)
     }
 
     /// Propose a command. `cut_off` resolves when this node no longer hears of any leader.
-    pub(super) async fn propose(
+    pub(crate) async fn propose(
         &self,
         request: fs::Request,
         body: Bytes,
@@ -128,7 +129,7 @@ impl<P: Proposer> LeaderPath<P> {
     }
 
     /// Pass queued entries to the leader. `here` proposes them, if this node leads.
-    pub(super) async fn flush<F: Future<Output = Tried<Box<Receipt>>>>(
+    pub(crate) async fn flush<F: Future<Output = Tried<Box<Receipt>>>>(
         &self,
         (flush, body): (Flush, Bytes),
         deadline: Instant,
@@ -144,7 +145,7 @@ impl<P: Proposer> LeaderPath<P> {
 
     /// A log index at or above everything that completed before this call; `confirmed`: by a majority.
     /// [`TryError::Unknown`]: another try may succeed.
-    pub(super) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
+    pub(crate) async fn read_index(&self, confirmed: bool, deadline: Instant) -> Result<LogIndex, TryError> {
         let leader = self.known(deadline).await?;
         let confirmed = match self.other(leader)? {
             None => Either::Left(self.replica.read_index(confirmed)),
@@ -171,7 +172,7 @@ impl<P: Proposer> LeaderPath<P> {
     }
 
     /// The bytes that the disks of a majority have space for. `None`: this node leads, or the leader does not answer.
-    pub(super) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
+    pub(crate) async fn writable_bytes(&self, deadline: Instant) -> Option<u64> {
         let leader = (*self.replica.leader().borrow())?;
         let address = self.other(leader).ok()??;
         let to = To { address, node: Some(leader), lane: Lane::Small };

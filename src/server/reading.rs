@@ -11,16 +11,17 @@
 use super::delegations::Delegations;
 use super::gate::ReadGate;
 use super::leader::LeaderPath;
-use crate::ask::Within;
-use crate::links::{Lane, To};
-use crate::protocol::{BodyPart, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX};
-use crate::results::{Capacity, Tried};
 use bytes::{Bytes, BytesMut};
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
 use keelfs_base::bugs::{self, Bug};
 use keelfs_base::timing::READ_INDEX_TIME;
 use keelfs_fs::{Answer, Blocked, Cause, Content, Ino, LogIndex, Object, Piece, Query, Refusal, SessionId, State};
-use keelfs_raft::{Local, Replica, StorageError, TryError, compute};
+use keelfs_protocol::links::{Lane, To};
+use keelfs_protocol::{
+    BodyPart, Capacity, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX, Tried,
+    TryError,
+};
+use keelfs_raft::{Local, Replica, StorageError, compute};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::time::timeout_at;
@@ -37,7 +38,7 @@ pub(crate) struct Reader {
     replica: Replica,
     leader: Arc<LeaderPath<Replica>>,
     gate: ReadGate,
-    pub(super) delegations: Delegations,
+    pub(crate) delegations: Delegations,
 }
 
 /// How a client asks.
@@ -90,7 +91,7 @@ impl Reader {
 
     /// Look at a state that is as fresh as requested, and in which no delegation `blocks`. `look` returns also what its
     /// result depends on.
-    pub(super) async fn look<T>(
+    pub(crate) async fn look<T>(
         &self,
         Terms { freshness, deadline, .. }: Terms,
         blocks: impl Fn(&State) -> Vec<Blocked>,
@@ -125,7 +126,7 @@ impl Reader {
 
     /// Keep a linearizable state for a backup, in which nothing below `path` is borrowed: it could have a later change
     /// of another client, but not an earlier queued one. `None`: too many are kept.
-    pub(super) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
+    pub(crate) async fn keep_view(&self, path: Bytes, deadline: Instant) -> Result<Option<LogIndex>, TryError> {
         self.must_be_data_node()?;
         let (views, top) = (self.replica.views(), Query::Resolve { path });
         let borrowed = |state: Arc<State>| match state.answer(&top) {
@@ -144,13 +145,13 @@ impl Reader {
         Ok(None)
     }
 
-    pub(super) fn query_view(&self, at: LogIndex, query: &Query) -> Tried<Answer> {
+    pub(crate) fn query_view(&self, at: LogIndex, query: &Query) -> Tried<Answer> {
         self.replica.going_on()?;
         Ok(self.kept_state(at).and_then(|state| answer(&state, query)))
     }
 
     /// At most [`READ_BYTES_MAX`] bytes.
-    pub(super) async fn read_view(&self, at: LogIndex, range: FileRange, deadline: Instant) -> Tried<(Head, Bytes)> {
+    pub(crate) async fn read_view(&self, at: LogIndex, range: FileRange, deadline: Instant) -> Tried<(Head, Bytes)> {
         match self.kept_state(at).and_then(|state| content(&state, &content_query(range))) {
             Ok(content) => Ok(Ok(self.read_content(&content, deadline).await?)),
             Err(refusal) => Ok(Err(refusal)),
@@ -162,7 +163,7 @@ impl Reader {
     }
 
     /// An answer, and whether a client may keep it.
-    pub(super) async fn query(&self, query: &Query, terms: Terms) -> Result<LeasedAnswer, TryError> {
+    pub(crate) async fn query(&self, query: &Query, terms: Terms) -> Result<LeasedAnswer, TryError> {
         let look = |state: &Arc<State>| {
             let sizes = || state.snapshot_sizes_with(&|index| self.replica.body_length(index));
             let answer = match query {
@@ -267,7 +268,7 @@ impl Reader {
     }
 
     /// Exactly this part of a body, from this node's log.
-    pub(super) async fn own_body(&self, part: BodyPart) -> Result<Bytes, StorageError> {
+    pub(crate) async fn own_body(&self, part: BodyPart) -> Result<Bytes, StorageError> {
         let bytes = self.replica.read_body(part.index, part.offset, part.length).await?;
         if bytes.len() == part.length as usize { Ok(bytes) } else { Err(StorageError::NoBody { index: part.index.0 }) }
     }
@@ -322,5 +323,9 @@ fn inodes(answer: &Result<Answer, Refusal>) -> impl Iterator<Item = Ino> {
 fn content(state: &State, query: &Query) -> Result<Content, Refusal> {
     let is_long =
         matches!(*query, Query::Content { ino, offset, length } if state.has_many_extents(ino, offset, length));
-    Within::take(if is_long { answer(state, query) } else { state.answer(query) }?).ok_or(Refusal::WrongKind)
+    let found = if is_long { answer(state, query) } else { state.answer(query) };
+    match found? {
+        Answer::Content(content) => Ok(content),
+        _ => Err(Refusal::WrongKind),
+    }
 }

@@ -1,13 +1,22 @@
 //! The wire format. Nodes and clients of all releases use it: these bytes may never change their meaning.
 
 use super::*;
-use keelfs_base::limits::DIRECTORY_ANSWER_ENTRIES_MAX;
-use keelfs_fs::{Allowance, Quota, QuotaUse, Space, Usage};
-use keelfs_raft::{Comparison, Finding, Member, NodeKind, ReplicaStatus, RosterEntry, ScrubStatus, TargetRole};
+use bytes::Bytes;
+use keelfs_base::codec;
+use keelfs_base::limits::{DIRECTORY_ANSWER_ENTRIES_MAX, FRAME_HEADER_BYTES_MAX};
+use keelfs_fs::{
+    self as fs, Allowance, Answer, ClusterTime, Ino, LogIndex, Object, Query, Quota, QuotaUse, Refusal, Sequence,
+    SessionId, Space, Usage,
+};
+use keelfs_net::Message;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde::de::value::{self, StrDeserializer};
+use std::collections::BTreeMap;
+use uuid::Uuid;
 
 /// One message in a line, in hexadecimal: first the requests, then the responses.
-const WIRE: &str = include_str!("../../../tests/fixtures/client-messages.txt");
+const WIRE: &str = include_str!("../../tests/fixtures/client-messages.txt");
 
 fn status() -> NodeStatus {
     let comparison = Comparison { index: 5, agree: vec![1, 2], differ: vec![3] };

@@ -1,6 +1,7 @@
-//! Notices that the machine has slept. The monotonic clock, which measures leases, stands still meanwhile.
+//! The time since the boot, and whether the machine has slept. The monotonic clock, which measures leases, stands still
+//! during sleep.
 
-use keelfs_base::bugs::{self, Bug};
+use crate::bugs::{self, Bug};
 use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 

@@ -1,12 +1,13 @@
 //! Connections to nodes, kept open while they are used.
 
-use super::protocol::{Call, Request, Response};
+use crate::errors::TryError;
+use crate::request::{Call, Request};
+use crate::response::Response;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::ClusterTime;
 use keelfs_net::{Identity, Link, Message, NetError, NodeId, Purpose};
-use keelfs_raft::TryError;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +20,7 @@ const LINKS_MAX: usize = 96;
 
 /// The connection that a request uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Lane {
+pub enum Lane {
     /// Read indexes.
     Confirm,
     /// What a client that keeps answers has to drop, and probes.
@@ -33,34 +34,34 @@ pub(super) enum Lane {
 }
 
 impl Lane {
-    pub(super) fn of(body: &Bytes) -> Lane {
+    pub fn of(body: &Bytes) -> Lane {
         if body.len() > SMALL_BYTES { Lane::Bulk } else { Lane::Small }
     }
 }
 
 /// Where a request goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct To {
-    pub(super) address: SocketAddr,
+pub struct To {
+    pub address: SocketAddr,
     /// The node that must answer there. `None`: any node of the cluster.
-    pub(super) node: Option<NodeId>,
-    pub(super) lane: Lane,
+    pub node: Option<NodeId>,
+    pub lane: Lane,
 }
 
-pub(super) struct Links {
-    pub(super) own: Identity,
+pub struct Links {
+    pub own: Identity,
     open: Mutex<BTreeMap<To, Link>>,
     refusals: Repeated,
     /// The cluster time in the last response that had one.
-    pub(super) heard: Mutex<Option<ClusterTime>>,
+    pub heard: Mutex<Option<ClusterTime>>,
 }
 
 impl Links {
-    pub(super) fn new(own: Identity) -> Links {
+    pub fn new(own: Identity) -> Links {
         Links { own, open: Mutex::default(), refusals: Repeated::default(), heard: Mutex::default() }
     }
 
-    pub(super) fn link(&self, to: To) -> Link {
+    pub fn link(&self, to: To) -> Link {
         let mut open = self.open.lock();
         if open.len() >= LINKS_MAX {
             // The members have changed many times. Calls in flight keep their connections.
@@ -72,12 +73,17 @@ impl Links {
     }
 
     /// Send one request, and wait for the response with its body.
-    pub(super) async fn call(
+    #[inline(never)]
+    pub fn call(
         &self,
         to: To,
         request: Message,
         deadline: Instant,
-    ) -> Result<(Response, Bytes), NetError> {
+    ) -> BoxFuture<'_, Result<(Response, Bytes), NetError>> {
+        Box::pin(self.exchange(to, request, deadline))
+    }
+
+    async fn exchange(&self, to: To, request: Message, deadline: Instant) -> Result<(Response, Bytes), NetError> {
         let response = self.link(to).call(request, deadline).await;
         let response = response.inspect_err(|e| tracing::debug!("a request failed: {e}"))?;
         // A response that cannot be decoded is of a later release: the request has arrived.
@@ -91,8 +97,8 @@ impl Links {
         Ok((decoded, response.body))
     }
 
-    /// The same for a request whose type determines that of the response.
-    pub(super) async fn ask<C: Call>(
+    /// As [`Links::call`], for a request whose type determines that of the response.
+    pub async fn ask<C: Call>(
         &self,
         to: To,
         request: C,
@@ -104,7 +110,7 @@ impl Links {
     }
 
     #[inline(never)]
-    pub(super) fn send(
+    pub fn send(
         &self,
         to: To,
         request: Request,
@@ -118,7 +124,7 @@ impl Links {
                 _ => to,
             };
             let message = request.message(body).map_err(|e| TryError::Unreadable { why: e.to_string() })?;
-            match self.call(to, message, deadline).await {
+            match self.exchange(to, message, deadline).await {
                 Ok(response) => Ok(response),
                 Err(NetError::Refused { .. }) if request.is_new() => Err(TryError::Unsupported),
                 Err(error) => {
@@ -134,6 +140,6 @@ impl Links {
 }
 
 /// What is known of a request without a response.
-pub(super) fn lost(error: &NetError) -> TryError {
+pub fn lost(error: &NetError) -> TryError {
     if error.may_have_arrived() { TryError::Unknown } else { TryError::NoMajority }
 }

@@ -1,6 +1,7 @@
-//! Nodes that follow a script, over real connections.
+//! For tests: nodes that follow a script, over real connections.
 
-use crate::protocol::{Request, Response};
+use crate::request::Request;
+use crate::response::Response;
 use bytes::Bytes;
 use keelfs_net::{Caller, Handler, Identity, Message, NodeId, Server};
 use parking_lot::Mutex;

@@ -2,8 +2,6 @@
 //! So other clients need to know nothing of delegations.
 
 use super::leader::LeaderPath;
-use crate::protocol::{Flush, check_body, deadline};
-use crate::results::Tried;
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use keelfs_base::limits::{DELEGATIONS_MAX, QUEUE_BYTES_MAX, QUEUED_ITEMS_MAX};
@@ -12,7 +10,8 @@ use keelfs_fs::{
     Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request,
     Sequence, SessionId,
 };
-use keelfs_raft::{Replica, TryError, wall_clock};
+use keelfs_protocol::{Flush, Tried, TryError, check_body, deadline};
+use keelfs_raft::{Replica, wall_clock};
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

@@ -1,0 +1,61 @@
+//! Why one try of a request has failed, and why a whole call has.
+
+use keelfs_fs::Refusal;
+use keelfs_net::NodeId;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+
+/// Why a call returned no result.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum Failure {
+    /// The state machine refused the command or query. The refusal is the same on all nodes.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// No majority within the time. A command was not proposed and will not be executed.
+    #[error("no majority answered in time: nothing was changed")]
+    NoMajority,
+    /// The command may have been executed, or may still be.
+    #[error("no answer in time: whether the change was made is unknown")]
+    Unknown,
+    /// The data exists, but no node could read it intact.
+    #[error("cannot read stored data: {0}")]
+    Damaged(String),
+    /// The node of this process has stopped or is stopping.
+    #[error("keelfs has stopped: {0}")]
+    Stopped(String),
+    /// The cluster works, but a client that writes behind has not returned an inode. A command will not be executed.
+    #[error("a mount that writes behind has borrowed it, and has not returned it in time: nothing was changed")]
+    Borrowed,
+}
+
+/// The result of one try at one node: a refusal of the state machine is also an answer.
+pub type Tried<T> = Result<Result<T, Refusal>, TryError>;
+
+/// Why one try, at one node, had no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TryError {
+    /// Not done: the node does not lead. `leader`: the leader and its address, if they are known.
+    #[error("the node does not lead{}", leader.map(|(node, _)| format!("; node {node} does")).unwrap_or_default())]
+    NotLeader { leader: Option<(NodeId, SocketAddr)> },
+    /// Not done: the node could not be reached, or it reaches no majority.
+    #[error("no majority answers")]
+    NoMajority,
+    /// It may have been done, or may still be.
+    #[error("the outcome is unknown")]
+    Unknown,
+    /// The data exists, but the node could not get an intact copy.
+    #[error("cannot read stored data: {why}")]
+    Unreadable { why: String },
+    /// The node runs an earlier release, which does not know the request.
+    #[error("a node of an earlier release does not know this request")]
+    Unsupported,
+    /// The key of this client does not allow the request.
+    #[error("the key of this client does not allow this")]
+    Denied,
+    /// The node has stopped or is stopping.
+    #[error("the node has stopped: {why}")]
+    Stopped { why: String },
+    /// Not done: a client that writes behind has not returned an inode yet. Every other node would wait for it too.
+    #[error("a mount that writes behind has borrowed the file")]
+    Borrowed,
+}

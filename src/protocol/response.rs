@@ -1,0 +1,146 @@
+//! The responses of a node, and how errors travel in them.
+
+use crate::envelope::{KIND_RESPONSE, decode};
+use crate::errors::{Failure, TryError};
+use crate::members::{MemberChanged, Roster};
+use crate::status::NodeStatus;
+use crate::values::{Capacity, Events, Gap, Head, LeasedAnswer, LeasedHead, Renewal};
+use bytes::Bytes;
+use keelfs_base::codec::{self, CodecError};
+use keelfs_base::limits::FRAME_HEADER_BYTES_MAX;
+use keelfs_fs::{self as fs, Answer, ClusterTime, Ino, LogIndex, Outcome, Receipt, Refusal};
+use keelfs_net::{Message, NodeId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// The body of a response that stands for [`TryError::Borrowed`].
+const BORROWED: &[u8] = b"inode borrowed";
+
+/// The response of a node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Response {
+    Outcome(Outcome),
+    Submitted(Submitted),
+    /// [`TryError::NotLeader`]
+    NotLeader {
+        leader: Option<(NodeId, SocketAddr)>,
+    },
+    /// [`TryError::Unknown`]
+    Unknown,
+    Index(LogIndex),
+    Answer(Result<Answer, Refusal>),
+    Contents(Result<Head, Refusal>),
+    Body(()),
+    Capacity(Capacity),
+    Writable(u64),
+    Orphans(Vec<Ino>),
+    Status(Box<NodeStatus>),
+    Hash(Option<u128>),
+    Members(BTreeMap<NodeId, SocketAddr>),
+    Roster(Box<Roster>),
+    MembersChanged(Result<MemberChanged, String>),
+    Checked(Option<String>),
+    Scrubbing(Option<u64>),
+    /// The other cases of [`TryError`].
+    Failed(Failure),
+    Reached(Result<(), String>),
+    Renewal(Renewal),
+    LeasedAnswer(Box<LeasedAnswer>),
+    LeasedContents(Result<LeasedHead, Refusal>),
+    Clock(u64),
+    Metrics(String),
+    View(Option<LogIndex>),
+    Events(Result<Events, Gap>),
+    Format(u32),
+    Receipt(Result<Box<Receipt>, Refusal>),
+    Activity(fs::Activity),
+    Labels(Vec<String>),
+}
+
+/// The response to [`Submit`](crate::Submit) on the wire.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Submitted {
+    Outcome { outcome: Outcome, uncertain: bool },
+    NotProposed,
+    Unknown,
+    Stopped(String),
+    Borrowed,
+}
+
+impl Response {
+    /// A response that cannot be encoded becomes a refusal with the reason. One that is too large becomes a failure,
+    /// because it would be too large at every node.
+    ///
+    /// What earlier releases cannot decode travels in the body, beside the older response that is most like it.
+    pub fn message(&self, body: Bytes) -> Message {
+        let borrowed = Bytes::from_static(BORROWED);
+        match self {
+            Response::Failed(Failure::Borrowed) => Response::Failed(Failure::NoMajority).encode(borrowed),
+            Response::Submitted(Submitted::Borrowed) => Response::Submitted(Submitted::NotProposed).encode(borrowed),
+            Response::Receipt(Ok(receipt)) => {
+                self.encode(codec::encode("time", &receipt.answered).unwrap_or_default().into())
+            }
+            _ => self.encode(body),
+        }
+    }
+
+    fn encode(&self, body: Bytes) -> Message {
+        match codec::encode("response", self) {
+            Ok(header) if header.len() > FRAME_HEADER_BYTES_MAX => {
+                let why =
+                    format!("the response has {} bytes, at most {FRAME_HEADER_BYTES_MAX} can be sent", header.len());
+                Response::Failed(Failure::Damaged(why)).message(Bytes::new())
+            }
+            Ok(header) => Message { kind: KIND_RESPONSE, header: header.into(), body },
+            Err(e) => Message::refused(e.to_string()),
+        }
+    }
+
+    pub fn from_message(message: &Message) -> Result<Response, CodecError> {
+        let is_borrowed = message.body == BORROWED;
+        Ok(match decode("response", message, KIND_RESPONSE)? {
+            Response::Failed(Failure::NoMajority) if is_borrowed => Response::Failed(Failure::Borrowed),
+            Response::Submitted(Submitted::NotProposed) if is_borrowed => Response::Submitted(Submitted::Borrowed),
+            Response::Receipt(Ok(mut receipt)) => {
+                receipt.answered = codec::decode("time", &message.body).unwrap_or(None);
+                Response::Receipt(Ok(receipt))
+            }
+            response => response,
+        })
+    }
+
+    /// Once all nodes know timely requests, the body of the response to a command is a committed cluster time.
+    pub fn time(&self, body: &[u8]) -> Option<ClusterTime> {
+        let is_to_command = matches!(self, Response::Submitted(_) | Response::Outcome(_) | Response::NotLeader { .. });
+        body.try_into().ok().filter(|_| is_to_command).map(|time| ClusterTime(u64::from_le_bytes(time)))
+    }
+
+    /// The reason of a response that is not the one that its request should have.
+    pub(crate) fn into_error(self) -> TryError {
+        match self {
+            Response::NotLeader { leader } => TryError::NotLeader { leader },
+            Response::Failed(Failure::NoMajority) => TryError::NoMajority,
+            Response::Failed(Failure::Borrowed) => TryError::Borrowed,
+            Response::Failed(Failure::Stopped(why)) => TryError::Stopped { why },
+            Response::Failed(Failure::Damaged(why)) => TryError::Unreadable { why },
+            Response::Failed(Failure::Refused(_)) => TryError::Denied,
+            Response::Failed(Failure::Unknown) | Response::Unknown => TryError::Unknown,
+            other => TryError::Unreadable { why: format!("unexpected response type: {other:?}") },
+        }
+    }
+}
+
+impl From<TryError> for Response {
+    fn from(error: TryError) -> Response {
+        match error {
+            TryError::NotLeader { leader } => Response::NotLeader { leader },
+            TryError::NoMajority => Response::Failed(Failure::NoMajority),
+            TryError::Borrowed => Response::Failed(Failure::Borrowed),
+            TryError::Unknown | TryError::Unsupported => Response::Unknown,
+            TryError::Denied => Response::Failed(Failure::Refused(Refusal::NotPermitted)),
+            TryError::Unreadable { why } => Response::Failed(Failure::Damaged(why)),
+            TryError::Stopped { why } => Response::Failed(Failure::Stopped(why)),
+        }
+    }
+}

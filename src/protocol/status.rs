@@ -1,0 +1,87 @@
+//! The status of a node, for people and programs (`--json`).
+
+use keelfs_net::NodeId;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use uuid::Uuid;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeStatus {
+    pub cluster: Uuid,
+    pub node: NodeId,
+    pub address: SocketAddr,
+    /// The process id on its machine.
+    pub pid: u32,
+    /// The version of the program.
+    pub version: String,
+    /// The number of starts of this data directory.
+    pub incarnation: u64,
+    /// A random number for this start.
+    pub run: u64,
+    /// The index of the last entry that is committed and durable in its log.
+    pub holds: u64,
+    /// Where the tree is mounted beside this node.
+    pub mounts: Vec<String>,
+    /// The address of the cs733 protocol, if the node serves it.
+    pub cs733: Option<SocketAddr>,
+    pub replica: ReplicaStatus,
+}
+
+/// The status of a replica.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaStatus {
+    /// `leader`, `follower`, `candidate`, `learner` or `shutdown`.
+    pub role: String,
+    pub term: u64,
+    pub leader: Option<NodeId>,
+    pub last_log: u64,
+    pub applied: u64,
+    /// Hexadecimal, at `applied`.
+    pub state_hash: String,
+    pub snapshot: u64,
+    pub purged: u64,
+    pub log_bytes: u64,
+    pub compared: Comparison,
+    pub scrub: ScrubStatus,
+    /// The bytes that can be written on this node's disk before the reserve is used.
+    pub free_bytes: u64,
+    /// The disk is full: this node accepts no command that makes the tree grow.
+    pub storage_full: bool,
+}
+
+/// The result of the last comparison of the replicas.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Comparison {
+    /// The index at which the states were compared.
+    pub index: u64,
+    /// The voters with the same state as this node, including this node if it is a voter.
+    pub agree: Vec<NodeId>,
+    pub differ: Vec<NodeId>,
+}
+
+/// The findings of the current pass of the scrub, or of the last one.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScrubStatus {
+    pub running: bool,
+    /// The passes that were completed since this process started.
+    pub passes: u64,
+    /// The number of the last requested pass that is done.
+    pub demand_done: u64,
+    /// The records and bytes that were read.
+    pub records: u64,
+    pub bytes: u64,
+    /// How many parts were damaged or missing, and how many of them were repaired.
+    pub damaged: u64,
+    pub mended: u64,
+    /// The first ones.
+    pub findings: Vec<Finding>,
+}
+
+/// A damaged or missing part.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Finding {
+    pub what: String,
+    /// The paths of files that refer to it.
+    pub files: Vec<String>,
+    pub mended: bool,
+}

@@ -1,0 +1,103 @@
+//! The command of a client, and its outcome in a form that all releases understand.
+
+use crate::errors::TryError;
+use crate::request::{Call, Request, Submit, TimelySubmit};
+use crate::response::{Response, Submitted};
+use bytes::Bytes;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
+
+/// The body of the response to [`Submit`] if the refusal is `QuotaExceeded`.
+const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
+
+/// What became of a command.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Executed {
+    pub outcome: Outcome,
+    /// An earlier try may have been executed too. A refusal that comes before the log then does not mean that nothing
+    /// was changed.
+    pub uncertain: bool,
+}
+
+impl Executed {
+    /// Clients of earlier releases cannot decode a new refusal, and would send the command again and again. They get
+    /// the older refusal that is most like it. Newer clients find the exact one in the body of the response.
+    pub fn for_all_releases(outcome: Outcome) -> (Executed, Bytes) {
+        match outcome {
+            Err(Refusal::QuotaExceeded) => {
+                let outcome = Err(Refusal::NoSpace);
+                (Executed { outcome, uncertain: false }, Bytes::from_static(QUOTA_EXCEEDED))
+            }
+            outcome => (Executed { outcome, uncertain: false }, Bytes::new()),
+        }
+    }
+
+    pub fn with_exact_refusal(mut self, body: &Bytes) -> Executed {
+        if self.outcome == Err(Refusal::NoSpace) && body == QUOTA_EXCEEDED {
+            self.outcome = Err(Refusal::QuotaExceeded);
+        }
+        self
+    }
+}
+
+impl Call for Submit {
+    type Response = Executed;
+
+    fn from_response(response: Response) -> Result<Executed, TryError> {
+        match response {
+            Response::Submitted(Submitted::Outcome { outcome, uncertain }) => Ok(Executed { outcome, uncertain }),
+            Response::Submitted(Submitted::NotProposed) => Err(TryError::NotLeader { leader: None }),
+            Response::Submitted(Submitted::Stopped(why)) => Err(TryError::Stopped { why }),
+            Response::Submitted(Submitted::Borrowed) => Err(TryError::Borrowed),
+            _ => Err(TryError::Unknown),
+        }
+    }
+
+    fn to_response(result: Result<Executed, TryError>) -> Response {
+        Response::Submitted(match result {
+            Ok(Executed { outcome, uncertain }) => Submitted::Outcome { outcome, uncertain },
+            Err(TryError::NotLeader { .. } | TryError::NoMajority) => Submitted::NotProposed,
+            Err(TryError::Stopped { why }) => Submitted::Stopped(why),
+            Err(TryError::Borrowed) => Submitted::Borrowed,
+            Err(TryError::Unknown | TryError::Unreadable { .. } | TryError::Unsupported | TryError::Denied) => {
+                Submitted::Unknown
+            }
+        })
+    }
+}
+
+/// A [`Submit`], with the time that its client has heard of, if any.
+impl From<(Submit, Option<ClusterTime>)> for Request {
+    fn from((submit, heard): (Submit, Option<ClusterTime>)) -> Request {
+        match heard {
+            Some(heard) => TimelySubmit { submit, heard }.into(),
+            None => submit.into(),
+        }
+    }
+}
+
+impl Call for (Submit, Option<ClusterTime>) {
+    type Response = Executed;
+    const IS_COMMAND: bool = true;
+
+    fn may_lack_body(executed: &Executed) -> bool {
+        executed.outcome == Err(Refusal::Invalid)
+    }
+
+    fn from_response(response: Response) -> Result<Executed, TryError> {
+        Submit::from_response(response)
+    }
+
+    fn to_response(result: Result<Executed, TryError>) -> Response {
+        Submit::to_response(result)
+    }
+}
+
+/// Refuse a body that does not belong to the command. The state machine checks everything else.
+pub fn check_body(command: &Command, body: &Bytes) -> Result<(), Refusal> {
+    match body.len() {
+        bytes if bytes > BODY_BYTES_MAX => Err(Refusal::FileTooLarge),
+        bytes if bytes as u64 != command.body_length() => Err(Refusal::Invalid),
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,29 @@
+//! How a node answers the requests of clients, and those that other nodes pass on.
+//!
+//! A node reports a failure at once, and the client decides whether and where to try again. The node itself repeats
+//! only a query or a snapshot that a delegation has blocked, and a read whose data was freed meanwhile.
+//!
+//! Requests that no client could mean are refused here, before the log: commands that only leaders propose, a body
+//! whose length is not the command's, sizes beyond the limits.
+//!
+//! Each layer uses only itself and the layers above it.
+//!
+//! | layer | modules | contents |
+//! |---|---|---|
+//! | 1 | `leader` `gate` | requests of this node to the leader; one read index serves many reads |
+//! | 2 | `delegations` `reading` | recalls and queued entries of write-behind; queries and reads from this node's state |
+//! | 3 | `requests` | the response to each request |
+//! | 4 | `limited` | the checks for keys that are limited to a directory, or to reading |
+//! | 5 | `dispatch` | where the messages that arrive at a node go |
+
+mod delegations;
+mod dispatch;
+mod gate;
+mod leader;
+mod limited;
+mod reading;
+mod requests;
+
+pub use dispatch::Dispatch;
+pub use limited::Limited;
+pub use requests::{Server, Traffic};
