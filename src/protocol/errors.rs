@@ -37,7 +37,7 @@ pub enum TryError {
     /// Not done: the node does not lead. `leader`: the leader and its address, if they are known.
     #[error("the node does not lead{}", leader.map(|(node, _)| format!("; node {node} does")).unwrap_or_default())]
     NotLeader { leader: Option<(NodeId, SocketAddr)> },
-    /// Not done: the node could not be reached, or it reaches no majority.
+    /// Not done: the node knows no leader, or no majority has confirmed its leader in time.
     #[error("no majority answers")]
     NoMajority,
     /// It may have been done, or may still be.
@@ -58,4 +58,25 @@ pub enum TryError {
     /// Not done: a client that writes behind has not returned an inode yet. Every other node would wait for it too.
     #[error("a mount that writes behind has borrowed the file")]
     Borrowed,
+    /// Not done, although the cluster may have a majority. Another node may answer.
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+}
+
+/// Why one node cannot answer. The cause does not travel: the response is that for [`TryError::NoMajority`], after
+/// which clients of all releases try again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    #[error("the node or its leader cannot be reached")]
+    Unreachable,
+    #[error("the node is a witness, which serves no reads")]
+    Witness,
+    #[error("the node has not applied the needed log entry yet")]
+    Lagging,
+    #[error("too many requests wait at the node")]
+    Overloaded,
+    #[error("the node has not read the data in time")]
+    SlowRead,
+    #[error("the node is stopping")]
+    Stopping,
 }

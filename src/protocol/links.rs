@@ -1,6 +1,6 @@
 //! Connections to nodes, kept open while they are used.
 
-use crate::errors::TryError;
+use crate::errors::{TryError, Unavailable};
 use crate::request::{Call, Request};
 use crate::response::Response;
 use bytes::Bytes;
@@ -141,5 +141,5 @@ impl Links {
 
 /// What is known of a request without a response.
 pub fn lost(error: &NetError) -> TryError {
-    if error.may_have_arrived() { TryError::Unknown } else { TryError::NoMajority }
+    if error.may_have_arrived() { TryError::Unknown } else { Unavailable::Unreachable.into() }
 }

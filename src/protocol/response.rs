@@ -136,6 +136,10 @@ impl From<TryError> for Response {
         match error {
             TryError::NotLeader { leader } => Response::NotLeader { leader },
             TryError::NoMajority => Response::Failed(Failure::NoMajority),
+            TryError::Unavailable(cause) => {
+                tracing::debug!("cannot answer a request: {cause}");
+                Response::Failed(Failure::NoMajority)
+            }
             TryError::Borrowed => Response::Failed(Failure::Borrowed),
             TryError::Unknown | TryError::Unsupported => Response::Unknown,
             TryError::Denied => Response::Failed(Failure::Refused(Refusal::NotPermitted)),

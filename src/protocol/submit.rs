@@ -10,6 +10,10 @@ use keelfs_fs::{ClusterTime, Command, Outcome, Refusal};
 /// The body of the response to [`Submit`] if the refusal is `QuotaExceeded`.
 const QUOTA_EXCEEDED: &[u8] = b"quota exceeded";
 
+/// The refusal of a late command that comes again without its body, if the leader no longer has that body. All releases
+/// send this value. No program sees it, because the client then sends the body again.
+pub const BODY_DROPPED: Refusal = Refusal::Invalid;
+
 /// What became of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Executed {
@@ -56,7 +60,7 @@ impl Call for Submit {
     fn to_response(result: Result<Executed, TryError>) -> Response {
         Response::Submitted(match result {
             Ok(Executed { outcome, uncertain }) => Submitted::Outcome { outcome, uncertain },
-            Err(TryError::NotLeader { .. } | TryError::NoMajority) => Submitted::NotProposed,
+            Err(TryError::NotLeader { .. } | TryError::NoMajority | TryError::Unavailable(_)) => Submitted::NotProposed,
             Err(TryError::Stopped { why }) => Submitted::Stopped(why),
             Err(TryError::Borrowed) => Submitted::Borrowed,
             Err(TryError::Unknown | TryError::Unreadable { .. } | TryError::Unsupported | TryError::Denied) => {
@@ -81,7 +85,7 @@ impl Call for (Submit, Option<ClusterTime>) {
     const IS_COMMAND: bool = true;
 
     fn may_lack_body(executed: &Executed) -> bool {
-        executed.outcome == Err(Refusal::Invalid)
+        executed.outcome == Err(BODY_DROPPED)
     }
 
     fn from_response(response: Response) -> Result<Executed, TryError> {

@@ -393,6 +393,8 @@ fn errors_have_the_responses_that_earlier_releases_expect() {
     assert_eq!(submitted(TryError::NoMajority), Response::Submitted(Submitted::NotProposed));
     assert_eq!(submitted(TryError::NotLeader { leader: None }), Response::Submitted(Submitted::NotProposed));
     assert_eq!(submitted(TryError::Unknown), Response::Submitted(Submitted::Unknown));
+    assert_eq!(error(Unavailable::Witness.into()), error(TryError::NoMajority));
+    assert_eq!(submitted(Unavailable::Lagging.into()), submitted(TryError::NoMajority));
     for error in [TryError::NoMajority, TryError::Unknown, TryError::Stopped { why: "x".into() }] {
         assert_eq!(RunQuery::from_response(RunQuery::to_response(Err(error.clone()))), Err(error));
     }

@@ -10,7 +10,7 @@ use keelfs_fs::{
     Blocked, COURTESY_FORMAT, Cause, Command, DELEGATIONS_FORMAT, LogIndex, QueuedStep, Receipt, Refusal, Request,
     Sequence, SessionId,
 };
-use keelfs_protocol::{Flush, Tried, TryError, check_body, deadline};
+use keelfs_protocol::{Flush, Tried, TryError, Unavailable, check_body, deadline};
 use keelfs_raft::{Replica, wall_clock};
 use std::future::pending;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ impl Delegations {
     }
 
     async fn recall(&self, blocked: Blocked, deadline: Instant) -> Result<(), TryError> {
-        let mut last = timeout_at(deadline.into(), self.recalled.lock()).await.or(Err(TryError::NoMajority))?;
+        let mut last = timeout_at(deadline.into(), self.recalled.lock()).await.or(Err(Unavailable::Overloaded))?;
         if Instant::now() + RECALL_TIME_MIN > deadline {
             return Err(TryError::Borrowed);
         }
@@ -78,7 +78,7 @@ impl Delegations {
             drop(state);
             match timeout_at(until.into(), applied.changed()).await {
                 Ok(Ok(())) => {}
-                Ok(Err(_stopped)) => return Err(TryError::NoMajority),
+                Ok(Err(_stopped)) => return Err(Unavailable::Stopping.into()),
                 Err(_elapsed) => return Err(TryError::Borrowed),
             }
         }

@@ -8,7 +8,7 @@
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use keelfs_fs::LogIndex;
-use keelfs_protocol::TryError;
+use keelfs_protocol::{TryError, Unavailable};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::Instant;
@@ -42,7 +42,7 @@ impl ReadGate {
 
     /// Wait for the next round, and return its result.
     pub(crate) async fn pass(&self, deadline: Instant) -> Round {
-        let _waiting = self.0.permits.try_acquire().map_err(|_| TryError::NoMajority)?;
+        let _waiting = self.0.permits.try_acquire().map_err(|_| Unavailable::Overloaded)?;
         let round = self.0.next.lock().get_or_insert_with(|| self.clone().round()).clone();
         timeout_at(deadline.into(), round).await.unwrap_or(Err(TryError::NoMajority))
     }

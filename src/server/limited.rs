@@ -306,7 +306,7 @@ impl Scope<'_> {
         let replica = &self.limited.server.inner.replica;
         // A session has the number of the entry that has opened it.
         let is_known = replica.wait_applied(LogIndex(session.0), until).await;
-        if is_known { Ok(self.owns(&replica.state(), session)) } else { Err(TryError::NoMajority) }
+        if is_known { Ok(self.owns(&replica.state(), session)) } else { Err(Unavailable::Lagging.into()) }
     }
 
     /// The state machine grants only what lies within the root, and lets queued changes use nothing else.

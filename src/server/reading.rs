@@ -19,7 +19,7 @@ use keelfs_fs::{Answer, Blocked, Cause, Content, Ino, LogIndex, Object, Piece, Q
 use keelfs_protocol::links::{Lane, To};
 use keelfs_protocol::{
     BodyPart, Capacity, FetchBody, FileRange, Freshness, Head, LeasedAnswer, LeasedHead, READ_BYTES_MAX, Tried,
-    TryError,
+    TryError, Unavailable,
 };
 use keelfs_raft::{Local, Replica, StorageError, compute};
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Reader {
 
     /// Clients of all releases try another node after this error.
     fn must_be_data_node(&self) -> Result<(), TryError> {
-        if self.replica.is_witness() { Err(TryError::NoMajority) } else { Ok(()) }
+        if self.replica.is_witness() { Err(Unavailable::Witness.into()) } else { Ok(()) }
     }
 
     /// An index at or above everything that completed before this call.
@@ -83,7 +83,7 @@ impl Reader {
         if freshness != Freshness::Nearest && !bugs::is_enabled(Bug::LocalRead) {
             let index = self.read_index(freshness, deadline).await?;
             if !self.replica.wait_applied(index, deadline).await {
-                return Err(TryError::NoMajority);
+                return Err(Unavailable::Lagging.into());
             }
         }
         Ok(self.replica.state())
@@ -198,7 +198,7 @@ impl Reader {
 
     async fn read_content(&self, content: &Content, deadline: Instant) -> Result<(Head, Bytes), TryError> {
         let bytes = timeout_at(deadline.into(), self.bytes(&content.pieces, deadline)).await;
-        let bytes = bytes.unwrap_or(Err(TryError::NoMajority))?;
+        let bytes = bytes.unwrap_or(Err(Unavailable::SlowRead.into()))?;
         Ok((Head { version: content.version, size: content.size }, bytes))
     }
 

@@ -200,7 +200,7 @@ impl Server {
             Request::ConfirmIndex(ConfirmIndex { wait_ms }) => {
                 respond::<ConfirmIndex>(within(deadline(wait_ms), replica.confirmed_index()).await)
             }
-            Request::RenewLease(_) if replica.is_witness() => respond::<RenewLease>(Err(TryError::NoMajority)),
+            Request::RenewLease(_) if replica.is_witness() => respond::<RenewLease>(Err(Unavailable::Witness.into())),
             Request::RenewLease(RenewLease { client, dropped }) => {
                 let (invalidation, lease) = replica.leases().renew_lease(client, dropped).await;
                 respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
@@ -253,9 +253,13 @@ impl Server {
     }
 
     async fn fetch_body(&self, FetchBody { part }: FetchBody) -> (Response, Bytes) {
+        if part.length > BODY_BYTES_MAX as u32 {
+            let why = format!("no body has {} bytes", part.length);
+            return (respond::<FetchBody>(Err(TryError::Unreadable { why })), Bytes::new());
+        }
         // An entry that is not applied here may not be committed. Its body may then differ from the committed one.
-        if part.length > BODY_BYTES_MAX as u32 || self.inner.replica.state().applied() < part.index {
-            return (respond::<FetchBody>(Err(TryError::NoMajority)), Bytes::new());
+        if self.inner.replica.state().applied() < part.index {
+            return (respond::<FetchBody>(Err(Unavailable::Lagging.into())), Bytes::new());
         }
         match self.inner.reader.own_body(part).await {
             Ok(bytes) => (respond::<FetchBody>(Ok(())), bytes),
@@ -388,7 +392,7 @@ impl Server {
         let is_too_new = || request.command.format() > replica.state().format();
         // A new cluster gets its format before its first session, which has the number of the entry that has opened it.
         if is_too_new() && !replica.wait_applied(fs::LogIndex(request.session.0), self.patience(deadline)).await {
-            return Err(TryError::NoMajority);
+            return Err(Unavailable::Lagging.into());
         }
         self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
         let refused = match may_be_proposed(&request, &body, heard) {

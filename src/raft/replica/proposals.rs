@@ -13,7 +13,7 @@ use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use keelfs_fs::{ClusterTime, Command, Outcome, Refusal, Request, SnapshotCommand};
 use keelfs_log::Body;
 use keelfs_net::NodeId;
-use keelfs_protocol::TryError;
+use keelfs_protocol::{BODY_DROPPED, TryError};
 use openraft::errors::ClientWriteError;
 use openraft::impls::ProgressResponder;
 use openraft::raft::ClientWriteResult;
@@ -42,7 +42,7 @@ impl Replica {
     }
 
     /// The same for a request whose client had `heard` of this time ([`crate::base::barrier`]). After a late try, it
-    /// may come without its body. If that is [not kept](crate::base::late_bodies), it is refused as `Invalid`.
+    /// may come without its body. If that is [not kept](crate::base::late_bodies), the refusal is [`BODY_DROPPED`].
     #[inline(never)]
     pub fn propose_unless_late(
         &self,
@@ -79,7 +79,7 @@ impl Replica {
     ) -> Result<Proposed, TryError> {
         self.leading()?;
         if heard.is_some() && body.is_empty() && request.command.body_length() > 0 {
-            let Some(kept) = self.late_bodies.take(&request) else { return Ok(Err(Refusal::Invalid)) };
+            let Some(kept) = self.late_bodies.take(&request) else { return Ok(Err(BODY_DROPPED)) };
             body = kept;
         }
         if matches!(request.command, Command::OpenSession { .. }) && self.state().is_unused() {

@@ -12,7 +12,8 @@ use keelfs_fs::{self as fs, ClusterTime, LogIndex, Outcome, Receipt, Refusal};
 use keelfs_net::{Identity, NodeId};
 use keelfs_protocol::links::{Lane, Links, To, lost};
 use keelfs_protocol::{
-    Call, ConfirmIndex, Flush, GetWritable, Propose, ReadIndex, Request, TimelyPropose, Tried, TryError, wait_ms,
+    Call, ConfirmIndex, Flush, GetWritable, Propose, ReadIndex, Request, TimelyPropose, Tried, TryError, Unavailable,
+    wait_ms,
 };
 use keelfs_raft::Replica;
 use std::future::pending;
@@ -190,7 +191,11 @@ impl<P: Proposer> LeaderPath<P> {
 
     /// The address of another node; `None`: it is this one.
     fn other(&self, node: NodeId) -> Result<Option<SocketAddr>, TryError> {
-        if node == self.own { Ok(None) } else { self.replica.address(node).map(Some).ok_or(TryError::NoMajority) }
+        if node == self.own {
+            Ok(None)
+        } else {
+            self.replica.address(node).map(Some).ok_or(Unavailable::Unreachable.into())
+        }
     }
 
     async fn while_it_leads<T>(

@@ -84,9 +84,13 @@ async fn without_a_leader_the_request_waits_and_then_nothing_was_proposed() {
 #[tokio::test]
 async fn a_request_that_did_not_arrive_changed_nothing_and_the_outcome_of_others_is_unknown() {
     let (nobody, _reserved) = nobody();
-    assert_eq!(propose(&here(Some(1), &[(1, nobody)]), SHORT).await, Err(TryError::NoMajority));
+    assert_eq!(propose(&here(Some(1), &[(1, nobody)]), SHORT).await, Err(Unavailable::Unreachable.into()));
     let (other, _node, _guard) = Scripted::start(5, []).await;
-    assert_eq!(propose(&here(Some(1), &[(1, other)]), SHORT).await, Err(TryError::NoMajority), "another node answers");
+    assert_eq!(
+        propose(&here(Some(1), &[(1, other)]), SHORT).await,
+        Err(Unavailable::Unreachable.into()),
+        "another node answers"
+    );
     let (silent, _leader, _guard) = Scripted::start(1, [Act::Hang]).await;
     assert_eq!(propose(&here(Some(1), &[(1, silent)]), SHORT).await, Err(TryError::Unknown));
     let (dying, _leader, _guard) = Scripted::start(1, [Act::Die]).await;

@@ -463,7 +463,7 @@ impl Client {
                 }
                 Err(TryError::NotLeader { leader: Some((_, address)) }) => redirect = Some(Route::At(address)),
                 Err(TryError::NotLeader { leader: None }) => {}
-                Err(TryError::NoMajority | TryError::Stopped { .. }) => match &target {
+                Err(TryError::NoMajority | TryError::Unavailable(_) | TryError::Stopped { .. }) => match &target {
                     Route::Here(server) => redirect = server.data_node().map(Route::At),
                     Route::At(_) => self.leave(&target),
                 },
