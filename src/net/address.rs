@@ -26,9 +26,12 @@ pub enum NodeAddress {
     Named { host: String, port: u16 },
 }
 
+/// How the text of a [`LookupError`] begins. Nodes of all releases send that text, so these words must not change.
+pub(super) const LOOKUP_FAILED: &str = "cannot look up";
+
 /// Why a host name could not be resolved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("cannot look up {host:?}: {why}; check the name, DNS and /etc/hosts")]
+#[error("{LOOKUP_FAILED} {host:?}: {why}; check the name, DNS and /etc/hosts")]
 pub struct LookupError {
     pub host: String,
     pub why: String,

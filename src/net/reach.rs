@@ -2,7 +2,7 @@
 //! random token to every caller; the members connect and compare. This finds closed ports, wrong addresses, and
 //! addresses that mean a different machine on each machine (127.0.0.1).
 
-use super::address::NodeAddress;
+use super::address::{LOOKUP_FAILED, NodeAddress};
 use super::wire::listen;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -20,7 +20,7 @@ const TAKEN: &str = "another program listens there";
 
 /// Whether this reason from [`reaches`] would also hold once the new node runs. Nodes of all releases send it as text.
 pub fn is_hopeless(why: &str) -> bool {
-    why.contains(TAKEN) || why.contains("cannot look up")
+    why.contains(TAKEN) || why.contains(LOOKUP_FAILED)
 }
 
 /// Listen at this address and send the token to every caller, until the returned value is dropped.
