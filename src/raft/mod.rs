@@ -52,7 +52,7 @@ pub use keelfs_protocol::{
     Comparison, Events, FailureTolerance, Finding, Gap, Invalidation, Member, MemberChange, MemberChanged, NodeKind,
     ReplicaStatus, Roster, RosterEntry, ScrubStatus, TargetRole, TryError,
 };
-pub use leases::{LeaseHolders, Local};
+pub use leases::{LeaseCounts, Local};
 pub use members::catching_up::CatchUp;
 pub use members::changes::IN_PROGRESS as CHANGE_IN_PROGRESS;
 pub use members::changes::{MemberError, member_name};
@@ -66,7 +66,7 @@ pub use stored::StoredTree;
 // Released names.
 #[doc(hidden)]
 pub use {
-    LogEnd as Remains, TargetRole as Becomes,
+    LeaseCounts as LeaseHolders, LogEnd as Remains, TargetRole as Becomes,
     keelfs_base::uptime::{Awake, since_boot},
     log_end as remains,
 };

@@ -21,12 +21,12 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 #[derive(Default)]
 pub struct Clock {
     /// `None`: this node has not led since the process started.
-    leading: Mutex<Option<Leading>>,
+    leading: Mutex<Option<TermTime>>,
 }
 
 /// In this term, which this node leads, cluster time was `then` at `at`.
 #[derive(Clone, Copy)]
-struct Leading {
+struct TermTime {
     term: u64,
     then: ClusterTime,
     at: Instant,
@@ -35,7 +35,7 @@ struct Leading {
 impl Clock {
     /// Set the cluster time at `now`, before the first stamp of `term`.
     pub fn begin(&self, term: u64, time: ClusterTime, now: Instant) {
-        *self.leading.lock() = Some(Leading { term, then: time, at: now });
+        *self.leading.lock() = Some(TermTime { term, then: time, at: now });
     }
 
     pub fn has_begun(&self, term: u64) -> bool {
@@ -49,7 +49,7 @@ impl Clock {
         let time = reading(*leading, term, applied, now);
         // Two callers may arrive in another order than they read the clock. No time is counted twice.
         let at = leading.filter(|leading| leading.term == term).map_or(now, |leading| leading.at.max(now));
-        *leading = Some(Leading { term, then: time, at });
+        *leading = Some(TermTime { term, then: time, at });
         time
     }
 
@@ -59,7 +59,7 @@ impl Clock {
     }
 }
 
-fn reading(leading: Option<Leading>, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
+fn reading(leading: Option<TermTime>, term: u64, applied: ClusterTime, now: Instant) -> ClusterTime {
     match leading {
         Some(leading) if leading.term == term => {
             let elapsed = now.saturating_duration_since(leading.at).as_nanos() as u64;

@@ -20,9 +20,9 @@ use tokio::time::timeout_at;
 const ANSWER_BYTES: usize = 256 << 10;
 const EXAMINED_MAX: usize = 10_000;
 
-pub struct History(Mutex<Kept>);
+pub struct History(Mutex<KeptEvents>);
 
-struct Kept {
+struct KeptEvents {
     /// Each with the session whose kernel has raised it already, or 0.
     events: VecDeque<(SessionId, Event)>,
     bytes: usize,
@@ -53,7 +53,7 @@ impl Drop for Waiter<'_> {
 impl History {
     pub fn new(applied: LogIndex) -> History {
         let (events, waiting) = Default::default();
-        History(Mutex::new(Kept { events, bytes: 0, oldest: applied, through: applied, waiting }))
+        History(Mutex::new(KeptEvents { events, bytes: 0, oldest: applied, through: applied, waiting }))
     }
 
     /// Add the events of the entries up to `through`, after their state was published.
@@ -77,7 +77,7 @@ impl History {
     pub fn restart(&self, applied: LogIndex) {
         let mut kept = self.0.lock();
         let oldest = if bugs::is_enabled(Bug::HistoryWithGap) { kept.oldest } else { applied };
-        *kept = Kept { oldest, ..History::new(applied).0.into_inner() };
+        *kept = KeptEvents { oldest, ..History::new(applied).0.into_inner() };
     }
 
     /// The events at or below `top` after an entry, but not those of one session. Waits for some until the deadline.
@@ -109,7 +109,7 @@ impl History {
     }
 }
 
-impl Kept {
+impl KeptEvents {
     fn read(&self, top: &[u8], after: LogIndex, except: SessionId) -> Result<Events, Gap> {
         if after < self.oldest {
             return Err(Gap::Gone { oldest: self.oldest });

@@ -13,9 +13,9 @@ const BODIES_MAX: usize = 256;
 const BYTES_MAX: usize = 16 << 20;
 
 #[derive(Default)]
-pub struct LateBodies(Mutex<VecDeque<Kept>>);
+pub struct LateBodies(Mutex<VecDeque<LateBody>>);
 
-struct Kept {
+struct LateBody {
     session: SessionId,
     sequence: Sequence,
     body: Bytes,
@@ -27,7 +27,7 @@ impl LateBodies {
             return;
         }
         let mut all = self.0.lock();
-        all.push_back(Kept { session: request.session, sequence: request.sequence, body });
+        all.push_back(LateBody { session: request.session, sequence: request.sequence, body });
         while all.len() > BODIES_MAX || all.iter().map(|kept| kept.body.len()).sum::<usize>() > BYTES_MAX {
             all.pop_front();
         }
@@ -35,7 +35,7 @@ impl LateBodies {
 
     pub fn take(&self, request: &Request) -> Option<Bytes> {
         let mut all = self.0.lock();
-        let is_of_request = |kept: &Kept| kept.session == request.session && kept.sequence == request.sequence;
+        let is_of_request = |kept: &LateBody| kept.session == request.session && kept.sequence == request.sequence;
         let position = all.iter().position(is_of_request)?;
         let body = all.remove(position)?.body;
         (body.len() as u64 == request.command.body_length()).then_some(body)

@@ -19,14 +19,14 @@ pub struct Published {
     pub history: History,
     root: ArcSwap<State>,
     applied: watch::Sender<LogIndex>,
-    stamped: Mutex<Option<Stamped>>,
+    stamped: Mutex<Option<LastStamp>>,
     /// The state's hash after each of the last entries.
     hashes: Mutex<BTreeMap<LogIndex, u128>>,
 }
 
 /// The last entry with a stamp that this node has applied. It determines cluster time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamped {
+pub struct LastStamp {
     /// 0: the entry is part of a snapshot, and its term may be earlier than `term`.
     pub index: u64,
     pub term: u64,
@@ -73,12 +73,12 @@ impl Published {
         self.applied.send_replace(state.applied());
     }
 
-    pub fn stamped(&self) -> Option<Stamped> {
+    pub fn stamped(&self) -> Option<LastStamp> {
         *self.stamped.lock()
     }
 
     /// Call this before publishing the resulting state.
-    pub fn note_stamp(&self, stamped: Stamped) {
+    pub fn note_stamp(&self, stamped: LastStamp) {
         *self.stamped.lock() = Some(stamped);
     }
 

@@ -28,12 +28,12 @@ impl Touched {
 
 #[derive(Default)]
 pub struct Clients {
-    leases: BTreeMap<u64, Lease>,
+    leases: BTreeMap<u64, ClientLease>,
     /// What the clients with a lease have not all dropped yet, oldest first.
     pending: VecDeque<Touched>,
 }
 
-struct Lease {
+struct ClientLease {
     /// The client keeps nothing that entries up to here have touched.
     dropped: u64,
     /// The client was asked to drop what entries up to here touch.
@@ -43,7 +43,7 @@ struct Lease {
     own: Option<(SessionId, Sequence)>,
 }
 
-impl Lease {
+impl ClientLease {
     fn is_own(&self, entry: &Touched) -> bool {
         let both = self.own.zip(entry.request);
         both.is_some_and(|((own, first), (session, sequence))| own == session && sequence >= first)
@@ -116,7 +116,7 @@ impl Clients {
     pub fn extend(&mut self, client: u64, received: u64, until: Instant, now: Instant) -> Invalidation {
         self.remove_ended(now);
         let Some(lease) = self.leases.get_mut(&client) else {
-            self.leases.insert(client, Lease { dropped: received, sent: received, until, own: None });
+            self.leases.insert(client, ClientLease { dropped: received, sent: received, until, own: None });
             return Invalidation { through: received, objects: None };
         };
         lease.until = lease.until.max(until);

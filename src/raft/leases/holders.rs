@@ -13,10 +13,10 @@ const HEARING_TIME: Duration = Duration::from_millis(100);
 #[derive(Default)]
 pub struct Holders {
     /// By node, and by the run of its process: a restarted node has forgotten which answers its clients keep.
-    holders: BTreeMap<(NodeId, u64), LeaseHolder>,
+    holders: BTreeMap<(NodeId, u64), Holder>,
 }
 
-struct LeaseHolder {
+struct Holder {
     heard: u64,
     until: Instant,
     /// Since when a committed entry waits for it.
@@ -29,7 +29,7 @@ impl Holders {
     /// not hear them.
     pub fn renew(&mut self, holder: (NodeId, u64), heard: u64, last: u64, until: Instant, now: Instant) -> Instant {
         self.holders.retain(|_, holder| holder.until > now);
-        let holder = self.holders.entry(holder).or_insert(LeaseHolder { heard: last, until, late_since: None });
+        let holder = self.holders.entry(holder).or_insert(Holder { heard: last, until, late_since: None });
         holder.heard = holder.heard.max(heard);
         if holder.late_since.is_none_or(|since| now < since + HEARING_TIME) {
             holder.until = holder.until.max(until);

@@ -77,7 +77,7 @@ struct State {
     clients: Clients,
     holders: Holders,
     /// The lease of this node, from another one.
-    lease: Option<Lease>,
+    lease: Option<NodeLease>,
     /// Identifies this run of the process to the leader.
     run: u64,
     /// The last entry that was reported to the leader as heard, and the last such report that need not be repeated.
@@ -94,7 +94,7 @@ struct State {
 }
 
 #[derive(Clone, Copy)]
-struct Lease {
+struct NodeLease {
     term: u64,
     /// Nothing is answered before this entry is applied.
     first: u64,
@@ -104,7 +104,7 @@ struct Lease {
 
 /// How many have a lease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeaseHolders {
+pub struct LeaseCounts {
     pub nodes: usize,
     pub clients: usize,
 }
@@ -292,9 +292,9 @@ impl Leases {
     }
 
     /// The nodes and the clients that have a lease of this node now.
-    pub fn holders(&self) -> LeaseHolders {
+    pub fn holders(&self) -> LeaseCounts {
         let (state, now) = (self.state.lock(), Instant::now());
-        LeaseHolders { nodes: state.holders.nodes(now).count(), clients: state.clients.count(now) }
+        LeaseCounts { nodes: state.holders.nodes(now).count(), clients: state.clients.count(now) }
     }
 
     pub fn is_enabled(&self) -> bool {
@@ -346,7 +346,7 @@ impl Leases {
     }
 
     /// The lease of this node, unless it has ended.
-    fn valid_lease(&self, state: &State, now: Instant) -> Option<Lease> {
+    fn valid_lease(&self, state: &State, now: Instant) -> Option<NodeLease> {
         state.lease.filter(|lease| lease.until > now && self.trust.is_awake_since(lease.since))
     }
 

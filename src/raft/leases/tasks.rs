@@ -1,7 +1,7 @@
 //! The messages of leases: a node with readers asks the leader for a lease and reports what it has heard; a leader
 //! tells such nodes at once that entries are committed, because their readers wait for that.
 
-use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Lease, Leases, State};
+use super::{CARRIED_REPORTS_FORMAT, IDLE_TIME, Leases, NodeLease, State};
 use crate::base::types::{AppendRequest, LeaderId, LogId, Vote};
 use crate::peers::Peers;
 use crate::peers::messages::{self, LEASE as KIND, LeaseAnswer, LeaseRequest};
@@ -110,7 +110,7 @@ impl Leases {
         if is_given {
             let held = self.valid_lease(&state, now).filter(|lease| lease.term == request.term);
             let first = held.map_or(answer.first, |lease| lease.first);
-            state.lease = Some(Lease { term: answer.term, first, since: sent, until });
+            state.lease = Some(NodeLease { term: answer.term, first, since: sent, until });
         }
         drop(state);
         self.changed.send_replace(());

@@ -26,9 +26,9 @@ pub struct Touches {
     pub term_began: u64,
     /// Entries of which it is not known yet what they touch: the first one depends on the state before it. The others
     /// wait behind it, because entries are heard in order.
-    unexamined: VecDeque<Received>,
+    unexamined: VecDeque<ReceivedEntry>,
     /// The entries before these, oldest first, with what they touch.
-    pending: VecDeque<(Received, Vec<Object>)>,
+    pending: VecDeque<(ReceivedEntry, Vec<Object>)>,
     /// The last pending entry that touches each object.
     latest: HashMap<Object, u64>,
     /// The pending entries that touch too much to list it, oldest first.
@@ -40,7 +40,7 @@ pub struct Touches {
 }
 
 #[derive(Clone)]
-struct Received {
+struct ReceivedEntry {
     id: EntryId,
     /// `None`: a blank or a membership. What later entries touch does not depend on it.
     stamped: Option<Arc<Stamped>>,
@@ -50,7 +50,7 @@ struct Received {
 /// A copy of a state, and the entries that follow it.
 pub struct Preview {
     state: State,
-    entries: Vec<Received>,
+    entries: Vec<ReceivedEntry>,
 }
 
 impl Preview {
@@ -95,7 +95,7 @@ impl Touches {
                 EntryPayload::Normal(proposal) => (Some(proposal.stamped.clone()), body_length(&proposal.body)),
                 EntryPayload::Blank | EntryPayload::Membership(_) => (None, 0),
             };
-            self.unexamined.push_back(Received { id, stamped, body_length });
+            self.unexamined.push_back(ReceivedEntry { id, stamped, body_length });
         }
     }
 

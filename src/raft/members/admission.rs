@@ -217,27 +217,27 @@ impl AdmissionControl {
         let (last, committed) = (report.membership_config, report.committed_membership_config);
         let is_first = Voters::of(&last).is_empty();
         let known = [last, committed, self.newest_membership()];
-        let known = known.map(|known| Known { entry: *known.log_id(), voters: Voters::of(&known) });
-        let mut known: Vec<Known> = known.into_iter().filter(|known| !known.voters.is_empty()).collect();
+        let known = known.map(|known| KnownVoters { entry: *known.log_id(), voters: Voters::of(&known) });
+        let mut known: Vec<KnownVoters> = known.into_iter().filter(|known| !known.voters.is_empty()).collect();
         if is_first {
             let configured = peers.configured.keys().copied().collect();
-            known.push(Known { entry: None, voters: Voters::from([configured]) });
+            known.push(KnownVoters { entry: None, voters: Voters::from([configured]) });
         }
         is_admitted(&known, own, &self.admitted_by.lock(), waited)
     }
 }
 
 /// The voters of a known membership, and its log entry.
-struct Known {
+struct KnownVoters {
     entry: Option<LogId>,
     voters: Voters,
 }
 
 /// A majority of any known membership is enough. A membership in which this process is the only voter counts late, and
 /// only if it is the newest.
-fn is_admitted(known: &[Known], own: NodeId, admitted_by: &BTreeSet<NodeId>, waited: Duration) -> bool {
+fn is_admitted(known: &[KnownVoters], own: NodeId, admitted_by: &BTreeSet<NodeId>, waited: Duration) -> bool {
     let newest = known.iter().map(|known| known.entry).max().flatten();
-    known.iter().any(|Known { entry, voters }| {
+    known.iter().any(|KnownVoters { entry, voters }| {
         let votes_alone = voters.have_majority(|node| node == own);
         let counts = !votes_alone || (waited >= LISTEN_TIME && *entry == newest);
         counts && voters.have_majority(|node| admitted_by.contains(&node))
@@ -266,9 +266,9 @@ mod tests {
     use super::*;
     use crate::base::types::log_id;
 
-    fn known(index: u64, voters: &[NodeId]) -> Known {
+    fn known(index: u64, voters: &[NodeId]) -> KnownVoters {
         let id = keelfs_log::EntryId { term: 1, node: 1, index };
-        Known { entry: Some(log_id(id)), voters: Voters::from([voters.iter().copied().collect()]) }
+        KnownVoters { entry: Some(log_id(id)), voters: Voters::from([voters.iter().copied().collect()]) }
     }
 
     /// Node 4 was about to become a voter, and the leader has died with the only copy of that entry.
@@ -276,9 +276,9 @@ mod tests {
     fn a_membership_that_was_never_committed_prevents_no_admission() {
         let changing = || {
             let sets = [BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3, 4])];
-            Known { voters: Voters::from(sets), ..known(9, &[1]) }
+            KnownVoters { voters: Voters::from(sets), ..known(9, &[1]) }
         };
-        let admitted = |known: &[Known]| is_admitted(known, 1, &BTreeSet::from([1, 2]), Duration::ZERO);
+        let admitted = |known: &[KnownVoters]| is_admitted(known, 1, &BTreeSet::from([1, 2]), Duration::ZERO);
         assert!(!admitted(&[changing()]));
         assert!(admitted(&[changing(), known(5, &[1, 2, 3])]));
     }
@@ -287,7 +287,7 @@ mod tests {
     fn the_only_known_voter_waits_and_uses_a_newer_membership() {
         let memberships = [known(1, &[1]), known(7, &[1, 2, 3])];
         let admitted =
-            |known: &[Known], by: &[NodeId], waited| is_admitted(known, 1, &by.iter().copied().collect(), waited);
+            |known: &[KnownVoters], by: &[NodeId], waited| is_admitted(known, 1, &by.iter().copied().collect(), waited);
         assert!(!admitted(&memberships[..1], &[1, 9], Duration::ZERO), "node 9 may know nothing");
         assert!(admitted(&memberships[..1], &[1], LISTEN_TIME));
         assert!(!admitted(&memberships, &[1], LISTEN_TIME));

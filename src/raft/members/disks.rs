@@ -77,11 +77,11 @@ pub struct Disks {
     measured: Mutex<Option<(Instant, FreeSpace)>>,
     /// Bytes of entries that were accepted from a leader and may not be written yet.
     accepted: AtomicU64,
-    known: Mutex<Known>,
+    known: Mutex<KnownSpace>,
 }
 
 #[derive(Default)]
-struct Known {
+struct KnownSpace {
     peers: BTreeMap<NodeId, (Instant, DiskReport)>,
     witnesses: BTreeSet<NodeId>,
     /// When this node last refused entries.

@@ -32,7 +32,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Debug, PartialEq, Eq)]
-enum Decision {
+enum Verdict {
     Continue,
     /// Some hashes differ, and no majority agrees.
     Undecided,
@@ -75,8 +75,8 @@ async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Op
     let of = |same: bool| hashes.iter().filter(|(_, hash)| (**hash == own) == same).map(|(node, _)| *node).collect();
     *last.lock() = Comparison { index: index.0, agree: of(true), differ: of(false) };
     match decide(own, &hashes, &voters) {
-        Decision::Continue => None,
-        Decision::Undecided => {
+        Verdict::Continue => None,
+        Verdict::Undecided => {
             tracing::error!(
                 "the nodes have different states after entry {}, and no majority agrees: {}; stop writing, and run keelfs check",
                 index.0,
@@ -84,7 +84,7 @@ async fn compare(parts: &Parts, last: &Mutex<Comparison>, index: LogIndex) -> Op
             );
             None
         }
-        Decision::Fence(other) => Some(format!(
+        Verdict::Fence(other) => Some(format!(
             "the state of node {node} after entry {} ({own:032x}) differs from that of a majority ({}): it has diverged and \
              serves nothing more",
             index.0,
@@ -102,13 +102,13 @@ async fn fence(raft: &Raft, parts: &Parts, why: String) {
     }
 }
 
-fn decide(own: u128, hashes: &BTreeMap<NodeId, u128>, voters: &Voters) -> Decision {
+fn decide(own: u128, hashes: &BTreeMap<NodeId, u128>, voters: &Voters) -> Verdict {
     let have_majority = |hash: u128| voters.have_majority(|node| hashes.get(&node) == Some(&hash));
     let other = hashes.values().copied().find(|hash| *hash != own && have_majority(*hash));
     match other {
-        Some(hash) => Decision::Fence(hash),
-        None if hashes.values().all(|hash| *hash == own) || have_majority(own) => Decision::Continue,
-        None => Decision::Undecided,
+        Some(hash) => Verdict::Fence(hash),
+        None if hashes.values().all(|hash| *hash == own) || have_majority(own) => Verdict::Continue,
+        None => Verdict::Undecided,
     }
 }
 
@@ -126,14 +126,14 @@ mod tests {
         let decided = |own: u128, hashes: &[(NodeId, u128)], voters: NodeId| {
             decide(own, &hashes.iter().copied().collect(), &Voters::from([(1..=voters).collect()]))
         };
-        assert_eq!(decided(7, &[(1, 7), (2, 7), (3, 7)], 5), Decision::Continue);
-        assert_eq!(decided(7, &[(1, 7)], 5), Decision::Continue, "no other node responds");
-        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 8), (4, 8)], 5), Decision::Fence(8));
-        assert_eq!(decided(8, &[(1, 7), (2, 8), (3, 8), (4, 8)], 5), Decision::Continue);
-        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 8)], 5), Decision::Undecided, "two of five are no majority");
-        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 9), (4, 9), (5, 8)], 5), Decision::Undecided);
-        assert_eq!(decided(7, &[(1, 7), (2, 8)], 2), Decision::Undecided);
+        assert_eq!(decided(7, &[(1, 7), (2, 7), (3, 7)], 5), Verdict::Continue);
+        assert_eq!(decided(7, &[(1, 7)], 5), Verdict::Continue, "no other node responds");
+        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 8), (4, 8)], 5), Verdict::Fence(8));
+        assert_eq!(decided(8, &[(1, 7), (2, 8), (3, 8), (4, 8)], 5), Verdict::Continue);
+        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 8)], 5), Verdict::Undecided, "two of five are no majority");
+        assert_eq!(decided(7, &[(1, 7), (2, 8), (3, 9), (4, 9), (5, 8)], 5), Verdict::Undecided);
+        assert_eq!(decided(7, &[(1, 7), (2, 8)], 2), Verdict::Undecided);
         // A learner has no vote, and can be wrong.
-        assert_eq!(decided(7, &[(1, 8), (2, 8), (3, 7)], 3), Decision::Fence(8));
+        assert_eq!(decided(7, &[(1, 8), (2, 8), (3, 7)], 3), Verdict::Fence(8));
     }
 }

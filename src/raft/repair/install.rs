@@ -39,10 +39,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The current transfer, if there is one.
 #[derive(Default)]
 pub struct Installer {
-    current: Mutex<Option<Transfer>>,
+    current: Mutex<Option<Installation>>,
 }
 
-struct Transfer {
+struct Installation {
     from: NodeId,
     name: u64,
     next_sequence: u64,
@@ -53,7 +53,7 @@ struct Transfer {
     _stop: DropGuard,
 }
 
-impl Transfer {
+impl Installation {
     /// The progress of the install. An install that ended without a result has panicked.
     fn progress(&self) -> io::Result<Progress> {
         let ended = self.progress.has_changed().is_err();
@@ -85,7 +85,7 @@ impl Installer {
         let stop = CancellationToken::new();
         let (items, queue) = mpsc::channel(QUEUED_ITEMS_MAX);
         let (report, progress) = watch::channel(Progress::Working { bodies_fetched: 0 });
-        let transfer = Transfer {
+        let transfer = Installation {
             from,
             name: begin.transfer,
             next_sequence: 0,
@@ -116,7 +116,7 @@ impl Installer {
             _ => (messages::header(message).map_err(io_error)?, None),
         };
         let mut current = self.current.lock().await;
-        let is_meant = |transfer: &&mut Transfer| transfer.from == from && transfer.name == name;
+        let is_meant = |transfer: &&mut Installation| transfer.from == from && transfer.name == name;
         let current = current.as_mut().filter(is_meant).ok_or_else(given_up)?;
         if let Some(sequence) = sequence {
             if sequence != current.next_sequence {
@@ -215,7 +215,7 @@ mod tests {
         let (report, progress) = watch::channel(Progress::Working { bodies_fetched: 7 });
         let stop = CancellationToken::new().drop_guard();
         let transfer =
-            Transfer { from: 1, name: 5, next_sequence: 0, items: mpsc::channel(1).0, progress, _stop: stop };
+            Installation { from: 1, name: 5, next_sequence: 0, items: mpsc::channel(1).0, progress, _stop: stop };
         let installer = Installer { current: Mutex::new(Some(transfer)) };
         let question = messages::answer(SNAPSHOT_PROGRESS, &5u64);
         assert!(matches!(installer.proceed(1, &question).await, Ok(Progress::Working { bodies_fetched: 7 })));

@@ -2,7 +2,7 @@
 
 use super::Replica;
 use crate::base::blocking::compute;
-use crate::leases::LeaseHolders;
+use crate::leases::LeaseCounts;
 use crate::members::catching_up::CatchUp;
 use crate::members::progress;
 use keelfs_base::telemetry::timings::Histogram;
@@ -18,7 +18,7 @@ pub struct Gauges {
     pub log_bytes_since_snapshot: u64,
     /// How long the log's disk took to sync.
     pub syncs: Histogram,
-    pub leases: LeaseHolders,
+    pub leases: LeaseCounts,
     /// On the leader: how long ago each other member has responded. One that never has responded to this leader is
     /// missing.
     pub silences: Vec<(NodeId, Duration)>,

@@ -4,7 +4,7 @@
 //! remove its own leader, but this has been less reliable (its issues 2091 and 2098).
 
 use super::Replica;
-use crate::members::changes::{Changes, MemberError, Step, View};
+use crate::members::changes::{Changes, MemberError, MembershipView, Step};
 use crate::members::changes::{member_name, why_not};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -63,7 +63,7 @@ impl Replica {
 
     async fn add(
         &self,
-        view: &View,
+        view: &MembershipView,
         address: NodeAddress,
         name: String,
         becomes: TargetRole,
@@ -99,7 +99,7 @@ impl Replica {
         }
     }
 
-    async fn allocate_witness(&self, view: &View, becomes: TargetRole) -> Result<NodeId, MemberError> {
+    async fn allocate_witness(&self, view: &MembershipView, becomes: TargetRole) -> Result<NodeId, MemberError> {
         view.may_add_witness(becomes)?;
         if !self.reaches_format(WITNESSES_FORMAT).await {
             return Err(MemberError::Refused(format!(
@@ -165,7 +165,7 @@ impl Replica {
         Ok(true)
     }
 
-    async fn make_step(&self, view: &View, step: Step) -> Result<(), MemberError> {
+    async fn make_step(&self, view: &MembershipView, step: Step) -> Result<(), MemberError> {
         match step {
             Step::Finish => self.change(view, step.changes()).await,
             // A learner has no vote to pass on. The next step promotes the new node.
@@ -178,7 +178,12 @@ impl Replica {
         }
     }
 
-    async fn remove(&self, view: &View, node: NodeId, others: BTreeSet<NodeId>) -> Result<MemberChanged, MemberError> {
+    async fn remove(
+        &self,
+        view: &MembershipView,
+        node: NodeId,
+        others: BTreeSet<NodeId>,
+    ) -> Result<MemberChanged, MemberError> {
         let leaving: BTreeSet<NodeId> = others.into_iter().chain([node]).collect();
         view.may_remove(&leaving)?;
         if leaving.contains(&view.own)
@@ -197,19 +202,24 @@ impl Replica {
     }
 
     /// Make all steps of a change, if the membership is still the one that was checked.
-    async fn change(&self, view: &View, changes: Changes) -> Result<(), MemberError> {
+    async fn change(&self, view: &MembershipView, changes: Changes) -> Result<(), MemberError> {
         self.change_holding(view, changes, None).await
     }
 
     /// The same for a change that ends with these voters.
-    async fn change_voters(&self, view: &View, changes: Changes, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
+    async fn change_voters(
+        &self,
+        view: &MembershipView,
+        changes: Changes,
+        voters: BTreeSet<NodeId>,
+    ) -> Result<(), MemberError> {
         let horizon = if voters.is_disjoint(&view.witnesses) { None } else { Some(self.hold_horizon(&voters).await?) };
         self.change_holding(view, changes, horizon).await
     }
 
     async fn change_holding(
         &self,
-        view: &View,
+        view: &MembershipView,
         changes: Changes,
         horizon: Option<OwnedMutexGuard<()>>,
     ) -> Result<(), MemberError> {
@@ -228,7 +238,7 @@ impl Replica {
     }
 
     /// The leader's view. Only members that have responded since this call count as alive.
-    async fn fresh_view(&self) -> Result<View, TryError> {
+    async fn fresh_view(&self) -> Result<MembershipView, TryError> {
         let (begun, patience) = (Instant::now(), self.silence_max / 2);
         loop {
             self.leading()?;
@@ -240,8 +250,8 @@ impl Replica {
         }
     }
 
-    pub(super) fn view(&self, within: Duration) -> View {
-        View::new(&self.parts.reports.now(), &self.state(), &self.parts.log, within)
+    pub(super) fn view(&self, within: Duration) -> MembershipView {
+        MembershipView::new(&self.parts.reports.now(), &self.state(), &self.parts.log, within)
     }
 
     /// The membership as this node knows it.

@@ -13,7 +13,7 @@
 use super::Replica;
 use crate::base::blocking::blocking;
 use crate::base::pauses::until_next;
-use crate::members::changes::{MemberError, View};
+use crate::members::changes::{MemberError, MembershipView};
 use crate::peers::messages::{COVERED, HORIZON};
 use crate::storage::snapshot;
 use futures_util::future::{BoxFuture, join_all};
@@ -74,7 +74,7 @@ impl Replica {
     }
 
     /// Wait for the next interval in which this node leads a cluster with witnesses.
-    async fn next_round(&self) -> View {
+    async fn next_round(&self) -> MembershipView {
         loop {
             until_next(INTERVAL).await;
             if self.leading().is_ok() && !self.witnesses().is_empty() {
@@ -91,7 +91,7 @@ impl Replica {
         }
     }
 
-    pub(super) async fn raise_horizon(&self, view: &View) -> Result<(), TryError> {
+    pub(super) async fn raise_horizon(&self, view: &MembershipView) -> Result<(), TryError> {
         if !view.committed {
             return Ok(());
         }
@@ -126,7 +126,7 @@ impl Replica {
     }
 
     /// The snapshots of data nodes that the state does not know yet. Nodes that do not cover `wanted` begin a snapshot.
-    async fn newer_snapshots(&self, view: &View, wanted: LogIndex) -> BTreeMap<NodeId, LogIndex> {
+    async fn newer_snapshots(&self, view: &MembershipView, wanted: LogIndex) -> BTreeMap<NodeId, LogIndex> {
         let ask = |node| async move {
             let snapshot = if node == view.own {
                 self.cover(wanted).await.ok()?
@@ -155,7 +155,7 @@ impl Replica {
 
     async fn record(
         &self,
-        view: &View,
+        view: &MembershipView,
         snapshots: BTreeMap<NodeId, LogIndex>,
         horizon: LogIndex,
     ) -> Result<(), TryError> {

@@ -56,7 +56,7 @@ impl Machine {
     fn note_loaded_stamp(&self) {
         if let Some(last) = &self.meta.last_log_id {
             let (term, cluster) = (last.leader_id.term, self.state.cluster_time());
-            self.parts.published.note_stamp(published::Stamped { index: 0, term, cluster, at: Instant::now() });
+            self.parts.published.note_stamp(published::LastStamp { index: 0, term, cluster, at: Instant::now() });
         }
     }
 
@@ -72,7 +72,7 @@ impl Machine {
                 }
                 let outcome = self.state.apply(stamp, request, body_length(&proposal.body).into());
                 let (term, cluster) = (entry.log_id.leader_id.term, self.state.cluster_time());
-                self.parts.published.note_stamp(published::Stamped {
+                self.parts.published.note_stamp(published::LastStamp {
                     index: index.0,
                     term,
                     cluster,

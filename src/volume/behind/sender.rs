@@ -81,7 +81,7 @@ impl Behind {
     /// The live session, if all nodes know delegations. That is asked first, because an entry cannot be taken back.
     async fn session_for_grant(&self) -> Option<Arc<Session>> {
         let session = self.shared.current.session(Instant::now() + FLUSH_TRY_TIME).await.ok()?;
-        if self.shared.client.holder.load(SeqCst) == 0
+        if self.shared.client.holder_session().0 == 0
             && let Err(failure) = self.ask_node(&session).await
         {
             if failure == Failure::Refused(Refusal::Unsupported) {
@@ -90,7 +90,7 @@ impl Behind {
             self.holder.lock().recall(Cause::Upgrade, Instant::now());
             return None;
         }
-        self.shared.client.holder.store(session.id.0, SeqCst);
+        self.shared.client.holder_session.store(session.id.0, SeqCst);
         Some(session)
     }
 

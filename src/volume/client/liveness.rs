@@ -32,7 +32,7 @@ async fn watch(client: Weak<Inner>, node_changed: Arc<Notify>) {
     loop {
         let _ = timeout(ROSTER_INTERVAL, node_changed.notified()).await;
         let Some(inner) = client.upgrade() else { return };
-        let client = Client { inner, holder: Arc::default() };
+        let client = Client { inner, holder_session: Arc::default() };
         tokio::select! {
             biased;
             () = client.learn_members(Instant::now() + MEMBERS_TIME) => {}

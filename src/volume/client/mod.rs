@@ -52,7 +52,7 @@ const TEST_TIME: Duration = Duration::from_secs(1);
 pub struct Client {
     inner: Arc<Inner>,
     /// The session whose delegation the reads of this client do not recall; 0: none.
-    pub(super) holder: Arc<AtomicU64>,
+    pub(super) holder_session: Arc<AtomicU64>,
 }
 
 struct Inner {
@@ -126,12 +126,12 @@ impl Client {
             node_changed: Arc::default(),
             silent: watch::Sender::default(),
         };
-        Client { inner: Arc::new(inner), holder: Arc::default() }
+        Client { inner: Arc::new(inner), holder_session: Arc::default() }
     }
 
     /// The same connections, for another session.
     pub(super) fn for_session(&self) -> Client {
-        Client { inner: self.inner.clone(), holder: Arc::default() }
+        Client { inner: self.inner.clone(), holder_session: Arc::default() }
     }
 
     /// The id that the nodes must have; nil: any.
@@ -141,7 +141,7 @@ impl Client {
 
     /// The session that has last asked for a delegation; 0: none.
     pub(super) fn holder_session(&self) -> fs::SessionId {
-        fs::SessionId(self.holder.load(SeqCst))
+        fs::SessionId(self.holder_session.load(SeqCst))
     }
 
     fn as_holder(&self, request: impl Call) -> Request {

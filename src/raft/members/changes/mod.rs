@@ -64,7 +64,7 @@ pub fn member_name(text: &str) -> Result<String, String> {
 
 /// What a decision about a change depends on.
 #[derive(Clone, Debug)]
-pub struct View {
+pub struct MembershipView {
     pub own: NodeId,
     pub voters: Voters,
     pub nodes: BTreeMap<NodeId, Member>,
@@ -95,13 +95,13 @@ pub enum Step {
     },
 }
 
-impl View {
+impl MembershipView {
     /// `within`: members that have responded within this time count as alive.
-    pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, within: Duration) -> View {
+    pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, within: Duration) -> MembershipView {
         let membership = &metrics.membership_config;
         let nodes: BTreeMap<_, _> = membership.nodes().map(|(node, member)| (*node, member.clone())).collect();
         let is_applied = membership.log_id().is_none_or(|entry| entry.index <= state.applied().0);
-        View {
+        MembershipView {
             own: metrics.id,
             voters: Voters::of(membership),
             entry: *membership.log_id(),

@@ -9,10 +9,10 @@ fn set(nodes: &[NodeId]) -> BTreeSet<NodeId> {
 }
 
 /// Node 1 leads. All responding nodes have started and caught up.
-fn view(voters: &[NodeId], learners: &[(NodeId, TargetRole)], responding: &[NodeId]) -> View {
+fn view(voters: &[NodeId], learners: &[(NodeId, TargetRole)], responding: &[NodeId]) -> MembershipView {
     let at = |node: NodeId, becomes| (node, Member { becomes, ..Member::at(format!("10.0.0.{node}:7700")) });
     let voting = voters.iter().map(|node| at(*node, TargetRole::Voter));
-    View {
+    MembershipView {
         own: 1,
         voters: Voters::from([set(voters)]),
         nodes: voting.chain(learners.iter().map(|(node, becomes)| at(*node, *becomes))).collect(),
@@ -27,13 +27,13 @@ fn view(voters: &[NodeId], learners: &[(NodeId, TargetRole)], responding: &[Node
     }
 }
 
-impl View {
-    fn with_witnesses(self, witnesses: &[NodeId], covering: &[NodeId]) -> View {
-        View { witnesses: set(witnesses), covering: set(covering), ..self }
+impl MembershipView {
+    fn with_witnesses(self, witnesses: &[NodeId], covering: &[NodeId]) -> MembershipView {
+        MembershipView { witnesses: set(witnesses), covering: set(covering), ..self }
     }
 
-    fn uncommitted(self) -> View {
-        View { committed: false, ..self }
+    fn uncommitted(self) -> MembershipView {
+        MembershipView { committed: false, ..self }
     }
 }
 
