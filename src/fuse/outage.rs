@@ -3,6 +3,7 @@
 use crate::kernel_cache::expiring::Expiring;
 use bytes::Bytes;
 use fuser::Errno;
+use keelfs_base::timing::OUTAGE_TIME;
 use keelfs_fs::{Attributes, Ino, Query, Space};
 use keelfs_volume::{Capacity, Failure, Volume};
 use parking_lot::Mutex;
@@ -12,8 +13,6 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// A majority that does not answer in this time counts as lost. It is longer than a fail-over.
-const PROBE_TIME: Duration = Duration::from_secs(4);
 /// The capacity is remembered for so many inodes. It differs below quotas.
 const CAPACITIES_MAX: usize = 1024;
 /// How long a thread may wait between a check of permissions and its lookup. The kernel may need an access list first.
@@ -57,7 +56,7 @@ impl Outage {
         tokio::spawn(async move {
             let begun = Instant::now();
             loop {
-                let answer = volume.confirmed_query(Query::Usage, Instant::now() + PROBE_TIME).await;
+                let answer = volume.confirmed_query(Query::Usage, Instant::now() + OUTAGE_TIME).await;
                 let is_on = answer == Err(Failure::NoMajority);
                 let Some(outage) = outage.upgrade() else { break };
                 outage.set(is_on, begun);

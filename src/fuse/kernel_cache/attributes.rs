@@ -13,18 +13,13 @@
 use super::expiring::Expiring;
 use super::inodes::KernelInodes;
 use super::notifier::Notifier;
+use keelfs_base::timing::{ATTRIBUTE_CACHE_TIME, ATTRIBUTE_RECORD_TIME, ATTRIBUTE_SCHEDULING_TIME};
 use keelfs_fs::{Ino, Object};
 use keelfs_volume::Validity;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// The longest time for which the kernel caches attributes.
-const CACHE_TIME: Duration = Duration::from_millis(100);
-/// The kernel counts that time from when the caller continues. So it ends this much before the lease.
-const SCHEDULING_TIME: Duration = Duration::from_millis(100);
-/// How long a record is kept: much longer than a lease, for the same reason.
-const RECORD_TIME: Duration = Duration::from_secs(2);
 /// The kernel does not cache an inode with more names than this.
 const DEPENDENCIES_MAX: usize = 16;
 /// How often the mount checks whether the kernel has processed a reply with a new inode.
@@ -46,15 +41,19 @@ impl CachedAttributes {
     pub fn grant(&self, ino: Ino, Validity { time, dependencies }: &Validity) -> Duration {
         let (mut dependents, now) = (self.dependents.lock(), Instant::now());
         let is_recorded = dependencies.len() <= DEPENDENCIES_MAX
-            && dependencies.iter().all(|object| dependents.insert(object.clone(), ino, now + RECORD_TIME))
+            && dependencies.iter().all(|object| dependents.insert(object.clone(), ino, now + ATTRIBUTE_RECORD_TIME))
             && self.inodes.with(ino, |inode| inode.note_grant(now + *time)).is_some();
-        if is_recorded { time.saturating_sub(SCHEDULING_TIME).min(CACHE_TIME) } else { Duration::ZERO }
+        if is_recorded {
+            time.saturating_sub(ATTRIBUTE_SCHEDULING_TIME).min(ATTRIBUTE_CACHE_TIME)
+        } else {
+            Duration::ZERO
+        }
     }
 
     /// Have the kernel drop the attributes that depend on these objects. `None`: all, and the lease may have ended.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         let dependents = self.dependents.lock().take(objects);
-        let end = Instant::now() + SCHEDULING_TIME;
+        let end = Instant::now() + ATTRIBUTE_SCHEDULING_TIME;
         for ino in dependents {
             let lease_end = self.inodes.with(ino, |inode| inode.revoke_grant()).flatten();
             if lease_end.is_some_and(|lease_end| objects.is_some() || lease_end > Instant::now()) {

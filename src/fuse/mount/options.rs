@@ -5,6 +5,7 @@
 //! option is probably misspelt, and is refused.
 
 use keelfs_base::limits::{BODY_BYTES_MAX, DELEGATION_LIFETIMES_NS};
+use keelfs_base::timing::DEFAULT_TIMEOUT;
 use keelfs_fs::{DELEGATION_LIFETIME_NS, syntax};
 use keelfs_volume::Freshness;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -107,7 +108,7 @@ impl Default for MountOptions {
             execute: true,
             follow_links: true,
             labels: Vec::new(),
-            timeout: Duration::from_secs(30),
+            timeout: DEFAULT_TIMEOUT,
             hard: false,
             restart: false,
             freshness: Freshness::Linearizable,

@@ -3,6 +3,7 @@
 use super::grants::{NameGrants, Stage};
 use crate::callers::proc;
 use crate::callers::threads::Progress;
+use keelfs_base::timing::STALLED_THREAD_TIME;
 use keelfs_fs::{Attributes, Ino, Name, Object};
 use parking_lot::{Mutex, MutexGuard};
 use rustix::time::{ClockId, clock_getres, clock_gettime};
@@ -15,8 +16,6 @@ pub const NAME_TIME: Duration = Duration::from_micros(3900);
 /// If two waits fall within this time, the mount caches no names for this time. So waits take at most a few percent of
 /// a program's time.
 const PAUSE_TIME: Duration = Duration::from_secs(1);
-/// How long a change waits for a stalled thread. This delays the renewal of the lease too.
-const CHANGE_WAIT_TIME: Duration = Duration::from_millis(50);
 /// How often the mount looks for threads that have processed their reply without another request.
 const SWEEP_INTERVAL: Duration = Duration::from_millis(50);
 const POLL_PAUSE: Duration = Duration::from_millis(1);
@@ -90,7 +89,7 @@ impl CachedNames {
         let mut numbers = std::mem::take(&mut self.0.lock().touched);
         numbers.retain(|number| self.stage(*number).is_some());
         // After a timeout, the paths through these names wait instead.
-        let _ = timeout(CHANGE_WAIT_TIME, self.all_expired(numbers)).await;
+        let _ = timeout(STALLED_THREAD_TIME, self.all_expired(numbers)).await;
     }
 
     /// Wait until the kernel uses no outdated name in this parent.
