@@ -2,9 +2,10 @@
 //! When a test ends, also by a panic, all its processes are stopped and all its mounts unmounted.
 //!
 //! Tests fail with a message if the machine lacks something that they need. Those that need root [`skip`] for other
-//! users.
+//! users. Those that need more than Linux 6.1 say so through [`kernel`].
 
 pub mod cs733;
+pub mod kernel;
 pub mod linearizability;
 pub mod machine;
 pub mod process;

@@ -1,5 +1,7 @@
 //! What `stat`, `utimensat` and `setxattr` preserve, with extreme values.
 
+use crate::common::kernel::BIRTH_TIMES;
+use crate::common::skip;
 use crate::fixture::{Fixture, open, pattern};
 use rustix::fs::{AtFlags, CWD, StatxFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, XattrFlags, statx, utimensat};
 use rustix::fs::{getxattr, listxattr, listxattr_query, lsetxattr, removexattr, setxattr};
@@ -117,6 +119,9 @@ pub fn statx_agrees_with_stat(fixture: &Fixture) {
     assert_eq!((found.stx_ino, found.stx_size, u64::from(found.stx_nlink)), (seen.ino(), 5000, 1));
     assert_eq!((found.stx_mtime.tv_sec, i64::from(found.stx_mtime.tv_nsec)), (seen.mtime(), seen.mtime_nsec()));
     assert_eq!((found.stx_blocks, u64::from(found.stx_blksize)), (seen.blocks(), seen.blksize()));
+    if let Some(reason) = fixture.lacks(BIRTH_TIMES) {
+        return skip(&reason);
+    }
     if found.stx_mask & StatxFlags::BTIME.bits() == 0 {
         assert!(!fixture.is_fuse(), "statx returns no birth time");
         return fixture.note("statx returns no birth time");

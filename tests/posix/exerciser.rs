@@ -5,9 +5,10 @@
 //! before another side reads it. `KEELFS_SEED` and `KEELFS_POSIX_OPERATIONS` repeat or lengthen a run. A failure prints
 //! both, and the last operations.
 
+use crate::common::kernel::SHARED_MAPPINGS;
 use crate::common::random::{self, Rng};
-use crate::common::rounds;
 use crate::common::system::{Map, allocate};
+use crate::common::{rounds, skip};
 use crate::fixture::{Fixture, content, difference};
 use rustix::fs::copy_file_range;
 use std::collections::{BTreeMap, VecDeque};
@@ -96,6 +97,7 @@ struct Exerciser {
     appenders: [File; 2],
     model: Vec<u8>,
     rng: Rng,
+    uses_mappings: bool,
     /// Operations that this file system does not support, and how often they were tried.
     unsupported: BTreeMap<Kind, usize>,
 }
@@ -105,6 +107,10 @@ pub fn random_operations_agree_with_a_model(fixture: &Fixture) {
     let seed = rounds("KEELFS_SEED", 1);
     fixture.note(format!("{operations} operations, KEELFS_SEED={seed}"));
     let mut exerciser = Exerciser::new(fixture, seed as u64);
+    if let Some(reason) = fixture.lacks(SHARED_MAPPINGS) {
+        skip(&reason);
+        exerciser.uses_mappings = false;
+    }
     let mut history: VecDeque<String> = VecDeque::new();
     for number in 0..operations {
         let step = exerciser.choose();
@@ -133,6 +139,7 @@ impl Exerciser {
             appenders,
             model: Vec::new(),
             rng: Rng::with_seed(seed),
+            uses_mappings: true,
             unsupported: BTreeMap::new(),
         }
     }
@@ -173,6 +180,7 @@ impl Exerciser {
             }
             Kind::Extend | Kind::Reserve | Kind::Punch | Kind::Zero | Kind::ZeroKeepingSize => self.allocate(step)?,
             Kind::Copy => self.copy(step)?,
+            Kind::MapRead | Kind::MapWrite if !self.uses_mappings => {}
             Kind::MapRead => return self.map_read(step),
             Kind::MapWrite => self.map_write(step),
             Kind::Reopen => {

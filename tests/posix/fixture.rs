@@ -1,5 +1,6 @@
 //! The directory in which a check works.
 
+use crate::common::kernel::Feature;
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -43,6 +44,11 @@ impl Fixture {
     pub fn is_fuse(&self) -> bool {
         let found = rustix::fs::statfs(&self.here).expect("statfs");
         found.f_type as i64 == FUSE_SUPER_MAGIC
+    }
+
+    /// The reason to skip a check, if the kernel lacks this feature. Only FUSE depends on the version.
+    pub fn lacks(&self, feature: Feature) -> Option<String> {
+        feature.reason_to_skip().filter(|_| self.is_fuse())
     }
 
     /// The paths of a name on both sides.

@@ -1,6 +1,8 @@
 //! Mapped files. On one side, mappings and system calls agree. Between the sides `msync` is the limit: after it, reads
 //! on the other side see the data, and so do mappings that are made there after reading the file's attributes.
 
+use crate::common::kernel::SHARED_MAPPINGS;
+use crate::common::skip;
 use crate::common::system::Map;
 use crate::fixture::{Fixture, assert_same, content, pattern};
 use std::fs::{self, File, OpenOptions};
@@ -12,6 +14,9 @@ const LENGTH: usize = 50_000;
 
 /// Holds [V6].
 pub fn mappings_and_calls_agree_on_one_side(fixture: &Fixture) {
+    if let Some(reason) = fixture.lacks(SHARED_MAPPINGS) {
+        return skip(&reason);
+    }
     let mut expected = pattern(LENGTH, 1);
     let (file, _) = fixture.open_on_both("file", &expected);
     let (map, second) = (Map::shared(&file, LENGTH), Map::shared(&file, LENGTH));
@@ -39,6 +44,9 @@ pub fn mappings_and_calls_agree_on_one_side(fixture: &Fixture) {
 /// A dirty page is written back as a whole, while system calls write other parts of it. Neither may overwrite the
 /// other's data with old bytes, and bytes that are appended to the page must not be lost. Holds [V6].
 pub fn stores_writes_and_appends_in_one_page_lose_nothing(fixture: &Fixture) {
+    if let Some(reason) = fixture.lacks(SHARED_MAPPINGS) {
+        return skip(&reason);
+    }
     let (path, _) = fixture.both("file");
     let before = pattern(1000, 5);
     let (file, there) = fixture.open_on_both("file", &before);
@@ -94,6 +102,9 @@ fn number_at(file: &File, offset: u64) -> u64 {
 
 /// Holds [D3], [V7].
 pub fn synced_stores_are_visible_on_the_other_side(fixture: &Fixture) {
+    if let Some(reason) = fixture.lacks(SHARED_MAPPINGS) {
+        return skip(&reason);
+    }
     let mut expected = pattern(LENGTH, 2);
     let (one, other) = fixture.open_on_both("file", &expected);
     for round in 0..10 {
@@ -128,6 +139,9 @@ pub fn a_private_mapping_does_not_change_the_file(fixture: &Fixture) {
 
 /// The rest of the last page reads as zeros, and stores there do not change the file.
 pub fn stores_after_the_end_are_not_written(fixture: &Fixture) {
+    if let Some(reason) = fixture.lacks(SHARED_MAPPINGS) {
+        return skip(&reason);
+    }
     let expected = pattern(5000, 4);
     let (one, other) = fixture.open_on_both("file", &expected);
     let map = Map::shared(&one, 8192);

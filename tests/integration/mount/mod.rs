@@ -8,6 +8,7 @@ mod logs;
 mod pages;
 mod strangers;
 
+use crate::common::kernel::{self, SHARED_MAPPINGS};
 use crate::common::machine;
 use keelfs::fuse::table::mounted_at;
 use keelfs::fuse::{self, Mount, MountOptions};
@@ -149,7 +150,7 @@ fn all_cases() {
     a_file_that_is_replaced_is_never_missing(&mounted);
     a_listing_continues_while_entries_are_removed(&mounted);
     an_unlinked_file_exists_while_it_is_open(&mounted);
-    a_mapped_page_is_not_appended(&mounted);
+    kernel::with(SHARED_MAPPINGS, || a_mapped_page_is_not_appended(&mounted));
     access_lists::all(&mounted);
     caches::all(&mounted);
     pages::all(&mut mounted);

@@ -1,6 +1,7 @@
 //! Inodes that the kernel of a mount still uses after their names were removed, and the capabilities of writers.
 
-use crate::common::{Cluster, system, wait_for};
+use crate::common::kernel::{self, REMOVED_INODES, SHARED_MAPPINGS};
+use crate::common::{Cluster, skip, system, wait_for};
 use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate};
 use rustix::thread::{CapabilitySet, capabilities, set_capabilities};
 use std::fs::{self, File, OpenOptions};
@@ -32,7 +33,7 @@ fn inodes_in_use_stay_after_their_names_are_removed() {
     let cluster = Cluster::start(3, [1, 2]);
     let here = cluster.at(1);
     let before = inodes_used(here);
-    for side in [cluster.at(1), cluster.at(2)] {
+    let remove_through = |side: &Path| {
         fs::write(side.join("file"), "old").expect("a write");
         fs::create_dir(side.join("directory")).expect("a directory");
         fs::write(side.join("directory/moved"), "").expect("a write");
@@ -63,7 +64,9 @@ fn inodes_in_use_stay_after_their_names_are_removed() {
         fs::remove_file(side.join("file")).expect("an unlink");
         fs::remove_file(side.join("moved")).expect("an unlink");
         wait_for("the release of the space", || (inodes_used(here) == before).then_some(()));
-    }
+    };
+    remove_through(here);
+    kernel::with(REMOVED_INODES, || remove_through(cluster.at(2)));
     cluster.expect_agreement();
 }
 
@@ -86,6 +89,9 @@ fn write_mapping_on_input() {
 /// Holds [D3].
 #[test]
 fn writes_through_a_mapping_wait_for_a_majority() {
+    if let Some(reason) = SHARED_MAPPINGS.reason_to_skip() {
+        return skip(&reason);
+    }
     let cluster = Cluster::start(3, []);
     let (node, point, log) = (cluster.address(1), cluster.outside("impatient"), cluster.outside("mount.log"));
     fs::create_dir(&point).expect("a mount point");

@@ -1,5 +1,6 @@
 //! Quotas on real mounts.
 
+use crate::common::kernel::{self, SHARED_MAPPINGS};
 use crate::common::process::{Finished, run};
 use crate::common::xattr::{self, errno};
 use crate::common::{Cluster, wait_for};
@@ -85,7 +86,7 @@ fn a_quota_holds_on_all_mounts() {
     let refused = run(user.current_dir(&there), None, LIMIT);
     assert!(refused.stderr.contains("not permitted"), "{}", refused.stderr);
 
-    lost_stores_are_logged(&cluster, &there.join("mapped"));
+    kernel::with(SHARED_MAPPINGS, || lost_stores_are_logged(&cluster, &there.join("mapped")));
 
     xattr::remove(&there, "quota").expect("a removal");
     fs::write(here.join("big"), vec![1; 5 << 20]).expect("no limit any more");

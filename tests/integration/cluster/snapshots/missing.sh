@@ -1,5 +1,15 @@
 # `snapshot restore --missing` damages nothing that exists, and says what it does.
 
+journals=(db-wal pg/pg_wal/0001 level/000003.log)
+if [ "$HAS_SHARED_MAPPINGS" = yes ]; then
+    journals+=(db-shm)
+else
+    # SQLite then keeps the index of the journal in its own memory.
+    sqlite3() {
+        command sqlite3 -vfs unix-excl "$@"
+    }
+fi
+
 # with_journal DATABASE SQL: runs the statements, and is killed, so that the journal stays.
 with_journal() {
     exits_with 137 sqlite3 "$1" 'pragma journal_mode = wal' "$2" ".shell kill -KILL \$PPID"
@@ -29,7 +39,7 @@ done
 says 'also has the journal /app/db-wal' keelfs snapshot restore s /app/db --to /alone
 keelfs snapshot restore s /app --missing >printed 2>said
 is 'appear /app/notes-journal appear /app/photos appear /app/photos/cat appear /app/photos/dog' on_one_line grep ^appear printed
-for journal in db-wal db-shm pg/pg_wal/0001 level/000003.log; do
+for journal in "${journals[@]}"; do
     has_said "/app/$journal is left out"
     test ! -e "mnt1/app/$journal"
 done

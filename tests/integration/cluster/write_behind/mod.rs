@@ -4,6 +4,7 @@ use crate::cluster::manual::machines::RECIPES;
 use crate::cluster::manual::{examples, page};
 use crate::cluster::shell::script;
 use crate::common::Cluster;
+use crate::common::kernel::{self, SHARED_MAPPINGS};
 
 const FUNCTIONS: &str = include_str!("functions.sh");
 
@@ -15,7 +16,7 @@ pub fn run(cluster: &Cluster, text: &str) {
 /// Holds [L10].
 #[test]
 fn locks_under_a_claim_need_no_entries() {
-    run(&Cluster::start(1, [1]), include_str!("claimed-locks.sh"));
+    kernel::with(SHARED_MAPPINGS, || run(&Cluster::start(1, [1]), include_str!("claimed-locks.sh")));
 }
 
 #[test]

@@ -26,8 +26,10 @@ check_database() {
 }
 
 # A database is a directory, or with -n a single file.
-check_database d/db
-check_database d/file -n
+if [ "$HAS_SHARED_MAPPINGS" = yes ]; then
+    check_database d/db
+    check_database d/file -n
+fi
 
 # Other programs share such names between mounts.
 python3 "$SOURCES/files/locks/shared_lock_file.py"

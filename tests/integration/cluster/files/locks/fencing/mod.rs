@@ -2,17 +2,18 @@
 
 use crate::cluster::shell::script;
 use crate::common::Cluster;
+use crate::common::kernel::{self, SHARED_MAPPINGS};
 
 /// Holds [L7], [L10].
 #[test]
 fn the_programs_that_have_lost_locks_with_a_session_change_nothing() {
-    script(&Cluster::start(1, [1]), include_str!("session.sh"));
+    script(&Cluster::start(1, [1]), &kernel::with_optional_mappings(include_str!("session.sh")));
 }
 
 /// Holds [L12].
 #[test]
 fn the_dirty_pages_of_a_killed_command_do_not_reach_the_next_holder() {
-    script(&Cluster::start(1, []), include_str!("pages.sh"));
+    kernel::with(SHARED_MAPPINGS, || script(&Cluster::start(1, []), include_str!("pages.sh")));
 }
 
 /// Holds [L12].

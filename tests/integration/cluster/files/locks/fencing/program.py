@@ -9,6 +9,7 @@ import time
 
 directory, name, how = sys.argv[1:]
 path = f"{directory}/{name}"
+has_mappings = os.environ.get("HAS_SHARED_MAPPINGS") != "no"
 
 
 def create(suffix):
@@ -37,8 +38,9 @@ data = create(".data")
 mapped = create(".mapped")
 os.write(mapped, b"---")
 os.fsync(mapped)
-pages = mmap.mmap(mapped, 3)
-pages[:] = b"old"
+if has_mappings:
+    pages = mmap.mmap(mapped, 3)
+    pages[:] = b"old"
 open(f"{name}.ready", "w").close()
 
 deadline = time.monotonic() + 300
@@ -52,6 +54,7 @@ if how == "fcntl":
     os.close(lock)
     attempt("write", lambda: os.write(data, b"old"))
     attempt("anew", lambda: os.write(create(".new"), b"new"))
-pages[:] = b"old"
-attempt("store", pages.flush)
+if has_mappings:
+    pages[:] = b"old"
+    attempt("store", pages.flush)
 print("end", flush=True)

@@ -1,5 +1,13 @@
 # A mount is paused for longer than its session lasts. The programs that held locks there change nothing afterwards.
 
+if [ "$HAS_SHARED_MAPPINGS" = yes ]; then
+    journal_mode=wal
+    all_changes='write unlink store'
+else
+    journal_mode=delete
+    all_changes='write unlink'
+fi
+
 program=$SOURCES/files/locks/fencing/program.py
 mkdir away
 keelfs mount "$NODE1" away 2>away.log &
@@ -30,7 +38,7 @@ sqlite3 <second >second.out 2>&1 &
 second=$!
 pids+=("$first" "$second")
 exec 3>first 4>second
-echo "pragma journal_mode=wal; create table t(x); begin; insert into t values(0); select 'begun';" >&3
+echo "pragma journal_mode=$journal_mode; create table t(x); begin; insert into t values(0); select 'begun';" >&3
 soon grep -q begun first.out
 
 # take_over: waits until the locks of the paused mount have ended, and commits ten rows through another mount.
@@ -54,7 +62,7 @@ kill -CONT "$mount"
 for name in fcntl daemon command shell bystander; do
     soon grep -q end "$name.out"
 done
-is 'write unlink store end' xargs <bystander.out
+is "$all_changes end" xargs <bystander.out
 is 'anew end' xargs <fcntl.out
 for name in daemon command shell; do
     is end xargs <"$name.out"
