@@ -17,10 +17,14 @@ pub const BIRTH_TIMES: Feature = Feature { name: "birth times", since: (6, 6) };
 pub const REMOVED_INODES: Feature = Feature { name: "use of inodes that another mount has removed", since: (6, 18) };
 
 impl Feature {
+    pub fn is_missing(&self) -> bool {
+        version() < self.since
+    }
+
     /// The reason to skip a check, if this kernel lacks the feature.
     pub fn reason_to_skip(&self) -> Option<String> {
         let (major, minor) = self.since;
-        (version() < self.since).then(|| format!("kernel: no {} before Linux {major}.{minor}", self.name))
+        self.is_missing().then(|| format!("kernel: no {} before Linux {major}.{minor}", self.name))
     }
 }
 

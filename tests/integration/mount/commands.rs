@@ -3,6 +3,7 @@
 
 use super::strangers::as_other_user;
 use super::{free_address, start_node};
+use crate::common::kernel::SHARED_MAPPINGS;
 use keelfs::fuse::table::mounted_at;
 use keelfs::node::Node;
 use std::fs;
@@ -263,7 +264,13 @@ fn a_directory_of_the_tree_can_be_mounted() {
     // Directories beside each other do not overlap.
     fs::create_dir(all.join("srv/mail")).expect("a directory");
     succeeds(&mut keelfs(&["umount", text(&all)]));
-    assert_eq!(helper(&cluster, &[&format!("{tree}srv/mail"), text(&all)]), (Some(0), String::new()));
+    let (code, messages) = helper(&cluster, &[&format!("{tree}srv/mail"), text(&all)]);
+    assert_eq!(code, Some(0), "{messages}");
+    if SHARED_MAPPINGS.is_missing() {
+        assert!(messages.lines().count() == 1 && messages.contains("shared memory mappings"), "{messages}");
+    } else {
+        assert_eq!(messages, "");
+    }
     succeeds(&mut keelfs(&["umount", text(&part)]));
     succeeds(&mut keelfs(&["umount", text(&all)]));
 }
