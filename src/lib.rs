@@ -22,6 +22,7 @@
 pub mod client;
 
 mod backup;
+mod machine;
 
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub mod cli;

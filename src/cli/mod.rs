@@ -1,62 +1,59 @@
-//! The command line.
+//! The command line: it parses the arguments, calls the library or the module `machine`, and prints the result.
 //!
 //! Each subcommand is one function that takes its parsed arguments and the [`Output`]. It succeeds, or fails with an
-//! [`error::ExitError`], which carries the exit code. Each layer uses only itself and the layers above it.
+//! [`ExitError`](crate::node::ExitError), which carries the exit code. Each layer uses only itself and the layers above
+//! it.
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `error` `output` `runtime` `modes` | exit codes, text and JSON, the tokio runtime, the modes of copies |
+//! | 1 | `output` `modes` `paths` | text and JSON, the modes of copies, the meaning of paths |
 //! | 2 | `args` | the arguments and help texts of all subcommands |
-//! | 3 | `process` | children of this process, and its log |
-//! | 4 | `remote` | how a subcommand finds its cluster, or this machine's node |
-//! | 5 | `mount` `host` | `mount`, `umount`, and mount points; fstab and the units of this machine |
-//! | 6 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
-//! | 7 | `node` `cluster` | subcommands that create, run and change nodes; a whole cluster on this machine |
-//! | 8 | `setup` `remount` `systemd` | `setup`, `invite` and `remount`, which compose the others; what the units of the package run |
+//! | 3 | `config` `find` | the file with the flags of `serve`; the cluster or node that the arguments mean |
+//! | 4 | `files` `inspect` `coordinate` | subcommands on the tree; those that only report; `lock`, `watch` and `txn` |
+//! | 5 | `mount` `node` `cluster` | subcommands for mounts; for nodes and their keys; for a cluster on this machine |
 
 mod args;
 mod cluster;
+mod config;
 mod coordinate;
-mod error;
 mod files;
-mod host;
+mod find;
 mod inspect;
 mod modes;
 mod mount;
 mod node;
 mod output;
-mod process;
-mod remote;
-mod remount;
-mod runtime;
-mod setup;
-mod systemd;
+mod paths;
 
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitResult};
+use crate::machine::lock::guard;
+use crate::machine::process::runtime::block_on;
+use crate::machine::process::system_log::LogWriter;
+use crate::machine::process::trace;
 use crate::node::Exit;
 use crate::raft::LOG_FILTER;
 use args::{CommandLine, Subcommand};
 use clap::{CommandFactory, FromArgMatches};
-use coordinate::{guard, lock, txn, watch};
-use error::{CliResult, Context};
+use coordinate::{lock, txn, watch};
 use files::{backup, contents, cp, names, nightly, quota, restore, snapshot, stat, verify};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
-use node::{generate, join, keys, log, member, recover, reload, serve};
+use node::{generate, invite, join, keys, log, member, recover, reload, serve, setup, systemd};
 use output::Output;
-use runtime::block_on;
 use std::process::ExitCode;
 
 /// Parse the command line, run the subcommand, report an error, and return the exit code.
 pub fn main() -> ExitCode {
     let argv: Vec<_> = std::env::args_os().collect();
     if let Some(args) = mount::helper::parse(&argv) {
-        process::trace::start("warn", None, false);
+        trace::start("warn", None, false);
         return mount::helper::run(args);
     }
     let matches = args::groups::with_groups(CommandLine::command()).get_matches_from(argv);
     let line = CommandLine::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     let output = Output { json: line.json };
     let must_not_wait = matches!(line.subcommand, Subcommand::Serve(_) | Subcommand::Mount(_));
-    process::trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand), must_not_wait);
+    trace::start(log_filter(&line.subcommand), log_writer(&line.subcommand), must_not_wait);
     let serves = matches!(line.subcommand, Subcommand::Serve(_));
     match run(line.subcommand, output) {
         Ok(()) => ExitCode::SUCCESS,
@@ -66,7 +63,7 @@ pub fn main() -> ExitCode {
                 error.exit = Exit::Failed;
             }
             if matches!(error.exit, Exit::NotFound | Exit::Failed)
-                && let Some(hint) = remote::paths::hint(&args::tree_paths::tree_paths(&matches))
+                && let Some(hint) = paths::hint(&args::tree_paths::tree_paths(&matches))
             {
                 error.message += &format!("; {hint}");
             }
@@ -76,20 +73,20 @@ pub fn main() -> ExitCode {
     }
 }
 
-fn run(subcommand: Subcommand, output: Output) -> CliResult {
+fn run(subcommand: Subcommand, output: Output) -> ExitResult {
     match subcommand {
         Subcommand::Cluster(subcommand) => cluster::run(subcommand, output),
         Subcommand::Setup(args) => block_on(setup::setup(args, output)),
-        Subcommand::Invite(args) => block_on(setup::invite(args, output)),
+        Subcommand::Invite(args) => block_on(invite::invite(args, output)),
         Subcommand::Init(args) => serve::init(args, output),
-        Subcommand::Serve(args) => serve::serve(remote::settings::complete(args, std::env::args_os().collect())?),
+        Subcommand::Serve(args) => serve::serve(config::complete(args, std::env::args_os().collect())?),
         Subcommand::Join(args) => block_on(join::join(args, output)),
         Subcommand::Recover(args) => block_on(recover::recover(args, output)),
         Subcommand::Leave(args) => block_on(member::leave(args, output)),
         Subcommand::Member(subcommand) => member::run(subcommand, output),
         Subcommand::Mount(args) => mount::mount(args, output),
         Subcommand::Umount(args) => mount::umount(args, output),
-        Subcommand::Remount => block_on(remount::remount(output)),
+        Subcommand::Remount => block_on(mount::remount(output)),
         Subcommand::Keys(subcommand) => keys::run(subcommand, output),
         Subcommand::Status(args) => block_on(status::status(args, output)),
         Subcommand::Sessions(args) => block_on(sessions::sessions(args, output)),
@@ -129,10 +126,10 @@ fn run(subcommand: Subcommand, output: Output) -> CliResult {
 }
 
 /// Where this subcommand writes its log; `None`: to standard error.
-fn log_writer(subcommand: &Subcommand) -> Option<process::system_log::LogWriter> {
+fn log_writer(subcommand: &Subcommand) -> Option<LogWriter> {
     let Subcommand::Mount(args) = subcommand else { return None };
-    let writer = process::system_log::LogWriter::to(args.log_to.as_deref()?);
-    writer.inspect_err(|why| output::warn(&why.to_string())).ok()
+    let writer = LogWriter::to(args.log_to.as_deref()?);
+    writer.inspect_err(|why| warn(&why.to_string())).ok()
 }
 
 /// A server logs `info`, all other subcommands `warn`.

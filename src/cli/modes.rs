@@ -2,23 +2,13 @@
 //! existing one keeps what it has.
 
 use crate::limits::{XATTR_LIST_BYTES_MAX, XATTR_VALUE_BYTES_MAX};
-use rustix::fs::{Access, Mode, XattrFlags, access, fremovexattr, fsetxattr, getxattr, listxattr};
+use rustix::fs::{Access, XattrFlags, access, fremovexattr, fsetxattr, getxattr, listxattr};
 use rustix::process::geteuid;
 use std::fs::{File, Metadata, Permissions};
 use std::io::{Error, ErrorKind, Result};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
-use std::sync::LazyLock;
 use tempfile::NamedTempFile;
-
-pub fn umask() -> u32 {
-    static MASK: LazyLock<u32> = LazyLock::new(|| {
-        let mask = rustix::process::umask(Mode::from_raw_mode(0o077));
-        rustix::process::umask(mask);
-        mask.as_raw_mode()
-    });
-    *MASK
-}
 
 /// The mode of a local file, or of standard input for `-`.
 pub fn of_source(source: &Path) -> u32 {

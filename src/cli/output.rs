@@ -1,16 +1,15 @@
-//! Standard output takes results, as text or as JSON. Standard error takes errors, warnings and, on a terminal,
-//! progress.
+//! Standard output takes results, as text or as JSON.
 //!
 //! If the reader of the output has ended (`keelfs … | head`), the subcommand ends without an error.
 
-use crate::cli::error::{CliResult, Context, ExitError};
 use crate::client::TreePath;
+use crate::machine::console::{raw, write_message};
+use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::telemetry::lines::Lines;
-use crate::text::{printable, size, unicode};
+use crate::text::{printable, unicode};
 use serde::Serialize;
 use serde_json::Value;
-use std::io::{ErrorKind, IsTerminal, Write, stderr, stdin, stdout};
-use std::time::{Duration, Instant};
+use std::io::{IsTerminal, Write, stderr, stdin, stdout};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
@@ -21,7 +20,7 @@ pub struct Output {
 
 impl Output {
     /// Print one result: `value` as JSON, or else `text`.
-    pub fn show(self, value: &impl Serialize, text: impl FnOnce() -> String) -> CliResult {
+    pub fn show(self, value: &impl Serialize, text: impl FnOnce() -> String) -> ExitResult {
         let line = if self.json {
             serde_json::to_string_pretty(value).context(|| "cannot write the result as JSON".into())?
         } else {
@@ -32,7 +31,7 @@ impl Output {
     }
 
     /// Print an intermediate line; nothing with `--json`.
-    pub fn print_text(self, line: &str) -> CliResult {
+    pub fn print_text(self, line: &str) -> ExitResult {
         if self.json { Ok(()) } else { raw(format!("{line}\n").as_bytes()).map(drop) }
     }
 
@@ -43,24 +42,6 @@ impl Output {
             return write_message(3, &error.message);
         };
         let _ = Lines.write_all(format!("{text}\n").as_bytes());
-    }
-}
-
-/// A path for a command that the user will copy into a shell.
-pub fn shell_word(path: &std::path::Path) -> String {
-    let text = path.to_string_lossy();
-    if text.chars().all(|sign| sign.is_alphanumeric() || "/.-_".contains(sign)) {
-        return text.into();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-/// Write bytes unchanged. Returns `false` if the reader has closed the pipe.
-pub fn raw(bytes: &[u8]) -> CliResult<bool> {
-    let mut out = stdout().lock();
-    match out.write_all(bytes).and_then(|()| out.flush()) {
-        Err(why) if why.kind() == ErrorKind::BrokenPipe => Ok(false),
-        result => result.map(|()| true).context(|| "cannot write to standard output".into()),
     }
 }
 
@@ -88,32 +69,8 @@ pub fn columns<const N: usize>(heads: [&str; N], cells: Vec<[String; N]>) -> Str
     rows.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-/// Print a warning. The subcommand continues.
-pub fn warn(text: &str) {
-    write_message(4, text);
-}
-
-/// `priority`: for the journal, see `sd-daemon(3)`.
-fn write_message(priority: u8, text: &str) {
-    let mark = if is_journal() { format!("<{priority}>") } else { String::new() };
-    // Messages may contain line breaks. Other control characters can only come from names that users chose.
-    let lines: Vec<String> = text.split('\n').map(|line| for_stderr(line.as_bytes())).collect();
-    let _ = Lines.write_all(format!("{mark}keelfs: {}\n", lines.join("\n")).as_bytes());
-}
-
-/// Whether standard error goes to journald. The environment variable alone does not show this, because the program that
-/// started this one may have redirected standard error.
-pub fn is_journal() -> bool {
-    let stream = std::env::var("JOURNAL_STREAM").ok();
-    let named = stream.as_deref().and_then(|stream| stream.split_once(':'));
-    let Some((Ok(device), Ok(inode))) = named.map(|(device, inode)| (device.parse(), inode.parse())) else {
-        return false;
-    };
-    rustix::fs::fstat(std::io::stderr()).is_ok_and(|stat| (stat.st_dev, stat.st_ino) == (device, inode))
-}
-
 /// Ask the user for confirmation. `None`: standard input is not a terminal.
-pub fn confirm(question: &str) -> CliResult<Option<bool>> {
+pub fn confirm(question: &str) -> ExitResult<Option<bool>> {
     if !stdin().is_terminal() {
         return Ok(None);
     }
@@ -127,11 +84,6 @@ pub fn confirm(question: &str) -> CliResult<Option<bool>> {
 /// unchanged.
 pub fn for_stdout(text: &[u8]) -> String {
     if stdout().is_terminal() { printable(text) } else { unicode(text) }
-}
-
-/// The same for standard error. All messages go there.
-pub fn for_stderr(text: &[u8]) -> String {
-    if stderr().is_terminal() { printable(text) } else { unicode(text) }
 }
 
 /// Add a path to a JSON object: as `path`, or in hexadecimal as `path_hex` if it is not UTF-8, which JSON requires.
@@ -151,42 +103,6 @@ pub fn with_bytes(key: &str, bytes: &[u8], mut object: Value) -> Value {
 /// Bytes in hexadecimal, two digits each.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-/// A progress line on standard error, overwritten by each update. Nothing is printed unless standard error is a
-/// terminal.
-pub struct Progress {
-    shown: bool,
-    counted: Instant,
-}
-
-impl Progress {
-    pub fn new() -> Progress {
-        Progress { shown: false, counted: Instant::now() }
-    }
-
-    /// Show how far a backup or a restore is, a few times a second.
-    pub fn count(&mut self, doing: &str, names: u64, bytes: u64) {
-        if self.counted.elapsed() >= Duration::from_millis(200) {
-            self.counted = Instant::now();
-            self.show(&format!("{doing}: {names} names, {}", size(bytes)));
-        }
-    }
-
-    pub fn show(&mut self, line: &str) {
-        if stderr().is_terminal() {
-            self.shown = true;
-            let _ = write!(stderr(), "\r\x1b[K{line}").and_then(|()| stderr().flush());
-        }
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.shown {
-            let _ = write!(stderr(), "\r\x1b[K").and_then(|()| stderr().flush());
-        }
-    }
 }
 
 #[cfg(test)]

@@ -36,7 +36,8 @@ pub use identity::{DataDirectory, InitOptions};
 
 use crate::gateway;
 use crate::log::{DirectoryLock, Log};
-use crate::monitor::{self, metrics::NodeMetrics};
+use crate::monitor::metrics::{self, NodeMetrics};
+use crate::monitor::{self, page};
 use crate::net::{Identity, Keys, NodeAddress, Role, Start};
 use crate::raft::{self, Replica, Rewriting, Timing, Tuning};
 use crate::volume::{Client, NodeStatus, Server, Volume};
@@ -271,8 +272,8 @@ impl Node {
         let stop = self.front.clone();
         self.tasks.spawn(metrics.clone().count_leaders(stop.clone()));
         if let Some(server) = server {
-            let page = monitor::page::routes(Client::within(self.server.clone()), self.volume("status page"));
-            let routes = monitor::metrics::route(move || metrics.text()).merge(page);
+            let page = page::routes(Client::within(self.server.clone()), self.volume("status page"));
+            let routes = metrics::route(move || metrics.text()).merge(page);
             let serving = server.serve(routes, stop.clone());
             self.spawn_essential("the metrics listener", stop, serving);
         }

@@ -1,6 +1,7 @@
 //! The arguments of `cluster`.
 
-use crate::cli::args::values::{MountAt, SignalName, Which};
+use super::values::{MountAt, SignalName};
+use crate::machine::cluster::directory::Which;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;

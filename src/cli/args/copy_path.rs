@@ -5,8 +5,8 @@
 //! on `--node`, as for all subcommands. An argument that looks like `HOST:PATH` is refused instead of taken for a local
 //! name.
 
-use crate::cli::output;
 use crate::client::TreePath;
+use crate::machine::console;
 use clap::builder::{OsStringValueParser, TypedValueParser, ValueParser, ValueParserFactory};
 use std::ffi::{OsStr, OsString};
 use std::fmt;
@@ -36,7 +36,7 @@ impl Endpoint {
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Endpoint::Local(path) => f.write_str(&output::for_stderr(path.as_os_str().as_bytes())),
+            Endpoint::Local(path) => f.write_str(&console::for_stderr(path.as_os_str().as_bytes())),
             Endpoint::Tree(path) => write!(f, ":{path}"),
         }
     }
@@ -90,7 +90,7 @@ fn local(bytes: &[u8]) -> Result<PathBuf, String> {
 }
 
 fn shown(bytes: &[u8]) -> String {
-    output::for_stderr(bytes)
+    console::for_stderr(bytes)
 }
 
 impl ValueParserFactory for CopyPath {

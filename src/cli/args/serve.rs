@@ -1,15 +1,11 @@
 //! The arguments of `init` and `serve`.
 
-use crate::cli::args::values::MemberAt;
+use super::values::MemberAt;
+use crate::machine::settings::{DATA_DIRECTORY, SETTINGS};
 use crate::net::NodeAddress;
 use crate::raft::Rewriting;
 use clap::Args;
 use std::path::PathBuf;
-
-/// Where the data of a node is unless `--data` says otherwise. Its package uses this, too.
-pub const DATA_DIRECTORY: &str = "/var/lib/keelfs";
-/// The settings that the service of the package uses.
-pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
 
 /// The node of this machine.
 #[derive(Debug, Args)]

@@ -2,13 +2,12 @@
 
 use super::remote::RemoteArgs;
 use crate::client::TreePath;
+use crate::machine::settings::AUTHORITY;
 use crate::net::NodeAddress;
 use clap::Args;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where the first machine keeps the authority.
-pub const AUTHORITY: &str = "/etc/keelfs/authority";
 const NAME_BYTES_MAX: usize = 63;
 
 #[derive(Debug, Args)]

@@ -2,8 +2,8 @@
 
 use super::coordinate::TxnItem;
 use super::copy_path::{CopyPath, Endpoint};
-use super::mount::Export;
 use crate::client::TreePath;
+use crate::machine::host::export::Export;
 use clap::ArgMatches;
 use std::ffi::OsString;
 

@@ -99,25 +99,6 @@ pub fn size(text: &str) -> Result<u64, String> {
         .map_err(|_| format!("{text:?} is not a number of bytes: use 4096, 64K, 4M or 1G"))
 }
 
-/// A selection of the nodes of a local cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Which {
-    Node(NodeId),
-    Leader,
-    All,
-}
-
-impl FromStr for Which {
-    type Err = String;
-    fn from_str(text: &str) -> Result<Which, String> {
-        match text {
-            "leader" => Ok(Which::Leader),
-            "all" => Ok(Which::All),
-            number => number.parse().map(Which::Node).map_err(|_| "expected a node id, `leader` or `all`".into()),
-        }
-    }
-}
-
 /// A signal by name (with or without `SIG`) or by number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SignalName(pub Signal);

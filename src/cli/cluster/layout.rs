@@ -2,10 +2,10 @@
 
 use crate::cli::args::StartArgs;
 use crate::cli::args::values::MountAt;
-use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::mount::points;
-use crate::cli::output::warn;
-use crate::cli::remote::cluster_file::NodeConfig;
+use crate::machine::cluster::directory::NodeConfig;
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::mount::points;
 use crate::net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -22,7 +22,7 @@ const BASE_PORT_MAX: u16 = u16::MAX - 7;
 const MOUNT: &str = "./mnt";
 
 /// The nodes of a new cluster.
-pub fn layout(args: &StartArgs) -> CliResult<Vec<NodeConfig>> {
+pub fn layout(args: &StartArgs) -> ExitResult<Vec<NodeConfig>> {
     let count = args.nodes.unwrap_or(NODES);
     if count.is_multiple_of(2) {
         warn(&format!("{count} nodes tolerate no more failures than {}: odd numbers are better", count - 1));
@@ -62,13 +62,13 @@ pub fn cs733_of(node: NodeId, address: SocketAddr) -> SocketAddr {
 }
 
 /// The mount point of each node, from the arguments. By default only the first node has one.
-pub fn mounts_for(ids: &[NodeId], args: &StartArgs) -> CliResult<BTreeMap<NodeId, PathBuf>> {
+pub fn mounts_for(ids: &[NodeId], args: &StartArgs) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
     let first = ids.first().map(|node| MountAt { node: *node, path: MOUNT.into() });
     if args.mount.is_empty() && !args.no_mount { mounts_of(ids, first.as_slice()) } else { mounts_of(ids, &args.mount) }
 }
 
 /// The mount points by node, as absolute paths. Fails on unknown nodes and duplicates.
-pub fn mounts_of(ids: &[NodeId], wanted: &[MountAt]) -> CliResult<BTreeMap<NodeId, PathBuf>> {
+pub fn mounts_of(ids: &[NodeId], wanted: &[MountAt]) -> ExitResult<BTreeMap<NodeId, PathBuf>> {
     let mut mounts = BTreeMap::new();
     for MountAt { node, path } in wanted {
         if !ids.contains(node) {

@@ -1,35 +1,29 @@
 //! `keelfs cluster`: a whole cluster on this machine, for first steps, for tests, and to try out failures.
-//!
-//! Each node is an ordinary `keelfs serve` process in a session of its own. Each mount is an ordinary `keelfs mount`
-//! process beside its node. The subcommands start, watch and end these processes. They keep no state in memory: the
-//! cluster's directory is enough to find everything again.
-//!
-//! Decision: a mount does not run in its node's process, so it outlives the node. It uses that node first, and the
-//! others while the node is down. Cost: each request of the kernel takes one hop over loopback.
 
 mod layout;
-mod ports;
 mod recover;
 mod start;
 mod status;
 mod stop;
 
-use crate::cli::args::values::{SignalName, Which};
+use crate::cli::args::values::SignalName;
 use crate::cli::args::{ClusterCommand, KillArgs, RestartArgs};
-use crate::cli::error::CliResult;
 use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
-use crate::cli::remote::cluster_file::{ClusterDir, NodeConfig};
+use crate::machine::cluster::directory::{ClusterDir, NodeConfig, Which};
+use crate::machine::cluster::start::bring_up;
+use crate::machine::cluster::status::{report, server};
+use crate::machine::cluster::stop::end_nodes;
+use crate::machine::error::ExitResult;
 use crate::monitor::health::leader;
 use rustix::process::Signal;
 use serde_json::json;
-use status::{report, server};
 use std::time::{Duration, Instant};
 
 /// How long a killed process may take to end.
 const KILL_TIME: Duration = Duration::from_secs(5);
 
-pub fn run(subcommand: ClusterCommand, output: Output) -> CliResult {
+pub fn run(subcommand: ClusterCommand, output: Output) -> ExitResult {
     match subcommand {
         ClusterCommand::Start(args) => start::start(args, output),
         ClusterCommand::Status(args) => status::status(args, output),
@@ -41,7 +35,7 @@ pub fn run(subcommand: ClusterCommand, output: Output) -> CliResult {
 }
 
 /// `keelfs cluster kill`
-fn kill(args: KillArgs, output: Output) -> CliResult {
+fn kill(args: KillArgs, output: Output) -> ExitResult {
     let cluster = ClusterDir::load(&args.at.dir)?;
     let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
     let mut killed = Vec::new();
@@ -68,14 +62,14 @@ fn kill_line(node: &NodeConfig, leader: Option<u64>, pid: u32, signal: SignalNam
 }
 
 /// `keelfs cluster restart`
-fn restart(args: RestartArgs, output: Output) -> CliResult {
+fn restart(args: RestartArgs, output: Output) -> ExitResult {
     let cluster = ClusterDir::load(&args.at.dir)?;
     let _lock = ClusterDir::lock(&cluster.dir)?;
     let leader = if args.which.contains(&Which::Leader) { leader(&report(&cluster)?) } else { None };
     let chosen = cluster.chosen(&args.which, leader)?;
     // Live mounts stay: they use the other nodes in the meantime.
-    stop::end_nodes(&cluster, &chosen, output)?;
-    start::bring_up(&cluster, &chosen, args.timeout)?;
+    end_nodes(&cluster, &chosen, |line| output.print_text(line))?;
+    bring_up(&cluster, &chosen, args.timeout)?;
     let reports = report(&cluster)?;
     output.show(&reports, || table(&reports))
 }

@@ -5,14 +5,14 @@
 
 use super::layout::{cs733_of, mounts_for};
 use crate::cli::args::StartArgs;
-use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::output::warn;
-use crate::cli::remote::cluster_file::{ClusterConfig, ClusterDir, NodeConfig};
+use crate::machine::cluster::directory::{ClusterConfig, ClusterDir, NodeConfig};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::net::NodeAddress;
 use crate::node::DataDirectory;
 
 /// Write the file again. A damaged one is renamed and kept.
-pub fn rebuild(args: &StartArgs) -> CliResult {
+pub fn rebuild(args: &StartArgs) -> ExitResult {
     let dir = args.at.dir.canonicalize().context(|| format!("cannot open {}", args.at.dir.display()))?;
     let ids = ClusterDir::nodes_in(&dir);
     let mut mounts = mounts_for(&ids, args)?;

@@ -1,42 +1,28 @@
-//! `keelfs cluster start`: check the arguments, create a new cluster, start what is not running, and wait until it is
-//! ready.
+//! `keelfs cluster start`
 
 use super::layout::{layout, mounts_of};
-use super::status::{is_foreign_mount, mount_server, report, server};
-use super::{ports, recover};
+use super::recover;
 use crate::cli::args::StartArgs;
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::inspect::status::table;
-use crate::cli::mount::beside_node::NodeMount;
-use crate::cli::mount::guard::hidden_by_mount;
-use crate::cli::mount::points::{self, Found, Health};
-use crate::cli::output::{Output, Progress, warn};
-use crate::cli::process::children;
-use crate::cli::remote::Remote;
-use crate::cli::remote::cluster_file::{ClusterConfig, ClusterDir, NodeConfig};
-use crate::cli::runtime::block_on;
-use crate::client::{Client, own_credentials};
-use crate::fs::{AttributeChanges, Command as Change, Credentials, Ino};
-use crate::monitor::health::{NodeReport, leader};
-use crate::net::{NodeAddress, NodeId};
-use crate::node::{CS733_WARNING, DataDirectory, InitOptions};
-use std::collections::BTreeMap;
-use std::ffi::OsStr;
+use crate::cli::output::Output;
+use crate::machine::cluster::directory::{ClusterDir, NodeConfig};
+use crate::machine::cluster::start::{
+    bring_up, check_directory, check_mount_point, create, remount, take_root_directory,
+};
+use crate::machine::cluster::status::report;
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::mount::options::mount_options;
+use crate::machine::process::runtime::block_on;
+use crate::monitor::health::NodeReport;
+use crate::net::NodeId;
+use crate::node::CS733_WARNING;
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::Child;
-use std::time::{Duration, Instant};
-use uuid::Uuid;
-
-/// How often to check whether the cluster is ready.
-const POLL_INTERVAL: Duration = Duration::from_millis(150);
-/// Number of log lines in an error message.
-const LOG_LINES: usize = 8;
 
 /// `keelfs cluster start`
-pub fn start(args: StartArgs, output: Output) -> CliResult {
-    crate::cli::mount::mount_options(&args.options)?;
+pub fn start(args: StartArgs, output: Output) -> ExitResult {
+    mount_options(&args.options)?;
     if !ClusterDir::exists(&args.at.dir) && !ClusterDir::is_lost(&args.at.dir) {
         check_directory(&args.at.dir)?;
         fs::create_dir_all(&args.at.dir).context(|| format!("cannot create {}", args.at.dir.display()))?;
@@ -50,7 +36,8 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
         load_existing(&args)?
     } else {
         // A failed start leaves nothing behind: remove the directory if it is empty.
-        create(&args).inspect_err(|_| drop(fs::remove_dir(&args.at.dir)))?
+        let created = layout(&args).and_then(|nodes| create(&args.at.dir, nodes, args.tls));
+        created.inspect_err(|_| drop(fs::remove_dir(&args.at.dir)))?
     };
     if !args.options.is_empty() {
         cluster.config.mount_options = args.options.clone();
@@ -60,7 +47,7 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
     all.iter().filter_map(|node| node.mount.as_deref()).try_for_each(|path| check_mount_point(&cluster, path))?;
     bring_up(&cluster, &all, args.timeout)?;
     if !rustix::process::geteuid().is_root() {
-        let remote = Remote::of_cluster(&cluster, args.timeout)?;
+        let remote = cluster.remote(args.timeout)?;
         block_on(take_root_directory(&remote))?;
     }
     if args.tls {
@@ -68,33 +55,6 @@ pub fn start(args: StartArgs, output: Output) -> CliResult {
     }
     let reports = report(&cluster)?;
     output.show(&reports, || summary(&cluster, &reports))
-}
-
-/// Fails if another cluster or a user has mounted keelfs at this path since this cluster used it.
-fn check_mount_point(cluster: &ClusterDir, path: &Path) -> CliResult {
-    if is_foreign_mount(cluster, path) {
-        Err(ExitError::failed(format!(
-            "{} is a keelfs mount that this cluster has not made: run `keelfs umount {}` first, or choose another mount point \
-             for this cluster with --mount NODE=PATH",
-            path.display(),
-            path.display()
-        )))
-    } else {
-        Ok(())
-    }
-}
-
-/// The directory for a new cluster must be missing or empty.
-fn check_directory(dir: &Path) -> CliResult {
-    match fs::read_dir(dir).map(|entries| entries.flatten().all(|entry| entry.file_name() == "lost+found")) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(ExitError::failed(format!(
-            "{} contains other files and no cluster: choose another directory with --dir",
-            dir.display()
-        ))),
-        Err(why) if why.kind() == std::io::ErrorKind::NotFound => Ok(()),
-        Err(why) => Err(why).context(|| format!("cannot use {}", dir.display())),
-    }
 }
 
 fn summary(cluster: &ClusterDir, reports: &[NodeReport]) -> String {
@@ -105,7 +65,7 @@ fn summary(cluster: &ClusterDir, reports: &[NodeReport]) -> String {
 }
 
 /// Load an existing cluster. Its nodes and ports cannot be changed, its mounts can.
-fn load_existing(args: &StartArgs) -> CliResult<ClusterDir> {
+fn load_existing(args: &StartArgs) -> ExitResult<ClusterDir> {
     let mut cluster = ClusterDir::load(&args.at.dir)?;
     let has = cluster.config.nodes.len() as u64;
     if args.nodes.is_some_and(|wanted| wanted != has) {
@@ -138,261 +98,9 @@ fn load_existing(args: &StartArgs) -> CliResult<ClusterDir> {
         )));
     }
     if args.no_mount || !args.mount.is_empty() {
-        remount(&mut cluster, args)?;
+        let ids: Vec<_> = cluster.config.nodes.iter().map(|node| node.id).collect();
+        let wanted = mounts_of(&ids, &args.mount)?;
+        remount(&mut cluster, &wanted)?;
     }
     Ok(cluster)
-}
-
-/// Change the mounts of an existing cluster. Fails if a mount that is to be dropped is still mounted.
-fn remount(cluster: &mut ClusterDir, args: &StartArgs) -> CliResult {
-    let ids: Vec<_> = cluster.config.nodes.iter().map(|node| node.id).collect();
-    let wanted = mounts_of(&ids, &args.mount)?;
-    for node in &cluster.config.nodes {
-        let Some(path) = node.mount.as_ref().filter(|path| Some(*path) != wanted.get(&node.id)) else { continue };
-        if points::found(path) == Found::Ours && !is_foreign_mount(cluster, path) {
-            return Err(ExitError::failed(format!(
-                "{} is mounted: run `keelfs cluster stop --dir {}` first",
-                path.display(),
-                cluster.dir.display()
-            )));
-        }
-    }
-    // Check all new mount points before anything is saved, so that an error leaves the old settings.
-    for node in &cluster.config.nodes {
-        let Some(path) = wanted.get(&node.id).filter(|path| Some(*path) != node.mount.as_ref()) else { continue };
-        check_mount_point(cluster, path)?;
-        prepare_mount(path)?;
-    }
-    for node in &mut cluster.config.nodes {
-        node.mount = wanted.get(&node.id).cloned();
-    }
-    cluster.save()
-}
-
-/// Create a new cluster: cluster.toml, and a data directory for each node.
-fn create(args: &StartArgs) -> CliResult<ClusterDir> {
-    let nodes = layout(args)?;
-    for node in &nodes {
-        ports::check_free(node.address, "--base-port")?;
-        node.cs733.map_or(Ok(()), |address| ports::check_free(address, "--cs733-base-port"))?;
-        node.metrics.map_or(Ok(()), |address| ports::check_free(address, "--metrics-base-port"))?;
-        node.mount.as_deref().map_or(Ok(()), prepare_mount)?;
-    }
-    let dir = args.at.dir.canonicalize().context(|| format!("cannot open {}", args.at.dir.display()))?;
-    let cluster = ClusterDir { dir, config: ClusterConfig::new(Uuid::new_v4(), nodes, args.tls) };
-    let members: BTreeMap<NodeId, NodeAddress> =
-        cluster.config.nodes.iter().map(|n| (n.id, n.address.into())).collect();
-    let created = init_all(&cluster, &members).and_then(|()| cluster.make_keys()).and_then(|()| cluster.save());
-    if created.is_err() {
-        // These directories are new, and no node has used them.
-        cluster.config.nodes.iter().for_each(|node| drop(fs::remove_dir_all(cluster.data(node.id))));
-        drop(fs::remove_dir_all(cluster.all_keys()));
-    }
-    created.map(|()| cluster)
-}
-
-fn init_all(cluster: &ClusterDir, members: &BTreeMap<NodeId, NodeAddress>) -> CliResult {
-    cluster.config.nodes.iter().try_for_each(|node| {
-        let (data, cluster, node) = (cluster.data(node.id), cluster.config.cluster, node.id);
-        DataDirectory::init(InitOptions { data, cluster, node, members: members.clone(), joins: false }).map(drop)
-    })
-}
-
-/// Like [`points::prepare`], but creates a missing directory, and warns about the files that the mount will hide.
-fn prepare_mount(path: &Path) -> CliResult {
-    if points::found(path) == Found::Nothing {
-        fs::create_dir_all(path).context(|| format!("cannot create the mount point {}", path.display()))?;
-    }
-    points::prepare(path)?;
-    if let Some(hidden) = hidden_by_mount(path) {
-        warn(&hidden);
-    }
-    Ok(())
-}
-
-/// A process that was just started and is being watched.
-struct Starting {
-    name: String,
-    child: Child,
-    log: PathBuf,
-    /// Where the output of this start begins in the log.
-    log_from: u64,
-}
-
-/// Start those of `nodes` that are not running, wait until each knows a leader, and start their mounts.
-pub fn bring_up(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> CliResult {
-    let dead: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
-    for node in &dead {
-        ports::check_free(node.address, "another --base-port in a new cluster")?;
-        node.cs733
-            .map_or(Ok(()), |address| ports::check_free(address, "another --cs733-base-port in a new cluster"))?;
-    }
-    let deadline = Instant::now() + timeout;
-    let mut starting = dead.iter().map(|node| start_node(cluster, node)).collect::<CliResult<Vec<_>>>()?;
-    wait_for(cluster, &mut starting, deadline, |reports| unready_nodes(nodes, reports))?;
-    let mounts = nodes.iter().filter_map(|node| Some((*node, node.mount.as_deref()?)));
-    let missing: Vec<_> = mounts.filter(|(_, path)| !serves_mount(cluster, path)).collect();
-    let mut starting =
-        missing.iter().map(|(node, path)| start_mount(cluster, node, path)).collect::<CliResult<Vec<_>>>()?;
-    wait_for(cluster, &mut starting, deadline, |reports| unready_mounts(cluster, nodes, reports))
-}
-
-fn serves_mount(cluster: &ClusterDir, path: &Path) -> bool {
-    mount_server(cluster, path).is_some() && points::found(path) == Found::Ours
-}
-
-fn start_node(cluster: &ClusterDir, node: &NodeConfig) -> CliResult<Starting> {
-    let (data, log) = (cluster.data(node.id), cluster.log(node.id));
-    let mut argv: Vec<&OsStr> = ["serve", "--own-session", "--data"].map(OsStr::new).into();
-    argv.push(data.as_os_str());
-    let cs733 = node.cs733.map(|address| address.to_string());
-    if let Some(address) = &cs733 {
-        argv.extend([OsStr::new("--cs733-listen"), OsStr::new(address)]);
-    }
-    let metrics = node.metrics.map(|address| address.to_string());
-    if let Some(address) = &metrics {
-        argv.extend([OsStr::new("--metrics"), OsStr::new(address)]);
-    }
-    let keys = cluster.node_keys(node.id);
-    if let Some(keys) = &keys {
-        argv.extend([OsStr::new("--tls"), keys.as_os_str()]);
-    }
-    let started = spawn(format!("node {}", node.id), argv, log)?;
-    let pid_file = cluster.pid_file(node.id);
-    fs::write(&pid_file, format!("{}\n", started.child.id()))
-        .context(|| format!("cannot write {}", pid_file.display()))?;
-    Ok(started)
-}
-
-fn start_mount(cluster: &ClusterDir, node: &NodeConfig, path: &Path) -> CliResult<Starting> {
-    check_mount_point(cluster, path)?;
-    prepare_mount(path)?;
-    let others = cluster.config.nodes.iter().filter(|other| other.id != node.id);
-    let log = cluster.mount_log(node.id);
-    let mount = NodeMount {
-        path: path.into(),
-        cluster: cluster.config.cluster,
-        nodes: [node].into_iter().chain(others).map(|node| node.address.to_string()).collect(),
-        keys: cluster.client_directory(),
-        options: cluster.config.mount_options.clone(),
-        log: Some(log.clone()),
-    };
-    let log_from = length(&log);
-    Ok(Starting { name: format!("the mount at {}", path.display()), child: mount.start()?, log, log_from })
-}
-
-fn spawn(name: String, argv: Vec<&OsStr>, log: PathBuf) -> CliResult<Starting> {
-    let log_from = length(&log);
-    let child = children::Detached { argv, log: Some(&log) }.start()?;
-    Ok(Starting { name, child, log, log_from })
-}
-
-fn length(log: &Path) -> u64 {
-    fs::metadata(log).map_or(0, |found| found.len())
-}
-
-/// Wait until `unready` returns nothing. Fails if a started process ends, or at the deadline.
-fn wait_for(
-    cluster: &ClusterDir,
-    starting: &mut [Starting],
-    deadline: Instant,
-    unready: impl Fn(&[NodeReport]) -> Vec<String>,
-) -> CliResult {
-    let mut progress = Progress::new();
-    loop {
-        starting.iter_mut().try_for_each(check_running)?;
-        let waiting_for = unready(&report(cluster)?);
-        if waiting_for.is_empty() {
-            return Ok(());
-        }
-        if Instant::now() >= deadline {
-            drop(progress);
-            return Err(timed_out(starting, &waiting_for));
-        }
-        progress.show(&format!("waiting: {}", waiting_for.join(", ")));
-        std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
-/// The nodes that are not ready, with the reason. If no majority of the nodes is running, they need not know a leader.
-fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
-    let led = leader(reports).is_some();
-    let unready = nodes.iter().filter_map(|node| {
-        let report = reports.iter().find(|report| report.id == node.id)?;
-        let what = match (report.responds(), led && report.leader.is_some()) {
-            (false, _) => "does not respond",
-            (true, false) if have_majority(reports) => "knows no leader",
-            _ => return None,
-        };
-        Some(format!("node {} {what}", node.id))
-    });
-    unready.collect()
-}
-
-/// The mounts that do not respond. Without a majority none can, so none is waited for.
-fn unready_mounts(cluster: &ClusterDir, nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
-    let mounts = nodes.iter().filter_map(|node| node.mount.as_deref());
-    let responds = |path: &Path| serves_mount(cluster, path) && points::health(path) == Health::Responds;
-    let unready = mounts.filter(|path| have_majority(reports) && !responds(path));
-    unready.map(|path| format!("{} does not respond", path.display())).collect()
-}
-
-fn have_majority(reports: &[NodeReport]) -> bool {
-    reports.iter().filter(|report| report.pid.is_some()).count() > reports.len() / 2
-}
-
-fn check_running(started: &mut Starting) -> CliResult {
-    let Starting { name, child, log, log_from } = started;
-    match child.try_wait().context(|| format!("cannot watch {name}"))? {
-        None => Ok(()),
-        Some(status) => {
-            let how = status.code().map_or("was killed".into(), |code| format!("ended with exit code {code}"));
-            let lines = children::last_lines(log, *log_from, LOG_LINES);
-            Err(ExitError::failed(format!("{name} {how}; the end of {}:{lines}", log.display())))
-        }
-    }
-}
-
-fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
-    let quoted: String = starting
-        .iter()
-        .map(|started| {
-            let lines = children::last_lines(&started.log, started.log_from, LOG_LINES);
-            format!("\n  {}; the end of {}:{lines}", started.name, started.log.display())
-        })
-        .collect();
-    let reasons = waiting_for.join(", ");
-    ExitError::new(
-        Exit::NoMajority,
-        format!("the cluster was not ready in time (--timeout): {reasons}; its processes keep running{quoted}"),
-    )
-}
-
-/// Give the root directory of a new tree, which belongs to root, to the current user. Otherwise a user who is not root
-/// could not write to the mount of a cluster that he started.
-async fn take_root_directory(remote: &Remote) -> CliResult {
-    let take = async |client: &Client| {
-        if client.metadata("/").await?.uid() != 0 {
-            return Ok(());
-        }
-        let Credentials { uid, gid } = own_credentials();
-        let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
-        let taken = client.run(Change::SetAttributes { ino: Ino::ROOT, changes }).await;
-        taken.map_err(|failure| ExitError::call("take over", "/", &failure))
-    };
-    remote.with_tree(take).await
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_directory_with_other_files_is_refused() {
-        let tmp = tempfile::tempdir().unwrap();
-        check_directory(&tmp.path().join("new")).unwrap();
-        check_directory(tmp.path()).unwrap();
-        fs::write(tmp.path().join("mine"), "").unwrap();
-        assert!(check_directory(tmp.path()).unwrap_err().message.contains("--dir"));
-    }
 }

@@ -2,18 +2,17 @@
 
 use super::watch::escaped;
 use crate::cli::args::{TxnArgs, TxnItem};
-use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::modes;
 use crate::cli::output::{Output, with_path};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::{find, modes, paths};
 use crate::client::{Client, Transaction, TreePath};
 use crate::limits::TRANSACTION_BYTES_MAX;
+use crate::machine::error::{Context, ExitError, ExitResult};
 use serde_json::json;
 use std::fs::File;
 use std::io::{Read, Write, stdin};
 use std::path::{Path, PathBuf};
 
-pub async fn txn(args: TxnArgs, output: Output) -> CliResult {
+pub async fn txn(args: TxnArgs, output: Output) -> ExitResult {
     let items = args.items.0;
     if items.is_empty() {
         return Err(ExitError::usage("the transaction is empty: give --if, --if-token, --write, --mv, --rm or --read"));
@@ -21,7 +20,7 @@ pub async fn txn(args: TxnArgs, output: Output) -> CliResult {
     if items.iter().filter(|item| matches!(item, TxnItem::Write(_, file) if file == Path::new("-"))).count() > 1 {
         return Err(ExitError::usage("standard input can be the content of only one file: name a file for the others"));
     }
-    let remote = Remote::new(&args.remote)?;
+    let remote = find::cluster(&args.remote)?;
     let (mut transaction, mut targets, mut reads) = (Transaction::new(), Vec::new(), Vec::new());
     let mut bytes_left = TRANSACTION_BYTES_MAX;
     for item in items.clone() {
@@ -64,7 +63,7 @@ pub async fn txn(args: TxnArgs, output: Output) -> CliResult {
     remote.with_tree(run).await
 }
 
-async fn check_paths(tree: &Client, items: &[TxnItem]) -> CliResult {
+async fn check_paths(tree: &Client, items: &[TxnItem]) -> ExitResult {
     for item in items {
         match item {
             TxnItem::IfVersion(path, _)
@@ -90,7 +89,7 @@ fn load(file: &Path, bytes_max: usize) -> std::io::Result<Vec<u8>> {
 }
 
 /// No local file is replaced before all of them are complete.
-async fn read(tree: &Client, reads: &[(TreePath, PathBuf)], output: Output) -> CliResult {
+async fn read(tree: &Client, reads: &[(TreePath, PathBuf)], output: Output) -> ExitResult {
     let files = tree.read_with_metadata(&reads.iter().map(|(path, _)| path.as_ref()).collect::<Vec<_>>(), true).await?;
     let mut copies = Vec::new();
     for ((_, to), (metadata, contents)) in reads.iter().zip(&files) {
@@ -109,7 +108,7 @@ async fn read(tree: &Client, reads: &[(TreePath, PathBuf)], output: Output) -> C
     show(None, &versions.collect::<Vec<_>>(), output)
 }
 
-fn show(index: Option<u64>, files: &[(&TreePath, u64)], output: Output) -> CliResult {
+fn show(index: Option<u64>, files: &[(&TreePath, u64)], output: Output) -> ExitResult {
     if !output.json {
         return files
             .iter()

@@ -1,11 +1,12 @@
 //! `keelfs watch`
 
-use super::lock::listen;
 use crate::cli::args::WatchArgs;
-use crate::cli::error::{CliResult, Context};
-use crate::cli::output::{self, Output, warn};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::output::{self, Output};
+use crate::cli::{find, paths};
 use crate::client::{self, Client, ErrorKind, Event, EventKind, TreePath, WatchOptions, Watcher};
+use crate::machine::console::{self, warn};
+use crate::machine::error::{Context, ExitResult};
+use crate::machine::lock::supervisor::listen;
 use crate::text::printable;
 use rustix::process::Signal;
 use serde_json::json;
@@ -25,7 +26,7 @@ const HINT_TIME: Duration = Duration::from_secs(5);
 /// The pause after no node has answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-pub async fn watch(args: WatchArgs, output: Output) -> CliResult {
+pub async fn watch(args: WatchArgs, output: Output) -> ExitResult {
     let options = match args.since {
         Some(index) => WatchOptions::new().since(index),
         None if args.initial => WatchOptions::new().initial(),
@@ -44,12 +45,12 @@ pub async fn watch(args: WatchArgs, output: Output) -> CliResult {
                 events = next(&mut watcher) => events?,
                 () = &mut reader_ended => return Ok(()),
             };
-            if !output::raw(&lines(&events, output))? {
+            if !console::raw(&lines(&events, output))? {
                 return Ok(());
             }
         }
     };
-    Remote::new(&args.remote)?.with_all_nodes(watch).await
+    find::cluster(&args.remote)?.with_all_nodes(watch).await
 }
 
 /// A path that does not exist may be watched, so a wrong one is no error.
@@ -92,7 +93,7 @@ async fn execute(
     mut watcher: Watcher,
     args: &WatchArgs,
     (command, output): (&OsStr, Output),
-) -> CliResult {
+) -> ExitResult {
     // Something may have changed before the start.
     let mut events = match args.since {
         Some(_) => next(&mut watcher).await?,
@@ -126,7 +127,7 @@ async fn burst(watcher: &mut Watcher) -> client::Result<Vec<Event>> {
 }
 
 /// A command that fails runs again after the next change.
-fn run(command: &OsStr, input: &[u8]) -> CliResult {
+fn run(command: &OsStr, input: &[u8]) -> ExitResult {
     let run = || {
         // A file instead of a pipe, so that the command need not read it.
         let mut file = File::from(rustix::fs::memfd_create("events", rustix::fs::MemfdFlags::CLOEXEC)?);

@@ -2,11 +2,11 @@
 
 use super::input::Input;
 use crate::cli::args::{CasArgs, ContentArgs, ReadArgs, WriteArgs};
-use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::modes;
 use crate::cli::output::{self, Output, with_path};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::{find, modes, paths};
 use crate::client::{Client, ErrorKind, TreePath, WriteOptions};
+use crate::machine::console;
+use crate::machine::error::{Exit, ExitError, ExitResult};
 use serde_json::json;
 use std::time::Duration;
 
@@ -14,23 +14,23 @@ use std::time::Duration;
 const JSON_BYTES_MAX: u64 = 64 << 20;
 
 /// `keelfs read`
-pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> CliResult {
+pub async fn read(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
     let print = async |client: &Client| {
         let client = &paths::tree(client, snapshot).await?;
         if output.json { print_json(client, &args.path, output).await } else { print(client, &args.path).await }
     };
-    Remote::new(&args.remote)?.with_tree(print).await
+    find::cluster(&args.remote)?.with_tree(print).await
 }
 
-async fn print(client: &Client, path: &TreePath) -> CliResult {
+async fn print(client: &Client, path: &TreePath) -> ExitResult {
     let mut reader = client.open(paths::followed(client, "read", path).await?).await?;
     while let Some(chunk) = reader.chunk().await.map_err(|error| error.and("the output is incomplete"))?
-        && output::raw(&chunk)?
+        && console::raw(&chunk)?
     {}
     Ok(())
 }
 
-async fn print_json(client: &Client, path: &TreePath, output: Output) -> CliResult {
+async fn print_json(client: &Client, path: &TreePath, output: Output) -> ExitResult {
     let (mut reader, mut content) = (client.open(paths::followed(client, "read", path).await?).await?, Vec::new());
     if reader.size() > JSON_BYTES_MAX {
         let what = format!("{path} has {} bytes, and JSON output is limited to {JSON_BYTES_MAX}", reader.size());
@@ -45,17 +45,17 @@ async fn print_json(client: &Client, path: &TreePath, output: Output) -> CliResu
 }
 
 /// `keelfs write`
-pub async fn write(args: WriteArgs, output: Output) -> CliResult {
+pub async fn write(args: WriteArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, None, output).await
 }
 
 /// `keelfs cas`. If the version differs, the current one is printed.
-pub async fn cas(args: CasArgs, output: Output) -> CliResult {
+pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
     put(&args.path, &args.content, Some(args.version), output).await
 }
 
-async fn put(path: &TreePath, args: &ContentArgs, version: Option<u64>, output: Output) -> CliResult {
-    let (remote, input) = (Remote::new(&args.remote)?, Input::open(&args.file)?);
+async fn put(path: &TreePath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
+    let (remote, input) = (find::cluster(&args.remote)?, Input::open(&args.file)?);
     let options = WriteOptions::new().ttl(Duration::from_nanos(args.ttl.map_or(0, |ttl| ttl.ns)));
     let options = version.map_or(options, |version| options.if_version(version));
     let mode = async |client: &Client| client.new_mode(path, modes::of_source(&args.file)).await;
@@ -85,6 +85,6 @@ fn mismatch(wanted: u64, current: u64) -> String {
     }
 }
 
-pub fn show_version(output: Output, path: &TreePath, version: u64) -> CliResult {
+pub fn show_version(output: Output, path: &TreePath, version: u64) -> ExitResult {
     output.show(&with_path(path, json!({ "version": version })), || version.to_string())
 }

@@ -1,6 +1,6 @@
 //! A file of this machine, or standard input, as the source of data.
 
-use crate::cli::error::{CliResult, Context};
+use crate::machine::error::{Context, ExitResult};
 use crate::text::plain;
 use std::fs::File;
 use std::io::{self, Read, stdin};
@@ -20,7 +20,7 @@ pub struct Input {
 
 impl Input {
     /// `-` is standard input.
-    pub fn open(file: &Path) -> CliResult<Input> {
+    pub fn open(file: &Path) -> ExitResult<Input> {
         if file == Path::new("-") {
             return Ok(Input { source: Box::new(stdin()), name: "standard input".into() });
         }

@@ -2,16 +2,16 @@
 
 use super::stat::kind;
 use crate::cli::args::{MvArgs, PathArgs, ReadArgs, RmArgs};
-use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{Output, for_stdout, with_path};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::{find, paths};
 use crate::client::{Client, Error, ErrorKind, Metadata, TreePath};
+use crate::machine::error::{ExitError, ExitResult};
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt;
 
 /// `keelfs ls`
-pub async fn ls(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> CliResult {
-    let client = &paths::tree(&Remote::new(&args.remote)?.tree().await?, snapshot).await?;
+pub async fn ls(ReadArgs { at: args, snapshot }: ReadArgs, output: Output) -> ExitResult {
+    let client = &paths::tree(&find::cluster(&args.remote)?.tree().await?, snapshot).await?;
     let entries = list(client, &paths::followed_above(client, "list", &args.path).await?).await?;
     if output.json {
         let object = |(name, file): &(Vec<u8>, Metadata)| {
@@ -34,19 +34,19 @@ async fn list(client: &Client, path: &TreePath) -> Result<Vec<(Vec<u8>, Metadata
 }
 
 /// `keelfs mkdir`
-pub async fn mkdir(args: PathArgs, output: Output) -> CliResult {
-    Remote::new(&args.remote)?.with_tree(async |client| Ok(client.create_dir(&args.path).await?)).await?;
+pub async fn mkdir(args: PathArgs, output: Output) -> ExitResult {
+    find::cluster(&args.remote)?.with_tree(async |client| Ok(client.create_dir(&args.path).await?)).await?;
     confirm(output, &args.path, "created")
 }
 
 /// `keelfs mv`
-pub async fn mv(args: MvArgs, output: Output) -> CliResult {
-    let to = Remote::new(&args.remote)?.with_tree(async |client| rename(client, &args).await).await?;
+pub async fn mv(args: MvArgs, output: Output) -> ExitResult {
+    let to = find::cluster(&args.remote)?.with_tree(async |client| rename(client, &args).await).await?;
     confirm(output, &to, "moved")
 }
 
 /// As mv(1): into the target, if that is a directory. Returns the new path.
-async fn rename(client: &Client, args: &MvArgs) -> CliResult<TreePath> {
+async fn rename(client: &Client, args: &MvArgs) -> ExitResult<TreePath> {
     let (from, named) = (&args.from, &args.to);
     paths::check_source(client, from).await?;
     let leads_to_directory = async |path| {
@@ -68,12 +68,12 @@ async fn rename(client: &Client, args: &MvArgs) -> CliResult<TreePath> {
 }
 
 /// `keelfs rm`
-pub async fn rm(args: RmArgs, output: Output) -> CliResult {
+pub async fn rm(args: RmArgs, output: Output) -> ExitResult {
     let remove = async |client: &Client| {
         paths::check_source(client, &args.at.path).await?;
         Ok(remove(client, &args).await?)
     };
-    Remote::new(&args.at.remote)?.with_tree(remove).await?;
+    find::cluster(&args.at.remote)?.with_tree(remove).await?;
     confirm(output, &args.at.path, "removed")
 }
 
@@ -95,6 +95,6 @@ async fn remove(client: &Client, RmArgs { at, recursive, directory }: &RmArgs) -
 }
 
 /// Only JSON reports a success.
-fn confirm(output: Output, path: &TreePath, what: &str) -> CliResult {
+fn confirm(output: Output, path: &TreePath, what: &str) -> ExitResult {
     if output.json { output.show(&with_path(path, json!({ what: true })), String::new) } else { Ok(()) }
 }

@@ -1,18 +1,17 @@
 //! `keelfs quota`: the quotas in a part of the tree, and how much of them is used.
 
 use crate::cli::args::QuotaArgs;
-use crate::cli::error::{CliResult, ExitError};
+use crate::cli::find;
 use crate::cli::output::{self, Output, columns, for_stdout};
-use crate::cli::remote::Remote;
-use crate::client::Client;
-use crate::client::TreePath;
+use crate::client::{Client, TreePath};
 use crate::fs::{Ino, QuotaUse, Refusal};
+use crate::machine::error::{ExitError, ExitResult};
 use crate::text::size;
 use crate::volume::{Failure, ask};
 use serde_json::{Value, json};
 
-pub async fn quota(args: QuotaArgs, output: Output) -> CliResult {
-    let found = all(&Remote::new(&args.remote)?.tree().await?, &args.path).await;
+pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {
+    let found = all(&find::cluster(&args.remote)?.tree().await?, &args.path).await;
     let mut quotas = found.map_err(|failure| failed(&args.path, &failure))?;
     quotas.sort_by(|a, b| a.path.cmp(&b.path));
     output.show(&quotas.iter().map(object).collect::<Vec<_>>(), || {

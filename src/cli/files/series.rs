@@ -9,8 +9,8 @@
 //! The numbers give the order, because a clock may be wrong. Files with other names are never touched.
 
 use crate::archive::Start;
-use crate::cli::error::{CliResult, Context, ExitError};
 use crate::durable;
+use crate::machine::error::{Context, ExitError, ExitResult};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -42,7 +42,7 @@ pub struct Archive {
 
 impl Series {
     /// Mark an existing directory, unless it is marked.
-    pub fn create(directory: &Path) -> CliResult {
+    pub fn create(directory: &Path) -> ExitResult {
         let marker = directory.join(MARKER);
         if marker.exists() {
             return Ok(());
@@ -51,7 +51,7 @@ impl Series {
             .context(|| format!("cannot write to {}", directory.display()))
     }
 
-    pub fn open(directory: &Path) -> CliResult<Series> {
+    pub fn open(directory: &Path) -> ExitResult<Series> {
         let what = || format!("cannot use {}", directory.display());
         match directory.join(MARKER).metadata() {
             Err(why) if why.kind() == ErrorKind::NotFound => {
@@ -100,7 +100,7 @@ impl Archive {
 
 /// The archives that lead to the newest backup in a directory, or to this increment of it. `None`: the path is another
 /// file.
-pub fn chain_to(path: &Path) -> CliResult<Option<Vec<PathBuf>>> {
+pub fn chain_to(path: &Path) -> ExitResult<Option<Vec<PathBuf>>> {
     let (mut series, last) = match Archive::parse(path.into()) {
         _ if path.is_dir() => (Series::open(path)?, u32::MAX),
         Some(last) if !last.is_full && path.exists() && path.with_file_name(MARKER).exists() => {

@@ -3,14 +3,15 @@
 use super::restore::report;
 use super::stat::{kind, rfc3339};
 use crate::cli::args::{DiffArgs, PathArgs, ScheduleArgs, SnapshotCommand, SnapshotRestoreArgs};
-use crate::cli::error::CliResult;
-use crate::cli::output::{self, Output, Progress, columns, for_stdout, with_path};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::output::{self, Output, columns, for_stdout, with_path};
+use crate::cli::{find, paths};
 use crate::client::{
     Client, Difference, DifferenceKind, Error, ErrorKind, Existing, FileVersion, OptionNames, SNAPSHOTS_RISK, Schedule,
     Snapshot, TreePath,
 };
 use crate::fs::FileKind;
+use crate::machine::console::{self, Progress};
+use crate::machine::error::ExitResult;
 use crate::node::signals::Signals;
 use crate::text::{printable, size};
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ use std::path::Path;
 
 const FLAGS: OptionNames = OptionNames { to: "--to", missing: "--missing", replace: "--replace" };
 
-pub async fn run(subcommand: SnapshotCommand, output: Output) -> CliResult {
+pub async fn run(subcommand: SnapshotCommand, output: Output) -> ExitResult {
     use SnapshotCommand::*;
     let remote = match &subcommand {
         Create(args) | Delete(args) => &args.remote,
@@ -50,7 +51,7 @@ pub async fn run(subcommand: SnapshotCommand, output: Output) -> CliResult {
             output.show(&json!({ "memory_bytes_max": bytes }), || size(bytes))
         }
     };
-    Remote::new(remote)?.with_tree(work).await
+    find::cluster(remote)?.with_tree(work).await
 }
 
 /// Make a change that leads to a snapshot. If there is none yet, tell who can read it.
@@ -58,14 +59,14 @@ async fn with_first_warning<T>(tree: &Client, change: impl Future<Output = Resul
     let is_first = tree.snapshots().await?.is_empty();
     let changed = change.await?;
     if is_first {
-        output::warn(SNAPSHOTS_RISK);
+        console::warn(SNAPSHOTS_RISK);
     }
     Ok(changed)
 }
 
-async fn list(tree: &Client, output: Output) -> CliResult {
+async fn list(tree: &Client, output: Output) -> ExitResult {
     if let Some((what, advice)) = tree.hidden_snapshots().await {
-        output::warn(&format!("{what}; {advice}"));
+        console::warn(&format!("{what}; {advice}"));
     }
     let all: Vec<(Snapshot, [Option<u64>; 2])> = match tree.snapshot_usage().await {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
@@ -96,7 +97,7 @@ async fn list(tree: &Client, output: Output) -> CliResult {
     output.show(&objects.collect::<Value>(), || if all.is_empty() { "no snapshots".into() } else { table })
 }
 
-async fn diff(tree: &Client, args: &DiffArgs, output: Output) -> CliResult {
+async fn diff(tree: &Client, args: &DiffArgs, output: Output) -> ExitResult {
     let other = if let Some(name) = &args.other { Some(tree.snapshot(name).await?) } else { None };
     let all = tree.snapshot(&args.snapshot.name).await?.diff(other.as_ref()).await?;
     if output.json {
@@ -114,7 +115,7 @@ async fn diff(tree: &Client, args: &DiffArgs, output: Output) -> CliResult {
         .iter()
         .map(parts)
         .map(|(change, paths)| format!("{change}\t{}\n", paths.map(printable).collect::<Vec<_>>().join("\t")));
-    output::raw(lines.collect::<String>().as_bytes()).map(drop)
+    console::raw(lines.collect::<String>().as_bytes()).map(drop)
 }
 
 /// The word for a difference, its path, and the former one.
@@ -128,7 +129,7 @@ fn parts(difference: &Difference) -> (&'static str, impl Iterator<Item = &[u8]>)
     (change, [&difference.path].into_iter().chain(from).map(|path| Path::as_os_str(path).as_bytes()))
 }
 
-async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> CliResult {
+async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> ExitResult {
     let snapshot = tree.snapshot(&args.snapshot.name).await?;
     let (from, to) = &restored_paths(&snapshot.client, tree, args).await?;
     let source = snapshot.metadata(from).await.ok().map(|found| found.kind());
@@ -158,7 +159,7 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
         Some(effects) => report::print(effects)?,
         None => {}
     }
-    warnings.iter().for_each(|warning| output::warn(warning));
+    warnings.iter().for_each(|warning| console::warn(warning));
     if args.dry_run {
         object["dry_run"] = true.into();
         return output.show(&with_path(to, object), || report::summary(&effects.unwrap_or_default()));
@@ -178,7 +179,7 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> C
 
 /// The path in the snapshot, and that in the live tree. Links are followed as by `read` and `history`, unless the link
 /// itself is what has changed.
-async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs) -> CliResult<(TreePath, TreePath)> {
+async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs) -> ExitResult<(TreePath, TreePath)> {
     let failed = |error: Error| error.during("restore", &args.path);
     let target = old.target_or_link(&args.path).await.map_err(failed)?;
     if let Some(to) = &args.to {
@@ -193,7 +194,7 @@ async fn restored_paths(old: &Client, live: &Client, args: &SnapshotRestoreArgs)
     Ok((restored.clone(), restored))
 }
 
-async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> CliResult {
+async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> ExitResult {
     match (&args.name, args.every.zip(args.keep)) {
         (Some(name), Some((every, keep))) => with_first_warning(tree, tree.set_schedule(name, every, keep)).await?,
         (Some(name), None) if args.off => tree.remove_schedule(name).await?,
@@ -211,8 +212,8 @@ async fn schedule(tree: &Client, args: &ScheduleArgs, output: Output) -> CliResu
 }
 
 /// `keelfs history`
-pub async fn history(args: PathArgs, output: Output) -> CliResult {
-    let tree = Remote::new(&args.remote)?.tree().await?;
+pub async fn history(args: PathArgs, output: Output) -> ExitResult {
+    let tree = find::cluster(&args.remote)?.tree().await?;
     let all = tree.versions(args.path.as_ref(), true).await?;
     let objects = all.iter().map(|FileVersion { metadata: file, snapshots, is_current }| {
         json!({

@@ -2,17 +2,17 @@
 
 use super::contents::show_version;
 use crate::cli::args::{StatArgs, TtlArgs};
-use crate::cli::error::{CliResult, ExitError};
 use crate::cli::output::{self, Output, with_path};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::{find, paths};
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind, Timestamp};
+use crate::machine::error::{ExitError, ExitResult};
 use serde_json::json;
 use std::time::Duration;
 
 /// `keelfs stat`
-pub async fn stat(args: StatArgs, output: Output) -> CliResult {
-    let (client, path) = (&Remote::new(&args.at.remote)?.tree().await?, &args.at.path);
+pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
+    let (client, path) = (&find::cluster(&args.at.remote)?.tree().await?, &args.at.path);
     let real = &paths::followed_above(client, "stat", path).await?;
     if args.version_only {
         return show_version(output, path, client.metadata(real).await?.version());
@@ -77,7 +77,7 @@ pub fn rfc3339(time: Timestamp) -> String {
 }
 
 /// `keelfs ttl`
-pub async fn ttl(args: TtlArgs, output: Output) -> CliResult {
+pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
     let path = &args.at.path;
     let set_and_read = async |client: &Client| {
         if let Some(ttl) = args.duration {
@@ -85,7 +85,7 @@ pub async fn ttl(args: TtlArgs, output: Output) -> CliResult {
         }
         Ok(client.ttl(path).await?.map(|left| left.as_secs()))
     };
-    let seconds = Remote::new(&args.at.remote)?.with_tree(set_and_read).await?;
+    let seconds = find::cluster(&args.at.remote)?.with_tree(set_and_read).await?;
     let text = || seconds.map_or("none".into(), |seconds| seconds.to_string());
     output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
 }

@@ -4,8 +4,9 @@ use super::input::Input;
 use super::series::{Archive, Series, misplaced};
 use crate::archive::{Item, Reader, Start};
 use crate::cli::args::VerifyArgs;
-use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::output::{Output, Progress, for_stdout};
+use crate::cli::output::{Output, for_stdout};
+use crate::machine::console::Progress;
+use crate::machine::error::{Exit, ExitError, ExitResult};
 use rustix::fs::{Advice, fadvise};
 use serde::Serialize;
 use std::fs::File;
@@ -25,7 +26,7 @@ pub struct Verdict {
     start: Option<Start>,
 }
 
-pub fn verify(args: VerifyArgs, output: Output) -> CliResult {
+pub fn verify(args: VerifyArgs, output: Output) -> ExitResult {
     let mut verdicts = Vec::new();
     for path in &args.archives {
         if !path.is_dir() {
@@ -58,7 +59,7 @@ fn line(Verdict { archive, error, members, entry, .. }: &Verdict) -> String {
 }
 
 /// An increment is useless unless all archives before it are intact.
-pub fn of_chain(chain: &[Archive]) -> CliResult<Vec<Verdict>> {
+pub fn of_chain(chain: &[Archive]) -> ExitResult<Vec<Verdict>> {
     let mut verdicts: Vec<Verdict> = Vec::new();
     for archive in chain {
         let mut verdict = of_file(&archive.path)?;
@@ -73,7 +74,7 @@ pub fn of_chain(chain: &[Archive]) -> CliResult<Vec<Verdict>> {
 }
 
 /// Fails only if the file cannot be opened.
-pub fn of_file(path: &Path) -> CliResult<Verdict> {
+pub fn of_file(path: &Path) -> ExitResult<Verdict> {
     // What was just written would come from the page cache. If this fails, it does.
     if path.is_file()
         && let Ok(file) = File::open(path)

@@ -8,11 +8,13 @@
 //! node has an intact copy.
 
 use crate::cli::args::CheckArgs;
-use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::output::{Output, Progress};
-use crate::cli::remote::Remote;
+use crate::cli::find;
+use crate::cli::output::Output;
 use crate::client::TreePath;
 use crate::fs::LogIndex;
+use crate::machine::console::Progress;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::remote::Remote;
 use crate::monitor::health::NodeReport;
 use crate::net::NodeId;
 use crate::raft::{Finding, ScrubStatus};
@@ -53,8 +55,8 @@ struct Comparison {
 }
 
 /// `keelfs check`
-pub async fn check(args: CheckArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args.remote)?;
     if remote.whole_path(&TreePath::root()) != "/" {
         return Err(ExitError::failed(
             "cannot compare the replicas: this key is limited to a directory; use another one",
@@ -231,7 +233,7 @@ fn line(node: &NodeResult) -> String {
     format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or("ok", String::as_str))
 }
 
-fn conclusion(comparison: &Comparison) -> CliResult {
+fn conclusion(comparison: &Comparison) -> ExitResult {
     let exit = if comparison.nodes.iter().any(|node| unrepaired(node) > 0) { Exit::Damaged } else { Exit::Failed };
     if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison))) }
 }
@@ -296,7 +298,7 @@ mod tests {
         }
     }
 
-    fn of(nodes: Vec<NodeResult>) -> CliResult {
+    fn of(nodes: Vec<NodeResult>) -> ExitResult {
         conclusion(&Comparison { index: 7, agree: all_agree(&nodes), nodes })
     }
 

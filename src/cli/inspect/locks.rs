@@ -1,14 +1,15 @@
 //! `keelfs locks`: who holds or waits for which lock, on which file.
 
+use super::sessions::cannot_list;
 use crate::cli::args::LocksArgs;
-use crate::cli::error::{CliResult, ExitError};
-use crate::cli::inspect::sessions::{self, cannot_list};
+use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout, hex};
-use crate::cli::remote::Remote;
 use crate::client::Client;
 use crate::fs::{Ino, LockEntry, LockMode, LockOwner, LockRange, LockStatus, LockedFile, SessionId};
-use crate::volume::ask::LockedFiles;
-use crate::volume::{Failure, ask};
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::remote;
+use crate::volume::Failure;
+use crate::volume::ask::{self, LockedFiles};
 use bytes::Bytes;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -20,8 +21,8 @@ const STEP: u32 = 1000;
 type Clients = BTreeMap<SessionId, String>;
 
 /// `keelfs locks`
-pub async fn locks(args: LocksArgs, output: Output) -> CliResult {
-    let tree = Remote::new(&args.remote)?.tree().await?;
+pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
+    let tree = find::cluster(&args.remote)?.tree().await?;
     let under = match &args.path {
         None => Ino::ROOT,
         Some(path) => {
@@ -43,7 +44,7 @@ async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, Clients), Fa
         let Some(next) = next else { break };
         after = next;
     }
-    let sessions = sessions::all(tree).await?;
+    let sessions = remote::all_sessions(tree).await?;
     Ok((all, sessions.into_iter().map(|entry| (entry.session, entry.label)).collect()))
 }
 

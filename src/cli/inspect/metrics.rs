@@ -1,15 +1,15 @@
 //! `keelfs metrics`: the metrics of a node, without its HTTP server.
 
 use crate::cli::args::RemoteArgs;
-use crate::cli::error::{CliResult, ExitError};
+use crate::cli::find;
 use crate::cli::output::Output;
-use crate::cli::remote::Remote;
 use crate::fs::Refusal;
+use crate::machine::error::{ExitError, ExitResult};
 use crate::volume::Failure;
 
 /// `keelfs metrics`
-pub async fn metrics(args: RemoteArgs, output: Output) -> CliResult {
-    let metrics = Remote::new(&args)?.metrics().await?.map_err(|failure| match failure {
+pub async fn metrics(args: RemoteArgs, output: Output) -> ExitResult {
+    let metrics = find::cluster(&args)?.metrics().await?.map_err(|failure| match failure {
         Failure::Refused(Refusal::Unsupported) => {
             ExitError::failed("cannot read the metrics of this node: it runs an earlier release, which has none")
         }

@@ -1,25 +1,22 @@
 //! `keelfs sessions`: the connected mounts and other clients, and what they hold.
 
 use crate::cli::args::RemoteArgs;
-use crate::cli::error::{CliResult, ExitError};
+use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
-use crate::cli::remote::Remote;
-use crate::client::Client;
-use crate::fs::{DelegationEntry, Refusal, SessionEntry, SessionId};
+use crate::fs::{DelegationEntry, Refusal, SessionEntry};
 use crate::limits::SESSION_FILES_COUNTED_MAX;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::remote::all_sessions;
 use crate::monitor::health::clients::{self, ChangeRates, ClientReport};
 use crate::text::size;
-use crate::volume::{Failure, ask};
+use crate::volume::Failure;
 use serde_json::{Value, json};
 use std::time::Duration;
 
-/// How many sessions are requested at a time.
-const STEP: u32 = 1000;
-
 /// `keelfs sessions`
-pub async fn sessions(args: RemoteArgs, output: Output) -> CliResult {
-    let tree = Remote::new(&args)?.tree().await?;
-    let sessions = all(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
+pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
+    let tree = find::cluster(&args)?.tree().await?;
+    let sessions = all_sessions(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
     let lent = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
     // Nodes of earlier releases do not tell.
     let active = clients::clients(&tree.volume.nodes().activity(tree.deadline()).await.unwrap_or_default());
@@ -37,19 +34,6 @@ pub fn or_dash(text: Option<String>) -> String {
 pub fn rate_cells(ChangeRates { changes_per_second: changes, bytes_per_second: bytes }: ChangeRates) -> [String; 2] {
     let digits = usize::from(changes > 0.0 && changes < 10.0);
     [format!("{changes:.digits$}"), size(bytes as u64)]
-}
-
-/// All sessions, the oldest first.
-pub async fn all(tree: &Client) -> Result<Vec<SessionEntry>, Failure> {
-    let mut all: Vec<SessionEntry> = Vec::new();
-    loop {
-        let after = all.last().map_or(SessionId(0), |last| last.session);
-        let sessions = tree.ask(ask::sessions(after, STEP)).await?;
-        if sessions.is_empty() {
-            return Ok(all);
-        }
-        all.extend(sessions);
-    }
 }
 
 /// The error of a query that nodes of earlier releases do not know.
@@ -127,6 +111,7 @@ fn table(sessions: &[SessionEntry], lent: &[DelegationEntry], active: &[ClientRe
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fs::SessionId;
 
     #[test]
     fn a_table_shows_only_what_somebody_holds() {

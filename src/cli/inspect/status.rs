@@ -1,9 +1,11 @@
 //! `keelfs status`, and how a table of nodes looks.
 
 use crate::cli::args::RemoteArgs;
-use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::output::{Output, columns, for_stdout, warn};
-use crate::cli::remote::{Remote, is_revocation};
+use crate::cli::find;
+use crate::cli::output::{Output, columns, for_stdout};
+use crate::machine::console::warn;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::remote::{Remote, is_revocation};
 use crate::monitor::health::{
     NodeReport, Severity, WitnessReport, clients, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup,
     summary,
@@ -64,8 +66,8 @@ fn row(report: &NodeReport, with_version: bool) -> [String; 14] {
 }
 
 /// `keelfs status`, the health probe. It prints the reports, and fails if there is no majority.
-pub async fn status(args: RemoteArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args)?;
+pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args)?;
     let mut roster = remote.roster().await?;
     // A leader that has lost its majority may not have noticed, so the roles alone are not enough.
     let (mut reports, majority) = tokio::join!(remote.reports(&roster), remote.has_majority(ELECTION_TIMEOUT));

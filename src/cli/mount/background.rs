@@ -1,90 +1,22 @@
 //! `keelfs mount --background`: the mount is served by a separate process, which reports its progress to this one.
 
 use crate::cli::args::MountArgs;
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::output::{Output, raw, warn};
-use crate::cli::process::children::leave_session;
-use crate::cli::process::system_log::Log;
+use crate::cli::output::Output;
 use crate::client::{self, KEYS_VARIABLE};
 use crate::fuse::Retry;
-use serde::{Deserialize, Serialize};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::mount::parent::MountProgress;
+use crate::machine::process::system_log::Log;
 use serde_json::json;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-/// A progress report: one line of JSON on the standard output of the serving process. The two processes may be of
-/// different builds, so the names of the variants must not change.
-#[derive(Debug, Serialize, Deserialize)]
-enum Progress {
-    Mounted,
-    /// Not mounted yet, for this reason.
-    Waiting(String),
-    /// Not mounted yet, for this reason. The serving process continues to try, and the parent need not wait.
-    Leaving(String),
-    Failed(String),
-    /// Never sent to a node, which may be of a build that does not know it.
-    Warning(String),
-}
-
-/// The process that started this one, if it waits for progress reports.
-#[derive(Debug)]
-pub struct Parent {
-    waits: bool,
-}
-
-impl Parent {
-    pub fn of(args: &MountArgs) -> Parent {
-        Parent { waits: args.tell }
-    }
-
-    pub fn waiting(&self, why: &str) -> CliResult {
-        if self.waits { send(&Progress::Waiting(why.into())) } else { Ok(()) }
-    }
-
-    /// Log a warning, and show it to the user who waits for the mount.
-    pub fn warn(&self, text: String) -> CliResult {
-        tracing::warn!("{text}");
-        if self.waits { send(&Progress::Warning(text)) } else { Ok(()) }
-    }
-
-    /// Report that the mount is ready. From now on this process is independent.
-    pub fn mounted(&mut self) -> CliResult {
-        self.leave(&Progress::Mounted)
-    }
-
-    /// Report that there is no mount yet, and that this process continues to try. From now on it is independent.
-    pub fn stop_waiting(&mut self, why: &str) -> CliResult {
-        self.leave(&Progress::Leaving(why.into()))
-    }
-
-    fn leave(&mut self, progress: &Progress) -> CliResult {
-        if !std::mem::take(&mut self.waits) {
-            return Ok(());
-        }
-        // Until now Ctrl-C, or the end of the parent's service, was meant to end this process, too.
-        leave_session()?;
-        send(progress)
-    }
-}
-
-/// Report why this process ends without a mount.
-pub fn report_failure(args: &MountArgs, error: &ExitError) {
-    if args.tell {
-        // The error is also in the log.
-        let _ = send(&Progress::Failed(error.message.clone()));
-    }
-}
-
-fn send(progress: &Progress) -> CliResult {
-    let line = serde_json::to_string(progress).context(|| "cannot report the state of the mount".into())?;
-    raw(format!("{line}\n").as_bytes()).map(drop)
-}
-
 /// Run this command again in a separate process. Return when its mount is ready, or when it continues to try in the
 /// background.
-pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> CliResult {
+pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> ExitResult {
     let log = Log::choose(args.log.as_deref(), dir)?;
     let what = || "cannot start a keelfs process".to_string();
     let mut command = Command::new(std::env::current_exe().context(what)?);
@@ -96,11 +28,11 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Cli
     for line in lines {
         let line = line.context(what)?;
         match serde_json::from_str(&line).context(what)? {
-            Progress::Mounted => return show(args, dir, &child, &log, output),
-            Progress::Waiting(why) => warn(&format!("{why}; trying again")),
-            Progress::Warning(text) => warn(&text),
-            Progress::Leaving(why) => return still_trying(dir, &why, retry, &log),
-            Progress::Failed(why) => return Err(ExitError::new(exit_of(&mut child)?, why)),
+            MountProgress::Mounted => return show(args, dir, &child, &log, output),
+            MountProgress::Waiting(why) => warn(&format!("{why}; trying again")),
+            MountProgress::Warning(text) => warn(&text),
+            MountProgress::Leaving(why) => return still_trying(dir, &why, retry, &log),
+            MountProgress::Failed(why) => return Err(ExitError::new(exit_of(&mut child)?, why)),
         }
     }
     let status = child.wait().context(what)?;
@@ -108,7 +40,7 @@ pub fn start(args: &MountArgs, dir: &Path, retry: &Retry, output: Output) -> Cli
 }
 
 /// The arguments of the serving process. `keelfs cluster` recognises its mounts by the first four and `--cluster`.
-fn argv(args: &MountArgs, dir: &Path, log: &Log) -> CliResult<Vec<OsString>> {
+fn argv(args: &MountArgs, dir: &Path, log: &Log) -> ExitResult<Vec<OsString>> {
     let mut argv: Vec<OsString> = vec!["mount".into(), "--own-session".into(), args.export.to_string().into()];
     argv.extend([dir.into(), "--tell".into(), "--source".into(), args.mount_source().into()]);
     let mut add = |name: &str, value: Option<OsString>| argv.extend(value.into_iter().flat_map(|v| [name.into(), v]));
@@ -122,7 +54,7 @@ fn argv(args: &MountArgs, dir: &Path, log: &Log) -> CliResult<Vec<OsString>> {
     Ok(argv)
 }
 
-fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) -> CliResult {
+fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) -> ExitResult {
     if args.quiet {
         return Ok(());
     }
@@ -133,7 +65,7 @@ fn show(args: &MountArgs, dir: &Path, child: &Child, log: &Log, output: Output) 
 }
 
 /// Warn that there is no mount yet, or fail if the options require one.
-fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> CliResult {
+fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
     let message = format!(
         "{} is not mounted yet: {why}. Mounting continues in the background until the cluster responds; see {log}",
         dir.display()
@@ -145,7 +77,7 @@ fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> CliResult {
     Err(ExitError::new(Exit::NoMajority, message))
 }
 
-fn exit_of(child: &mut Child) -> CliResult<Exit> {
+fn exit_of(child: &mut Child) -> ExitResult<Exit> {
     let status = child.wait().context(|| "cannot watch the mount's process".into())?;
     let known =
         [Exit::Usage, Exit::NotFound, Exit::NoMajority].into_iter().find(|exit| Some(*exit as i32) == status.code());

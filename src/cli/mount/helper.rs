@@ -3,10 +3,11 @@
 //! `keelfs SOURCE DIR -o OPTIONS`. They also define the exit codes.
 
 use super::REMOUNT;
-use crate::cli::args::{Export, MountArgs};
-use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::host::fstab::TYPE_PREFIX;
+use crate::cli::args::MountArgs;
 use crate::cli::output::Output;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::host::export::Export;
+use crate::machine::host::fstab::TYPE_PREFIX;
 use std::ffi::OsString;
 use std::path::Path;
 use std::process::ExitCode;
@@ -20,7 +21,7 @@ const WRONG_CALL: u8 = 1;
 const FAILED: u8 = 32;
 
 /// Parse a command line of mount(8) or mount.fuse. `None`: it is an ordinary `keelfs` command line.
-pub fn parse(argv: &[OsString]) -> Option<CliResult<MountArgs>> {
+pub fn parse(argv: &[OsString]) -> Option<ExitResult<MountArgs>> {
     let (name, rest) = argv.split_first()?;
     let name = Path::new(name).file_name()?;
     let is_source = |arg: &OsString| arg.to_str().is_some_and(|arg| !arg.starts_with('-') && arg.contains(":/"));
@@ -29,7 +30,7 @@ pub fn parse(argv: &[OsString]) -> Option<CliResult<MountArgs>> {
 }
 
 /// Mount, and return an exit code of mount(8).
-pub fn run(args: CliResult<MountArgs>) -> ExitCode {
+pub fn run(args: ExitResult<MountArgs>) -> ExitCode {
     let output = Output { json: false };
     let mounted = args.and_then(|args| super::mount(args, output));
     if let Err(error) = &mounted {
@@ -42,7 +43,7 @@ pub fn run(args: CliResult<MountArgs>) -> ExitCode {
     }
 }
 
-fn arguments(argv: &[OsString]) -> CliResult<MountArgs> {
+fn arguments(argv: &[OsString]) -> ExitResult<MountArgs> {
     let (mut operands, mut options, mut flags) = (Vec::new(), Vec::new(), String::new());
     let mut namespace = None;
     let mut argv = argv.iter();
@@ -92,7 +93,7 @@ fn arguments(argv: &[OsString]) -> CliResult<MountArgs> {
     })
 }
 
-fn export(source: &str, options: &[String]) -> CliResult<Export> {
+fn export(source: &str, options: &[String]) -> ExitResult<Export> {
     // A remount needs no address. The source may be any name.
     if options.iter().any(|option| option == REMOUNT) {
         return Ok(Export::default());

@@ -1,47 +1,45 @@
-//! `keelfs mount` and `keelfs umount`: mounts served by a process without a replica.
+//! `keelfs mount`, `keelfs umount` and `keelfs remount`.
 
 mod background;
-pub mod beside_node;
-pub mod guard;
 pub mod helper;
-mod incidents;
-pub mod metrics;
-mod oom;
-pub mod overlap;
-pub mod points;
-mod restarts;
-mod serving;
 
-use crate::cli::args::{MountArgs, TLS_OPTION, UmountArgs};
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::mount::guard::hidden_by_mount;
-use crate::cli::mount::points::Unmount;
-use crate::cli::output::{Output, warn};
-use crate::cli::process::children::leave_session;
-use crate::cli::remote::local::Local;
-use crate::cli::runtime::{block_on, block_on_one_thread};
-use crate::fuse::{self, BadOption, MountOptions, Namespace};
+use crate::cli::args::{MountArgs, UmountArgs};
+use crate::cli::find;
+use crate::cli::output::Output;
+use crate::fuse::{self, MountOptions, Namespace};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::host::export::TLS_OPTION;
+use crate::machine::mount::guard::hidden_by_mount;
+use crate::machine::mount::options::{bad_option, defaults};
+use crate::machine::mount::parent::Parent;
+use crate::machine::mount::points;
+use crate::machine::mount::serving::{self, MountRequest};
+use crate::machine::process::children::leave_session;
+use crate::machine::process::runtime::{block_on, block_on_one_thread};
+use crate::machine::process::system_log;
+use crate::machine::remount::{self, Remounted};
 use serde_json::json;
 use std::path::Path;
 
 const REMOUNT: &str = "remount";
 
 /// `keelfs mount`
-pub fn mount(mut args: MountArgs, output: Output) -> CliResult {
+pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
     if args.keys_directory().is_none() && !args.own_session {
-        args.tls = Local::keys_for(&args.export.nodes);
+        args.tls = find::keys_for(&args.export.nodes);
     }
     let mounted = try_mount(&args, output);
     if let Err(error) = &mounted {
-        background::report_failure(&args, error);
+        Parent::new(args.tell).failed(error);
     }
     if let Some(log) = &args.log_to {
-        crate::cli::process::system_log::remove_if_empty(log);
+        system_log::remove_if_empty(log);
     }
     mounted
 }
 
-fn try_mount(args: &MountArgs, output: Output) -> CliResult {
+fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     if args.own_session && !args.tell {
         leave_session()?;
     }
@@ -49,7 +47,7 @@ fn try_mount(args: &MountArgs, output: Output) -> CliResult {
     let namespace = Namespace::named(args.namespace.as_deref()).context(what)?;
     let dir = namespace.run(|| points::absolute(&args.dir)).context(what)??;
     if args.options.iter().any(|arg| arg == REMOUNT) {
-        return namespace.run(|| remount(args, &dir)).context(what)?;
+        return namespace.run(|| change_flags(args, &dir)).context(what)?;
     }
     let mut options = MountOptions { source: args.mount_source(), ..defaults() };
     take(&mut options, args)?;
@@ -72,15 +70,26 @@ fn try_mount(args: &MountArgs, output: Output) -> CliResult {
     }
     drop(namespace);
     match args.background {
-        _ if args.fake => block_on(serving::probe(args, &dir, &options)),
+        _ if args.fake => block_on(serving::probe(&request(args), &dir, &options)),
         true => background::start(args, &dir, &options.retry, output),
-        false => block_on_one_thread(serving::serve(args, &dir, options, point)),
+        false => block_on_one_thread(serving::serve(&request(args), &dir, options, point)),
+    }
+}
+
+fn request(args: &MountArgs) -> MountRequest<'_> {
+    MountRequest {
+        export: &args.export,
+        keys: args.keys_directory(),
+        cluster: args.cluster,
+        namespace: args.namespace.as_deref(),
+        at_once: args.at_once,
+        parent_waits: args.tell,
     }
 }
 
 /// `mount -o remount,ro DIR`: change the flags of an existing mount. All other flags and options stay. Options for the
 /// mount's own process are accepted and ignored, because mount(8) repeats those of fstab or of its table.
-fn remount(args: &MountArgs, dir: &Path) -> CliResult {
+fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
     let what = || format!("cannot remount {}", dir.display());
     let mut options = fuse::flags_of(dir).context(what)?;
     let was_synchronous = options.write_behind.is_none();
@@ -92,60 +101,27 @@ fn remount(args: &MountArgs, dir: &Path) -> CliResult {
 }
 
 /// `keelfs umount`
-pub fn umount(args: UmountArgs, output: Output) -> CliResult {
+pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
     let dir = points::absolute(&args.dir)?;
-    let failure = if args.lazy { None } else { points::sync(&dir).err().and_then(|error| error.raw_os_error()) };
-    if failure == Some(libc::ETIMEDOUT) {
-        let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
-                   or risk them with --lazy. Waiting does not help if its keys are revoked, or after `keelfs recover`";
-        return Err(ExitError::new(Exit::NoMajority, format!("cannot unmount {}: {why}", dir.display())));
-    }
-    let mut notes = fuse::ForeignNote::all(&dir, None);
-    // A mount that is dead, or that continues after a lazy unmount, may have losses that nobody was told of.
-    notes.retain(|note| !args.lazy && note.is_locked());
-    points::release(&dir, if args.lazy { Unmount::Lazy } else { Unmount::Clean })?;
-    notes.iter().for_each(fuse::ForeignNote::remove);
-    if failure == Some(libc::EIO) {
-        return Err(ExitError::failed(format!(
-            "{} is unmounted, but had lost its last changes; its log says why",
-            dir.display()
-        )));
-    }
+    points::sync_and_release(&dir, args.lazy)?;
     if output.json { output.show(&json!({ "unmounted": dir.to_string_lossy() }), String::new) } else { Ok(()) }
 }
 
-/// The mount options of a mount beside a node.
-pub fn mount_options(argv: &[String]) -> CliResult<MountOptions> {
-    let mut options = defaults();
-    options.take(&fuse::split(&argv.join(","))).map_err(bad)?;
-    Ok(options)
-}
-
-/// By default all users of the machine can access a mount that root made.
-fn defaults() -> MountOptions {
-    MountOptions { allow_other: rustix::process::geteuid().is_root(), ..MountOptions::default() }
-}
-
 /// Apply the arguments of `-o`, except the directory of the keys, which does not concern the kernel.
-fn take(options: &mut MountOptions, args: &MountArgs) -> CliResult {
+fn take(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
     // Values that contain a comma are quoted.
     let mut argv = fuse::split(&args.options.join(","));
     argv.retain(|arg| !arg.starts_with(TLS_OPTION));
-    if args.sloppy { options.take_known(&argv) } else { options.take(&argv) }.map_err(bad)
+    if args.sloppy { options.take_known(&argv) } else { options.take(&argv) }.map_err(bad_option)
 }
 
-fn bad(option: BadOption) -> ExitError {
-    ExitError::usage(option.to_string())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_bad_option_is_a_usage_error() {
-        let refused = mount_options(&["rw", "alow_other"].map(String::from)).unwrap_err();
-        assert_eq!(refused.exit, Exit::Usage);
-        assert!(refused.message.contains("alow_other"), "{refused}");
+/// `keelfs remount`
+pub async fn remount(output: Output) -> ExitResult {
+    if !rustix::process::geteuid().is_root() {
+        return Err(ExitError::failed("only root can remount: use sudo"));
     }
+    // The terminal may be gone.
+    let show_step = |step: &str| _ = output.print_text(step);
+    let Remounted { points, restarted } = remount::run(&find::node_of_package()?, &show_step).await?;
+    output.show(&json!({ "remounted": points, "restarted": restarted }), || format!("remounted {}", points.join(", ")))
 }

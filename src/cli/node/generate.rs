@@ -2,9 +2,9 @@
 //! the default settings. They have the same source as `--help`, and so cannot differ from it.
 
 use crate::cli::args::CommandLine;
-use crate::cli::error::{CliResult, Context};
-use crate::cli::output::warn;
-use crate::cli::remote::settings;
+use crate::cli::config;
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitResult};
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man;
@@ -13,13 +13,13 @@ use std::path::Path;
 
 const NAME: &str = "keelfs";
 
-pub fn generate(dir: &Path) -> CliResult {
+pub fn generate(dir: &Path) -> ExitResult {
     let what = || format!("cannot write to {}", dir.display());
     std::fs::create_dir_all(dir).context(what)?;
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         clap_complete::generate_to(shell, &mut CommandLine::command(), NAME, dir).context(what)?;
     }
-    let (mut settings, template) = (dir.join("keelfs.toml"), settings::template());
+    let (mut settings, template) = (dir.join("keelfs.toml"), config::template());
     if std::fs::read(&settings).is_ok_and(|old| old != template.as_bytes()) {
         warn(&format!("{} has other settings, and stays: the default ones are in keelfs.toml.new", settings.display()));
         settings.add_extension("new");

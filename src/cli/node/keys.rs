@@ -4,22 +4,20 @@
 //! process.
 
 use crate::cli::args::{IssueArgs, KeysCommand, key_name};
-use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::output::{Output, warn};
-use crate::cli::remote::paths;
+use crate::cli::output::Output;
+use crate::cli::paths;
 use crate::client::TreePath;
-use crate::durable;
 use crate::limits::KEY_PATH_BYTES_MAX;
-use crate::net::keys::{CERTIFICATE_TIME, KeysError, create_authority, issue, issue_limited, revoke};
+use crate::machine::console::warn;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::keys::authority::record;
+use crate::machine::keys::revoke::how_to_install;
+use crate::net::keys::{CERTIFICATE_TIME, create_authority, issue, issue_limited, revoke};
 use crate::net::{Limit, Role};
 use serde_json::json;
-use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The directory of an authority that has the certificates of the keys, as `NAME/ID.pem`.
-pub const INVITED: &str = "invited";
-
-pub fn run(subcommand: KeysCommand, output: Output) -> CliResult {
+pub fn run(subcommand: KeysCommand, output: Output) -> ExitResult {
     match subcommand {
         KeysCommand::Create { dir } => create(&dir, output),
         KeysCommand::Node(args) => issue_keys(&args, Role::Node, None, output),
@@ -31,7 +29,7 @@ pub fn run(subcommand: KeysCommand, output: Output) -> CliResult {
 }
 
 /// `keelfs keys create`
-fn create(dir: &Path, output: Output) -> CliResult {
+fn create(dir: &Path, output: Output) -> ExitResult {
     create_authority(dir)?;
     output.show(&json!({ "authority": dir.to_string_lossy() }), || {
         let dir = dir.display();
@@ -43,7 +41,7 @@ fn create(dir: &Path, output: Output) -> CliResult {
 }
 
 /// `keelfs keys node` and `keelfs keys client`
-fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output) -> CliResult {
+fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output) -> ExitResult {
     let IssueArgs { authority, dir, name } = args;
     match &limit {
         Some(limit) => issue_limited(authority, dir, limit)?,
@@ -72,23 +70,8 @@ fn name_of(dir: &Path) -> String {
     last.and_then(|last| key_name(&last).ok()).unwrap_or("unnamed".into())
 }
 
-/// Keep the certificate of new keys in the authority, where `keelfs invite` finds it. Returns its path.
-pub fn record(authority: &Path, name: &str, keys: &Path) -> CliResult<PathBuf> {
-    let all = authority.join(INVITED);
-    let directory = all.join(name);
-    let file = directory.join(format!("{}.pem", uuid::Uuid::new_v4()));
-    let write = || {
-        fs::create_dir_all(&directory)?;
-        durable::replace(&file, &fs::read(keys.join("cert.pem"))?, 0o600)?;
-        durable::sync_name(&directory)?;
-        durable::sync_name(&all)
-    };
-    write().context(|| format!("cannot record the keys in {}", authority.display()))?;
-    Ok(file)
-}
-
 /// `None`: the client may use everything.
-pub fn limit(path: Option<&TreePath>, read_only: bool) -> CliResult<Option<Limit>> {
+pub fn limit(path: Option<&TreePath>, read_only: bool) -> ExitResult<Option<Limit>> {
     // The directory may be created later, so a wrong path causes no error.
     if let Some(hint) = path.and_then(|path| paths::hint(std::slice::from_ref(path))) {
         warn(&format!("--path begins at the root of the tree, not of this machine; {hint}"));
@@ -103,20 +86,7 @@ pub fn limit(path: Option<&TreePath>, read_only: bool) -> CliResult<Option<Limit
 }
 
 /// `keelfs keys revoke`
-fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> CliResult {
+fn revoke_keys(authority: &Path, keys: &[PathBuf], output: Output) -> ExitResult {
     let (list, count) = revoke(authority, keys)?;
     output.show(&json!({ "list": list.to_string_lossy(), "revoked": count }), || how_to_install(&list, count))
-}
-
-/// What to do with a list of so many revoked keys.
-pub fn how_to_install(list: &Path, count: usize) -> String {
-    let keys = if count == 1 { "1 revoked key".into() } else { format!("{count} revoked keys") };
-    let list = list.display();
-    format!("{list} contains {keys}. Copy it into the key directory of each node, and reload the nodes (SIGHUP)")
-}
-
-impl From<KeysError> for ExitError {
-    fn from(error: KeysError) -> ExitError {
-        ExitError::failed(error.to_string())
-    }
 }

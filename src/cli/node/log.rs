@@ -1,11 +1,12 @@
 //! `keelfs log`: print the log of a stopped node, to analyse past events.
 
 use crate::cli::args::LogArgs;
-use crate::cli::error::{CliResult, Context};
-use crate::cli::output::{Output, raw};
+use crate::cli::output::Output;
 use crate::fs::{Command, Queued, QueuedStep};
 use crate::log::disk::read_only::ReadOnlyDisk;
 use crate::log::{Body, DirectoryLock, Entry, Log, Options, Threading};
+use crate::machine::console::raw;
+use crate::machine::error::{Context, ExitResult};
 use crate::node::DataDirectory;
 use crate::raft::{Recorded, recorded};
 use serde_json::{Value, json};
@@ -17,7 +18,7 @@ const PIECE_BYTES: usize = 8 << 20;
 const BYTES_FIELDS: [&str; 5] = ["name", "schedule", "target", "value", "acl"];
 
 /// `keelfs log`
-pub fn log(args: LogArgs, output: Output) -> CliResult {
+pub fn log(args: LogArgs, output: Output) -> ExitResult {
     let directory = DataDirectory::open(&args.data)?;
     let _locked = DirectoryLock::acquire_shared(&directory.path)?;
     let log = open(&directory)?;
@@ -30,7 +31,7 @@ pub fn log(args: LogArgs, output: Output) -> CliResult {
         let Some(last) = entries.last() else { break };
         next = last.id.index + 1;
         let lines: Vec<String> =
-            entries.iter().map(|entry| line(entry, committed, &args, output)).collect::<CliResult<_>>()?;
+            entries.iter().map(|entry| line(entry, committed, &args, output)).collect::<ExitResult<_>>()?;
         if !raw(lines.concat().as_bytes())? {
             break;
         }
@@ -39,13 +40,13 @@ pub fn log(args: LogArgs, output: Output) -> CliResult {
 }
 
 /// Open the log as a start of the node would, but without changing a byte of it.
-pub fn open(directory: &DataDirectory) -> CliResult<Log> {
+pub fn open(directory: &DataDirectory) -> ExitResult<Log> {
     let disk = ReadOnlyDisk::open(&directory.log()).context(|| format!("cannot read {}", directory.log().display()))?;
     let options = Options { threading: Threading::Pumped, cache_bytes: 0, ..Options::default() };
     Ok(Log::open_on(Arc::new(disk), options)?)
 }
 
-fn line(entry: &Entry, committed: Option<u64>, args: &LogArgs, output: Output) -> CliResult<String> {
+fn line(entry: &Entry, committed: Option<u64>, args: &LogArgs, output: Output) -> ExitResult<String> {
     let id = entry.id;
     let recorded = recorded(&entry.command).context(|| format!("cannot read entry {}", id.index))?;
     let (length, body) = body(&entry.body, args.body);

@@ -4,18 +4,21 @@
 //! the id of a new node, never the operator: with a reused id, votes of the former node could be taken for votes of the
 //! new one.
 
-use super::changes::{change_members, find_member, no_member};
-use super::join::{NewRole, add_member, check_address, check_new_address, new_node, show_new_node};
+use super::join::show_new_node;
 use crate::cli::args::{
     AddArgs, LeaveArgs, MemberCommand, MoveArgs, OneMemberArgs, RemoteArgs, RemoveArgs, ReplaceArgs,
 };
-use crate::cli::error::{CliResult, ExitError};
-use crate::cli::host::manager;
-use crate::cli::output::{Output, Progress, columns, confirm, for_stdout, warn};
-use crate::cli::remote::Remote;
-use crate::cli::remote::local::{Local, members};
-use crate::cli::runtime::block_on;
+use crate::cli::find;
+use crate::cli::output::{Output, columns, confirm, for_stdout};
 use crate::client;
+use crate::machine::console::{Progress, warn};
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::manager;
+use crate::machine::node::changes::{change_members, find_member, no_member};
+use crate::machine::node::join::{NewRole, add_member, check_address, check_new_address, new_node};
+use crate::machine::process::runtime::block_on;
+use crate::machine::remote::Remote;
+use crate::machine::settings::local::members;
 use crate::net::{NodeAddress, NodeId};
 use crate::raft::{FailureTolerance, MemberChange, NodeKind, Roster, RosterEntry, TargetRole};
 use serde::Serialize;
@@ -31,7 +34,7 @@ const ROSTER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node may take to show that it runs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-pub fn run(subcommand: MemberCommand, output: Output) -> CliResult {
+pub fn run(subcommand: MemberCommand, output: Output) -> ExitResult {
     match subcommand {
         MemberCommand::List(args) => block_on(list(args, output)),
         MemberCommand::Add(args) => block_on(add(args, output)),
@@ -64,8 +67,8 @@ struct Row {
 }
 
 /// `keelfs member list`
-async fn list(args: RemoteArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args)?;
+async fn list(args: RemoteArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args)?;
     let roster = remote.roster().await?;
     let witnesses = remote.witnesses(&roster).await?;
     let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, &witnesses, *node, entry)).collect();
@@ -119,8 +122,8 @@ fn table(rows: &[Row]) -> String {
 }
 
 /// `keelfs member add`
-async fn add(args: AddArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+async fn add(args: AddArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args.remote)?;
     let becomes = if args.learner { TargetRole::Learner } else { TargetRole::Voter };
     let role = NewRole { becomes, kind: args.witness.then_some(NodeKind::Witness) };
     let what = format!("add {}", args.address);
@@ -132,18 +135,18 @@ async fn add(args: AddArgs, output: Output) -> CliResult {
 }
 
 /// `keelfs member promote`
-async fn promote(args: OneMemberArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+async fn promote(args: OneMemberArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args.remote)?;
     let node = find_member(&remote.roster().await?, &args.member)?;
     change_members(&remote, MemberChange::Promote { node }, &format!("promote node {node}")).await?;
     output.show(&json!({ "id": node, "role": "voter" }), || format!("node {node} is a voter"))
 }
 
 /// `keelfs member remove`
-async fn remove(args: RemoveArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args.remote)?;
     let roster = remote.roster().await?;
-    let mut others = args.members.iter().map(|name| find_member(&roster, name)).collect::<CliResult<BTreeSet<_>>>()?;
+    let mut others = args.members.iter().map(|name| find_member(&roster, name)).collect::<ExitResult<BTreeSet<_>>>()?;
     let node = others.pop_first().ok_or_else(|| ExitError::usage("name the node to remove"))?;
     let mut json = json!({ "removed": node });
     if !others.is_empty() {
@@ -171,7 +174,7 @@ async fn remaining(remote: &Remote) -> Option<FailureTolerance> {
 }
 
 /// Show the removal, and how many more nodes may fail.
-fn show_removal(output: Output, mut json: Value, text: &str, remaining: Option<&FailureTolerance>) -> CliResult {
+fn show_removal(output: Output, mut json: Value, text: &str, remaining: Option<&FailureTolerance>) -> ExitResult {
     if let Some(FailureTolerance { voters, may_fail, .. }) = remaining {
         json["voters"] = (*voters).into();
         json["may_fail"] = (*may_fail).into();
@@ -187,7 +190,7 @@ fn tolerance_text(FailureTolerance { voters, may_fail, silent }: &FailureToleran
 
 /// A response may be lost, for example with a leader. The retry is then refused, because the node is no longer a
 /// member. So an error counts as success if the node was a member before and is not one now.
-async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) -> CliResult {
+async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) -> ExitResult {
     let is_member = async || Some(remote.roster().await.ok()?.nodes.contains_key(&node));
     let before = is_member().await;
     let all: Vec<String> = [&node].into_iter().chain(&others).map(NodeId::to_string).collect();
@@ -200,9 +203,9 @@ async fn remove_member(remote: &Remote, node: NodeId, others: BTreeSet<NodeId>) 
 }
 
 /// `keelfs member replace`
-async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
-    let local = Local::of(&args.local)?;
-    let remote = Remote::with_own_keys(&args.remote, &local)?;
+async fn replace(args: ReplaceArgs, output: Output) -> ExitResult {
+    let local = find::node(&args.local)?;
+    let remote = find::cluster_with_own_keys(&args.remote, &local)?;
     let roster = remote.roster().await?;
     let old = find_member(&roster, &args.member)?;
     let entry = roster.nodes.get(&old).ok_or_else(|| no_member(&roster, old))?;
@@ -232,8 +235,8 @@ async fn replace(args: ReplaceArgs, output: Output) -> CliResult {
 }
 
 /// `keelfs member move`
-async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&remote)?;
+async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&remote)?;
     let roster = remote.roster().await?;
     let node = find_member(&roster, &member)?;
     let entry = roster.nodes.get(&node).ok_or_else(|| no_member(&roster, node))?;
@@ -259,7 +262,7 @@ async fn move_member(MoveArgs { member, address, unchecked, remote }: MoveArgs, 
 }
 
 /// A node of an earlier release would not listen at its new address. It does not tell its clock either.
-async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> CliResult {
+async fn check_release(remote: &Remote, node: NodeId, entry: &RosterEntry) -> ExitResult {
     let Ok(node_address) = entry.member.address.parse() else { return Ok(()) };
     let Some(address) = responds_at(remote, node, &node_address).await else { return Ok(()) };
     match remote.clock_of(address, Instant::now() + RESPONSE_TIMEOUT).await {
@@ -278,8 +281,8 @@ async fn responds_at(remote: &Remote, node: NodeId, node_address: &NodeAddress) 
 }
 
 /// `keelfs leave`
-pub async fn leave(args: LeaveArgs, output: Output) -> CliResult {
-    let local = Local::of(&args.local)?;
+pub async fn leave(args: LeaveArgs, output: Output) -> ExitResult {
+    let local = find::node(&args.local)?;
     let directory = local.open_node()?;
     let node = directory.node;
     let json = json!({ "left": node, "cluster": directory.cluster });

@@ -1,7 +1,7 @@
 //! The subcommands that create, run and change nodes.
 
-pub mod changes;
 pub mod generate;
+pub mod invite;
 pub mod join;
 pub mod keys;
 pub mod log;
@@ -9,3 +9,5 @@ pub mod member;
 pub mod recover;
 pub mod reload;
 pub mod serve;
+pub mod setup;
+pub mod systemd;

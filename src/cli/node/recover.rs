@@ -1,13 +1,15 @@
 //! `keelfs recover`: a new cluster from one node, when a majority of the old one is lost for good.
 
+use super::log::open;
 use crate::cli::args::RecoverArgs;
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::node::log::open;
-use crate::cli::output::{Output, confirm, warn};
-use crate::cli::remote::Remote;
-use crate::cli::remote::local::{Local, other_members};
+use crate::cli::find;
+use crate::cli::output::{Output, confirm};
 use crate::client;
 use crate::log::{DirectoryLock, Log};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::remote::Remote;
+use crate::machine::settings::local::other_members;
 use crate::monitor::health::is_witness;
 use crate::net::{Keys, lineage};
 use crate::node::{DataDirectory, witness};
@@ -23,8 +25,8 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long another node may take to show that it runs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
-    let local = Local::of(&args.local)?;
+pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
+    let local = find::node(&args.local)?;
     let mut directory = local.open_node()?;
     directory.check_member()?;
     let data = local.data.display();
@@ -74,7 +76,7 @@ pub async fn recover(args: RecoverArgs, output: Output) -> CliResult {
 }
 
 /// Fails if the other nodes show that this one is the wrong one to recover from, or that no recovery is needed.
-async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> CliResult {
+async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<Keys>) -> ExitResult {
     let others = other_members(directory);
     // The names of lost machines may no longer exist.
     let Ok(addresses) = others.resolve_blocking() else { return Ok(()) };
@@ -108,7 +110,7 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
 }
 
 /// Fails if a majority of the old cluster still responds.
-async fn check_lost(directory: &DataDirectory, remote: Remote) -> CliResult {
+async fn check_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
     match remote.check_access().await {
         Err(why) if why.exit == Exit::NoMajority => return Ok(()),
         checked => checked?,
@@ -125,7 +127,7 @@ async fn check_lost(directory: &DataDirectory, remote: Remote) -> CliResult {
 }
 
 /// A running node does not tell the term of its last entry, so only its dry run can decide.
-fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> CliResult {
+fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_end: &LogEnd) -> ExitResult {
     let (own, other) = (log_end.last.index, replica.last_log.max(replica.applied));
     let advice = "stop it, compare both with `keelfs recover --dry-run`, and recover from the one with the newer data";
     if other > own {
@@ -139,7 +141,7 @@ fn check_survivor(NodeStatus { node, address, replica, .. }: &NodeStatus, log_en
     Ok(())
 }
 
-fn report(directory: &DataDirectory, log_end: &LogEnd, output: Output) -> CliResult {
+fn report(directory: &DataDirectory, log_end: &LogEnd, output: Output) -> ExitResult {
     let value = json!({
         "node": directory.node, "cluster": directory.cluster, "members": directory.members.len(),
         "term": log_end.last.term, "index": log_end.last.index, "changed": changed(log_end),

@@ -1,54 +1,30 @@
 //! `keelfs init` and `keelfs serve`: create a node's data directory, and run the node.
-//!
-//! A service manager learns that the node is ready when the tree is usable: a majority answers through this node, and
-//! the mount, if there is one, works. Services that are started after it need not wait any more.
 
 use crate::cli::args::{InitArgs, ServeArgs};
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::mount::beside_node::{self, NodeMount};
-use crate::cli::mount::mount_options;
-use crate::cli::mount::points::{self, Found, Health};
-use crate::cli::output::{Output, is_journal};
-use crate::cli::process::children::leave_session;
-use crate::cli::remote::local::{Local, members};
-use crate::cli::remote::remedy;
-use crate::cli::runtime::block_on_one_thread;
-use crate::fs::Query;
+use crate::cli::find;
+use crate::cli::output::Output;
+use crate::machine::console::is_journal;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::mount::beside_node::NodeMount;
+use crate::machine::mount::options::mount_options;
+use crate::machine::node::serve::run_node;
+use crate::machine::process::children::leave_session;
+use crate::machine::settings::local::members;
+use crate::machine::settings::remedy;
 use crate::monitor;
-use crate::net::{Keys, depends_on_clock, has_expired, keys};
-use crate::node::signals::Signals;
-use crate::node::{Claim, DataDirectory, InitOptions, NodeOptions, notify};
+use crate::node::{DataDirectory, InitOptions, NodeOptions};
 use crate::raft::Timing;
-use crate::volume::Volume;
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Notify;
-use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{sleep, timeout};
+use std::path::Path;
 use uuid::Uuid;
 
 /// The mount's log, in the node's data directory. It is not used if the node logs to the journal: then the mount does,
 /// too.
 const MOUNT_LOG: &str = "mount.log";
 
-/// How long the start of the mount's process may delay the node: its directory may be on a disk that does not respond.
-const MOUNT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// How long one question whether the tree is usable may take.
-const USABLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay until the next question.
-const USABLE_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How often keys are tried again while the clock says that they are not valid.
-const CLOCK_INTERVAL: Duration = Duration::from_secs(1);
-
 /// `keelfs init`
-pub fn init(args: InitArgs, output: Output) -> CliResult {
+pub fn init(args: InitArgs, output: Output) -> ExitResult {
     let mut members = BTreeMap::new();
     for member in &args.members {
         if members.insert(member.node, member.node_address.clone()).is_some() {
@@ -56,7 +32,7 @@ pub fn init(args: InitArgs, output: Output) -> CliResult {
         }
     }
     let InitArgs { local, address, cluster, node, .. } = args;
-    let (local, node) = (Local::of(&local)?, node.unwrap_or(1));
+    let (local, node) = (find::node(&local)?, node.unwrap_or(1));
     let data = &local.data;
     if members.is_empty() {
         members.insert(node, address.map_or_else(|| local.address(), Ok)?);
@@ -69,17 +45,17 @@ pub fn init(args: InitArgs, output: Output) -> CliResult {
 }
 
 /// `keelfs serve`: returns when the node has ended. Its mount continues.
-pub fn serve(args: ServeArgs) -> CliResult {
-    run(&args).map_err(|error| remedy::explain(error, &args))
+pub fn serve(args: ServeArgs) -> ExitResult {
+    run(&args).map_err(|error| remedy::explain(error, args.config.as_deref(), &args.data, args.tls.as_deref()))
 }
 
-fn run(args: &ServeArgs) -> CliResult {
+fn run(args: &ServeArgs) -> ExitResult {
     if args.own_session {
         leave_session()?;
     }
     mount_options(&args.options)?;
     let mount = args.mount.as_deref().map(|path| node_mount(args, path)).transpose()?;
-    let mut options = NodeOptions {
+    let options = NodeOptions {
         data: args.data.clone(),
         listen: args.listen,
         cs733_listen: args.cs733_listen,
@@ -94,126 +70,11 @@ fn run(args: &ServeArgs) -> CliResult {
             trusted: args.insecure_no_tls,
         }),
     };
-    let path = mount.as_ref().map(|mount| mount.path.clone());
-    let ended = block_on_one_thread(async {
-        let mut until_running = JoinSet::new();
-        if let Some(directory) = &args.tls {
-            options.keys = Some(wait_for_keys(directory, &mut until_running).await?);
-        }
-        let is_ready = Arc::new(AtomicBool::new(false));
-        reload_on_sighup(options.keys.clone(), is_ready.clone())?;
-        let claim = Claim::new(options).await?.with_rewriting(args.rewrite);
-        if let Some(mount) = mount {
-            let started = Arc::new(Notify::new());
-            tokio::spawn(mount.keep(started.clone(), claim.stopping()));
-            // Mount before the node serves, and also if it fails to start: the mount can use the other nodes.
-            let _ = timeout(MOUNT_TIMEOUT, started.notified()).await;
-        }
-        let mut node = claim.start().await?;
-        if notify::is_wanted() {
-            tokio::spawn(announce(node.volume("readiness"), path.clone(), is_ready));
-        }
-        drop(until_running);
-        node.run().await
-    });
-    let is_removed = DataDirectory::is_removed(&args.data);
-    if is_removed && ended.is_ok() {
-        // A node that was removed while it was down learns of that at its start. systemd takes a service that ends
-        // before it is ready for a failed one.
-        notify::ready();
-    }
-    if let Some(path) = path.and_then(|path| points::absolute(&path).ok()) {
-        if is_removed { beside_node::release(&path) } else { beside_node::log_remaining(&path) }
-    }
-    ended
-}
-
-/// Load the keys, as soon as they are valid by this machine's clock.
-///
-/// Expired keys cannot be told from a clock that is far ahead. Under systemd, which would never start the node again, the
-/// node waits for either to be corrected. Anybody else gets the error at once.
-async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> CliResult<Keys> {
-    let is_worth_waiting = |why: &str| depends_on_clock(why) && (notify::is_wanted() || !has_expired(why));
-    let mut why = match Keys::load(directory) {
-        Ok(keys) => return Ok(keys),
-        Err(why) if is_worth_waiting(&why.to_string()) => why,
-        Err(why) => return Err(ExitError::new(Exit::Setup, why.to_string())),
-    };
-    // The first process of a container ignores signals unless it listens for them.
-    let mut signals = Signals::listen()?;
-    until_running.spawn(async move {
-        signals.next().await;
-        std::process::exit(Exit::Done as i32)
-    });
-    // `keelfs reload` must not end the process. Each attempt reads the files anyway.
-    let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
-    let mut reported = None;
-    loop {
-        if reported.as_ref() != Some(&why) {
-            let status = format!("waiting for the clock or for new keys: {why}");
-            tracing::warn!("{status}");
-            notify::status(&status);
-            reported = Some(why);
-        }
-        sleep(CLOCK_INTERVAL).await;
-        // No error ends the wait, because an operator may have replaced only some of the files so far.
-        why = match Keys::load(directory) {
-            Ok(keys) => return Ok(keys),
-            Err(why) => why,
-        };
-    }
-}
-
-/// Reload the keys on each SIGHUP. The service manager is told, once the node is ready: the end of a reload means the
-/// same to it.
-fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> CliResult {
-    let mut hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
-    tokio::spawn(async move {
-        while hangups.recv().await.is_some() {
-            let is_ready = is_ready.load(Ordering::Relaxed);
-            if is_ready {
-                notify::reloading();
-            }
-            match keys::reload_or_explain(keys.clone()).await {
-                Some(why) if is_ready => notify::ready_despite(&why),
-                None if is_ready => notify::ready(),
-                _ => {}
-            }
-        }
-    });
-    Ok(())
-}
-
-/// Tell the service manager when the tree is usable, and what is missing until then.
-async fn announce(volume: Volume, mount: Option<PathBuf>, is_ready: Arc<AtomicBool>) {
-    notify::status("waiting for a majority of the nodes");
-    while volume.confirmed_query(Query::Usage, Instant::now() + USABLE_TIMEOUT).await.is_err() {
-        sleep(USABLE_INTERVAL).await;
-    }
-    if let Some(path) = mount {
-        notify::status(&format!("waiting for the mount at {}", path.display()));
-        let path = Arc::new(path);
-        let asked = || {
-            spawn_blocking({
-                let path = path.clone();
-                move || is_usable(&path)
-            })
-        };
-        while !matches!(asked().await, Ok(true)) {
-            sleep(USABLE_INTERVAL).await;
-        }
-    }
-    is_ready.store(true, Ordering::Relaxed);
-    notify::ready();
-}
-
-pub fn is_usable(mount: &Path) -> bool {
-    let path = points::absolute(mount);
-    path.is_ok_and(|path| points::found(&path) == Found::Ours && points::health(&path) == Health::Responds)
+    run_node(options, args.tls.as_deref(), args.rewrite, mount)
 }
 
 /// The mount for `--mount`. It uses this node first, and has the node's keys.
-fn node_mount(args: &ServeArgs, path: &Path) -> CliResult<NodeMount> {
+fn node_mount(args: &ServeArgs, path: &Path) -> ExitResult<NodeMount> {
     let directory = DataDirectory::open(&args.data)?;
     let absolute = |path: &Path| std::path::absolute(path).context(|| format!("cannot use {}", path.display()));
     Ok(NodeMount {

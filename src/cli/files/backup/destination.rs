@@ -1,6 +1,6 @@
 //! Where a backup is written: to standard output, into a pipe or a tape, or to a file that appears when it is complete.
 
-use crate::cli::error::{CliResult, Context, ExitError};
+use crate::machine::error::{Context, ExitError, ExitResult};
 use rustix::fs::{FlockOperation, flock, fstat};
 use std::fs::{self, File, Metadata};
 use std::io::{ErrorKind, IsTerminal, Write, stdout};
@@ -25,7 +25,7 @@ pub struct Unfinished {
 }
 
 impl Destination {
-    pub fn open(path: Option<&Path>) -> CliResult<Destination> {
+    pub fn open(path: Option<&Path>) -> ExitResult<Destination> {
         let destination = path.filter(|path| *path != "-").map_or(Ok(Destination::StandardOutput), Destination::at)?;
         let is_terminal = match &destination {
             Destination::StandardOutput => stdout().is_terminal(),
@@ -39,7 +39,7 @@ impl Destination {
         }
     }
 
-    fn at(path: &Path) -> CliResult<Destination> {
+    fn at(path: &Path) -> ExitResult<Destination> {
         let what = || format!("cannot write the archive to {}", path.display());
         let refused = |why: &str| Err(ExitError::failed(format!("{}: {why}", what())));
         match fs::metadata(path) {
@@ -73,12 +73,12 @@ impl Destination {
     }
 
     /// The archive is complete.
-    pub fn keep(self) -> CliResult {
+    pub fn keep(self) -> ExitResult {
         self.keep_if(|_| Ok(()))
     }
 
     /// The same, but a file gets its name only if it passes a check, which gets its temporary path.
-    pub fn keep_if(self, check: impl FnOnce(&Path) -> CliResult) -> CliResult {
+    pub fn keep_if(self, check: impl FnOnce(&Path) -> ExitResult) -> ExitResult {
         let Destination::File(mut unfinished) = self else { return Ok(()) };
         let Unfinished { file, temporary, path, is_kept } = &mut unfinished;
         let what = || format!("cannot create {}", path.display());
@@ -98,7 +98,7 @@ fn is_standard_output(file: &Metadata) -> bool {
 }
 
 impl Unfinished {
-    fn create(path: PathBuf) -> CliResult<Destination> {
+    fn create(path: PathBuf) -> ExitResult<Destination> {
         let mut name = path.as_os_str().to_owned();
         name.push(".part");
         let temporary = PathBuf::from(name);

@@ -3,11 +3,12 @@
 use super::job::{Job, Saved};
 use crate::backup::save::DAMAGED_SUFFIX;
 use crate::backup::source::Source;
-use crate::cli::error::{CliResult, Exit, ExitError};
 use crate::cli::files::stat::rfc3339;
-use crate::cli::output::{warn, with_path};
+use crate::cli::output::with_path;
 use crate::fs::{Ino, LogIndex};
 use crate::log::DirectoryLock;
+use crate::machine::console::warn;
+use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::node::{DataDirectory, witness};
 use crate::raft::StoredTree;
 use crate::text::{plain, printable};
@@ -24,7 +25,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    pub fn open(data: &Path) -> CliResult<Disk> {
+    pub fn open(data: &Path) -> ExitResult<Disk> {
         let shown = data.display();
         let refused = |exit, why: &str| ExitError::new(exit, format!("cannot back up from {shown}: {why}"));
         match data.read_dir() {
@@ -57,7 +58,7 @@ impl Disk {
         Ok(Disk { directory, tree: Arc::new(tree), _lock })
     }
 
-    pub async fn save(&self, job: Job<'_>) -> CliResult<Saved> {
+    pub async fn save(&self, job: Job<'_>) -> ExitResult<Saved> {
         let source = |root| Source::Disk { tree: self.tree.clone(), root };
         let (root, entry) = match job.snapshot {
             Some(name) => self.snapshot(&source(Ino::ROOT), name).await?,
@@ -68,7 +69,7 @@ impl Disk {
         job.write(&source, start).await
     }
 
-    async fn snapshot(&self, live: &Source, name: &str) -> CliResult<(Ino, LogIndex)> {
+    async fn snapshot(&self, live: &Source, name: &str) -> ExitResult<(Ino, LogIndex)> {
         let what = format!("the snapshot '{}'", printable(name.as_bytes()));
         let all = live.ask(ask::snapshots(Ino::ROOT, Ino::ROOT)).await;
         let all = all.map_err(|failure| ExitError::call("read", &what, &failure))?;
@@ -97,7 +98,7 @@ impl Disk {
     }
 
     /// Tell how recent the data is. Fails if the archive lacks something.
-    pub fn conclude(&self, saved: &Saved) -> CliResult {
+    pub fn conclude(&self, saved: &Saved) -> ExitResult {
         let (node, entry) = (self.directory.node, self.tree.state.applied().0);
         warn(&format!(
             "the data of node {node} ends at entry {entry}, from {}; other nodes may have later changes",

@@ -2,14 +2,14 @@
 
 use crate::archive::{Reader, Start};
 use crate::cli::args::Since;
-use crate::cli::error::{CliResult, ExitError};
+use crate::machine::error::{ExitError, ExitResult};
 use crate::net::lineage;
 use crate::text::plain;
 use std::fs::File;
 use std::path::Path;
 
 /// The entry since which to save. `new`: the start of a complete backup that is made now.
-pub fn entry(since: &Since, new: &Start) -> CliResult<u64> {
+pub fn entry(since: &Since, new: &Start) -> ExitResult<u64> {
     let path = &new.path;
     let refused = |why: String| Err(ExitError::usage(format!("cannot back up {path} since {since}: {why}")));
     let entry = match since {
@@ -45,7 +45,7 @@ pub fn entry(since: &Since, new: &Start) -> CliResult<u64> {
 }
 
 /// Fails if an increment would replace a backup without which it is useless.
-pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> CliResult {
+pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
     let Some(old) = start_of(file).ok().filter(|old| (old.cluster, &old.path) == (new.cluster, &new.path)) else {
         return Ok(());
     };

@@ -5,10 +5,10 @@ use crate::archive::{Compression, FORMAT, Start, Writer};
 use crate::backup::save::{self, Omitted};
 use crate::backup::source::Source;
 use crate::cli::args::Since;
-use crate::cli::error::{CliResult, Exit, ExitError};
-use crate::cli::output::Progress;
 use crate::client::TreePath;
 use crate::fs::{LogIndex, Refusal};
+use crate::machine::console::Progress;
+use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::text::plain;
 use crate::volume::Failure;
 use std::io::{BufWriter, Write};
@@ -36,14 +36,14 @@ pub struct Saved {
 
 impl Job<'_> {
     /// That of a full backup. `path` begins at the root of the whole tree.
-    pub async fn start(&self, source: &Source, cluster: Uuid, path: String, entry: u64) -> CliResult<Start> {
+    pub async fn start(&self, source: &Source, cluster: Uuid, path: String, entry: u64) -> ExitResult<Start> {
         let schedules = if path == "/" { source.schedules().await } else { Ok(Vec::new()) };
         let schedules = schedules.map_err(|failure| ExitError::call("back up", self.path, &failure))?;
         let (of_snapshot, of_disk) = (self.snapshot.is_some(), matches!(source, Source::Disk { .. }));
         Ok(Start { format: FORMAT, cluster, path, entry, since: None, of_snapshot, of_disk, schedules })
     }
 
-    pub async fn write(&self, source: &Source, start: Start) -> CliResult<Saved> {
+    pub async fn write(&self, source: &Source, start: Start) -> ExitResult<Saved> {
         let place = self.destination.file().map(|file| format!(" to {}", file.display())).unwrap_or_default();
         let unwritten =
             |error: std::io::Error| ExitError::failed(format!("cannot write the archive{place}: {}", plain(&error)));

@@ -19,11 +19,13 @@ use crate::archive::{Compression, Start};
 use crate::backup::save::Omitted;
 use crate::backup::source::Source;
 use crate::cli::args::BackupArgs;
-use crate::cli::error::{CliResult, ExitError};
+use crate::cli::find;
 use crate::cli::output::{self, Output};
-use crate::cli::remote::Remote;
 use crate::client::{Client, TreePath};
 use crate::fs::Refusal;
+use crate::machine::console;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::remote::Remote;
 use crate::volume::{Failure, View};
 use disk::Disk;
 use job::Saved;
@@ -35,7 +37,7 @@ use std::time::{Duration, Instant};
 /// How often the node is reminded of the view. The reader of the archive may be slow.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 
-pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
+pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
     let compression = args.to.as_deref().map_or(Ok(Compression::None), Compression::of_name).map_err(|program| {
         ExitError::usage(format!(
             "cannot compress with {program}: end the name of the archive in .gz, .zst, .xz or .tar"
@@ -49,7 +51,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
             let disk = Disk::open(data)?;
             (disk.save(job).await?, Some(disk))
         }
-        None => (of_cluster(&Remote::new(&args.remote)?, job).await?, None),
+        None => (of_cluster(&find::cluster(&args.remote)?, job).await?, None),
     };
     let is_on_stdout = matches!(destination, Destination::StandardOutput);
     destination.keep()?;
@@ -59,7 +61,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> CliResult {
 }
 
 /// The caller keeps the archive.
-pub async fn of_cluster(remote: &Remote, job: Job<'_>) -> CliResult<Saved> {
+pub async fn of_cluster(remote: &Remote, job: Job<'_>) -> ExitResult<Saved> {
     let cluster = remote.cluster().await?;
     let tree = remote.tree().await?;
     let save = async |tree: Client, entry| {
@@ -84,7 +86,7 @@ pub async fn of_cluster(remote: &Remote, job: Job<'_>) -> CliResult<Saved> {
     saved
 }
 
-async fn keep_view(tree: &Client, path: &TreePath) -> CliResult<View> {
+async fn keep_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
     match tree.volume.view(tree.deadline()).await {
         Ok(Some(view)) => Ok(view),
         Ok(None) => Err(ExitError::failed(format!(
@@ -108,10 +110,10 @@ async fn renew(view: Arc<View>, timeout: Duration) {
 }
 
 /// `details`: further fields of the JSON object.
-fn report(path: &TreePath, saved: &Saved, mut details: Value, is_on_stdout: bool, output: Output) -> CliResult {
+fn report(path: &TreePath, saved: &Saved, mut details: Value, is_on_stdout: bool, output: Output) -> ExitResult {
     let Saved { start: Start { entry, since, .. }, members, bytes, omitted: Omitted { sockets, .. } } = *saved;
     if sockets > 0 {
-        output::warn(&format!("{sockets} sockets were left out, because tar archives cannot contain them"));
+        console::warn(&format!("{sockets} sockets were left out, because tar archives cannot contain them"));
     }
     for (key, number) in [("entry", Some(entry)), ("since", since), ("members", Some(members)), ("bytes", Some(bytes))]
     {

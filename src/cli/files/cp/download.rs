@@ -5,9 +5,9 @@
 use super::copier::Copier;
 use super::item::{Item, set_local};
 use crate::cli::args::copy_path::Endpoint;
-use crate::cli::error::{CliResult, Context};
 use crate::cli::modes;
 use crate::client::{self, ATTEMPTS, TreePath};
+use crate::machine::error::{Context, ExitResult};
 use std::fs::File;
 use std::io::{Seek, Write};
 use std::os::unix::fs::MetadataExt;
@@ -15,7 +15,7 @@ use std::path::Path;
 
 impl Copier<'_> {
     /// Returns the size.
-    pub async fn download(&self, from: &TreePath, to: &Path, item: &Item, is_named: bool) -> CliResult<u64> {
+    pub async fn download(&self, from: &TreePath, to: &Path, item: &Item, is_named: bool) -> ExitResult<u64> {
         let failed = || format!("cannot write {}", Endpoint::Local(to.into()));
         let target = if is_named { modes::target(to).context(failed)? } else { to.into() };
         let existing = target.symlink_metadata().ok();
@@ -32,7 +32,7 @@ impl Copier<'_> {
     }
 
     /// A file that changes meanwhile is copied again from its start.
-    async fn read_into(&self, file: &mut File, from: &TreePath, failed: &impl Fn() -> String) -> CliResult<u64> {
+    async fn read_into(&self, file: &mut File, from: &TreePath, failed: &impl Fn() -> String) -> ExitResult<u64> {
         let (mut reader, mut attempts) = (self.tree.open(from).await?, 1);
         loop {
             match reader.chunk().await {

@@ -3,12 +3,12 @@
 
 use super::copier::Copier;
 use crate::cli::args::copy_path::Endpoint;
-use crate::cli::error::{CliResult, Context, ExitError};
 use crate::cli::modes::hidden_beside;
-use crate::cli::remote::paths;
+use crate::cli::paths;
 use crate::client::{self, DirEntry};
 use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
 use crate::fuse::table::mounts;
+use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::volume::ask;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, major, minor, utimensat};
 use std::fmt::Display;
@@ -84,7 +84,7 @@ fn metadata(path: &Path, links: Links) -> std::io::Result<Metadata> {
 
 impl Copier<'_> {
     /// `None`: there is nothing.
-    pub async fn look(&self, endpoint: &Endpoint, links: Links) -> CliResult<Option<Item>> {
+    pub async fn look(&self, endpoint: &Endpoint, links: Links) -> ExitResult<Option<Item>> {
         match endpoint {
             Endpoint::Local(path) => match metadata(path, links) {
                 Ok(found) => Ok(Some(Item::from(&found))),
@@ -99,7 +99,7 @@ impl Copier<'_> {
         }
     }
 
-    pub async fn entries(&self, directory: &Endpoint) -> CliResult<Vec<(Vec<u8>, Item)>> {
+    pub async fn entries(&self, directory: &Endpoint) -> ExitResult<Vec<(Vec<u8>, Item)>> {
         match directory {
             Endpoint::Local(path) => local_entries(path).context(|| format!("cannot read {directory}")),
             Endpoint::Tree(path) => {
@@ -110,7 +110,7 @@ impl Copier<'_> {
     }
 
     /// Make a directory, unless there is one. On this machine its owner may write to it, as the copy has to.
-    pub async fn make_directory(&self, endpoint: &Endpoint, like: &Item, links: Links) -> CliResult {
+    pub async fn make_directory(&self, endpoint: &Endpoint, like: &Item, links: Links) -> ExitResult {
         let is_taken = match endpoint {
             Endpoint::Local(path) => match DirBuilder::new().mode(like.mode & 0o777 | 0o700).create(path) {
                 Err(why) if why.kind() == ErrorKind::AlreadyExists => true,
@@ -133,7 +133,7 @@ impl Copier<'_> {
         }
     }
 
-    pub async fn copy_link(&self, from: &Endpoint, to: &Endpoint) -> CliResult {
+    pub async fn copy_link(&self, from: &Endpoint, to: &Endpoint) -> ExitResult {
         let target = match from {
             Endpoint::Local(path) => std::fs::read_link(path).context(|| format!("cannot read {from}"))?,
             Endpoint::Tree(path) => self.tree.read_link(path).await?,
@@ -148,7 +148,7 @@ impl Copier<'_> {
     }
 
     /// With `--preserve`: give a copy the attributes of its source.
-    pub async fn finish(&self, endpoint: &Endpoint, like: &Item) -> CliResult {
+    pub async fn finish(&self, endpoint: &Endpoint, like: &Item) -> ExitResult {
         match endpoint {
             Endpoint::Local(path) => {
                 set_local(path, like).context(|| format!("cannot set the attributes of {endpoint}"))
@@ -161,7 +161,7 @@ impl Copier<'_> {
         }
     }
 
-    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, like: &Item) -> CliResult {
+    pub async fn set_in_tree(&self, endpoint: impl Display, ino: Ino, like: &Item) -> ExitResult {
         let is_root = rustix::process::geteuid().is_root();
         let changes = AttributeChanges {
             mode: Some(like.kept_mode()),
@@ -177,7 +177,7 @@ impl Copier<'_> {
 
     /// The inode of the target in the tree, if the source is in the same tree. A mount on this machine may show that
     /// tree.
-    pub async fn common_inode(&self, from: &Endpoint, to: &Endpoint) -> CliResult<Option<u64>> {
+    pub async fn common_inode(&self, from: &Endpoint, to: &Endpoint) -> ExitResult<Option<u64>> {
         let is_same = match (from, to) {
             (Endpoint::Tree(_), Endpoint::Tree(_)) => true,
             (Endpoint::Local(local), _) | (_, Endpoint::Local(local)) => self.is_in_tree(local).await,

@@ -14,11 +14,12 @@ mod item;
 use super::input::Input;
 use crate::cli::args::CpArgs;
 use crate::cli::args::copy_path::{CopyPath, Endpoint};
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::output::{Output, Progress, warn};
-use crate::cli::remote::{Remote, paths};
+use crate::cli::output::Output;
+use crate::cli::{find, paths};
 use crate::client::WriteOptions;
 use crate::fs::FileKind;
+use crate::machine::console::{Progress, warn};
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::node::signals::Signals;
 use crate::text::size;
 use copier::Copier;
@@ -58,7 +59,7 @@ struct Copied {
 }
 
 /// `keelfs cp`
-pub async fn cp(args: CpArgs, output: Output) -> CliResult {
+pub async fn cp(args: CpArgs, output: Output) -> ExitResult {
     let Some((target, sources)) = args.paths.split_last() else {
         return Err(ExitError::usage("what shall be copied?"));
     };
@@ -69,7 +70,7 @@ pub async fn cp(args: CpArgs, output: Output) -> CliResult {
             source.endpoint, target.endpoint
         )));
     }
-    let tree = Remote::new(&args.remote)?.tree().await?;
+    let tree = find::cluster(&args.remote)?.tree().await?;
     let copier =
         Copier { tree: &tree, recursive: args.recursive, preserve: args.preserve, opened_up: Default::default() };
     let mut signals = Signals::listen()?;
@@ -107,7 +108,7 @@ fn same_name(source: &CopyPath, other: &Endpoint) -> ExitError {
 }
 
 impl Copier<'_> {
-    async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> CliResult {
+    async fn copy_all(&self, sources: &[CopyPath], target: &CopyPath, copied: &mut Copied) -> ExitResult {
         let into = match self.look(&target.endpoint, Links::Follow).await? {
             Some(found) if found.kind == FileKind::Directory => true,
             Some(_) if target.is_directory || sources.len() > 1 => {
@@ -143,7 +144,7 @@ impl Copier<'_> {
         self.close_directories().context(|| format!("cannot set the modes of the directories in {}", target.endpoint))
     }
 
-    async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> CliResult<Task> {
+    async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> ExitResult<Task> {
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
         let from = match (&source.endpoint, &links) {
             (Endpoint::Tree(path), Links::Follow) => Endpoint::Tree(paths::followed(self.tree, "copy", path).await?),
@@ -176,7 +177,7 @@ impl Copier<'_> {
     }
 
     /// Copy these, and everything in them.
-    async fn run(&self, mut waiting: Vec<Task>, copied: &mut Copied) -> CliResult {
+    async fn run(&self, mut waiting: Vec<Task>, copied: &mut Copied) -> ExitResult {
         let (mut running, mut progress) = (FuturesUnordered::new(), Progress::new());
         loop {
             while running.len() < AT_ONCE
@@ -214,7 +215,7 @@ impl Copier<'_> {
         }
     }
 
-    async fn copy(&self, Task { from, to, item, is_named, target }: &Task) -> CliResult<Done> {
+    async fn copy(&self, Task { from, to, item, is_named, target }: &Task) -> ExitResult<Done> {
         match item.kind {
             FileKind::Directory => {
                 if target.is_some_and(|target| target == item.ino) {
@@ -246,7 +247,7 @@ impl Copier<'_> {
     }
 
     /// Returns the size.
-    async fn copy_file(&self, from: &Endpoint, to: &Endpoint, item: &Item, is_named: bool) -> CliResult<u64> {
+    async fn copy_file(&self, from: &Endpoint, to: &Endpoint, item: &Item, is_named: bool) -> ExitResult<u64> {
         let to = match (from, to) {
             (Endpoint::Tree(from), Endpoint::Local(to)) => return self.download(from, to, item, is_named).await,
             (_, Endpoint::Tree(to)) => to,

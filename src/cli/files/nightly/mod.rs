@@ -10,11 +10,12 @@ pub use settings::{Health, health};
 
 use super::series::Series;
 use crate::cli::args::{NightlyArgs, NightlyCommand};
-use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::host::manager;
-use crate::cli::output::{Output, shell_word};
-use crate::cli::remote::local::Local;
-use crate::cli::remote::{Remote, paths};
+use crate::cli::output::Output;
+use crate::cli::{find, paths};
+use crate::machine::console::shell_word;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::host::manager;
+use crate::machine::remote::Remote;
 use serde_json::json;
 use settings::Settings;
 use std::time::Duration;
@@ -22,7 +23,7 @@ use std::time::Duration;
 const TIMER: &str = "keelfs-nightly.timer";
 const ANSWER_TIME: Duration = Duration::from_secs(30);
 
-pub async fn run(subcommand: NightlyCommand, output: Output) -> CliResult {
+pub async fn run(subcommand: NightlyCommand, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can manage the nightly backup: use sudo"));
     }
@@ -33,7 +34,7 @@ pub async fn run(subcommand: NightlyCommand, output: Output) -> CliResult {
     }
 }
 
-async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs, output: Output) -> CliResult {
+async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs, output: Output) -> ExitResult {
     let what = format!("cannot keep backups in {}", directory.display());
     let refused = |why: &str| Err(ExitError::failed(format!("{what}: {why}")));
     if !directory.is_dir() {
@@ -43,7 +44,7 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     if paths::in_mount(&directory).is_some() {
         return refused("it is in keelfs, so it would be lost with the files; name a directory on another disk");
     }
-    let local = Local::of_package()?;
+    let local = find::node_of_package()?;
     if local.data.canonicalize().is_ok_and(|data| directory.starts_with(data)) {
         return refused("it is in the data directory of this node; name a directory on another disk");
     }
@@ -71,7 +72,7 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     })
 }
 
-fn turn_off(output: Output) -> CliResult {
+fn turn_off(output: Output) -> ExitResult {
     if manager::has_systemd() {
         manager::disable(TIMER)?;
     }

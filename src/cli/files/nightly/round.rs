@@ -3,13 +3,15 @@
 use super::settings::{LastRun, Settings};
 use crate::archive::{Compression, Start};
 use crate::cli::args::{NightlyRunArgs, Since};
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
 use crate::cli::files::backup::{self, Destination, Job, start_of};
 use crate::cli::files::series::{Archive, Series, misplaced};
 use crate::cli::files::verify::{self, Verdict};
-use crate::cli::output::{Output, warn};
-use crate::cli::remote::Remote;
+use crate::cli::find;
+use crate::cli::output::Output;
 use crate::client::{Lock, TreePath};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::remote::Remote;
 use crate::net::lineage;
 use serde_json::json;
 use std::fs;
@@ -28,7 +30,7 @@ struct Done {
     deleted: usize,
 }
 
-pub async fn run(args: &NightlyRunArgs, output: Output) -> CliResult {
+pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     let Some(settings) = Settings::load()? else {
         return Err(ExitError::failed("the nightly backup is off on this machine: see `keelfs nightly on --help`"));
     };
@@ -47,10 +49,10 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> CliResult {
     })
 }
 
-async fn with_lock(args: &NightlyRunArgs, settings: &Settings, last_run: &mut LastRun) -> CliResult<Done> {
+async fn with_lock(args: &NightlyRunArgs, settings: &Settings, last_run: &mut LastRun) -> ExitResult<Done> {
     // A machine whose directory hangs must not keep the others waiting.
     Series::open(&settings.directory)?;
-    let remote = Remote::new(&args.remote)?;
+    let remote = find::cluster(&args.remote)?;
     let work = async |tree: &crate::client::Client| {
         let lock = tree.lock_root(LOCK_WAIT).await?;
         let done = Round { remote: &remote, settings, lock: &lock }.run(last_run, args.if_due).await;
@@ -68,7 +70,7 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    async fn run(&self, last_run: &mut LastRun, if_due: bool) -> CliResult<Done> {
+    async fn run(&self, last_run: &mut LastRun, if_due: bool) -> ExitResult<Done> {
         let mut series = Series::open(&self.settings.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
@@ -109,7 +111,7 @@ impl Round<'_> {
         chain.last().map(|archive| archive.path.clone())
     }
 
-    async fn save(&self, archive: &Archive, since: Option<Since>) -> CliResult {
+    async fn save(&self, archive: &Archive, since: Option<Since>) -> ExitResult {
         let destination = Destination::open(Some(&archive.path))?;
         let (path, since) = (&TreePath::root(), since.as_ref());
         let job = Job { path, snapshot: None, since, destination: &destination, compression: Compression::Zstd };
@@ -121,7 +123,7 @@ impl Round<'_> {
     }
 
     /// Delete the chains that are too many. Returns the number of their archives.
-    fn prune(&self, series: &Series) -> CliResult<usize> {
+    fn prune(&self, series: &Series) -> ExitResult<usize> {
         let chains = series.chains();
         let old = chains[..chains.len().saturating_sub(self.settings.keep as usize)].concat();
         // A single archive was verified when it was written.
@@ -137,7 +139,7 @@ impl Round<'_> {
         Ok(old.len())
     }
 
-    fn check_lock(&self) -> CliResult {
+    fn check_lock(&self) -> ExitResult {
         if self.lock.is_lost() {
             return Err(ExitError::new(
                 Exit::NoMajority,
@@ -149,7 +151,7 @@ impl Round<'_> {
 }
 
 /// After a disaster, the backups of an empty new cluster must not push out the only copies of the files.
-pub fn check_cluster(series: &Series, cluster: Uuid) -> CliResult {
+pub fn check_cluster(series: &Series, cluster: Uuid) -> ExitResult {
     let saved =
         series.archives.iter().rev().find_map(|archive| start_of(&archive.path).ok()).map(|start| start.cluster);
     match saved.filter(|saved| *saved != cluster && !lineage::supersedes(cluster, *saved)) {
@@ -161,10 +163,10 @@ pub fn check_cluster(series: &Series, cluster: Uuid) -> CliResult {
     }
 }
 
-fn check_intact(Verdict { archive, error, .. }: &Verdict) -> CliResult {
+fn check_intact(Verdict { archive, error, .. }: &Verdict) -> ExitResult {
     error.as_ref().map_or(Ok(()), |why| Err(ExitError::new(Exit::Damaged, format!("cannot verify {archive}: {why}"))))
 }
 
-fn remove(file: &Path) -> CliResult {
+fn remove(file: &Path) -> ExitResult {
     fs::remove_file(file).context(|| format!("cannot remove {}", file.display()))
 }

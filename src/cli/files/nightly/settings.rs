@@ -1,11 +1,11 @@
 //! What this machine knows of its nightly backup: the settings, the last run, and whether both are well.
 
-use crate::cli::error::{CliResult, Context};
 use crate::cli::files::backup::start_of;
 use crate::cli::files::series::Series;
-use crate::cli::host::fstab::{FSTAB, Line};
 use crate::durable;
 use crate::fuse::table;
+use crate::machine::error::{Context, ExitResult};
+use crate::machine::host::fstab::{FSTAB, Line};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
@@ -41,7 +41,7 @@ pub enum Health {
 
 impl Settings {
     /// `None`: the nightly backup is off.
-    pub fn load() -> CliResult<Option<Settings>> {
+    pub fn load() -> ExitResult<Option<Settings>> {
         let what = || format!("cannot use {SETTINGS}");
         match fs::read_to_string(SETTINGS) {
             Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
@@ -49,13 +49,13 @@ impl Settings {
         }
     }
 
-    pub fn save(&self) -> CliResult {
+    pub fn save(&self) -> ExitResult {
         let what = || format!("cannot write {SETTINGS}");
         let text = format!("# Written by `keelfs nightly on`.\n{}", toml::to_string(self).context(what)?);
         durable::replace(Path::new(SETTINGS), text.as_bytes(), 0o644).context(what)
     }
 
-    pub fn remove() -> CliResult {
+    pub fn remove() -> ExitResult {
         for file in [SETTINGS, LAST_RUN] {
             match fs::remove_file(file) {
                 Err(why) if why.kind() == ErrorKind::NotFound => {}
@@ -76,7 +76,7 @@ impl LastRun {
         fs::read(LAST_RUN).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default()
     }
 
-    pub fn save(&self) -> CliResult {
+    pub fn save(&self) -> ExitResult {
         let what = || format!("cannot write {LAST_RUN}");
         durable::replace(Path::new(LAST_RUN), &serde_json::to_vec(self).context(what)?, 0o644).context(what)
     }
@@ -91,7 +91,7 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
 }
 
 /// Blocks while the directory does not respond. `None`: the nightly backup is off.
-pub fn health() -> CliResult<Option<Health>> {
+pub fn health() -> ExitResult<Option<Health>> {
     let Some(settings) = Settings::load()? else { return Ok(None) };
     if let Some(failure) = LastRun::load().failure {
         return Ok(Some(Health::Bad(format!("the last nightly backup has failed: {failure}"))));

@@ -2,11 +2,11 @@
 
 use crate::archive::Start;
 use crate::cli::args::RestoreArgs;
-use crate::cli::error::{CliResult, ExitError};
-use crate::cli::output::for_stderr;
-use crate::cli::remote::Remote;
 use crate::client::TreePath;
 use crate::fs::Name;
+use crate::machine::console::for_stderr;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::remote::Remote;
 use crate::net::lineage;
 
 /// `old_names`: what the target contains now. `start`: of the first archive, if it is a backup.
@@ -15,7 +15,7 @@ pub async fn check(
     args: &RestoreArgs,
     (path, old_names): (&TreePath, &[Name]),
     start: Option<&Start>,
-) -> CliResult {
+) -> ExitResult {
     let Some(first) = old_names.first() else { return Ok(()) };
     let (archive, target) = (args.archive.display(), remote.whole_path(path));
     let refused = |why: String| Err(ExitError::failed(format!("cannot restore {path}: {why}")));

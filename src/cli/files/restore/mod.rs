@@ -10,18 +10,19 @@ mod sources;
 use crate::archive::{Item, SavedSchedule};
 use crate::backup::restore::{Failed, Observer, Plan, Preview, Staging, Top, Upload};
 use crate::cli::args::RestoreArgs;
-use crate::cli::error::{CliResult, ExitError};
-use crate::cli::output::{self, Output, Progress};
-use crate::cli::remote::Remote;
-use crate::client::TreePath;
-use crate::client::{Client, Error, Existing};
+use crate::cli::find;
+use crate::cli::output::{self, Output};
+use crate::client::{Client, Error, Existing, TreePath};
+use crate::machine::console::{self, Progress};
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::remote::Remote;
 use crate::node::signals::Signals;
 use serde_json::json;
 use sources::Source;
 use std::time::Duration;
 
-pub async fn restore(args: RestoreArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args.remote)?;
     let sources = sources::open_all(&args)?;
     let path = args.path.clone().unwrap_or_else(TreePath::root);
     remote.with_tree(async |tree| Box::pin(run(&remote, tree, (&args, &path), sources, output)).await).await
@@ -33,7 +34,7 @@ async fn run(
     (args, path): (&RestoreArgs, &TreePath),
     sources: Vec<Source>,
     output: Output,
-) -> CliResult {
+) -> ExitResult {
     let [first, last] = [sources.first(), sources.last()].map(|source| source?.start.clone());
     let entry = last.as_ref().map(|last| last.entry);
     let plan = Plan::new(tree, path, first.is_some()).await?;
@@ -44,7 +45,7 @@ async fn run(
     let mut signals = Signals::listen()?;
     let former_place = plan.former_place(first.is_some_and(|first| first.path == remote.whole_path(path)));
     let replaces = !plan.old_names.is_empty();
-    let staging = Staging::create(tree, plan, Existing::of(args.replace, false), output::warn).await?;
+    let staging = Staging::create(tree, plan, Existing::of(args.replace, false), console::warn).await?;
     let members = Box::pin(staging.complete(load(staging.upload(sources.len() == 1), sources), &mut signals)).await?;
     let users = report::warn_of_users(tree, &former_place, replaces).await;
     if args.schedules {
@@ -62,7 +63,7 @@ async fn dry_run(
     entry: Option<u64>,
     sources: Vec<Source>,
     output: Output,
-) -> CliResult {
+) -> ExitResult {
     let mut preview = Preview::default();
     for source in sources {
         let mut items = source.read();
@@ -78,9 +79,9 @@ async fn dry_run(
     output.show(&output::with_path(path, object), || report::summary(&effects))
 }
 
-async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSchedule]) -> CliResult {
+async fn restore_schedules(tree: &Client, path: &TreePath, schedules: &[SavedSchedule]) -> ExitResult {
     if schedules.is_empty() {
-        output::warn("the archive has no schedules of snapshots");
+        console::warn("the archive has no schedules of snapshots");
     }
     for SavedSchedule { name, every_ns, keep } in schedules {
         let set = tree.set_schedule(name, Duration::from_nanos(*every_ns), *keep).await;
@@ -95,7 +96,7 @@ impl Observer for Signals {
     }
 
     fn warn(text: &str) {
-        output::warn(text);
+        console::warn(text);
     }
 }
 

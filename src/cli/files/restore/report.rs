@@ -1,11 +1,12 @@
 //! What all restores tell: what they change, and who still uses the files that were there before.
 
 use crate::backup::restore::{Effect, EffectKind};
-use crate::cli::error::CliResult;
 use crate::cli::files::stat::kind;
-use crate::cli::output::{self, warn};
+use crate::cli::output;
 use crate::client::Client;
 use crate::fs::FormerPlace;
+use crate::machine::console::{self, warn};
+use crate::machine::error::ExitResult;
 use crate::text::printable;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
@@ -21,9 +22,9 @@ pub fn objects(effects: &[Effect]) -> Value {
     effects.iter().map(object).collect()
 }
 
-pub fn print(effects: &[Effect]) -> CliResult {
+pub fn print(effects: &[Effect]) -> ExitResult {
     let lines: String = effects.iter().map(|effect| format!("{}\t{}\n", word(effect), effect.path)).collect();
-    output::raw(lines.as_bytes()).map(drop)
+    console::raw(lines.as_bytes()).map(drop)
 }
 
 /// The last line of `--dry-run`.

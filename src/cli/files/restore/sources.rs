@@ -2,13 +2,13 @@
 
 use crate::archive::{Item, Kind, Member, Reader, Start};
 use crate::cli::args::RestoreArgs;
-use crate::cli::error::{CliResult, ExitError};
 use crate::cli::files::input::Input;
 use crate::cli::files::series;
-use crate::cli::output::warn;
 use crate::client::{Error, own_credentials};
 use crate::fs::AclKind;
 use crate::fs::syntax::{Virtual, virtual_name};
+use crate::machine::console::warn;
+use crate::machine::error::{ExitError, ExitResult};
 use std::io::{IsTerminal, stdin};
 use std::path::Path;
 use tokio::sync::mpsc::{Receiver, channel};
@@ -34,7 +34,7 @@ pub struct Items {
 }
 
 /// Open the archives, and check that each increment continues the one before.
-pub fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
+pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<Source>> {
     let mut paths = series::chain_to(&args.archive)?.unwrap_or_else(|| vec![args.archive.clone()]);
     paths.extend_from_slice(&args.then);
     match paths.iter().filter(|path| *path == Path::new("-")).count() {
@@ -60,7 +60,7 @@ pub fn open_all(args: &RestoreArgs) -> CliResult<Vec<Source>> {
     Ok(sources)
 }
 
-fn open(path: &Path) -> CliResult<Source> {
+fn open(path: &Path) -> ExitResult<Source> {
     let Input { source, name } = Input::open(path)?;
     let reader = Reader::open(source).map_err(|why| unusable(&name, &why))?;
     Ok(Source { name, start: reader.start.clone(), reader })

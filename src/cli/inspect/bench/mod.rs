@@ -8,9 +8,10 @@ mod operations;
 mod report;
 
 use crate::cli::args::{BenchArgs, RemoteArgs};
-use crate::cli::error::{CliResult, Context, ExitError};
-use crate::cli::output::{Output, Progress};
-use crate::cli::remote::Remote;
+use crate::cli::find;
+use crate::cli::output::Output;
+use crate::machine::console::Progress;
+use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::net::NodeId;
 use crate::node::signals::Signals;
 use operations::{OPERATIONS, Time, Work};
@@ -27,7 +28,7 @@ const TRIES: usize = 10;
 const NODES: usize = 5;
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn bench(args: BenchArgs, output: Output) -> CliResult {
+pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     let mut signals = Signals::listen()?;
     let directories: Vec<PathBuf> = std::iter::once(args.directory).chain(args.compare).collect();
     let is_stopped = Arc::new(AtomicBool::new(false));
@@ -41,7 +42,7 @@ pub async fn bench(args: BenchArgs, output: Output) -> CliResult {
         let operations = measure(&of_thread, args.time, &stopped)?;
         let time = Time { end: Instant::now() + args.time, is_stopped: &stopped };
         let floor = floor::measure(Path::new(DISK), nodes, &time).ok();
-        CliResult::Ok((operations, floor.map(|time| Floor { nodes, ms: time.as_secs_f64() * 1000.0 })))
+        ExitResult::Ok((operations, floor.map(|time| Floor { nodes, ms: time.as_secs_f64() * 1000.0 })))
     });
     let measured = tokio::select! {
         measured = &mut measuring => measured,
@@ -64,8 +65,8 @@ pub async fn bench(args: BenchArgs, output: Output) -> CliResult {
     output.show(&report, || report::text(&report, &directories))
 }
 
-fn measure(directories: &[PathBuf], time: Duration, is_stopped: &AtomicBool) -> CliResult<Vec<Figure>> {
-    let works: Vec<Work> = directories.iter().map(|directory| Work::new(directory)).collect::<CliResult<_>>()?;
+fn measure(directories: &[PathBuf], time: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<Figure>> {
+    let works: Vec<Work> = directories.iter().map(|directory| Work::new(directory)).collect::<ExitResult<_>>()?;
     let mut progress = Progress::new();
     let mut figures = Vec::new();
     for (number, operation) in OPERATIONS.iter().enumerate() {
@@ -95,7 +96,7 @@ fn disk_sync_ms() -> Option<f64> {
 
 async fn round_trips(remote: &RemoteArgs) -> BTreeMap<NodeId, f64> {
     // Without a cluster, the directories are measured all the same.
-    let Ok(remote) = Remote::new(remote) else { return BTreeMap::new() };
+    let Ok(remote) = find::cluster(remote) else { return BTreeMap::new() };
     let Ok(members) = remote.members().await else { return BTreeMap::new() };
     let mut found = BTreeMap::new();
     for (node, address) in members {

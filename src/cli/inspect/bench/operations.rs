@@ -1,6 +1,6 @@
 //! What is measured: the operations that most programs wait for.
 
-use crate::cli::error::{CliResult, Context};
+use crate::machine::error::{Context, ExitResult};
 use rustix::fs::{FlockOperation, flock};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};
@@ -88,7 +88,7 @@ pub struct Work {
 }
 
 impl Work {
-    pub fn new(parent: &Path) -> CliResult<Work> {
+    pub fn new(parent: &Path) -> ExitResult<Work> {
         let path = parent.join(format!(".keelfs-bench-{}", uuid::Uuid::new_v4().simple()));
         fs::create_dir(&path).context(|| format!("cannot create a directory in {}", parent.display()))?;
         Ok(Work { path })

@@ -2,9 +2,9 @@
 
 use super::finding::{Check, Finding};
 use crate::cli::files::nightly::{self, Health};
-use crate::cli::mount::points::check_fuse;
 use crate::fuse::kernel;
 use crate::limits::{CLIENTS_MAX, OPEN_FILES_PER_CLIENT};
+use crate::machine::mount::points::check_fuse;
 use crate::net::Keys;
 use crate::net::keys::{EXPIRY_WARNING, valid_for};
 use crate::node::{OPEN_FILES_WANTED, memory};

@@ -14,11 +14,12 @@ mod service;
 mod volumes;
 
 use crate::cli::args::{DoctorArgs, RemoteArgs};
-use crate::cli::error::{CliResult, Exit, ExitError};
+use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
-use crate::cli::remote::Remote;
-use crate::cli::remote::local::{Local, NODES};
 use crate::client;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::remote::Remote;
+use crate::machine::settings::local::{Local, NODES};
 use crate::monitor::health::SnapshotsReport;
 use finding::{Check, Finding};
 use futures_util::future::join_all;
@@ -32,8 +33,8 @@ use tokio::time::timeout;
 const CHECK_TIME: Duration = Duration::from_secs(4);
 
 /// `keelfs doctor`
-pub async fn doctor(args: DoctorArgs, output: Output) -> CliResult {
-    let local = Arc::new(Local::of(&args.local)?);
+pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
+    let local = Arc::new(find::node(&args.local)?);
     let data = Some(local.data.clone()).filter(|data| args.local.data.is_some() || data.exists());
     let keys = client::keys_directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
     let (machine, connections) =
@@ -99,11 +100,15 @@ async fn check_connections(args: RemoteArgs, local: Arc<Local>) -> Vec<Finding> 
         return vec![Check::Nodes.skipped("only root can read the keys of this machine")];
     }
     // This may look up names.
-    let remote =
-        match timeout(CHECK_TIME, tokio::task::spawn_blocking(move || Remote::with_own_keys(&args, &local))).await {
-            Ok(Ok(remote)) => remote,
-            _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
-        };
+    let remote = match timeout(
+        CHECK_TIME,
+        tokio::task::spawn_blocking(move || find::cluster_with_own_keys(&args, &local)),
+    )
+    .await
+    {
+        Ok(Ok(remote)) => remote,
+        _ => Err(ExitError::failed(format!("the names of the nodes were not resolved within {CHECK_TIME:?}"))),
+    };
     let remote = match remote {
         Ok(remote) => remote,
         Err(why) if why.exit == Exit::Usage => return vec![Check::Nodes.skipped(why.message)],

@@ -1,16 +1,16 @@
 //! Compares the mounts that the settings and `/etc/fstab` ask for with those that exist.
 
 use super::finding::{Check, Finding};
-use crate::cli::args::{Export, TLS_OPTION};
-use crate::cli::error::CliResult;
-use crate::cli::host::fstab::{self, FSTAB};
-use crate::cli::host::{containers, manager};
-use crate::cli::mount::mount_options;
-use crate::cli::mount::points::{self, Found, Health};
-use crate::cli::output::shell_word;
-use crate::cli::process::children::{Daemon, Service};
-use crate::cli::remote::local::{Local, NODES};
 use crate::fuse::{self, MountOptions, table};
+use crate::machine::console::shell_word;
+use crate::machine::error::ExitResult;
+use crate::machine::host::export::{Export, TLS_OPTION};
+use crate::machine::host::fstab::{self, FSTAB};
+use crate::machine::host::{containers, manager};
+use crate::machine::mount::options::mount_options;
+use crate::machine::mount::points::{self, Found, Health};
+use crate::machine::process::children::{Daemon, Service};
+use crate::machine::settings::local::{Local, NODES};
 use crate::net::Keys;
 use crate::node::DataDirectory;
 use std::collections::BTreeMap;
@@ -147,7 +147,7 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
     }
 }
 
-fn check_options(options: &str) -> CliResult {
+fn check_options(options: &str) -> ExitResult {
     let mut others = Vec::new();
     for option in fuse::split(options) {
         match option.strip_prefix(TLS_OPTION) {

@@ -1,8 +1,8 @@
 //! The checks of the connections to the nodes that the user has named.
 
 use super::finding::{Check, Finding};
-use crate::cli::remote::{Remote, is_revocation};
 use crate::client::Survey;
+use crate::machine::remote::{Remote, is_revocation};
 use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, setup};
 use crate::net::{NodeId, NodeList};
 use crate::raft::Roster;

@@ -1,12 +1,12 @@
 //! Compares the node that the settings ask for with what systemd runs.
 
 use super::finding::{Check, Finding};
-use crate::cli::args::{SETTINGS, ServeArgs};
-use crate::cli::error::{CliResult, Exit};
-use crate::cli::host::manager;
-use crate::cli::process::children::{Daemon, Service};
-use crate::cli::remote::local::{Local, NODES};
-use crate::cli::remote::remedy;
+use crate::machine::error::{Exit, ExitResult};
+use crate::machine::host::manager;
+use crate::machine::process::children::{Daemon, Service};
+use crate::machine::settings::Settings;
+use crate::machine::settings::local::{Local, NODES};
+use crate::machine::settings::{SETTINGS, remedy};
 use crate::net::{Keys, Role};
 use crate::node::DataDirectory;
 use rustix::time::{ClockId, clock_gettime};
@@ -35,7 +35,7 @@ pub fn check(local: &Local) -> Option<Finding> {
     })
 }
 
-fn without_data(settings: &ServeArgs) -> Option<Finding> {
+fn without_data(settings: &Settings) -> Option<Finding> {
     let keys = settings.tls.as_deref().filter(|keys| keys.exists());
     let Some(keys) = keys else {
         let found = "this machine is not set up. To join a cluster, also after a reinstallation, run \
@@ -54,7 +54,7 @@ fn without_data(settings: &ServeArgs) -> Option<Finding> {
     Some(CHECK.bad(found, advice))
 }
 
-fn of_unit(data: &Path) -> CliResult<Finding> {
+fn of_unit(data: &Path) -> ExitResult<Finding> {
     let at_boot = manager::node_property("UnitFileState")?;
     if at_boot.starts_with("masked") {
         return Ok(CHECK.bad("the service is masked", "run `systemctl unmask keelfs && systemctl enable --now keelfs`"));

@@ -1,8 +1,8 @@
 //! Finds the containers, services and other processes that still use a mount whose process has ended.
 
 use super::finding::{Check, Finding};
-use crate::cli::host::dead_mounts::Search;
-use crate::cli::host::workloads::{self, Workload};
+use crate::machine::host::workloads::{self, Workload};
+use crate::machine::mount::dead_mounts::Search;
 use std::collections::BTreeSet;
 
 /// A finding names so many, and counts the others.

@@ -6,9 +6,10 @@ mod screen;
 
 use super::sessions::{or_dash, rate_cells};
 use crate::cli::args::TopArgs;
-use crate::cli::error::{CliResult, Context, Exit, ExitError};
-use crate::cli::output::{Output, columns, for_stdout, raw};
-use crate::cli::remote::Remote;
+use crate::cli::find;
+use crate::cli::output::{Output, columns, for_stdout};
+use crate::machine::console::raw;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::monitor::health::clients::{ClientReport, PathReport};
 use crate::monitor::health::{Member, Overview, Rate, State, Watch};
 use crate::node::signals::Signals;
@@ -26,8 +27,8 @@ const SINGLE_INTERVAL: Duration = Duration::from_secs(1);
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
 
 /// `keelfs top`
-pub async fn top(args: TopArgs, output: Output) -> CliResult {
-    let remote = Remote::new(&args.remote)?;
+pub async fn top(args: TopArgs, output: Output) -> ExitResult {
+    let remote = find::cluster(&args.remote)?;
     remote.check_access().await?;
     let watch = Watch::new(remote.client().clone()).with_paths(args.paths);
     let live = stdout().is_terminal();
@@ -55,7 +56,7 @@ fn look_again(mut watch: Watch, interval: Duration) -> Receiver<Option<Overview>
     receiver
 }
 
-async fn print_json(mut overviews: Receiver<Option<Overview>>) -> CliResult {
+async fn print_json(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     while let Some(overview) = overviews.recv().await {
         let mut line = serde_json::to_vec(&overview).context(|| "cannot write the result as JSON".into())?;
         line.push(b'\n');
@@ -66,7 +67,7 @@ async fn print_json(mut overviews: Receiver<Option<Overview>>) -> CliResult {
     Ok(())
 }
 
-async fn print_once(mut overviews: Receiver<Option<Overview>>) -> CliResult {
+async fn print_once(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     overviews.recv().await;
     let overview = overviews.recv().await.flatten();
     let overview = overview.ok_or_else(|| ExitError::new(Exit::NoMajority, "no node responds"))?;
@@ -74,7 +75,7 @@ async fn print_once(mut overviews: Receiver<Option<Overview>>) -> CliResult {
     raw(text.as_bytes()).map(drop)
 }
 
-async fn show(mut overviews: Receiver<Option<Overview>>) -> CliResult {
+async fn show(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     let mut signals = Signals::listen()?;
     let mut resized = signal(SignalKind::window_change()).context(|| "cannot listen for signals".into())?;
     let mut screen = Screen::open()?;

@@ -3,8 +3,8 @@
 //! Deliberately absent: a terminal library. This needs an alternate screen, a hidden cursor and single keys, which
 //! every terminal has had for decades.
 
-use crate::cli::error::{CliResult, Context};
-use crate::cli::output::raw;
+use crate::machine::console::raw;
+use crate::machine::error::{Context, ExitResult};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use std::io::{Read, stdin, stdout};
 use tokio::sync::mpsc::{Receiver, channel};
@@ -43,7 +43,7 @@ pub struct Screen {
 }
 
 impl Screen {
-    pub fn open() -> CliResult<Screen> {
+    pub fn open() -> ExitResult<Screen> {
         let before = tcgetattr(stdin()).ok();
         if let Some(before) = &before {
             let mut single_keys = before.clone();
@@ -71,7 +71,7 @@ impl Screen {
     }
 
     /// Fill the screen. What does not fit is cut at the end.
-    pub fn draw(&self, lines: &[Line]) -> CliResult {
+    pub fn draw(&self, lines: &[Line]) -> ExitResult {
         let size = tcgetwinsize(stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()));
         raw(frame(lines, columns, rows, self.is_coloured).as_bytes()).map(drop)

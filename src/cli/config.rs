@@ -1,0 +1,285 @@
+//! The settings of a node in a file, for `keelfs serve --config FILE`.
+//!
+//! Each flag of `serve` has a key with its name. The file is translated into flags, and these are parsed like all
+//! others. So both have the same syntax and the same errors, and a new flag has a key at once. A flag on the command
+//! line wins over the file.
+//!
+//! Deliberately absent: a default file. Without `--config`, `serve` reads none.
+
+use crate::cli::args::{CommandLine, ServeArgs, Subcommand};
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::settings::{MOUNT_POINT, Settings, read};
+use crate::text::plain;
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, Command, CommandFactory, FromArgMatches};
+use std::any::TypeId;
+use std::borrow::Cow;
+use std::error::Error;
+use std::ffi::OsString;
+use std::fmt::Write;
+use std::path::Path;
+use toml::Spanned;
+use toml::de::{DeTable, DeValue};
+
+const SERVE: &str = "serve";
+/// The flag that names the file. It has no key.
+const CONFIG: &str = "config";
+/// Columns of the comments in the default file.
+const COMMENT_WIDTH: usize = 100;
+/// The settings of the package that differ from the defaults of `serve`.
+const OF_PACKAGE: [(&str, &str); 2] = [("tls", "/etc/keelfs/keys"), ("mount", MOUNT_POINT)];
+
+/// A key of the file with its value, as flags of `serve`.
+struct Setting {
+    id: String,
+    argv: Vec<OsString>,
+}
+
+/// The arguments of `serve` with those of its file, if it has one. `argv` is the whole command line.
+pub fn complete(args: ServeArgs, argv: Vec<OsString>) -> ExitResult<ServeArgs> {
+    match &args.config {
+        Some(file) => with_file(file, argv),
+        None => Ok(args),
+    }
+}
+
+/// The settings in this file.
+pub fn load(file: &Path) -> ExitResult<Settings> {
+    let ServeArgs { data, listen, tls, mount, options, .. } = with_file(file, vec!["keelfs".into(), SERVE.into()])?;
+    Ok(Settings { data, listen, tls, mount, options })
+}
+
+fn with_file(file: &Path, argv: Vec<OsString>) -> ExitResult<ServeArgs> {
+    let text =
+        read(file).map_err(|why| ExitError::setup(format!("cannot read {}: {}", file.display(), plain(&why))))?;
+    let settings = settings(&text).map_err(|Wrong { at, why }| {
+        let line = text[..at.min(text.len())].matches('\n').count() + 1;
+        ExitError::setup(format!("cannot use {}: line {line}: {why}", file.display()))
+    })?;
+    with_settings(argv, settings).map_err(|why| {
+        let why = why.to_string();
+        let first_paragraph: Vec<&str> = why.lines().map(str::trim).take_while(|line| !line.is_empty()).collect();
+        let why = first_paragraph
+            .join(" ")
+            .trim_start_matches("error: ")
+            .replace("required arguments", "settings")
+            .replace("--", "");
+        ExitError::setup(format!("cannot use {}: {why}", file.display()))
+    })
+}
+
+fn with_settings(mut argv: Vec<OsString>, settings: Vec<Setting>) -> Result<ServeArgs, clap::Error> {
+    let given = CommandLine::command().try_get_matches_from(&argv)?;
+    let is_given = |id: &str| {
+        given.subcommand().is_some_and(|(_, of_serve)| of_serve.value_source(id) == Some(ValueSource::CommandLine))
+    };
+    let of_file = settings.into_iter().filter(|setting| !is_given(&setting.id)).flat_map(|setting| setting.argv);
+    let subcommand = argv.iter().position(|arg| arg == SERVE).map_or(argv.len(), |at| at + 1);
+    let of_file: Vec<OsString> = of_file.collect();
+    argv.splice(subcommand..subcommand, of_file);
+    let matches = CommandLine::command().try_get_matches_from(&argv)?;
+    match CommandLine::from_arg_matches(&matches)?.subcommand {
+        Subcommand::Serve(args) => Ok(args),
+        _ => Err(clap::Error::new(ErrorKind::InvalidSubcommand)),
+    }
+}
+
+/// What is wrong in the file, and at which byte.
+struct Wrong {
+    at: usize,
+    why: String,
+}
+
+fn settings(text: &str) -> Result<Vec<Setting>, Wrong> {
+    let serve = serve();
+    let table = DeTable::parse(text)
+        .map_err(|why| Wrong { at: why.span().map_or(0, |span| span.start), why: why.message().to_owned() })?;
+    let setting = |(name, value): (&Spanned<Cow<str>>, &Spanned<DeValue>)| {
+        let (name, at) = (name.get_ref().as_ref(), name.span().start);
+        let wrong = |why| Wrong { at, why };
+        let arg = keys(&serve).find(|arg| key(arg) == name).ok_or_else(|| {
+            let known: Vec<_> = keys(&serve).map(key).collect();
+            wrong(format!("there is no setting {name:?}; the settings are {}", known.join(", ")))
+        })?;
+        let argv = argv(arg, value.get_ref()).ok_or_else(|| wrong(format!("{name} must be {}", expected(arg))))?;
+        check(&serve, &argv).map_err(|why| wrong(format!("{name}: {why}")))?;
+        Ok(Setting { id: arg.get_id().to_string(), argv })
+    };
+    table.get_ref().iter().map(setting).collect()
+}
+
+fn serve() -> Command {
+    let line = CommandLine::command();
+    line.find_subcommand(SERVE).cloned().unwrap_or_default()
+}
+
+/// The flags of `serve` that have a key.
+fn keys(serve: &Command) -> impl Iterator<Item = &Arg> {
+    serve.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_id() != CONFIG)
+}
+
+/// The name of the flag; `-o` has only a letter, and its key is `options`.
+fn key(arg: &Arg) -> &str {
+    arg.get_long().unwrap_or(arg.get_id().as_str())
+}
+
+fn is_switch(arg: &Arg) -> bool {
+    matches!(arg.get_action(), ArgAction::SetTrue)
+}
+
+fn is_number(arg: &Arg) -> bool {
+    arg.get_value_parser().type_id() == TypeId::of::<u64>()
+}
+
+fn is_list(arg: &Arg) -> bool {
+    matches!(arg.get_action(), ArgAction::Append)
+}
+
+fn expected(arg: &Arg) -> &'static str {
+    match arg {
+        _ if is_switch(arg) => "true or false",
+        _ if is_number(arg) => "a number, or a string such as \"4M\"",
+        _ if is_list(arg) => "a list of strings",
+        _ => "a string",
+    }
+}
+
+/// The words that give this flag this value. `None`: the value has the wrong type.
+fn argv(arg: &Arg, value: &DeValue) -> Option<Vec<OsString>> {
+    let flag =
+        arg.get_long().map_or_else(|| format!("-{}", arg.get_short().unwrap_or_default()), |long| format!("--{long}"));
+    match value {
+        DeValue::Boolean(is_on) if is_switch(arg) => Some(if *is_on { vec![flag.into()] } else { Vec::new() }),
+        _ if is_switch(arg) => None,
+        DeValue::String(text) => Some(vec![format!("{flag}={text}").into()]),
+        DeValue::Integer(number) if is_number(arg) => Some(vec![format!("{flag}={number}").into()]),
+        DeValue::Array(values) if is_list(arg) => {
+            let values = values.iter().map(|value| Some(format!("{flag}={}", value.get_ref().as_str()?).into()));
+            values.collect()
+        }
+        _ => None,
+    }
+}
+
+/// Check the value of a single flag, to report the line. What several flags require of each other is checked later.
+fn check(serve: &Command, argv: &[OsString]) -> Result<(), String> {
+    let argv = std::iter::once(SERVE.into()).chain(argv.iter().cloned());
+    match serve.clone().try_get_matches_from(argv) {
+        Err(why) if matches!(why.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue) => {
+            let line = || why.to_string().lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned();
+            Err(why.source().map_or_else(line, |source| source.to_string()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The file that the package installs: all settings, with the help of their flags.
+pub fn template() -> String {
+    let mut text = "# The settings of this machine's node, which keelfs.service uses. Each one has the name of a flag of `keelfs serve`.\n\
+                    # After a change: systemctl restart keelfs\n"
+        .to_owned();
+    for arg in keys(&serve()) {
+        let (key, help) = (key(arg), arg.get_help().map(ToString::to_string).unwrap_or_default());
+        text.push('\n');
+        for line in wrapped(&help) {
+            let _ = writeln!(text, "# {line}");
+        }
+        let _ = match OF_PACKAGE.iter().find(|(name, _)| *name == key) {
+            Some((_, value)) => writeln!(text, "{key} = {value:?}"),
+            None => writeln!(text, "# {key} = {}", example(arg)),
+        };
+    }
+    text
+}
+
+/// The default, or the form of the value.
+fn example(arg: &Arg) -> String {
+    let default = arg.get_default_values().first().map(|value| value.to_string_lossy().into_owned());
+    let form = || arg.get_value_names().and_then(|names| Some(names.first()?.to_string())).unwrap_or_default();
+    match default {
+        _ if is_switch(arg) => "true".into(),
+        Some(number) if is_number(arg) => number,
+        _ if is_list(arg) => format!("[{:?}]", form()),
+        default => format!("{:?}", default.unwrap_or_else(form)),
+    }
+}
+
+fn wrapped(text: &str) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut().filter(|line| line.len() + word.len() < COMMENT_WIDTH) {
+            Some(line) => line.extend([" ", word]),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str, line: &str) -> ExitResult<ServeArgs> {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text).unwrap();
+        let mut argv: Vec<OsString> = line.split(' ').map(OsString::from).collect();
+        argv.extend(["--config".into(), file.path().into()]);
+        let CommandLine { subcommand: Subcommand::Serve(args), .. } = clap::Parser::parse_from(&argv) else {
+            panic!("{line}")
+        };
+        complete(args, argv)
+    }
+
+    #[test]
+    fn every_flag_of_serve_can_be_set_in_the_file_and_wins_over_it() {
+        let file = "data = \"/d\"\ntls = \"/k\"\nlisten = \"127.0.0.1:1\"\ncs733-listen = \"localhost:2\"\nscrub-rate = \"4M\"\n\
+                    mount = \"/m\"\noptions = [\"ro\", \"timeout=5s\"]\ninsecure-no-tls = true";
+        let args = parse(file, "keelfs --json serve").unwrap();
+        assert_eq!((args.data.as_path(), args.tls.as_deref()), (Path::new("/d"), Some(Path::new("/k"))));
+        assert_eq!(args.listen.unwrap().port() + args.cs733_listen.unwrap().port(), 3);
+        assert_eq!((args.scrub_rate, args.options), (4 << 20, vec!["ro".to_owned(), "timeout=5s".into()]));
+        assert!(args.insecure_no_tls && args.mount.is_some());
+
+        let args = parse(file, "keelfs serve --data=/flag -o rw --scrub-rate 7").unwrap();
+        assert_eq!(
+            (args.data.as_path(), args.options, args.scrub_rate),
+            (Path::new("/flag"), vec!["rw".to_owned()], 7)
+        );
+        assert_eq!(parse("scrub-rate = 9\ninsecure-no-tls = false", "keelfs serve").unwrap().scrub_rate, 9);
+    }
+
+    #[test]
+    fn errors_name_the_line() {
+        for (text, parts) in [
+            ("\nmuont = \"/m\"", ["line 2", "\"muont\"; the settings are data, "]),
+            ("data = \"/d\"\n\nmount = 5", ["line 3", "mount must be a string"]),
+            ("insecure-no-tls = \"yes\"", ["line 1", "must be true or false"]),
+            ("options = [1]", ["line 1", "a list of strings"]),
+            ("scrub-rate = \"4X\"", ["line 1", "scrub-rate: \"4X\" is not a number of bytes: use 4096"]),
+            ("scrub-rate = -1", ["line 1", "scrub-rate: \"-1\" is not"]),
+            ("mount = \"/a\"\nmount = \"/b\"", ["line 2", "duplicate key"]),
+            ("[serve]\nmount = \"/a\"", ["line 1", "no setting \"serve\""]),
+            ("mount = /a", ["line 1", ""]),
+            ("metrics-password = \"/p\"", ["not provided", ": metrics <"]),
+            ("metrics = \"localhost\"", ["line 1", "has no port"]),
+            ("own-session = true", ["line 1", "no setting"]),
+        ] {
+            let error = parse(text, "keelfs serve").unwrap_err();
+            assert_eq!(error.exit, crate::node::Exit::Setup);
+            assert!(parts.iter().all(|part| error.message.contains(part)), "{text}: {error}");
+        }
+    }
+
+    /// Also of flags that are added later.
+    #[test]
+    fn the_template_names_every_flag_and_can_be_used() {
+        let template = template();
+        for arg in keys(&serve()) {
+            assert!(
+                template.contains(&format!("\n{} = ", key(arg))) || template.contains(&format!("\n# {} = ", key(arg)))
+            );
+        }
+        assert_eq!(parse(&template, "keelfs serve").unwrap().mount.as_deref(), Some(Path::new(OF_PACKAGE[1].1)));
+    }
+}

@@ -1,0 +1,140 @@
+//! `keelfs invite`
+
+use super::keys::limit;
+use crate::cli::args::{InviteArgs, RemoteArgs};
+use crate::cli::find;
+use crate::cli::output::{Output, columns, for_stdout};
+use crate::machine::console::warn;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::keys::authority::Authority;
+use crate::machine::keys::invite;
+use crate::machine::keys::registry::Registry;
+use crate::machine::keys::revoke::{Revocation, how_to_install, revoke};
+use crate::net::gossip::GossipError;
+use crate::net::keys::{CERTIFICATE_TIME, Invited, Ledger};
+use crate::net::{NodeAddress, Role};
+use serde::Serialize;
+use serde_json::json;
+use std::time::SystemTime;
+
+pub async fn invite(args: InviteArgs, output: Output) -> ExitResult {
+    let authority = Authority(&args.authority);
+    if args.list {
+        return Box::pin(list(&authority, &args.remote, output)).await;
+    }
+    if !authority.exists() {
+        return Err(ExitError::failed(format!(
+            "cannot find an authority in {}: run this as root on the first machine, or name your copy of its directory \
+             with --authority",
+            args.authority.display()
+        )));
+    }
+    match &args.revoke {
+        Some(name) => Box::pin(revoke_named(&authority, name, &args.remote, output)).await,
+        None => Box::pin(create(&authority, &args, output)).await,
+    }
+}
+
+async fn create(authority: &Authority<'_>, args: &InviteArgs, output: Output) -> ExitResult {
+    let limit = limit(args.path.as_ref(), args.read_only)?;
+    let role = if args.client { Role::Client } else { Role::Node };
+    let remote = find::cluster(&args.remote)?;
+    let (name, mut invitation) = invite::create(authority, &remote, args.name.clone(), role, limit.as_ref()).await?;
+    invitation.witness = args.witness;
+    let invitation = invitation.encode();
+    output.show(&json!({ "name": name, "invitation": invitation }), || invitation.clone())
+}
+
+async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs, output: Output) -> ExitResult {
+    let Revocation { list, count, refusing, has_old_nodes } = revoke(authority, name, find::cluster(remote)).await?;
+    output.show(&json!({ "list": list.to_string_lossy(), "revoked": count, "nodes": refusing }), || {
+        if has_old_nodes {
+            format!("Not all nodes refuse {name} yet. {}", how_to_install(&list, count))
+        } else {
+            format!("{name} is revoked. These nodes refuse its keys: {}", refusing.join(", "))
+        }
+    })
+}
+
+/// A row of `invite --list`.
+#[derive(Serialize)]
+struct Row {
+    name: String,
+    role: String,
+    path: String,
+    read_only: bool,
+    revoked: bool,
+    /// In the form of RFC 3339.
+    invited: String,
+    expires: String,
+    /// `None`: no use is known, but one may have gone unrecorded.
+    used: Option<bool>,
+    /// The nodes that have run with the keys.
+    nodes: Vec<String>,
+}
+
+async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) -> ExitResult {
+    let of_cluster = async { Registry::of_cluster(&find::cluster(remote)?, authority).await };
+    let registry = match of_cluster.await {
+        Err(why) if authority.exists() => {
+            warn(&format!("this shows only what this copy of the authority knows: {why}"));
+            Registry::of_authority(authority).await?
+        }
+        registry => registry?,
+    };
+    for node in &registry.nodes {
+        if let Err(why @ (GossipError::Failed(_) | GossipError::Unsupported)) = &node.contact {
+            warn(&format!("{} does not list keys: {why}", node.name));
+        }
+    }
+    let mut rows: Vec<Row> = registry.ledger.invited().map(|key| Row::of(&registry.ledger, key)).collect();
+    rows.sort_by_cached_key(|row| (row.name.clone(), row.invited.clone()));
+    let heads = ["NAME", "ROLE", "PATH", "ACCESS", "INVITED", "EXPIRES", "USED"];
+    output.show(&rows, || {
+        if rows.is_empty() { "no invitations".into() } else { columns(heads, rows.iter().map(Row::cells).collect()) }
+    })
+}
+
+impl Row {
+    fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> Row {
+        let time = |time: SystemTime| humantime::format_rfc3339_seconds(time.max(SystemTime::UNIX_EPOCH)).to_string();
+        let nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == holder.serial);
+        let is_used = ledger.is_used(&holder.serial);
+        Row {
+            name: invitation.name.clone(),
+            role: holder.role.to_string(),
+            path: holder.limit.as_ref().map_or("/".into(), |limit| String::from_utf8_lossy(&limit.path).into()),
+            read_only: holder.limit.as_ref().is_some_and(|limit| limit.read_only),
+            revoked: ledger.is_revoked(&holder.serial),
+            invited: time(*expires - CERTIFICATE_TIME),
+            expires: time(*expires),
+            used: if is_used || invitation.is_tracked { Some(is_used) } else { None },
+            nodes: nodes.filter_map(|(_, node)| node.parse().ok()).map(|node: NodeAddress| node.short()).collect(),
+        }
+    }
+
+    fn cells(&self) -> [String; 7] {
+        let access = match (self.revoked, self.read_only) {
+            (true, _) => "revoked",
+            (false, true) => "read-only",
+            (false, false) => "read-write",
+        };
+        let used = match self.used {
+            None => "unknown".into(),
+            Some(false) => "never".into(),
+            Some(true) if self.nodes.is_empty() => "yes".into(),
+            Some(true) => format!("by {}", self.nodes.join(", ")),
+        };
+        let date = |time: &str| time.split('T').next().unwrap_or_default().into();
+        let text = |text: &str| for_stdout(text.as_bytes());
+        [
+            text(&self.name),
+            self.role.clone(),
+            text(&self.path),
+            access.into(),
+            date(&self.invited),
+            date(&self.expires),
+            used,
+        ]
+    }
+}

@@ -1,0 +1,124 @@
+//! How all subcommands read the paths of the tree. `mv` and `rm` of coreutils are the model.
+
+use crate::client::{Client, Error, ErrorKind, TreePath};
+use crate::fs::Ino;
+use crate::fuse::table;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::volume::Failure;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// The tree that `--snapshot` chooses, for reading.
+pub async fn tree(live: &Client, snapshot: Option<String>) -> ExitResult<Client> {
+    Ok(match snapshot {
+        Some(name) => live.snapshot(&name).await?.client,
+        None => live.clone(),
+    })
+}
+
+/// Check a path at which a file is written, locked or read.
+pub async fn check_file(tree: &Client, path: &TreePath) -> ExitResult {
+    if path.spelling().is_directory && !tree.metadata(path).await.is_ok_and(|found| found.is_dir()) {
+        return Err(not_directory(path));
+    }
+    check_unambiguous(tree, path).await
+}
+
+/// Check a path that is removed or moved.
+pub async fn check_source(tree: &Client, path: &TreePath) -> ExitResult {
+    if path.spelling().ends_with_dot && !path.is_root() {
+        return Err(ExitError::failed(format!("cannot remove or move {path}/.: name the directory without the dot")));
+    }
+    if path.spelling().is_directory && !tree.metadata(path).await?.is_dir() {
+        return Err(not_directory(path));
+    }
+    check_unambiguous(tree, path).await
+}
+
+/// Check the new path of what is moved.
+pub async fn check_target(tree: &Client, from: &TreePath, to: &TreePath) -> ExitResult {
+    // Otherwise each file of a loop would replace the one before.
+    if to.spelling().is_directory && !tree.metadata(from).await.map_err(|error| error.during("move", from))?.is_dir() {
+        let why = match tree.metadata(to).await {
+            Ok(found) if found.is_dir() => "add the new name of the file",
+            _ => "that is no directory; create it, or leave out the slash to give the file that name",
+        };
+        return Err(ExitError::failed(format!("cannot move {from} into {to}: {why}")));
+    }
+    check_not_own_target(tree, from, to).await?;
+    check_unambiguous(tree, to).await
+}
+
+/// A symbolic link that replaces the file to which it leads would destroy it.
+pub async fn check_not_own_target(tree: &Client, link: &TreePath, to: &TreePath) -> ExitResult {
+    match tree.real_path(link).await {
+        Ok(real) if link != to && real == *to && inode(tree, to).await?.is_some() => {
+            Err(ExitError::failed(format!("{link} and {to} are the same file: the first is a link to the second")))
+        }
+        // Any other error means that the link leads to no file.
+        Err(error) if error.kind() == ErrorKind::Unavailable => Err(error.during("find", link).into()),
+        _ => Ok(()),
+    }
+}
+
+/// A path without its first slash begins at the root of the tree. In a mount, its user may mean another file.
+pub async fn check_unambiguous(tree: &Client, path: &TreePath) -> ExitResult {
+    let relative = path.as_ref().strip_prefix("/").unwrap_or(path.as_ref());
+    if path.spelling().is_relative
+        && let Some(here) = std::path::absolute(relative).ok().and_then(|here| in_mount(&here))
+        && let Ok(local) = relative.symlink_metadata()
+        && let Some(Ino(found)) = inode(tree, path).await?
+        && (local.ino() != found || here != *path)
+    {
+        return Err(ExitError::usage(format!(
+            "{} may mean {path}, or the file in the working directory: give its whole path from the root of the tree",
+            relative.display()
+        )));
+    }
+    Ok(())
+}
+
+/// For the paths of a subcommand that has failed. Nobody should think that a file is gone, because its path was given
+/// through a mount.
+pub fn hint(paths: &[TreePath]) -> Option<String> {
+    let meant = paths.iter().filter_map(|path| in_mount(path.as_ref()).filter(|meant| meant != path));
+    let meant: Vec<String> = meant.map(|meant| meant.to_string()).collect();
+    (!meant.is_empty()).then(|| format!("did you mean {}?", meant.join(" and ")))
+}
+
+/// What follows the mount point in a path of this machine, if it leads into a mount of keelfs.
+pub fn in_mount(local: &Path) -> Option<TreePath> {
+    let mount = table::mounts().into_iter().rfind(|entry| entry.is_ours() && local.starts_with(&entry.path))?;
+    TreePath::from_root(local.strip_prefix(mount.path).ok()?.as_os_str().as_bytes()).ok()
+}
+
+/// The path with all its symbolic links followed.
+pub async fn followed(tree: &Client, action: &str, path: &TreePath) -> ExitResult<TreePath> {
+    let real = tree.real_path(path).await.map_err(|error| error.during(action, path))?;
+    if path.spelling().is_directory && tree.metadata(&real).await.is_ok_and(|found| !found.is_dir()) {
+        return Err(not_directory(path));
+    }
+    Ok(real)
+}
+
+/// The same, but a link at its end is followed only before a slash.
+pub async fn followed_above(tree: &Client, action: &str, path: &TreePath) -> ExitResult<TreePath> {
+    if path.spelling().is_directory {
+        return followed(tree, action, path).await;
+    }
+    Ok(tree.real_directory(path).await.map_err(|error| error.during(action, path))?)
+}
+
+/// `None`: the path leads to no file. A check must not pass because the cluster has not answered.
+async fn inode(tree: &Client, path: &TreePath) -> ExitResult<Option<Ino>> {
+    match tree.resolve(path).await {
+        Ok(found) => Ok(Some(found.ino)),
+        Err(Failure::Refused(_)) => Ok(None),
+        Err(failure) => Err(Error::from(failure).during("find", path).into()),
+    }
+}
+
+fn not_directory(path: &TreePath) -> ExitError {
+    ExitError::failed(format!("{path} is not a directory: leave out the slash at its end"))
+}

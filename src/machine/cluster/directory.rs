@@ -1,0 +1,352 @@
+//! `cluster.toml`: what `keelfs cluster` stores about a cluster, in the cluster's directory.
+//!
+//! ```text
+//! DIR/cluster.toml   this file; a damaged one is kept as cluster.toml.damaged
+//! DIR/node-N/        data directory of node N
+//! DIR/node-N.log     log of node N
+//! DIR/node-N.pid     process of node N, only for users: the subcommands look in /proc
+//! DIR/mount-N.log    log of the mount beside node N
+//! DIR/keys/          with --tls: the authority, the keys of each node, and those of the mounts and subcommands
+//! ```
+
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::remote::Remote;
+use crate::net::keys::{create_authority, issue};
+use crate::net::{Keys, NodeId, Role};
+use crate::node::DataDirectory;
+use serde::{Deserialize, Serialize};
+use std::fs::{self, File};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+
+const FORMAT: u32 = 1;
+const FILE: &str = "cluster.toml";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ClusterConfig {
+    format: u32,
+    pub cluster: uuid::Uuid,
+    /// The nodes have keys, and accept only nodes and clients with keys.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mount_options: Vec<String>,
+    #[serde(rename = "node")]
+    pub nodes: Vec<NodeConfig>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct NodeConfig {
+    pub id: NodeId,
+    pub address: SocketAddr,
+    pub cs733: Option<SocketAddr>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metrics: Option<SocketAddr>,
+    /// Absolute.
+    pub mount: Option<PathBuf>,
+}
+
+/// A cluster's directory (absolute), and the content of its file.
+#[derive(Clone, Debug)]
+pub struct ClusterDir {
+    pub dir: PathBuf,
+    pub config: ClusterConfig,
+}
+
+impl ClusterConfig {
+    pub fn new(cluster: uuid::Uuid, nodes: Vec<NodeConfig>, tls: bool) -> ClusterConfig {
+        ClusterConfig { format: FORMAT, cluster, tls, mount_options: Vec::new(), nodes }
+    }
+}
+
+impl ClusterDir {
+    /// Whether there is a cluster in `dir`.
+    pub fn exists(dir: &Path) -> bool {
+        dir.join(FILE).exists()
+    }
+
+    pub fn load(dir: &Path) -> ExitResult<ClusterDir> {
+        let (file, shown) = (dir.join(FILE), dir.display());
+        if !file.exists() {
+            return Err(ExitError::failed(format!("no cluster in {shown}: {FILE} does not exist. {}", advice(dir))));
+        }
+        let text = fs::read(&file).context(|| format!("cannot read {}", file.display()))?;
+        match parse(&text) {
+            Ok(config) => {
+                let dir = dir.canonicalize().context(|| format!("cannot open {shown}"))?;
+                Ok(ClusterDir { dir, config })
+            }
+            Err(Unusable::Later(format)) => Err(ExitError::failed(format!(
+                "cannot use {}: it has format {format}, this build reads {FORMAT}; use the build that wrote it",
+                file.display()
+            ))),
+            Err(Unusable::Damaged(why)) => {
+                Err(ExitError::failed(format!("cannot use {}: {why}. {}", file.display(), advice(dir))))
+            }
+        }
+    }
+
+    /// Whether there are nodes, but the file is missing or damaged.
+    pub fn is_lost(dir: &Path) -> bool {
+        let unusable = match fs::read(dir.join(FILE)) {
+            Ok(text) => matches!(parse(&text), Err(Unusable::Damaged(_))),
+            Err(why) => why.kind() == std::io::ErrorKind::NotFound,
+        };
+        unusable && !ClusterDir::nodes_in(dir).is_empty()
+    }
+
+    /// The nodes whose data directories are in `dir`, whether or not the file lists them.
+    pub fn nodes_in(dir: &Path) -> Vec<NodeId> {
+        let names = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.file_name());
+        let mut nodes: Vec<NodeId> =
+            names.filter_map(|name| name.to_str()?.strip_prefix("node-")?.parse().ok()).collect();
+        nodes.retain(|node| dir.join(format!("node-{node}")).is_dir());
+        nodes.sort_unstable();
+        nodes
+    }
+
+    /// Replace the file atomically.
+    pub fn save(&self) -> ExitResult {
+        let what = || format!("cannot write {}", self.dir.join(FILE).display());
+        let text = toml::to_string(&self.config).context(what)?;
+        crate::durable::replace(&self.dir.join(FILE), text.as_bytes(), 0o666).context(what)
+    }
+
+    /// Lock this directory against other `keelfs cluster` processes until the returned value is dropped.
+    pub fn lock(dir: &Path) -> ExitResult<File> {
+        crate::durable::try_lock(dir).context(|| format!("cannot lock {}", dir.display()))?.ok_or_else(|| {
+            ExitError::failed(format!(
+                "{} is in use by another `keelfs cluster` command: wait until it has ended",
+                dir.display()
+            ))
+        })
+    }
+
+    /// The nodes that can run: all except those that were removed from the membership.
+    pub fn nodes(&self) -> impl Iterator<Item = &NodeConfig> {
+        self.config.nodes.iter().filter(|node| !DataDirectory::is_removed(&self.data(node.id)))
+    }
+
+    pub fn config_file(&self) -> PathBuf {
+        self.dir.join(FILE)
+    }
+
+    pub fn damaged_file(&self) -> PathBuf {
+        self.dir.join("cluster.toml.damaged")
+    }
+
+    pub fn data(&self, node: NodeId) -> PathBuf {
+        self.dir.join(format!("node-{node}"))
+    }
+
+    pub fn log(&self, node: NodeId) -> PathBuf {
+        self.dir.join(format!("node-{node}.log"))
+    }
+
+    pub fn mount_log(&self, node: NodeId) -> PathBuf {
+        self.dir.join(format!("mount-{node}.log"))
+    }
+
+    pub fn pid_file(&self, node: NodeId) -> PathBuf {
+        self.dir.join(format!("node-{node}.pid"))
+    }
+
+    /// The directory of all keys of this cluster. It exists only with --tls.
+    pub fn all_keys(&self) -> PathBuf {
+        self.dir.join("keys")
+    }
+
+    /// The directory of a node's keys; `None` without --tls.
+    pub fn node_keys(&self, node: NodeId) -> Option<PathBuf> {
+        self.config.tls.then(|| self.all_keys().join(format!("node-{node}")))
+    }
+
+    /// The directory of the keys for mounts and subcommands; `None` without --tls.
+    pub fn client_directory(&self) -> Option<PathBuf> {
+        self.config.tls.then(|| self.all_keys().join("client"))
+    }
+
+    pub fn client_keys(&self) -> ExitResult<Option<Keys>> {
+        Ok(self.client_directory().map(|dir| Keys::load(&dir)).transpose()?)
+    }
+
+    pub fn remote(&self, timeout: Duration) -> ExitResult<Remote> {
+        let nodes = self.config.nodes.iter().map(|node| node.address).collect();
+        Remote::to(nodes, self.config.cluster, self.client_keys()?, timeout)
+    }
+
+    /// Create the authority, and the keys of all nodes and of the clients.
+    pub fn make_keys(&self) -> ExitResult {
+        let authority = self.all_keys().join("authority");
+        let (Some(client), all) = (self.client_directory(), &self.config.nodes) else { return Ok(()) };
+        create_authority(&authority)?;
+        issue(&authority, &client, Role::Client)?;
+        let mut directories = all.iter().filter_map(|node| self.node_keys(node.id));
+        directories.try_for_each(|dir| Ok(issue(&authority, &dir, Role::Node)?))
+    }
+
+    /// The selected nodes, in order and each once. `leader` stands for [`Which::Leader`].
+    pub fn chosen(&self, which: &[Which], leader: Option<NodeId>) -> ExitResult<Vec<&NodeConfig>> {
+        let mut ids = Vec::new();
+        for arg in which {
+            match arg {
+                Which::All => ids.extend(self.nodes().map(|n| n.id)),
+                Which::Leader => ids.push(leader.ok_or_else(no_leader)?),
+                Which::Node(id) if self.config.nodes.iter().any(|n| n.id == *id) => ids.push(*id),
+                Which::Node(id) => return Err(ExitError::usage(self.no_such_node(*id))),
+            }
+        }
+        Ok(self.config.nodes.iter().filter(|n| ids.contains(&n.id)).collect())
+    }
+
+    fn no_such_node(&self, id: NodeId) -> String {
+        let known: Vec<_> = self.config.nodes.iter().map(|n| n.id.to_string()).collect();
+        format!("there is no node {id} in {}: its nodes are {}", self.dir.display(), known.join(", "))
+    }
+}
+
+fn no_leader() -> ExitError {
+    ExitError::failed("there is no leader now: see `keelfs cluster status`; a majority of the nodes must be running")
+}
+
+/// What the user can do in a directory without a usable file.
+fn advice(dir: &Path) -> String {
+    let shown = dir.display();
+    if !ClusterDir::nodes_in(dir).is_empty() {
+        return format!(
+            "Its nodes have their data: `keelfs cluster start --dir {shown}` writes the file again from it"
+        );
+    }
+    if fs::read_dir(dir).is_ok_and(|mut entries| entries.next().is_some()) {
+        "Name the directory of a cluster with --dir, or an empty one for `keelfs cluster start`".into()
+    } else {
+        format!("Start one with `keelfs cluster start --dir {shown}`")
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Unusable {
+    /// Written by a later build, in this format.
+    Later(u32),
+    Damaged(String),
+}
+
+/// Read first, because a later format may have other fields.
+#[derive(Deserialize)]
+struct Format {
+    format: u32,
+}
+
+fn parse(text: &[u8]) -> Result<ClusterConfig, Unusable> {
+    let damaged = |why: &str| Unusable::Damaged(why.to_string());
+    let text = std::str::from_utf8(text).map_err(|_| damaged("it is not text"))?;
+    let Format { format } = toml::from_str(text).map_err(|why| damaged(why.message()))?;
+    if format != FORMAT {
+        return Err(Unusable::Later(format));
+    }
+    let config: ClusterConfig = toml::from_str(text).map_err(|why| damaged(why.message()))?;
+    let mut ids: Vec<_> = config.nodes.iter().map(|n| n.id).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    match (config.nodes.len(), ids.len()) {
+        (0, _) => Err(damaged("it lists no node")),
+        (listed, different) if listed != different => Err(damaged("it lists a node twice")),
+        _ => Ok(config),
+    }
+}
+
+/// A selection of the nodes of a local cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Which {
+    Node(NodeId),
+    Leader,
+    All,
+}
+
+impl FromStr for Which {
+    type Err = String;
+    fn from_str(text: &str) -> Result<Which, String> {
+        match text {
+            "leader" => Ok(Which::Leader),
+            "all" => Ok(Which::All),
+            number => number.parse().map(Which::Node).map_err(|_| "expected a node id, `leader` or `all`".into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn some_cluster(dir: &Path) -> ClusterDir {
+        let node = |id: u64, mount: Option<&str>| NodeConfig {
+            id,
+            address: SocketAddr::from(([127, 0, 0, 1], 7700 + id as u16)),
+            cs733: (id == 1).then(|| "127.0.0.1:8701".parse().unwrap()),
+            metrics: (id == 1).then(|| "127.0.0.1:9701".parse().unwrap()),
+            mount: mount.map(PathBuf::from),
+        };
+        let config =
+            ClusterConfig::new(uuid::Uuid::nil(), vec![node(1, Some("/tmp/a b")), node(2, None), node(3, None)], false);
+        ClusterDir { dir: dir.canonicalize().unwrap(), config }
+    }
+
+    #[test]
+    fn a_saved_file_is_loaded_unchanged() {
+        let tmp = tempfile::tempdir().unwrap();
+        let saved = some_cluster(tmp.path());
+        saved.save().unwrap();
+        let loaded = ClusterDir::load(tmp.path()).unwrap();
+        assert_eq!(loaded.config, saved.config);
+        assert_eq!(loaded.dir, saved.dir);
+    }
+
+    #[test]
+    fn an_edited_file_is_read_and_invalid_ones_are_refused() {
+        let good = "format = 1\ncluster = \"6f1c0fd0-6a3b-4c46-9f3c-000000000001\"\n\n[[node]]\nid = 1\n\
+                    address = \"127.0.0.1:7701\"\ncs733 = \"127.0.0.1:8701\"\nmount = \"/srv/mnt\"\n";
+        let config = parse(good.as_bytes()).unwrap();
+        assert_eq!(config.nodes[0].mount.as_deref(), Some(Path::new("/srv/mnt")));
+        let refused = |text: &str| parse(text.as_bytes()).unwrap_err();
+        assert_eq!(refused(&good.replace("format = 1", "format = 9\nnovelty = 1")), Unusable::Later(9));
+        let damaged = |text: &str, part: &str| match refused(text) {
+            Unusable::Damaged(why) => assert!(why.contains(part), "{why}"),
+            Unusable::Later(format) => panic!("{format}"),
+        };
+        damaged(&format!("{good}\n[[node]]\nid = 1\naddress = \"127.0.0.1:2\"\n"), "twice");
+        damaged(&good.replace("mount", "muont"), "muont");
+    }
+
+    #[test]
+    fn without_a_cluster_the_error_explains_how_to_start_one() {
+        let tmp = tempfile::tempdir().unwrap();
+        let message = ClusterDir::load(tmp.path()).unwrap_err().message;
+        assert!(message.contains("keelfs cluster start --dir"), "{message}");
+    }
+
+    #[test]
+    fn each_selected_node_is_returned_once_and_unknown_ones_are_refused() {
+        let tmp = tempfile::tempdir().unwrap();
+        let cluster = some_cluster(tmp.path());
+        let ids = |which: &[Which], leader| {
+            cluster.chosen(which, leader).map(|nodes| nodes.iter().map(|n| n.id).collect::<Vec<_>>())
+        };
+        assert_eq!(ids(&[Which::Node(3), Which::Leader, Which::Node(3)], Some(1)), Ok(vec![1, 3]));
+        assert_eq!(ids(&[Which::All], None), Ok(vec![1, 2, 3]));
+        assert!(ids(&[Which::Leader], None).unwrap_err().message.contains("no leader"));
+        assert!(ids(&[Which::Node(9)], None).unwrap_err().message.contains("its nodes are 1, 2, 3"));
+    }
+
+    #[test]
+    fn only_one_command_can_lock_a_cluster() {
+        let tmp = tempfile::tempdir().unwrap();
+        let held = ClusterDir::lock(tmp.path()).unwrap();
+        assert!(ClusterDir::lock(tmp.path()).unwrap_err().message.contains("in use"));
+        drop(held);
+        ClusterDir::lock(tmp.path()).unwrap();
+    }
+}

@@ -1,0 +1,14 @@
+//! A whole cluster on this machine, as `keelfs cluster` runs it.
+//!
+//! Each node is an ordinary `keelfs serve` process in a session of its own. Each mount is an ordinary `keelfs mount`
+//! process beside its node. The subcommands start, watch and end these processes. They keep no state in memory: the
+//! cluster's directory is enough to find everything again.
+//!
+//! Decision: a mount does not run in its node's process, so it outlives the node. It uses that node first, and the
+//! others while the node is down. Cost: each request of the kernel takes one hop over loopback.
+
+pub mod directory;
+mod ports;
+pub mod start;
+pub mod status;
+pub mod stop;

@@ -1,0 +1,72 @@
+//! Checks that a TCP port is free, and reports the process that uses it.
+
+use crate::machine::error::{ExitError, ExitResult};
+use std::fs;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+use std::time::{Duration, Instant};
+
+/// A killed process keeps its ports until its last thread has ended, which may have to wait for a disk. During this
+/// time /proc does not show its sockets.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Fails if the address is in use, and names the process if /proc shows it. If it shows none, wait: the process may be
+/// ending.
+pub fn check_free(address: SocketAddr, option: &str) -> ExitResult {
+    let until = Instant::now() + RELEASE_TIMEOUT;
+    loop {
+        let holder = match TcpListener::bind(address) {
+            Ok(_) => return Ok(()),
+            Err(why) if why.kind() == ErrorKind::AddrInUse => holder(address.port()),
+            Err(why) => return Err(ExitError::failed(format!("cannot listen on {address}: {why}"))),
+        };
+        if holder.is_some() || Instant::now() >= until {
+            let by = holder.map(|holder| format!(" by {holder}")).unwrap_or_default();
+            let message = format!("{address} is taken{by}: stop that process, or choose other ports with {option}");
+            return Err(ExitError::failed(message));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// The process that listens on the port, as `NAME (pid PID)`. Only root can see the processes of other users.
+fn holder(port: u16) -> Option<String> {
+    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
+    let inode = tables.iter().find_map(|table| listening_inode(table, port))?;
+    let wanted = format!("socket:[{inode}]");
+    let pids = fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
+    let pid = pids.into_iter().find(|pid| holds(*pid, &wanted))?;
+    let name = fs::read(format!("/proc/{pid}/comm")).ok()?;
+    Some(format!("{} (pid {pid})", String::from_utf8_lossy(&name).trim()))
+}
+
+fn holds(pid: u32, socket: &str) -> bool {
+    let Ok(handles) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
+    handles.flatten().any(|handle| fs::read_link(handle.path()).is_ok_and(|target| target.as_os_str() == socket))
+}
+
+/// The inode of the socket that listens on `port` (state 0A), from a table in the format of proc_pid_net(5).
+fn listening_inode(table: &str, port: u16) -> Option<u64> {
+    table.lines().skip(1).find_map(|line| {
+        let fields: Vec<_> = line.split_whitespace().collect();
+        let local = u16::from_str_radix(fields.get(1)?.rsplit(':').next()?, 16).ok()?;
+        (local == port && *fields.get(3)? == "0A").then(|| fields.get(9)?.parse().ok()).flatten()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_taken_port_is_reported_with_its_process() {
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let message = check_free(taken.local_addr().unwrap(), "--base-port").unwrap_err().message;
+        assert!(message.contains(&format!("pid {}", std::process::id())), "{message}");
+        assert!(message.contains("--base-port"), "{message}");
+        let address = taken.local_addr().unwrap();
+        drop(taken);
+        check_free(address, "--base-port").unwrap();
+    }
+}

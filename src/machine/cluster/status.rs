@@ -1,0 +1,51 @@
+//! Finds the running processes and mounts of a cluster.
+
+use super::directory::{ClusterDir, NodeConfig};
+use crate::machine::error::ExitResult;
+use crate::machine::mount::points::{self, Found, Health};
+use crate::machine::process::children::{Daemon, Service};
+use crate::machine::process::runtime::block_on;
+use crate::machine::remote::Remote;
+use crate::monitor::health::{NodeReport, gather, with_lags};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long a node may take to report the members.
+const MEMBERS_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The status of each node, with its process and its mount on this machine.
+pub fn report(cluster: &ClusterDir) -> ExitResult<Vec<NodeReport>> {
+    let nodes: Vec<_> = cluster.nodes().collect();
+    let remote = cluster.remote(Duration::from_secs(5))?;
+    let mut reports =
+        block_on(async { Ok(gather(remote.client(), nodes.iter().map(|node| (node.id, node.address))).await) })?;
+    for (report, node) in reports.iter_mut().zip(nodes) {
+        report.pid = server(cluster, node).map(|server| server.pid).or(report.pid);
+        report.mount = node.mount.clone();
+    }
+    let joined = block_on(async { Ok(joined(&remote, &reports).await) })?;
+    Ok(with_lags(reports.into_iter().chain(joined).collect()))
+}
+
+/// The nodes that joined the cluster later and are not in this directory.
+async fn joined(remote: &Remote, reports: &[NodeReport]) -> Vec<NodeReport> {
+    let Some(one) = reports.iter().find(|report| report.responds()) else { return Vec::new() };
+    let members = remote.members_at(one.address, Instant::now() + MEMBERS_TIMEOUT).await;
+    let others = members.into_iter().filter(|(node, _)| reports.iter().all(|report| report.id != *node));
+    gather(remote.client(), others).await
+}
+
+pub fn server(cluster: &ClusterDir, node: &NodeConfig) -> Option<Daemon> {
+    Daemon::find(&Service::Node(cluster.data(node.id)))
+}
+
+/// The process of this cluster's mount at this path, if it runs.
+pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
+    Daemon::find(&Service::Mount { path: path.to_owned(), cluster: cluster.config.cluster })
+}
+
+/// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount counts as this
+/// cluster's own.
+pub fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
+    points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && points::health(path) != Health::Dead
+}

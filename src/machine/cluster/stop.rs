@@ -1,0 +1,175 @@
+//! Ends the mounts and the nodes of a cluster, and deletes its files.
+
+use super::directory::{ClusterDir, NodeConfig};
+use super::status::{is_foreign_mount, mount_server, server};
+use crate::fuse::table;
+use crate::log::{DirectoryLock, StorageError};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::mount::points::{self, Found, Unmount};
+use crate::machine::process::children;
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+/// How long a node may take to end after SIGTERM.
+const STOP_TIMEOUT: Duration = Duration::from_secs(20);
+/// How often to check whether a data directory is unlocked.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the process of a mount may take to end after unmounting.
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// End the processes of these nodes. Returns how many were running. `show` gets a line for each killed process.
+pub fn end_nodes(cluster: &ClusterDir, nodes: &[&NodeConfig], show: impl Fn(&str) -> ExitResult) -> ExitResult<usize> {
+    let servers: Vec<_> = nodes.iter().filter_map(|node| server(cluster, node)).collect();
+    for pid in children::end(&servers, STOP_TIMEOUT)? {
+        show(&format!("process {pid} did not end within {} s and was killed", STOP_TIMEOUT.as_secs()))?;
+    }
+    nodes.iter().try_for_each(|node| lock_data(cluster, node, STOP_TIMEOUT).map(drop))?;
+    nodes.iter().try_for_each(|node| remove_pid_file(cluster, node))?;
+    Ok(servers.len())
+}
+
+/// Lock a node's data directory. If it stays locked, its process does not end, or is not recognised because it runs
+/// another program file under another name.
+fn lock_data(cluster: &ClusterDir, node: &NodeConfig, limit: Duration) -> ExitResult<Option<DirectoryLock>> {
+    let (data, deadline) = (cluster.data(node.id), Instant::now() + limit);
+    if !data.exists() {
+        return Ok(None);
+    }
+    loop {
+        match DirectoryLock::acquire(&data) {
+            Ok(lock) => return Ok(Some(lock)),
+            // A process that ends releases its files last.
+            Err(StorageError::InUse { .. }) if Instant::now() < deadline => std::thread::sleep(POLL_INTERVAL),
+            Err(StorageError::InUse { holder, .. }) => {
+                return Err(ExitError::failed(format!(
+                    "node {} is still running, as process {holder}: it has locked {}; end that process, then try again",
+                    node.id,
+                    data.display()
+                )));
+            }
+            // The directory is not in use. Other errors do not matter here.
+            Err(_) => return Ok(None),
+        }
+    }
+}
+
+/// Unmount first, before the nodes end, so that programs do not see a mount without a cluster.
+pub fn end_mounts(cluster: &ClusterDir) -> ExitResult {
+    let paths: Vec<_> = cluster.config.nodes.iter().filter_map(|node| node.mount.as_deref()).collect();
+    paths.iter().try_for_each(|path| unmount(cluster, path))?;
+    // A mount's process closes its session and ends after unmounting. If programs still use the mount, end the process.
+    let deadline = Instant::now() + MOUNT_TIMEOUT;
+    for path in paths {
+        let Some(server) = mount_server(cluster, path) else { continue };
+        if !server.wait_ended(deadline) {
+            children::end(&[server], MOUNT_TIMEOUT)?;
+        }
+    }
+    Ok(())
+}
+
+/// Unmount this cluster's mount at this path; if programs use it or its process is dead, detach it. Another cluster's
+/// mount is left alone.
+fn unmount(cluster: &ClusterDir, path: &Path) -> ExitResult {
+    if points::found(path) != Found::Ours {
+        points::reopen(path);
+        return Ok(());
+    }
+    if is_foreign_mount(cluster, path) {
+        warn(&format!("{} is a mount that this cluster has not made: it is left alone", path.display()));
+        return Ok(());
+    }
+    if let Err(why) = points::sync(path) {
+        warn(&format!("the last changes in {} may be lost: {why}", path.display()));
+    }
+    match points::release(path, Unmount::Clean) {
+        Ok(()) => Ok(()),
+        Err(_) => {
+            points::release(path, Unmount::Lazy)?;
+            warn(&format!(
+                "{} was in use and has been detached: programs with open files in it get errors",
+                path.display()
+            ));
+            Ok(())
+        }
+    }
+}
+
+fn remove_pid_file(cluster: &ClusterDir, node: &NodeConfig) -> ExitResult {
+    remove_if_there(&cluster.pid_file(node.id))
+}
+
+fn remove_if_there(file: &Path) -> ExitResult {
+    match fs::remove_file(file) {
+        Err(why) if why.kind() != std::io::ErrorKind::NotFound => {
+            Err(why).context(|| format!("cannot remove {}", file.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Delete what `start` created, cluster.toml last, and the directory itself if nothing else is in it.
+pub fn remove_cluster(cluster: &ClusterDir) -> ExitResult {
+    let inside = table::mounts().into_iter().find(|mount| mount.path.starts_with(&cluster.dir));
+    if let Some(mount) = inside {
+        return Err(ExitError::failed(format!(
+            "cannot delete {}: {} is mounted in it; unmount that first",
+            cluster.dir.display(),
+            mount.path.display()
+        )));
+    }
+    let nodes = &cluster.config.nodes;
+    let _locked = nodes.iter().map(|node| lock_data(cluster, node, Duration::ZERO)).collect::<ExitResult<Vec<_>>>()?;
+    for node in nodes {
+        let data = cluster.data(node.id);
+        if data.exists() {
+            fs::remove_dir_all(&data).context(|| format!("cannot delete {}", data.display()))?;
+        }
+        remove_if_there(&cluster.log(node.id))?;
+        remove_if_there(&cluster.mount_log(node.id))?;
+        remove_if_there(&cluster.pid_file(node.id))?;
+    }
+    if cluster.all_keys().exists() && cluster.config.tls {
+        fs::remove_dir_all(cluster.all_keys()).context(|| format!("cannot delete {}", cluster.all_keys().display()))?;
+    }
+    remove_if_there(&cluster.damaged_file())?;
+    remove_if_there(&cluster.config_file())?;
+    match fs::remove_dir(&cluster.dir) {
+        Err(why) if why.kind() != std::io::ErrorKind::DirectoryNotEmpty => {
+            Err(why).context(|| format!("cannot remove {}", cluster.dir.display()))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::cluster::directory::ClusterConfig;
+
+    #[test]
+    fn only_files_of_the_cluster_are_deleted() {
+        let tmp = tempfile::tempdir().unwrap();
+        let dir = tmp.path().canonicalize().unwrap().join("cluster");
+        let node =
+            NodeConfig { id: 1, address: "127.0.0.1:1".parse().unwrap(), cs733: None, metrics: None, mount: None };
+        let cluster = ClusterDir { dir: dir.clone(), config: ClusterConfig::new(uuid::Uuid::nil(), vec![node], true) };
+        fs::create_dir_all(cluster.data(1).join("log")).unwrap();
+        fs::write(dir.join("mine"), "precious").unwrap();
+        cluster.make_keys().unwrap();
+        cluster.save().unwrap();
+        let in_use = DirectoryLock::acquire(&cluster.data(1)).unwrap();
+        let refused = remove_cluster(&cluster).unwrap_err().to_string();
+        assert!(refused.contains(&format!("as process {}:", std::process::id())), "{refused}");
+        assert!(cluster.data(1).join("log").exists() && cluster.config_file().exists());
+        drop(in_use);
+        remove_cluster(&cluster).unwrap();
+        let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
+        assert_eq!(left, ["mine"]);
+        fs::remove_file(dir.join("mine")).unwrap();
+        remove_cluster(&cluster).unwrap();
+        assert!(!dir.exists());
+    }
+}

@@ -1,0 +1,90 @@
+//! The standard streams of this process. Standard error takes errors, warnings and, on a terminal, progress.
+
+use crate::machine::error::{Context, ExitResult};
+use crate::telemetry::lines::Lines;
+use crate::text::{printable, size, unicode};
+use std::io::{ErrorKind, IsTerminal, Write, stderr, stdout};
+use std::time::{Duration, Instant};
+
+/// Print a warning. The subcommand continues.
+pub fn warn(text: &str) {
+    write_message(4, text);
+}
+
+/// `priority`: for the journal, see `sd-daemon(3)`.
+pub fn write_message(priority: u8, text: &str) {
+    let mark = if is_journal() { format!("<{priority}>") } else { String::new() };
+    // Messages may contain line breaks. Other control characters can only come from names that users chose.
+    let lines: Vec<String> = text.split('\n').map(|line| for_stderr(line.as_bytes())).collect();
+    let _ = Lines.write_all(format!("{mark}keelfs: {}\n", lines.join("\n")).as_bytes());
+}
+
+/// Whether standard error goes to journald. The environment variable alone does not show this, because the program that
+/// started this one may have redirected standard error.
+pub fn is_journal() -> bool {
+    let stream = std::env::var("JOURNAL_STREAM").ok();
+    let named = stream.as_deref().and_then(|stream| stream.split_once(':'));
+    let Some((Ok(device), Ok(inode))) = named.map(|(device, inode)| (device.parse(), inode.parse())) else {
+        return false;
+    };
+    rustix::fs::fstat(std::io::stderr()).is_ok_and(|stat| (stat.st_dev, stat.st_ino) == (device, inode))
+}
+
+/// The same for standard error. All messages go there.
+pub fn for_stderr(text: &[u8]) -> String {
+    if stderr().is_terminal() { printable(text) } else { unicode(text) }
+}
+
+/// A path for a command that the user will copy into a shell.
+pub fn shell_word(path: &std::path::Path) -> String {
+    let text = path.to_string_lossy();
+    if text.chars().all(|sign| sign.is_alphanumeric() || "/.-_".contains(sign)) {
+        return text.into();
+    }
+    format!("'{}'", text.replace('\'', r"'\''"))
+}
+
+/// Write bytes unchanged. Returns `false` if the reader has closed the pipe.
+pub fn raw(bytes: &[u8]) -> ExitResult<bool> {
+    let mut out = stdout().lock();
+    match out.write_all(bytes).and_then(|()| out.flush()) {
+        Err(why) if why.kind() == ErrorKind::BrokenPipe => Ok(false),
+        result => result.map(|()| true).context(|| "cannot write to standard output".into()),
+    }
+}
+
+/// A progress line on standard error, overwritten by each update. Nothing is printed unless standard error is a
+/// terminal.
+pub struct Progress {
+    shown: bool,
+    counted: Instant,
+}
+
+impl Progress {
+    pub fn new() -> Progress {
+        Progress { shown: false, counted: Instant::now() }
+    }
+
+    /// Show how far a backup or a restore is, a few times a second.
+    pub fn count(&mut self, doing: &str, names: u64, bytes: u64) {
+        if self.counted.elapsed() >= Duration::from_millis(200) {
+            self.counted = Instant::now();
+            self.show(&format!("{doing}: {names} names, {}", size(bytes)));
+        }
+    }
+
+    pub fn show(&mut self, line: &str) {
+        if stderr().is_terminal() {
+            self.shown = true;
+            let _ = write!(stderr(), "\r\x1b[K{line}").and_then(|()| stderr().flush());
+        }
+    }
+}
+
+impl Drop for Progress {
+    fn drop(&mut self) {
+        if self.shown {
+            let _ = write!(stderr(), "\r\x1b[K").and_then(|()| stderr().flush());
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! What `keelfs setup --containers` chooses.
+
+use crate::durable;
+use crate::fuse::{self, MountOptions};
+use crate::machine::error::{Context, ExitResult};
+use std::path::Path;
+
+/// Volumes are several times as fast with this option.
+const WRITE_BEHIND: &str = "write-behind";
+/// Keeps a web server from serving deleted files.
+const SNAPSHOTS: &str = "snapshots=root";
+/// With these options, a program meets only a slow disk or a crash. Each is paired with its opposite.
+const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
+/// Exists on a machine that was prepared for containers.
+const LIST: &str = "/etc/keelfs/containers";
+const DEFAULT_LIST: &str = "\
+# These units start after the mount of keelfs, and stop before it. They need not be installed.
+# After a change: systemctl daemon-reload
+containerd.service
+crio.service
+docker.service
+k3s.service
+k3s-agent.service
+kubelet.service
+podman.service
+podman-restart.service
+snap.docker.dockerd.service
+";
+
+/// These services may be listed for their order at boot, but keelfs never kills or stops them.
+const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
+                       podman-restart rke2-agent rke2-server snap.docker.dockerd";
+const LOGINS: &str = "console-getty container-getty dropbear getty serial-getty ssh sshd user user-runtime-dir";
+const KEELFS: &str = "keelfs keelfs-remount keelfs-shutdown";
+
+/// Whether this service is an engine, holds logins, or is a part of keelfs.
+pub fn must_keep_running(service: &str) -> bool {
+    let name = service.trim_end_matches(".service");
+    let stem = name.split_once('@').map_or(name, |(stem, _)| stem);
+    [ENGINES, LOGINS, KEELFS].iter().flat_map(|names| names.split(' ')).any(|kept| kept == stem)
+}
+
+pub fn are_chosen() -> bool {
+    Path::new(LIST).exists()
+}
+
+/// What a mount with these comma-separated options lacks. The administrator's own choices stay.
+pub fn missing_options(options: &str) -> Vec<&'static str> {
+    let own = fuse::split(options);
+    let has = |name: &str| own.iter().any(|option| option.split('=').next() == Some(name));
+    let with_write_behind = [&own[..], &[WRITE_BEHIND.into()]].concat();
+    let mut missing = Vec::new();
+    // `sync` and `consistency=` can rule it out.
+    if !has(WRITE_BEHIND) && MountOptions::default().take_known(&with_write_behind).is_ok() {
+        missing.push(WRITE_BEHIND);
+    }
+    if !has("snapshots") {
+        missing.push(SNAPSHOTS);
+    }
+    missing.extend(missing_outage_options(options));
+    missing
+}
+
+/// The same, but only `hard` and `restart`.
+pub fn missing_outage_options(options: &str) -> Vec<&'static str> {
+    let own = fuse::split(options);
+    let undecided = OUTAGE_OPTIONS.iter().filter(|pair| !own.iter().any(|option| pair.contains(&option.as_ref())));
+    undecided.map(|[option, _]| *option).collect()
+}
+
+/// An edited list stays.
+pub fn choose() -> ExitResult {
+    if are_chosen() {
+        return Ok(());
+    }
+    durable::replace(Path::new(LIST), DEFAULT_LIST.as_bytes(), 0o644).context(|| format!("cannot write {LIST}"))
+}
+
+/// The listed units. As for `systemctl`, a name without a suffix is a service.
+pub fn units() -> Vec<String> {
+    let text = std::fs::read(LIST).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let names = text.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
+    let with_suffix = |name: &str| if name.contains('.') { name.into() } else { format!("{name}.service") };
+    names.filter(|name| name.is_ascii() && !name.contains('/')).map(with_suffix).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_choices_of_the_administrator_stay() {
+        assert_eq!(missing_options(""), ["write-behind", "snapshots=root", "hard", "restart"]);
+        assert_eq!(missing_options("tls=/keys,write-behind=15s,snapshots=off"), ["hard", "restart"]);
+        assert_eq!(missing_options("consistency=local,soft,norestart"), ["snapshots=root"]);
+    }
+}

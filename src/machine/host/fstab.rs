@@ -1,0 +1,102 @@
+//! The lines of `/etc/fstab` that show the tree: mounts of keelfs, and bind mounts of their directories.
+
+use super::export::Export;
+use crate::fuse::table::unescape;
+use crate::machine::settings;
+use crate::machine::settings::local::NODES;
+use crate::net::NodeList;
+use std::path::PathBuf;
+
+pub const FSTAB: &str = "/etc/fstab";
+/// `mount -t fuse` puts this before the source.
+pub const TYPE_PREFIX: &str = "keelfs#";
+
+#[derive(Clone, Debug)]
+pub struct Line {
+    pub source: PathBuf,
+    pub target: PathBuf,
+    fs_type: String,
+    /// Separated by commas.
+    pub options: String,
+}
+
+impl Line {
+    pub fn parse(text: &str) -> Option<Line> {
+        if text.trim_start().starts_with('#') {
+            return None;
+        }
+        let mut fields = text.split_whitespace().map(|field| unescape(field.as_bytes()));
+        Some(Line {
+            source: fields.next()?,
+            target: fields.next()?,
+            fs_type: fields.next()?.to_str()?.into(),
+            options: fields.next().unwrap_or_default().to_str()?.into(),
+        })
+    }
+
+    /// Whether the line has this option, with or without a value.
+    pub fn has(&self, name: &str) -> bool {
+        self.options.split(',').any(|option| option.split('=').next() == Some(name))
+    }
+
+    pub fn is_bind(&self) -> bool {
+        self.has("bind") || self.has("rbind")
+    }
+
+    /// What a line of keelfs mounts.
+    pub fn export(&self) -> Result<Export, String> {
+        self.source.to_string_lossy().trim_start_matches(TYPE_PREFIX).parse()
+    }
+
+    /// Whether this is a line of keelfs that names at least one of these nodes.
+    pub fn names_any(&self, nodes: &NodeList) -> bool {
+        let named = self.export().map(|export| export.nodes.0).unwrap_or_default();
+        self.is_keelfs() && named.iter().any(|node| nodes.0.contains(node))
+    }
+
+    pub fn is_keelfs(&self) -> bool {
+        matches!(&*self.fs_type, "keelfs" | "fuse.keelfs") || self.source.to_string_lossy().starts_with(TYPE_PREFIX)
+    }
+}
+
+/// The mounts come before the bind mounts. No path is accessed, because a mount may be dead or wait for its cluster.
+pub fn lines() -> Vec<Line> {
+    let text = std::fs::read(FSTAB).unwrap_or_default();
+    select(&String::from_utf8_lossy(&text), settings::path_of_package("mount"))
+}
+
+/// The mounts of the cluster of which `keelfs setup` has made this machine a client.
+pub fn lines_of_client() -> Vec<Line> {
+    let Some(nodes) = nodes_of_client() else { return Vec::new() };
+    lines().into_iter().filter(|line| line.names_any(&nodes)).collect()
+}
+
+pub fn nodes_of_client() -> Option<NodeList> {
+    std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
+}
+
+fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<Line> {
+    let (mut binds, mut mounts): (Vec<_>, Vec<_>) = text.lines().filter_map(Line::parse).partition(Line::is_bind);
+    mounts.retain(Line::is_keelfs);
+    let points: Vec<_> = mounts.iter().map(|mount| &mount.target).chain(&mount_of_node).collect();
+    binds.retain(|bind| points.iter().any(|point| bind.source.starts_with(point)));
+    [mounts, binds].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_lines_that_show_the_tree_are_selected() {
+        let text = r"
+            /dev/sda1 / ext4 defaults 0 1
+            /srv/my\040www/logs /logs none bind,_netdev 0 0
+            keel1:/ /srv/my\040www fuse.keelfs _netdev 0 0
+            #keel1:/ /old fuse.keelfs _netdev 0 0
+            /srv/shared/app /app none rbind
+            /srv/shared2 /other none bind";
+        let targets: Vec<_> = select(text, Some("/srv/shared".into())).into_iter().map(|line| line.target).collect();
+        assert_eq!(targets, ["/srv/my www", "/logs", "/app"].map(PathBuf::from));
+    }
+}

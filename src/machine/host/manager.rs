@@ -1,0 +1,96 @@
+//! Questions and orders to systemd. No call waits for the job of a service or a mount.
+
+use crate::machine::error::ExitResult;
+use crate::machine::process::programs::{self, ANSWER_TIMEOUT};
+use crate::machine::settings::local::SERVICE;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+pub const NODE_UNIT: &str = "keelfs.service";
+pub const SHUTDOWN_UNIT: &str = "keelfs-shutdown.service";
+/// A reload runs all generators, and systemd allows them 90 seconds.
+const RELOAD_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub fn has_systemd() -> bool {
+    Path::new("/run/systemd/system").exists()
+}
+
+pub fn has_node_unit() -> bool {
+    has_systemd() && [SERVICE, "/etc/systemd/system/keelfs.service"].iter().any(|unit| Path::new(unit).exists())
+}
+
+/// Have systemd read `/etc/fstab`, and run the generator.
+pub fn reload() -> ExitResult {
+    programs::run(Command::new("systemctl").arg("daemon-reload"), RELOAD_TIMEOUT).map(drop)
+}
+
+/// For a node that has left its cluster: its start at the next boot would fail.
+pub fn disable_node() -> ExitResult {
+    if !has_node_unit() {
+        return Ok(());
+    }
+    run("systemctl", &["--quiet", "disable", NODE_UNIT]).map(drop)
+}
+
+/// Now, and at each boot.
+pub fn enable(timer: &str) -> ExitResult {
+    programs::run(Command::new("systemctl").args(["--quiet", "enable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
+}
+
+pub fn disable(timer: &str) -> ExitResult {
+    programs::run(Command::new("systemctl").args(["--quiet", "disable", "--now", timer]), RELOAD_TIMEOUT).map(drop)
+}
+
+pub fn node_property(name: &str) -> ExitResult<String> {
+    run("systemctl", &["show", "--value", &format!("--property={name}"), NODE_UNIT])
+}
+
+pub fn mount_unit(target: &Path) -> ExitResult<String> {
+    run("systemd-escape", &["--path", "--suffix=mount", "--", &target.to_string_lossy()])
+}
+
+pub fn begin_mount(target: &Path) -> ExitResult {
+    run("systemctl", &["start", "--no-block", "--", &mount_unit(target)?]).map(drop)
+}
+
+/// Start a service whose processes were killed, if a boot would start it and systemd does not restart it by itself.
+/// `false`: it is still stopping, so call again later.
+pub fn start_after_kill(unit: &str) -> ExitResult<bool> {
+    let shown = run("systemctl", &["show", "--property=ActiveState,SubState,WantedBy,RequiredBy", "--", unit])?;
+    let property = |name: &str| shown.lines().find_map(|line| line.strip_prefix(name)).unwrap_or_default();
+    if property("WantedBy=").is_empty() && property("RequiredBy=").is_empty() {
+        return Ok(true);
+    }
+    let verb = match (property("ActiveState="), property("SubState=")) {
+        ("deactivating", _) => return Ok(false),
+        ("failed" | "inactive", _) => "start",
+        // RemainAfterExit=yes
+        ("active", "exited") => "restart",
+        _ => return Ok(true),
+    };
+    run("systemctl", &[verb, "--no-block", "--", unit]).map(|_| true)
+}
+
+pub fn is_shutting_down() -> ExitResult<bool> {
+    Ok(run("systemctl", &["show", "--value", "--property=SystemState"])? == "stopping")
+}
+
+/// Whether another unit is stopping now. Units that stop after the caller's unit are only waiting.
+pub fn is_stopping_others() -> ExitResult<bool> {
+    let jobs = run("systemctl", &["list-jobs", "--no-legend", "--full"])?;
+    Ok(jobs.lines().any(|job| {
+        let fields: Vec<_> = job.split_whitespace().collect();
+        matches!(fields[..], [_, unit, "stop", "running"] if unit != SHUTDOWN_UNIT)
+    }))
+}
+
+/// `None`: the node does not run.
+pub fn node_process() -> ExitResult<Option<u32>> {
+    let pid = node_property("MainPID")?;
+    Ok(pid.parse().ok().filter(|pid| *pid != 0))
+}
+
+fn run(program: &str, arguments: &[&str]) -> ExitResult<String> {
+    programs::run(Command::new(program).args(arguments), ANSWER_TIMEOUT)
+}

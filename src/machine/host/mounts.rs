@@ -1,0 +1,54 @@
+//! The mounts that this machine makes by itself, and their clusters.
+
+use super::export::TLS_OPTION;
+use super::fstab::{self, Line};
+use crate::client;
+use crate::fuse::table::mounted_at;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::remote::Remote;
+use crate::machine::settings::local::members;
+use crate::machine::settings::{self, DATA_DIRECTORY};
+use crate::net::NodeList;
+use crate::node::DataDirectory;
+use std::path::PathBuf;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// `None`: this machine has no node that belongs to a cluster, or the node mounts nothing.
+pub fn of_node() -> Option<PathBuf> {
+    let data = data_of_node();
+    let is_member = DataDirectory::exists(&data) && !DataDirectory::is_removed(&data);
+    settings::path_of_package("mount").filter(|_| is_member)
+}
+
+/// The lines of fstab, without those that wait for an order to mount.
+pub fn of_fstab() -> Vec<Line> {
+    let is_on_demand = |line: &Line| line.has("noauto") || line.has("x-systemd.automount");
+    let mut lines = fstab::lines();
+    lines.retain(|line| !is_on_demand(line) || mounted_at(&line.target).is_some());
+    lines
+}
+
+pub fn data_of_node() -> PathBuf {
+    settings::path_of_package("data").unwrap_or_else(|| DATA_DIRECTORY.into())
+}
+
+/// This needs no other setting than the two paths, so a mistake in the others does not affect a shutdown.
+pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
+    let own = DataDirectory::read_identity(&data_of_node())?;
+    let keys = settings::path_of_package("tls").filter(|keys| keys.join("key.pem").exists());
+    Remote::to(client::look_up(&members(&own))?, own.cluster, client::load_keys(keys.as_deref())?, timeout)
+}
+
+/// `own_keys` finds the keys for a line that names none.
+pub fn cluster_of(
+    line: &Line,
+    own_keys: impl Fn(&NodeList) -> Option<PathBuf>,
+    timeout: Duration,
+) -> ExitResult<Remote> {
+    let export = line.export().map_err(ExitError::failed)?;
+    let keys = line.options.rsplit(',').find_map(|option| option.strip_prefix(TLS_OPTION));
+    let keys = keys.map(PathBuf::from).or_else(|| own_keys(&export.nodes));
+    let keys = client::load_keys(keys.as_deref())?;
+    Remote::to(client::look_up(&export.nodes)?, Uuid::nil(), keys, timeout)
+}

@@ -1,0 +1,359 @@
+//! The containers and the listed services of this machine, as cgroup v2 shows them. One mechanism serves all engines.
+//!
+//! A *container* is the innermost cgroup whose name has an id of 64 hexadecimal digits, as all OCI engines name them.
+//! A *listed service* is the cgroup of a service in `/etc/keelfs/containers`, without the containers inside it.
+//!
+//! Never a workload: a login, an engine, and a cgroup that contains process 1, this process, a node, a mount, or a
+//! process outside our pid namespace.
+//!
+//! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
+
+use super::containers;
+use super::mount_table::{Device, Entry, Table};
+use crate::machine::process::children::{Daemon, Service};
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fmt, fs, io};
+
+const ID_DIGITS: usize = 64;
+/// As engines show an id.
+const SHORT_ID_DIGITS: usize = 12;
+/// The unit of times in `/proc`.
+const TICK: Duration = Duration::from_millis(10);
+const DOCKER_CONTAINERS: &str = "/var/lib/docker/containers";
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Workload {
+    /// The directory of the cgroup.
+    cgroup: PathBuf,
+    kind: Kind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Kind {
+    Container { id: String },
+    Service { unit: String },
+}
+
+impl Workload {
+    /// All that have a process. Empty without cgroup v2.
+    pub fn all() -> Vec<Workload> {
+        let Some(hierarchy) = Hierarchy::find() else { return Vec::new() };
+        let listed = containers::units();
+        let found: BTreeSet<_> = all_processes().filter_map(|pid| hierarchy.workload_of(pid, &listed)).collect();
+        found.into_iter().filter(|workload| !workload.is_protected()).collect()
+    }
+
+    /// `pid` may also be that of a thread.
+    pub fn of_process(pid: u32) -> Option<Workload> {
+        Hierarchy::find()?.workload_of(pid, &containers::units()).filter(|workload| !workload.is_protected())
+    }
+
+    /// The unit of a listed service.
+    pub fn unit(&self) -> Option<&str> {
+        match &self.kind {
+            Kind::Container { .. } => None,
+            Kind::Service { unit } => Some(unit),
+        }
+    }
+
+    /// Without those of the containers inside it.
+    pub fn processes(&self) -> Vec<u32> {
+        processes_below(&self.cgroup, &|name| container_id(name).is_none())
+    }
+
+    /// The oldest process: process 1 of a container.
+    pub fn main_process(&self) -> Option<u32> {
+        let started = self.processes().into_iter().filter_map(|pid| Some((start_of(pid)?, pid)));
+        started.min().map(|(_, pid)| pid)
+    }
+
+    /// The start of the main process, as time since the boot (`CLOCK_BOOTTIME`).
+    pub fn began(&self) -> Option<Duration> {
+        self.processes().into_iter().filter_map(start_of).min()
+    }
+
+    /// Send SIGKILL to all its processes, also to those of the containers inside it. Does not wait.
+    pub fn kill(&self) -> io::Result<()> {
+        let file = fs::OpenOptions::new().write(true).open(self.cgroup.join("cgroup.kill"));
+        match file {
+            Ok(mut file) => io::Write::write_all(&mut file, b"1"),
+            // Linux before 5.14, or the workload has ended.
+            Err(why) if why.kind() == io::ErrorKind::NotFound => self.kill_each_process(),
+            Err(why) => Err(why),
+        }
+    }
+
+    fn kill_each_process(&self) -> io::Result<()> {
+        for pid in self.all_processes().into_iter().filter_map(|pid| Pid::from_raw(pid as i32)) {
+            match kill_process(pid, Signal::KILL) {
+                Ok(()) | Err(rustix::io::Errno::SRCH) => {}
+                Err(why) => return Err(why.into()),
+            }
+        }
+        Ok(())
+    }
+
+    fn all_processes(&self) -> Vec<u32> {
+        processes_below(&self.cgroup, &|_| true)
+    }
+
+    fn is_protected(&self) -> bool {
+        let is_keelfs = |pid| [Service::AnyNode, Service::AnyMount].iter().any(|any| Daemon::open(pid, any).is_some());
+        // A process of another pid namespace is listed as 0.
+        self.all_processes().into_iter().any(|pid| pid <= 1 || pid == std::process::id() || is_keelfs(pid))
+    }
+}
+
+/// `service backup.service`, `container web (0123456789ab)`, or `container 0123456789ab (nginx)`. Reads files, so take
+/// the name before the workload ends.
+impl fmt::Display for Workload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let id = match &self.kind {
+            Kind::Service { unit } => return write!(f, "service {unit}"),
+            Kind::Container { id } => id,
+        };
+        let short = &id[..SHORT_ID_DIGITS];
+        if let Some(name) = name_in_docker(id) {
+            return write!(f, "container {name} ({short})");
+        }
+        match self.main_process().and_then(program_of) {
+            Some(program) => write!(f, "container {short} ({program})"),
+            None => write!(f, "container {short}"),
+        }
+    }
+}
+
+fn name_in_docker(id: &str) -> Option<String> {
+    let text = fs::read(Path::new(DOCKER_CONTAINERS).join(id).join("config.v2.json")).ok()?;
+    let settings: serde_json::Value = serde_json::from_slice(&text).ok()?;
+    Some(settings["Name"].as_str()?.trim_start_matches('/').escape_debug().to_string())
+}
+
+/// Whether workloads can be found on this machine.
+pub fn has_cgroups() -> bool {
+    Hierarchy::find().is_some()
+}
+
+/// A mount of cgroup v2.
+struct Hierarchy {
+    directory: PathBuf,
+    /// The cgroup that it shows, as a path in our cgroup namespace.
+    root: PathBuf,
+}
+
+impl Hierarchy {
+    /// A mount from outside our cgroup namespace does not count: it does not tell where our cgroups are.
+    fn find() -> Option<Hierarchy> {
+        let Table(mut mounts) = Table::own();
+        mounts.retain(|mount| mount.fs_type == "cgroup2");
+        mounts.retain(|mount| !mount.root.starts_with("/..") && device_of(&mount.path) == Some(mount.device));
+        let widest = mounts.into_iter().min_by_key(|mount| mount.root.components().count())?;
+        Some(Hierarchy { directory: widest.path, root: widest.root })
+    }
+
+    fn workload_of(&self, pid: u32, listed: &[String]) -> Option<Workload> {
+        let text = fs::read(directory_of(pid).join("cgroup")).ok()?;
+        let text = String::from_utf8_lossy(&text);
+        let path = text.lines().find_map(|line| line.strip_prefix("0::"))?;
+        let (cgroup, kind) = classify(Path::new(path), listed)?;
+        Some(Workload { cgroup: self.directory.join(cgroup.strip_prefix(&self.root).ok()?), kind })
+    }
+}
+
+/// The workload to which a cgroup belongs.
+fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, Kind)> {
+    if path.starts_with("/..") {
+        return None;
+    }
+    let named: Vec<_> = path.ancestors().filter_map(|cgroup| Some((cgroup, cgroup.file_name()?.to_str()?))).collect();
+    if let Some((cgroup, id)) = named.iter().find_map(|(cgroup, name)| Some((*cgroup, container_id(name)?))) {
+        return Some((cgroup, Kind::Container { id: id.into() }));
+    }
+    // Units further down belong to another manager: that of a user, or of a nested machine.
+    let (cgroup, name) = named.iter().rfind(|(_, name)| !name.ends_with(".slice"))?;
+    // systemd escapes names that could be those of the kernel's files.
+    let unit = name.strip_prefix('_').unwrap_or(name);
+    is_listed_service(unit, listed).then(|| (*cgroup, Kind::Service { unit: unit.into() }))
+}
+
+/// Podman and CRI-O also name the cgroups of their monitor and of their health checks after the container.
+fn container_id(name: &str) -> Option<&str> {
+    if name.contains("conmon") || name.ends_with(".service") || name.ends_with(".mount") {
+        return None;
+    }
+    name.split(|letter: char| !letter.is_ascii_hexdigit()).find(|digits| digits.len() == ID_DIGITS)
+}
+
+fn is_listed_service(unit: &str, listed: &[String]) -> bool {
+    let Some(name) = unit.strip_suffix(".service") else { return false };
+    let stem = name.split_once('@').map_or(name, |(stem, _)| stem);
+    if containers::must_keep_running(unit) {
+        return false;
+    }
+    let template = name.contains('@').then(|| format!("{stem}@.service"));
+    listed.iter().any(|entry| entry == unit || Some(entry) == template.as_ref())
+}
+
+/// `enters` decides by the name of a cgroup whether its processes count.
+fn processes_below(cgroup: &Path, enters: &dyn Fn(&str) -> bool) -> Vec<u32> {
+    let (mut processes, mut pending) = (Vec::new(), vec![cgroup.to_owned()]);
+    while let Some(cgroup) = pending.pop() {
+        let text = fs::read_to_string(cgroup.join("cgroup.procs")).unwrap_or_default();
+        processes.extend(text.lines().filter_map(|line| line.parse::<u32>().ok()));
+        for entry in fs::read_dir(cgroup).into_iter().flatten().flatten() {
+            if entry.file_type().is_ok_and(|kind| kind.is_dir()) && enters(&entry.file_name().to_string_lossy()) {
+                pending.push(entry.path());
+            }
+        }
+    }
+    processes
+}
+
+/// Something by which a process holds a file system.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Use {
+    pub device: Device,
+    /// Leads there from this process, through `/proc`.
+    pub link: PathBuf,
+    /// The path of a mount, as the process sees it. `None`: a file or a directory.
+    pub mount_point: Option<PathBuf>,
+}
+
+impl Use {
+    /// Whether this mount only repeats one of these, as in a copy of their table or in a view of their whole tree.
+    pub fn mirrors(&self, originals: &[Use]) -> bool {
+        let Some(point) = &self.mount_point else { return false };
+        let originals = originals.iter().filter(|original| original.device == self.device);
+        let mut paths = originals.filter_map(|original| original.mount_point.as_ref()?.strip_prefix("/").ok());
+        paths.any(|path| point.ends_with(path))
+    }
+}
+
+pub fn all_processes() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// The name of a process, safe to print.
+pub fn program_of(pid: u32) -> Option<String> {
+    let name = fs::read(format!("/proc/{pid}/comm")).ok()?;
+    Some(String::from_utf8_lossy(&name).trim_end().escape_debug().to_string())
+}
+
+/// The keelfs mounts that a process sees, dead or alive.
+pub fn mounts_of(pid: u32) -> Vec<Use> {
+    let process = &directory_of(pid);
+    let as_use = |mount: Entry| {
+        let link = process.join("root").join(mount.path.strip_prefix("/").ok()?);
+        Some(Use { device: mount.device, link, mount_point: Some(mount.path) })
+    };
+    Table::of(process).0.into_iter().filter(Entry::is_keelfs).filter_map(as_use).collect()
+}
+
+/// The root, the working directory, the open files and the mappings of a process, on all file systems.
+pub fn files_of(pid: u32) -> Vec<Use> {
+    let process = directory_of(pid);
+    let open = fs::read_dir(process.join("fd")).into_iter().flatten().flatten().map(|entry| entry.path());
+    let links = [process.join("root"), process.join("cwd")].into_iter().chain(open);
+    let files = links.filter_map(|link| Some((device_of(&link)?, link)));
+    let maps = fs::read(process.join("maps")).unwrap_or_default();
+    let maps = String::from_utf8_lossy(&maps);
+    let mappings = maps.lines().filter_map(|line| mapping(pid, line));
+    files.chain(mappings).map(|(device, link)| Use { device, link, mount_point: None }).collect()
+}
+
+/// `00400000-00452000 r-xp 00000000 08:02 173521 /usr/bin/program`
+fn mapping(pid: u32, line: &str) -> Option<(Device, PathBuf)> {
+    let mut fields = line.split(' ');
+    let (start, end) = fields.next()?.split_once('-')?;
+    let (major, minor) = fields.nth(2)?.split_once(':')?;
+    let device = (u32::from_str_radix(major, 16).ok()?, u32::from_str_radix(minor, 16).ok()?);
+    let (start, end) = (start.trim_start_matches('0'), end.trim_start_matches('0'));
+    (device != (0, 0)).then(|| (device, format!("/proc/{pid}/map_files/{start}-{end}").into()))
+}
+
+/// Uses only what the kernel has in memory about the last part of the path.
+pub fn device_of(path: &Path) -> Option<Device> {
+    let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC | AtFlags::NO_AUTOMOUNT, StatxFlags::empty()).ok()?;
+    Some((found.stx_dev_major, found.stx_dev_minor))
+}
+
+/// Once the first thread of a process has ended, only the other threads show its files and mounts.
+fn directory_of(pid: u32) -> PathBuf {
+    let process = PathBuf::from(format!("/proc/{pid}"));
+    let has_ended = |thread: &Path| thread.join("ns/mnt").read_link().is_err();
+    if !has_ended(&process) {
+        return process;
+    }
+    let mut threads = fs::read_dir(process.join("task")).into_iter().flatten().flatten().map(|entry| entry.path());
+    threads.find(|thread| !has_ended(thread)).unwrap_or(process)
+}
+
+fn start_of(pid: u32) -> Option<Duration> {
+    // The fields follow the name, which may contain anything.
+    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
+    let fields = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
+    let ticks: u64 = fields.split(' ').nth(20)?.parse().ok()?;
+    Some(Duration::from_millis(ticks * TICK.as_millis() as u64))
+}
+
+/// Whether the process or this machine has mounted the device with another type than keelfs.
+pub fn is_other_file_system(pid: u32, device: Device) -> bool {
+    let tables = [Table::of(&directory_of(pid)), Table::own()];
+    tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_keelfs())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The cgroup of the workload, with `ID` for the id of a container.
+    fn workload(path: &str) -> Option<String> {
+        let id = "0123456789abcdef".repeat(4);
+        let listed = ["backup", "web@", "docker", "ssh", "user@", "cpu"].map(|name| format!("{name}.service"));
+        let path = path.replace("ID", &id);
+        classify(Path::new(&path), &listed).map(|(cgroup, _)| cgroup.to_string_lossy().replace(&id, "ID"))
+    }
+
+    #[test]
+    fn the_containers_of_all_engines_and_the_listed_services_are_workloads() {
+        for cgroup in [
+            "/docker/ID",
+            "/system.slice/docker-ID.scope",
+            "/machine.slice/libpod-ID.scope",
+            "/kubepods.slice/kubepods-pod1.slice/cri-containerd-ID.scope",
+            "/system.slice/containerd.service/kubepods-pod1.slice:cri-containerd:ID",
+            "/system.slice/backup.service/libpod-payload-ID",
+            "/docker/ID/docker/ID",
+            "/system.slice/backup.service",
+            "/system.slice/_cpu.service",
+            "/system.slice/system-web.slice/web@1.service",
+        ] {
+            assert_eq!(workload(cgroup).as_deref(), Some(cgroup));
+            assert_eq!(workload(&format!("{cgroup}/inner")).as_deref(), Some(cgroup));
+        }
+    }
+
+    #[test]
+    fn logins_engines_and_other_services_are_no_workloads() {
+        for cgroup in [
+            "/",
+            "/init.scope",
+            "/../docker/ID",
+            "/docker/ID0",
+            "/machine.slice/libpod-conmon-ID.scope",
+            "/system.slice/ID.service",
+            "/system.slice/docker.service",
+            "/system.slice/ssh.service",
+            "/system.slice/web.service",
+            "/user.slice/user-0.slice/session-1.scope",
+            "/user.slice/user-0.slice/user@0.service/app.slice/backup.service",
+        ] {
+            assert_eq!(workload(cgroup), None, "{cgroup}");
+        }
+    }
+}

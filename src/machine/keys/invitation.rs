@@ -1,0 +1,108 @@
+//! An invitation: one line with a mark, JSON in base64, and a checksum. It is a secret, so no message quotes it.
+
+use super::paste;
+use crate::durable;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::host::containers;
+use crate::net::{Keys, NodeAddress};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Read;
+use std::path::Path;
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
+
+const MARK: &str = "keelfs-invitation-1:";
+/// With the longest list of revoked keys, it has 1.4 MiB.
+const BYTES_MAX: u64 = 8 << 20;
+/// The file beside the keys that has their name.
+pub const NAME: &str = "name";
+const FILES: [&str; 5] = ["key.pem", "cert.pem", "ca.pem", "revoked.pem", NAME];
+
+/// Why an input is no invitation.
+const ABSENT: &str = "the input contains none; pass on the output of `keelfs invite`";
+const DAMAGED: &str = "it is truncated or changed; copy all of it, or create a new one with `keelfs invite`";
+
+#[derive(Serialize, Deserialize)]
+pub struct Invitation {
+    pub cluster: Uuid,
+    pub nodes: Vec<NodeAddress>,
+    /// The inviting machine was set up with `--containers`.
+    #[serde(default)]
+    pub containers: bool,
+    /// The new node is a witness.
+    #[serde(default)]
+    pub witness: bool,
+    files: BTreeMap<String, String>,
+}
+
+impl Invitation {
+    pub fn new(cluster: Uuid, nodes: Vec<NodeAddress>, keys: &Path) -> ExitResult<Invitation> {
+        let mut files = BTreeMap::new();
+        for name in FILES {
+            let file = keys.join(name);
+            if file.exists() {
+                let text = fs::read_to_string(file).context(|| "cannot read the new keys".into())?;
+                files.insert(name.into(), text);
+            }
+        }
+        Ok(Invitation { cluster, nodes, containers: containers::are_chosen(), witness: false, files })
+    }
+
+    /// The new machine must trust all authorities that the cluster trusts, not only the one that invites it.
+    pub fn trust_as(&mut self, keys: &Keys) {
+        self.files.insert("ca.pem".into(), keys.authorities());
+    }
+
+    pub fn encode(&self) -> String {
+        let text = URL_SAFE_NO_PAD.encode(serde_json::json!(self).to_string());
+        format!("{MARK}{text}:{}", checksum(&text))
+    }
+
+    pub fn read(from: &Path) -> ExitResult<Invitation> {
+        if from.to_string_lossy().contains(MARK) {
+            return Err(ExitError::usage(
+                "--invitation takes a file, or - for standard input. Other users can read arguments: revoke this invitation \
+                 (see `keelfs invite --help`), and create a new one",
+            ));
+        }
+        let what = || format!("cannot read the invitation in {}", from.display());
+        let mut bytes = Vec::new();
+        if from == "-" {
+            bytes = paste::read(BYTES_MAX, |bytes| Invitation::decode(bytes).is_ok()).context(what)?;
+        } else {
+            File::open(from).context(what)?.take(BYTES_MAX).read_to_end(&mut bytes).context(what)?;
+        }
+        Invitation::decode(&bytes).context(|| "cannot use the invitation".into())
+    }
+
+    /// Terminals and editors break the line, add text around it, and save it as UTF-16.
+    fn decode(bytes: &[u8]) -> Result<Invitation, &'static str> {
+        let all: String = bytes.iter().copied().filter(u8::is_ascii_graphic).map(char::from).collect();
+        let (_, rest) = all.split_once(MARK).ok_or(ABSENT)?;
+        let (text, end) = rest.split_once(':').ok_or(DAMAGED)?;
+        if !end.starts_with(&checksum(text)) {
+            return Err(DAMAGED);
+        }
+        let json = URL_SAFE_NO_PAD.decode(text).map_err(|_| DAMAGED)?;
+        serde_json::from_slice(&json).map_err(|_| DAMAGED)
+    }
+
+    pub fn write_keys(&self, directory: &Path) -> ExitResult {
+        let what = || format!("cannot write keys to {}", directory.display());
+        // Only the known names: an invitation must not choose the paths that root writes.
+        for name in FILES {
+            if let Some(text) = self.files.get(name) {
+                durable::replace(&directory.join(name), text.as_bytes(), 0o600).context(what)?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn checksum(text: &str) -> String {
+    format!("{:016x}", xxh3_64(text.as_bytes()))
+}

@@ -1,0 +1,139 @@
+//! Revokes keys by their name, and delivers the revocation to the nodes.
+
+use super::authority::Authority;
+use super::registry::{Node, Registry};
+use crate::machine::console::warn;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::remote::Remote;
+use crate::net::NodeAddress;
+use crate::net::gossip::GossipError;
+use crate::net::keys::{Ledger, Serial, revoke_serials};
+use std::path::{Path, PathBuf};
+
+pub struct Revocation {
+    /// The authority's list of revoked keys.
+    pub list: PathBuf,
+    /// How many keys are on the list.
+    pub count: usize,
+    /// The names of the nodes that have stored the list.
+    pub refusing: Vec<String>,
+    /// Whether a node runs a release that does not take the list.
+    pub has_old_nodes: bool,
+}
+
+/// If no cluster was found, the keys are still revoked in the authority.
+pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Remote>) -> ExitResult<Revocation> {
+    let of_cluster = match &remote {
+        Ok(remote) => Registry::of_cluster(remote, authority).await,
+        Err(error) => Err(error.clone()),
+    };
+    let (mut registry, unreached) = match of_cluster {
+        Ok(registry) if registry.nodes.is_empty() => {
+            (registry, Some("no node was asked, because this command has no keys".into()))
+        }
+        Ok(registry) => (registry, None),
+        // The authority may be kept on a machine that knows no cluster.
+        Err(ExitError { exit: Exit::Usage | Exit::NoMajority, message }) => {
+            (Registry::of_authority(authority).await?, Some(message))
+        }
+        Err(error) => return Err(error),
+    };
+    if let Some(cause) = &unreached {
+        warn(cause);
+    }
+    let serials = keys_named(&registry.ledger, name);
+    let own = remote.as_ref().ok().and_then(Remote::keys).map(|keys| keys.serial());
+    check(&registry, &serials, own).map_err(|why| ExitError::failed(format!("cannot revoke {name}: {why}")))?;
+    let (list, count) = revoke_serials(authority.0, &serials, &registry.ledger)?;
+    let undelivered = || {
+        let why =
+            format!("no node has the revocation. {}; or repeat this when you reach them", how_to_install(&list, count));
+        Err(ExitError::new(Exit::NoMajority, why))
+    };
+    if unreached.is_some() {
+        return undelivered();
+    }
+    warn_of_running_nodes(&registry, &serials);
+    registry.import(authority).await?;
+    check_delivery(&registry)?;
+
+    let refusing: Vec<_> =
+        registry.nodes.iter().filter(|node| node.contact.is_ok()).map(|node| node.name.clone()).collect();
+    if refusing.is_empty() {
+        return undelivered();
+    }
+    Ok(Revocation { list, count, refusing, has_old_nodes: registry.has_old_nodes() })
+}
+
+/// The keys that were invited under this name, and those with which a node on this host has run.
+fn keys_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
+    let invited = ledger.invited().filter(|key| key.invitation.name == name).map(|key| &key.holder.serial);
+    let is_called = |node: &str| node.parse().is_ok_and(|address: NodeAddress| address.is_called(name));
+    let of_node = ledger.keys_of_nodes().filter(|(_, node)| is_called(node)).map(|(serial, _)| serial);
+    invited.chain(of_node).cloned().collect()
+}
+
+/// Nothing undoes a revocation, so it must not lock the administrator out.
+fn check(registry: &Registry, serials: &[Serial], own: Option<Serial>) -> Result<(), &'static str> {
+    let stays = |node: &Node| runs(node) && !runs_with(node, serials);
+    if serials.is_empty() {
+        Err("no keys have this name; see `keelfs invite --list`, and for older nodes `keelfs member list`")
+    } else if own.is_some_and(|own| serials.contains(&own)) {
+        Err("this command uses those keys. Replace them first: see --new-keys in `keelfs setup --help`")
+    } else if registry.is_majority(runs) && !registry.is_majority(stays) {
+        Err("the majority depends on a node with those keys. Start the other nodes, or remove that node first")
+    } else {
+        Ok(())
+    }
+}
+
+/// A node that has moved still has the keys of its former host. That is no reason to refuse: a thief could move a node too.
+fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
+    for node in &registry.nodes {
+        if runs_with(node, serials) {
+            let name = &node.name;
+            warn(&format!(
+                "the node on {name} runs with these keys, and loses its connections. If it should continue, give it new \
+                 keys: see --new-keys in `keelfs setup --help`"
+            ));
+        }
+    }
+}
+
+fn runs_with(node: &Node, serials: &[Serial]) -> bool {
+    node.contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial))
+}
+
+fn runs(node: &Node) -> bool {
+    !matches!(node.contact, Err(GossipError::NoResponse(_)))
+}
+
+fn check_delivery(registry: &Registry) -> ExitResult {
+    for Node { name, contact, .. } in &registry.nodes {
+        match contact {
+            Ok(_) => {}
+            Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),
+            Err(GossipError::Unsupported) => {
+                warn(&format!("{name} runs an earlier release, and still accepts the keys"))
+            }
+            Err(GossipError::Failed(why)) => {
+                return Err(ExitError::failed(format!(
+                    "{name} has not stored the revocation: {why}. Solve that, and repeat the command"
+                )));
+            }
+        }
+    }
+    if !registry.is_majority(runs) {
+        let why = "only a minority of the nodes has the revocation. The others may run behind a broken link, and accept \
+                   the keys until they reach one of these";
+        return Err(ExitError::new(Exit::NoMajority, why));
+    }
+    Ok(())
+}
+
+/// What to do with a list of so many revoked keys.
+pub fn how_to_install(list: &Path, count: usize) -> String {
+    let keys = if count == 1 { "1 revoked key".into() } else { format!("{count} revoked keys") };
+    let list = list.display();
+    format!("{list} contains {keys}. Copy it into the key directory of each node, and reload the nodes (SIGHUP)")
+}

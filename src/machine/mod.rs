@@ -1,0 +1,31 @@
+//! What keelfs does on this machine: it supervises processes and mounts, works with systemd and container engines, and
+//! keeps the machine's settings and keys.
+//!
+//! The command line parses arguments, calls this module, and prints the result. So this module knows neither the parser
+//! nor `--json`. It shows only warnings and progress, through `console`. Each layer uses only itself and the layers
+//! above it.
+//!
+//! | layer | modules | contents |
+//! |---|---|---|
+//! | 1 | `error` `console` | errors with an exit code; warnings and progress |
+//! | 2 | `process` `settings` | this process, its log and its children; the files that describe the machine's node |
+//! | 3 | `remote` `lock` | the connection to a cluster; the command that `keelfs lock` supervises |
+//! | 4 | `host` | fstab, units, containers, and the processes that use a mount |
+//! | 5 | `mount` `keys` | mount points, and the process of a mount; the authority and its invitations |
+//! | 6 | `node` `cluster` | how the machine's node joins and runs; a whole cluster on this machine |
+//! | 7 | `setup` `remount` `systemd` | procedures that compose the others; what the units of the package run |
+
+pub mod cluster;
+pub mod console;
+pub mod error;
+pub mod host;
+pub mod keys;
+pub mod lock;
+pub mod mount;
+pub mod node;
+pub mod process;
+pub mod remote;
+pub mod remount;
+pub mod settings;
+pub mod setup;
+pub mod systemd;

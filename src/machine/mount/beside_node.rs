@@ -1,0 +1,217 @@
+//! The mount beside a node. It is a separate process, so programs continue while the node is restarted, upgraded or
+//! removed.
+//!
+//! The mount uses its own node first and the others while that node is down. A later start of the node finds the mount
+//! again by its path and its cluster ([`Service`]), and starts it again if it has died.
+//!
+//! Problems with the mount do not affect the node: they are logged, and mounting is tried again.
+
+use super::guard::hidden_by_mount;
+use super::points::{self, Found};
+use crate::fuse::table::is_automounted;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::process::children::{Daemon, Detached, Service, last_lines};
+use rustix::process::Signal;
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Child;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Notify;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+/// How long after its end the mount is started again: at first, and at most.
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(300);
+/// Number of lines of the mount's log that a warning quotes when the mount fails.
+const LOG_LINES: usize = 3;
+
+/// The mount's process.
+enum Served {
+    Found(Daemon),
+    /// `log_from`: where the output of this start begins in the log.
+    Started {
+        child: Child,
+        log_from: u64,
+    },
+}
+
+/// What to mount, and how.
+#[derive(Clone, Debug)]
+pub struct NodeMount {
+    /// Absolute.
+    pub path: PathBuf,
+    pub cluster: Uuid,
+    /// Addresses of the nodes; first that of the node beside this mount.
+    pub nodes: Vec<String>,
+    /// Directory of the mount's keys.
+    pub keys: Option<PathBuf>,
+    /// The arguments of `-o`.
+    pub options: Vec<String>,
+    /// `None`: the mount logs where this process does.
+    pub log: Option<PathBuf>,
+}
+
+impl NodeMount {
+    /// Start the mount's process. It mounts at once, whether a node responds or not. From now on the directory is a
+    /// mount point: programs can use it only while something is mounted there.
+    pub fn start(&self) -> ExitResult<Child> {
+        // Opening an automounter's directory would wait for this same mount.
+        if !is_automounted(&self.path) {
+            self.close_directory()?;
+        }
+        let (nodes, cluster, options) = (self.nodes.join(","), self.cluster.to_string(), self.options.join(","));
+        let mut argv: Vec<&OsStr> = ["mount", "--own-session", &nodes].map(OsStr::new).into();
+        argv.push(self.path.as_os_str());
+        argv.extend(["--cluster", &cluster, "--at-once", "--source", "keelfs"].map(OsStr::new));
+        if let Some(keys) = &self.keys {
+            argv.extend([OsStr::new("--tls"), keys.as_os_str()]);
+        }
+        if !options.is_empty() {
+            argv.extend(["-o", &options].map(OsStr::new));
+        }
+        Detached { argv, log: self.log.as_deref() }.start()
+    }
+
+    fn close_directory(&self) -> ExitResult {
+        if points::found(&self.path) == Found::Nothing {
+            std::fs::create_dir_all(&self.path)
+                .context(|| format!("cannot create the mount point {}", self.path.display()))?;
+        }
+        match points::underneath(&self.path) {
+            Ok(point) => point.close(),
+            // A dead mount may still cover the directory, and only root can reach below it.
+            Err(why) if points::found(&self.path) == Found::Ours => tracing::info!("{why}"),
+            Err(why) => return Err(why),
+        }
+        Ok(())
+    }
+
+    /// The process that serves the mount. `None` also if the mount was unmounted, even if programs still use it.
+    pub fn server(&self) -> Option<Daemon> {
+        let path = points::absolute(&self.path).ok().filter(|path| points::found(path) == Found::Ours)?;
+        Daemon::find(&Service::Mount { path, cluster: self.cluster })
+    }
+
+    /// Keep the directory mounted until `stop`, or until a user unmounts it. `started` is notified once the mount's
+    /// process runs or could not be started.
+    pub async fn keep(self, started: Arc<Notify>, stop: CancellationToken) {
+        let hangups = self.clone().forward_hangups();
+        stop.run_until_cancelled(async { tokio::join!(hangups, self.remount_until_unmounted(&started)) }).await;
+    }
+
+    /// Send each SIGHUP on to the mount: it asks for new keys to be loaded, and the mount has keys too.
+    async fn forward_hangups(self) {
+        let Ok(mut hangups) = signal(SignalKind::hangup()) else { return };
+        while hangups.recv().await.is_some() {
+            let mount = self.clone();
+            let sent = spawn_blocking(move || mount.server().map_or(Ok(()), |server| server.signal(Signal::HUP))).await;
+            if let Ok(Err(why)) = sent {
+                tracing::warn!("{why}");
+            }
+        }
+    }
+
+    async fn remount_until_unmounted(mut self, started: &Notify) {
+        let mut delay = RETRY_DELAY_MIN;
+        loop {
+            let since = Instant::now();
+            let ended = self.until_ended(started).await;
+            let path = self.path.display();
+            if since.elapsed() > RETRY_DELAY_MAX {
+                delay = RETRY_DELAY_MIN;
+            }
+            match ended {
+                // A mount whose process was killed stays in the kernel's mount table.
+                Ok(()) if points::found(&self.path) != Found::Ours => {
+                    tracing::info!(
+                        "{path} was unmounted. The next start of the node mounts it again; until then `keelfs umount {path}` makes \
+                         the directory usable for programs"
+                    );
+                    return;
+                }
+                Ok(()) => tracing::warn!("the process of the mount at {path} was killed: mounting again"),
+                Err(why) => {
+                    tracing::warn!("cannot mount at {path}, trying again in {} s: {why}", delay.as_secs());
+                }
+            }
+            sleep(delay).await;
+            delay = RETRY_DELAY_MAX.min(delay * 2);
+        }
+    }
+
+    /// Find the mount or start it, and wait until it ends. Fails if it could not be started, or ended with an error.
+    async fn until_ended(&mut self, started: &Notify) -> ExitResult {
+        let (what, mount) = (|| "cannot wait for the mount's process".to_string(), self.clone());
+        let served = spawn_blocking(move || mount.find_or_start()).await.context(what)?;
+        started.notify_one();
+        let (path, served) = served?;
+        self.path = path;
+        let (mut child, log_from) = match served {
+            Served::Found(server) => {
+                server.ended().await;
+                return Ok(());
+            }
+            Served::Started { child, log_from } => (child, log_from),
+        };
+        let status = spawn_blocking(move || child.wait()).await.context(what)?.context(what)?;
+        let log = || self.log.as_ref().map(|log| last_lines(log, log_from, LOG_LINES)).unwrap_or_default();
+        if status.success() { Ok(()) } else { Err(ExitError::failed(format!("its process ended ({status}){}", log()))) }
+    }
+
+    /// The mount's path without symlinks, and its process.
+    fn find_or_start(mut self) -> ExitResult<(PathBuf, Served)> {
+        if let Some(parent) = self.path.parent() {
+            std::fs::create_dir_all(parent).context(|| format!("cannot create {}", parent.display()))?;
+        }
+        self.path = points::absolute(&self.path)?;
+        let shown = self.path.display();
+        if let Some(server) = self.server() {
+            tracing::info!("{shown} is mounted already, by process {}", server.pid);
+            self.warn_of_other_options(&server);
+            return Ok((self.path, Served::Found(server)));
+        }
+        if points::found(&self.path) != Found::Ours
+            && !is_automounted(&self.path)
+            && let Some(hidden) = hidden_by_mount(&self.path)
+        {
+            tracing::warn!("{hidden}");
+        }
+        let log_from = self.log.as_ref().and_then(|log| log.metadata().ok()).map_or(0, |found| found.len());
+        let child = self.start()?;
+        tracing::info!("mounting {shown}, by process {}", child.id());
+        Ok((self.path, Served::Started { child, log_from }))
+    }
+
+    /// An existing mount keeps its options. Log a warning if other ones are wanted now.
+    fn warn_of_other_options(&self, server: &Daemon) {
+        let (has, wanted) = (server.option("-o").unwrap_or_default(), self.options.join(","));
+        if has.as_os_str() != OsStr::new(&wanted) {
+            let path = self.path.display();
+            tracing::warn!(
+                "the mount at {path} keeps its options {has:?}; {wanted:?} are not applied. To change them, run \
+                 `keelfs remount`. Without the package, run `keelfs umount {path}`, and restart the node"
+            );
+        }
+    }
+}
+
+/// Log, at the end of the node's process, that the mount stays.
+pub fn log_remaining(path: &Path) {
+    if points::found(path) == Found::Ours {
+        let path = path.display();
+        tracing::info!("{path} stays mounted and uses the other nodes; `keelfs umount {path}` unmounts it");
+    }
+}
+
+/// Make the directory usable for programs after the node has left its cluster. Its mount continues with the other nodes
+/// until it is unmounted.
+pub fn release(path: &Path) {
+    if let Err(why) = points::underneath(path).and_then(|point| point.reopen()) {
+        tracing::warn!("{why}; run `keelfs umount {}` when the mount is no longer needed", path.display());
+    }
+}

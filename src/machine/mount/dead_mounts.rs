@@ -1,0 +1,150 @@
+//! Finds the processes that hold a dead keelfs mount: one whose process has ended.
+//!
+//! A dead mount is soon detached. Then no table says where it was, and an open file does not tell its file system. So
+//! each mount of root leaves a *record* of its device and its path. A record is never removed, because a mount outlives
+//! its process. The next mount that gets the device replaces it.
+//!
+//! Only a request tells that a mount is dead, and a living mount may leave that request waiting. So a mount whose
+//! process is known to run gets none.
+
+use super::overlap::announced_devices;
+use crate::fuse::table::{MountEntry, mounted_at};
+use crate::machine::host::mount_table::{Device, parse_device};
+use crate::machine::host::workloads::{self, Use};
+use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
+use rustix::io::Errno;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
+use std::{fs, io};
+
+pub const RECORDS: &str = "/run/keelfs-mounts";
+/// A record begins with this line, because `/run` may be on a disk.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
+/// The kernel answers for a dead mount at once.
+const ANSWER_TIME: Duration = Duration::from_secs(1);
+
+/// Leave the record of a mount.
+pub fn record(mount: &MountEntry) -> io::Result<()> {
+    fs::create_dir_all(RECORDS)?;
+    let text = [&fs::read(BOOT_ID)?, mount.path.as_os_str().as_bytes()].concat();
+    fs::write(Path::new(RECORDS).join(&mount.device), text)
+}
+
+/// The same for the mount at this path, if it has no record: earlier releases leave none.
+pub fn record_if_unknown(path: &Path) {
+    if let Some(mount) = mounted_at(path).filter(MountEntry::is_ours)
+        && mount.device_numbers().is_some_and(|device| !records().contains_key(&device))
+    {
+        // Only root can write there, and only root restarts workloads.
+        let _ = record(&mount);
+    }
+}
+
+/// The mount points of this boot. A mount may be gone, and another file system may have its device by now.
+pub fn records() -> BTreeMap<Device, PathBuf> {
+    let boot = fs::read(BOOT_ID).unwrap_or_default();
+    let read = |entry: fs::DirEntry| {
+        let text = fs::read(entry.path()).ok()?;
+        let path = OsStr::from_bytes(text.strip_prefix(&boot[..])?);
+        Some((parse_device(entry.file_name().to_str()?)?, path.into()))
+    };
+    fs::read_dir(RECORDS).into_iter().flatten().flatten().filter_map(read).collect()
+}
+
+/// One search through processes.
+pub struct Search {
+    /// The devices to look for. `None`: those of all keelfs mounts.
+    only: Option<BTreeSet<Device>>,
+    recorded: BTreeSet<Device>,
+    /// These are not dead, or have not answered.
+    living: BTreeSet<Device>,
+    /// The mount that this process serves. A process that waits for its own answer could never be killed.
+    own: Option<Device>,
+    mounts_of_machine: Vec<Use>,
+}
+
+impl Search {
+    pub fn for_all() -> Search {
+        Search {
+            only: None,
+            recorded: records().into_keys().collect(),
+            living: announced_devices(),
+            own: None,
+            mounts_of_machine: workloads::mounts_of(std::process::id()),
+        }
+    }
+
+    /// For the process that serves the mount `own`.
+    pub fn for_devices(devices: BTreeSet<Device>, own: Device) -> Search {
+        Search { only: Some(devices), own: Some(own), ..Search::for_all() }
+    }
+
+    /// Whether the process has a volume, an open file, a mapping or a working directory on a dead mount.
+    pub fn is_hit(&mut self, pid: u32) -> bool {
+        self.has_dead_volume(pid) || self.has_dead_file(pid)
+    }
+
+    /// A dead mount that the machine still has is no volume of those who merely see it.
+    fn has_dead_volume(&mut self, pid: u32) -> bool {
+        let mounts = workloads::mounts_of(pid);
+        let own: Vec<_> = mounts.iter().filter(|mount| Some(mount.device) == self.own).collect();
+        for mount in &mounts {
+            let is_behind_own = own.iter().any(|own| mount.link.starts_with(&own.link) && mount.link != own.link);
+            if !is_behind_own && !mount.mirrors(&self.mounts_of_machine) && self.is_dead(mount) {
+                return true;
+            }
+        }
+        false
+    }
+
+    fn has_dead_file(&mut self, pid: u32) -> bool {
+        let mut files = workloads::files_of(pid);
+        files.retain(|file| self.recorded.contains(&file.device));
+        files.iter().any(|file| self.is_dead(file) && !workloads::is_other_file_system(pid, file.device))
+    }
+
+    fn is_dead(&mut self, held: &Use) -> bool {
+        let is_wanted = self.only.as_ref().is_none_or(|only| only.contains(&held.device));
+        if !is_wanted || self.living.contains(&held.device) {
+            return false;
+        }
+        let (sender, receiver) = mpsc::channel();
+        let asked = held.clone();
+        // After a timeout nobody receives the result.
+        std::thread::spawn(move || _ = sender.send(ask(&asked)));
+        match receiver.recv_timeout(ANSWER_TIME) {
+            Ok(Answer::Dead) => true,
+            Ok(Answer::Unknown) => false,
+            Ok(Answer::Alive) | Err(_) => {
+                self.living.insert(held.device);
+                false
+            }
+        }
+    }
+}
+
+enum Answer {
+    Dead,
+    Alive,
+    /// For example, the file was closed, or another mount covers this one.
+    Unknown,
+}
+
+fn ask(held: &Use) -> Answer {
+    // The handle keeps the request from reaching another file system, if the link changes.
+    let Ok(handle) = open(&held.link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) else { return Answer::Unknown };
+    let stat = |how, fields| statx(&handle, "", AtFlags::EMPTY_PATH | how, fields);
+    let remembered = stat(AtFlags::STATX_DONT_SYNC, StatxFlags::empty());
+    if !remembered.is_ok_and(|found| (found.stx_dev_major, found.stx_dev_minor) == held.device) {
+        return Answer::Unknown;
+    }
+    match stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS) {
+        Ok(_) => Answer::Alive,
+        Err(Errno::NOTCONN) => Answer::Dead,
+        Err(_) => Answer::Unknown,
+    }
+}

@@ -1,0 +1,167 @@
+//! Mount points are closed while nothing is mounted on them. Otherwise programs would write data to the local disk that
+//! is meant for the cluster.
+//!
+//! A closed directory has mode 0. It is also immutable, because modes do not restrict root. An extended attribute keeps
+//! the former mode and marks the directory as closed by keelfs. The directory stays closed when the mount's process or
+//! the machine ends. It is reopened by `keelfs umount`, or when its node leaves the cluster.
+
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::text::plain;
+use rustix::fs::{
+    CWD, IFlags, Mode, OFlags, XattrFlags, chmod, fchmod, fgetxattr, fremovexattr, fsetxattr, fstat, ioctl_getflags,
+    ioctl_setflags, lstat, open, openat,
+};
+use rustix::io::Errno;
+use rustix::mount::{OpenTreeFlags, open_tree};
+use rustix::process::geteuid;
+use std::fs;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+
+/// The extended attribute with the former mode, in octal.
+const FORMER_MODE: &str = "user.keelfs.former-mode";
+/// How many names of hidden files a warning shows.
+const NAMES_SHOWN: usize = 3;
+const DIRECTORY: OFlags = OFlags::DIRECTORY.union(OFlags::NOFOLLOW).union(OFlags::CLOEXEC);
+
+/// The directory of a mount point, even if something is mounted on it.
+#[derive(Debug)]
+pub struct MountPoint {
+    path: PathBuf,
+    directory: OwnedFd,
+}
+
+impl MountPoint {
+    /// The directory at this path (absolute, without symlinks), which no keelfs mount may cover. If a user who is not
+    /// root has closed it, it becomes accessible again.
+    pub fn at(path: &Path) -> ExitResult<MountPoint> {
+        let opened = match open(path, DIRECTORY, Mode::empty()) {
+            Err(Errno::ACCESS) if is_closed(path) => {
+                chmod(path, Mode::RWXU).and_then(|()| open(path, DIRECTORY, Mode::empty()))
+            }
+            opened => opened,
+        };
+        let directory = opened.context(|| format!("cannot use the mount point {}", path.display()))?;
+        Ok(MountPoint { path: path.into(), directory })
+    }
+
+    /// The directory below the mount at this path. It is reached through a clone of the surrounding mount, which only
+    /// root can make.
+    pub fn beneath(path: &Path) -> ExitResult<MountPoint> {
+        let what = || format!("cannot access the directory below the mount at {}", path.display());
+        let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+            return Err(ExitError::failed(what()));
+        };
+        let view = open_tree(CWD, parent, OpenTreeFlags::OPEN_TREE_CLONE | OpenTreeFlags::OPEN_TREE_CLOEXEC);
+        let directory = view.and_then(|view| openat(view, name, DIRECTORY, Mode::empty())).context(what)?;
+        Ok(MountPoint { path: path.into(), directory })
+    }
+
+    /// Keep programs out, as far as this file system and user allow it. Log a warning about the rest.
+    pub fn close(&self) {
+        let path = self.path.display();
+        let flags = ioctl_getflags(&self.directory);
+        if flags.is_ok_and(|flags| flags.contains(IFlags::IMMUTABLE)) {
+            return;
+        }
+        if let Err(why) = self.take_mode() {
+            let why = plain(&why);
+            tracing::warn!("while nothing is mounted at {path}, programs can write to the local disk there: {why}");
+            return;
+        }
+        let Err(why) = flags.and_then(|flags| ioctl_setflags(&self.directory, flags | IFlags::IMMUTABLE)) else {
+            return;
+        };
+        let message = format!(
+            "while nothing is mounted at {path}, programs of root can write to the local disk there: the directory cannot be \
+             made immutable ({})",
+            plain(&why)
+        );
+        // Only root can set this flag, so for other users a warning would be useless.
+        if geteuid().is_root() { tracing::warn!("{message}") } else { tracing::info!("{message}") }
+    }
+
+    fn take_mode(&self) -> rustix::io::Result<()> {
+        if self.former_mode().is_none() {
+            let mode = fstat(&self.directory)?.st_mode & 0o7777;
+            fsetxattr(&self.directory, FORMER_MODE, format!("{mode:o}").as_bytes(), XattrFlags::empty())?;
+        }
+        fchmod(&self.directory, Mode::empty())
+    }
+
+    /// Restore the directory, because it is no longer a mount point. Nothing changes if keelfs did not close it.
+    pub fn reopen(&self) -> ExitResult {
+        let Some(mode) = self.former_mode() else { return Ok(()) };
+        let opened = || {
+            if let Ok(flags) = ioctl_getflags(&self.directory)
+                && flags.contains(IFlags::IMMUTABLE)
+            {
+                ioctl_setflags(&self.directory, flags - IFlags::IMMUTABLE)?;
+            }
+            fchmod(&self.directory, mode)?;
+            fremovexattr(&self.directory, FORMER_MODE)
+        };
+        opened().context(|| format!("cannot make the directory {} usable for programs again", self.path.display()))
+    }
+
+    fn former_mode(&self) -> Option<Mode> {
+        let mut octal = [0; 8];
+        let length = fgetxattr(&self.directory, FORMER_MODE, &mut octal[..]).ok()?;
+        Some(Mode::from_raw_mode(u32::from_str_radix(std::str::from_utf8(&octal[..length]).ok()?, 8).ok()?))
+    }
+}
+
+/// A warning about the files that a mount on this directory hides. Only root can see into a closed directory.
+pub fn hidden_by_mount(path: &Path) -> Option<String> {
+    let names = fs::read_dir(path).ok()?.flatten().map(|entry| format!("{:?}", entry.file_name()));
+    let mut names: Vec<_> = names.take(NAMES_SHOWN + 1).collect();
+    let more = if names.len() > NAMES_SHOWN { " and more" } else { "" };
+    names.truncate(NAMES_SHOWN);
+    (!names.is_empty()).then(|| {
+        let (path, names) = (path.display(), names.join(", "));
+        format!("{path} is not empty: the mount hides {names}{more}; these files are only on this machine")
+    })
+}
+
+/// Whether this is a closed directory with nothing mounted on it.
+pub fn is_closed(path: &Path) -> bool {
+    lstat(path).is_ok_and(|found| found.st_mode & 0o777 == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::unix::fs::PermissionsExt;
+
+    #[test]
+    fn a_closed_directory_is_not_writable_and_reopens_with_its_mode() {
+        let tmp = tempfile::tempdir().unwrap();
+        let path = tmp.path().canonicalize().unwrap().join("point");
+        fs::create_dir(&path).unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o2750)).unwrap();
+        let mode = || fs::metadata(&path).unwrap().permissions().mode() & 0o7777;
+        MountPoint::at(&path).unwrap().reopen().unwrap();
+        assert_eq!(mode(), 0o2750, "it was not closed");
+        for _ in 0..2 {
+            MountPoint::at(&path).unwrap().close();
+            assert!(is_closed(&path));
+        }
+        let written = fs::write(path.join("file"), "");
+        MountPoint::at(&path).unwrap().reopen().unwrap();
+        assert_eq!(written.unwrap_err().kind(), std::io::ErrorKind::PermissionDenied);
+        assert_eq!(mode(), 0o2750);
+        fs::write(path.join("file"), "").unwrap();
+    }
+
+    #[test]
+    fn hidden_files_are_named() {
+        let tmp = tempfile::tempdir().unwrap();
+        assert_eq!(hidden_by_mount(tmp.path()), None);
+        fs::write(tmp.path().join("report"), "").unwrap();
+        assert!(hidden_by_mount(tmp.path()).unwrap().contains("hides \"report\";"));
+        for name in ["a", "b", "c"] {
+            fs::write(tmp.path().join(name), "").unwrap();
+        }
+        assert!(hidden_by_mount(tmp.path()).unwrap().contains(" and more;"));
+    }
+}

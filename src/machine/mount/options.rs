@@ -1,0 +1,33 @@
+//! The options of a mount, with the defaults for this user.
+
+use crate::fuse::{self, BadOption, MountOptions};
+use crate::machine::error::{ExitError, ExitResult};
+
+/// The mount options of a mount beside a node.
+pub fn mount_options(argv: &[String]) -> ExitResult<MountOptions> {
+    let mut options = defaults();
+    options.take(&fuse::split(&argv.join(","))).map_err(bad_option)?;
+    Ok(options)
+}
+
+/// By default all users of the machine can access a mount that root made.
+pub fn defaults() -> MountOptions {
+    MountOptions { allow_other: rustix::process::geteuid().is_root(), ..MountOptions::default() }
+}
+
+pub fn bad_option(option: BadOption) -> ExitError {
+    ExitError::usage(option.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::Exit;
+
+    #[test]
+    fn a_bad_option_is_a_usage_error() {
+        let refused = mount_options(&["rw", "alow_other"].map(String::from)).unwrap_err();
+        assert_eq!(refused.exit, Exit::Usage);
+        assert!(refused.message.contains("alow_other"), "{refused}");
+    }
+}

@@ -1,0 +1,96 @@
+//! Finds other mounts on this machine that show the same files.
+//!
+//! The kernel takes two mounts for two file systems. So `cp` does not notice that it copies a file onto itself, and
+//! empties it.
+//!
+//! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount
+//! holds an abstract socket whose name says it. Nobody sends to the socket.
+
+use crate::fuse::table;
+use crate::machine::host::mount_table::{Device, parse_device};
+use std::collections::BTreeSet;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+use std::path::{Path, PathBuf};
+use uuid::Uuid;
+use xxhash_rust::xxh3::xxh3_64;
+
+/// The name of a socket has 107 bytes. Directories that differ only deeper than this count as the same.
+const DEPTH_MAX: usize = 12;
+
+/// A directory of a cluster that this process has mounted.
+pub struct Shown<'a> {
+    /// Short hashes of the cluster and of each step of the path, so that the text for a directory begins with that for
+    /// its parent.
+    directory: String,
+    at: &'a Path,
+}
+
+impl Shown<'_> {
+    /// `path` begins at the root of the tree.
+    pub fn new<'a>(cluster: Uuid, path: &[u8], at: &'a Path) -> Shown<'a> {
+        let steps = path.split(|byte| *byte == b'/').filter(|step| !matches!(*step, b"" | b".")).take(DEPTH_MAX);
+        let parts = [&cluster.as_bytes()[..]].into_iter().chain(steps);
+        Shown { directory: parts.map(|part| format!("{:06x}", xxh3_64(part) >> 40)).collect(), at }
+    }
+
+    /// Later mounts find this one as long as the result exists.
+    pub fn announce(&self) -> Option<UnixDatagram> {
+        let name = format!("keelfs/{}/{}", table::mounted_at(self.at)?.device, self.directory);
+        UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(name).ok()?).ok()
+    }
+
+    /// A warning, if another mount shows some of the same files.
+    pub fn warning(&self) -> Option<String> {
+        let (sockets, mounts) = (std::fs::read("/proc/net/unix").ok()?, table::mounts());
+        let overlapping = |line: &str| -> Option<PathBuf> {
+            let (device, directory) = line.split_once(" @keelfs/")?.1.split_once('/')?;
+            let mount = mounts.iter().find(|mount| mount.is_ours() && mount.device == device)?;
+            (mount.path != self.at && self.overlaps(directory)).then(|| mount.path.clone())
+        };
+        let other = String::from_utf8_lossy(&sockets).lines().find_map(overlapping)?;
+        Some(format!(
+            "{} and {} show the same files, but programs take them for different ones: `cp` of a file onto itself through the \
+             other mount empties it; use one mount, and `mount --bind` for other places",
+            self.at.display(),
+            other.display()
+        ))
+    }
+
+    fn overlaps(&self, other: &str) -> bool {
+        self.directory.starts_with(other) || other.starts_with(&self.directory)
+    }
+}
+
+/// Whether the process of this mount holds its socket. Sockets in other network namespaces cannot be seen.
+pub fn is_announced(mount: &table::MountEntry) -> bool {
+    announcement(mount).is_some()
+}
+
+/// The inode number of that socket, which tells a mount from an earlier one with the same device.
+pub fn announcement(mount: &table::MountEntry) -> Option<String> {
+    let sockets = std::fs::read("/proc/net/unix").ok()?;
+    let sockets = String::from_utf8_lossy(&sockets);
+    let (before, _) = sockets.split_once(&format!(" @keelfs/{}/", mount.device))?;
+    before.split_whitespace().next_back().map(String::from)
+}
+
+/// The devices of all mounts whose process holds its socket, also of those that were unmounted lazily.
+pub fn announced_devices() -> BTreeSet<Device> {
+    let sockets = std::fs::read("/proc/net/unix").unwrap_or_default();
+    let device = |line: &str| parse_device(line.split_once(" @keelfs/")?.1.split_once('/')?.0);
+    String::from_utf8_lossy(&sockets).lines().filter_map(device).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_overlaps_those_above_and_below_it_in_the_same_cluster() {
+        let shown = |cluster, path: &str| Shown::new(Uuid::from_u128(cluster), path.as_bytes(), Path::new("/mnt"));
+        let overlaps = |cluster, path| shown(1, "/team/web").overlaps(&shown(cluster, path).directory);
+        assert!(["/", "/team", "//team/./web/", "/team/web/old"].iter().all(|path| overlaps(1, path)));
+        assert!(!overlaps(1, "/team/web2") && !overlaps(1, "/web") && !overlaps(2, "/team/web"));
+    }
+}

@@ -1,0 +1,245 @@
+//! Mount points: what is mounted on them, how to prepare them and how to unmount.
+//!
+//! Only mounts of type `fuse.keelfs` are ever unmounted. Mounts of other file systems are never changed.
+
+use super::dead_mounts;
+use super::guard::{MountPoint, is_closed};
+pub use crate::fuse::Unmount;
+use crate::fuse::table::{is_automounted, mounted_at};
+use crate::fuse::{ForeignNote, try_unmount};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use rustix::fs::{Access, AtFlags, CWD, StatxFlags, access, statx};
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
+
+const DEVICE: &str = "/dev/fuse";
+/// How long a mount may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// And to send its queue: longer than it waits for a majority by default.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(35);
+
+/// What is mounted on exactly this path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Found {
+    Nothing,
+    Ours,
+    Foreign,
+}
+
+/// `path` must be absolute and without symlinks. The path itself is not accessed, because a dead mount would fail with
+/// ENOTCONN.
+pub fn found(path: &Path) -> Found {
+    match mounted_at(path) {
+        None => Found::Nothing,
+        Some(mount) if mount.is_ours() => Found::Ours,
+        Some(_) => Found::Foreign,
+    }
+}
+
+/// The absolute path, without symlinks. A mount at the path is not accessed: it may be dead, or wait for its cluster.
+pub fn absolute(path: &Path) -> ExitResult<PathBuf> {
+    let what = || format!("cannot find {}", path.display());
+    let path = std::path::absolute(path).context(what)?;
+    let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
+        return path.canonicalize().context(what);
+    };
+    let at = parent.canonicalize().context(what)?.join(name);
+    match found(&at) {
+        Found::Nothing => Ok(at.canonicalize().unwrap_or(at)),
+        Found::Ours | Found::Foreign => Ok(at),
+    }
+}
+
+/// Whether a mount responds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    Responds,
+    /// The process that served it has ended (ENOTCONN).
+    Dead,
+    /// It did not respond in time: its process is paused, or the cluster has no majority.
+    Silent,
+    /// It has lost changes that it had queued (EIO).
+    Failed,
+}
+
+/// Use a mount in a separate thread, because its process may never reply.
+fn within<T: Send + 'static>(limit: Duration, path: &Path, call: fn(&Path) -> T) -> Result<T, mpsc::RecvTimeoutError> {
+    let ((sender, receiver), path) = (mpsc::channel(), path.to_owned());
+    // After a timeout nobody receives the result.
+    std::thread::spawn(move || _ = sender.send(call(&path)));
+    receiver.recv_timeout(limit)
+}
+
+pub fn health(path: &Path) -> Health {
+    // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
+    let stat = |path: &Path| statx(CWD, path, AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS).map(drop);
+    match within(RESPONSE_TIMEOUT, path, stat) {
+        Ok(Ok(())) => Health::Responds,
+        Ok(Err(rustix::io::Errno::NOTCONN)) => Health::Dead,
+        Ok(Err(rustix::io::Errno::IO)) => Health::Failed,
+        Ok(Err(_)) | Err(_) => Health::Silent,
+    }
+}
+
+/// Make the changes of a mount with `write-behind` durable. Other mounts are not touched, because that waits for a
+/// majority. A dead mount has nothing left to send.
+pub fn sync(path: &Path) -> std::io::Result<()> {
+    if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
+        return Ok(());
+    }
+    let synced = within(SYNC_TIMEOUT, path, |path| std::fs::File::open(path)?.sync_all());
+    let synced = synced.unwrap_or_else(|_| Err(rustix::io::Errno::TIMEDOUT.into()));
+    synced.or_else(|error| if error.raw_os_error() == Some(libc::ENOTCONN) { Ok(()) } else { Err(error) })
+}
+
+/// Check that something can be mounted here, and remove a dead keelfs mount. Returns the directory, or `None` if it
+/// belongs to an automounter.
+pub fn prepare(path: &Path) -> ExitResult<Option<MountPoint>> {
+    check_fuse()?;
+    match found(path) {
+        Found::Foreign => {
+            return Err(ExitError::failed(format!(
+                "{} is a mount of another file system: choose another directory",
+                path.display()
+            )));
+        }
+        Found::Ours if health(path) != Health::Dead => {
+            return Err(ExitError::failed(format!(
+                "{} is a keelfs mount of another process: run `keelfs umount {}` first, or choose another directory",
+                path.display(),
+                path.display()
+            )));
+        }
+        Found::Ours => detach(path, Unmount::Lazy)?,
+        // Opening an automounter's directory would wait for the mount that is about to be made.
+        Found::Nothing if is_automounted(path) => return Ok(None),
+        Found::Nothing => (),
+    }
+    MountPoint::at(path).map(Some)
+}
+
+/// Whether this user can mount.
+pub fn check_fuse() -> ExitResult {
+    if !Path::new(DEVICE).exists() {
+        return Err(ExitError::failed(
+            "cannot mount: /dev/fuse does not exist. Load it with `modprobe fuse`; a container needs \
+             `--device /dev/fuse --cap-add SYS_ADMIN`",
+        ));
+    }
+    if rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    if access(DEVICE, Access::READ_OK | Access::WRITE_OK).is_err() {
+        return Err(ExitError::failed(
+            "cannot mount as an ordinary user: this user has no access to /dev/fuse. As root: chmod 666 /dev/fuse",
+        ));
+    }
+    let paths = std::env::var_os("PATH").unwrap_or_default();
+    if std::env::split_paths(&paths).any(|dir| dir.join("fusermount3").exists()) {
+        Ok(())
+    } else {
+        Err(ExitError::failed(
+            "cannot mount as an ordinary user: fusermount3 is not installed. Install the package fuse3",
+        ))
+    }
+}
+
+/// Unmount a keelfs mount, and make its directory usable for programs. Fails if nothing or another file system is
+/// mounted there.
+pub fn release(path: &Path, how: Unmount) -> ExitResult {
+    match found(path) {
+        Found::Ours => {
+            detach(path, how)?;
+            reopen(path);
+            Ok(())
+        }
+        // The mount has ended already, or was never made.
+        Found::Nothing if is_closed(path) => MountPoint::at(path)?.reopen(),
+        Found::Nothing => Err(ExitError::failed(format!("{} is not mounted", path.display()))),
+        Found::Foreign => Err(ExitError::failed(format!(
+            "{} is a mount of another file system, not of keelfs: it is left alone",
+            path.display()
+        ))),
+    }
+}
+
+/// The same after the mount has sent its last changes, unless `is_lazy`. Also fails if the mount has lost changes.
+pub fn sync_and_release(dir: &Path, is_lazy: bool) -> ExitResult {
+    let failure = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
+    if failure == Some(libc::ETIMEDOUT) {
+        let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
+                   or risk them with --lazy. Waiting does not help if its keys are revoked, or after `keelfs recover`";
+        return Err(ExitError::new(Exit::NoMajority, format!("cannot unmount {}: {why}", dir.display())));
+    }
+    let mut notes = ForeignNote::all(dir, None);
+    // A mount that is dead, or that continues after a lazy unmount, may have losses that nobody was told of.
+    notes.retain(|note| !is_lazy && note.is_locked());
+    release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean })?;
+    notes.iter().for_each(ForeignNote::remove);
+    if failure == Some(libc::EIO) {
+        return Err(ExitError::failed(format!(
+            "{} is unmounted, but had lost its last changes; its log says why",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
+/// The directory at this path, even if a keelfs mount covers it.
+pub fn underneath(path: &Path) -> ExitResult<MountPoint> {
+    if found(path) == Found::Ours { MountPoint::beneath(path) } else { MountPoint::at(path) }
+}
+
+/// Make the directory usable for programs, if nothing is mounted on it.
+pub fn reopen(path: &Path) {
+    if found(path) == Found::Nothing
+        && path.exists()
+        && let Err(why) = MountPoint::at(path).and_then(|point| point.reopen())
+    {
+        warn(&why.to_string());
+    }
+}
+
+/// Unmount, and leave the directory as it is.
+pub fn detach(path: &Path, how: Unmount) -> ExitResult {
+    dead_mounts::record_if_unknown(path);
+    let is_unmounted = try_unmount(path, how).context(|| format!("cannot unmount {}", path.display()))?;
+    if is_unmounted { Ok(()) } else { Err(busy(path)) }
+}
+
+fn busy(path: &Path) -> ExitError {
+    ExitError::failed(format!(
+        "cannot unmount {}: a program uses it (`fuser -vm {}` shows which). End that program, or use --lazy",
+        path.display(),
+        path.display()
+    ))
+}
+
+pub fn is_usable(mount: &Path) -> bool {
+    let path = absolute(mount);
+    path.is_ok_and(|path| found(&path) == Found::Ours && health(&path) == Health::Responds)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_mounts_and_plain_directories_are_left_alone() {
+        assert_eq!(found(Path::new("/proc")), Found::Foreign);
+        assert!(release(Path::new("/proc"), Unmount::Lazy).unwrap_err().message.contains("left alone"));
+        let tmp = tempfile::tempdir().unwrap();
+        assert_eq!(found(tmp.path()), Found::Nothing);
+        assert!(release(tmp.path(), Unmount::Clean).unwrap_err().message.contains("is not mounted"));
+    }
+
+    #[test]
+    fn an_absolute_path_may_end_in_a_missing_name() {
+        let tmp = tempfile::tempdir().unwrap();
+        let real = tmp.path().canonicalize().unwrap();
+        assert_eq!(absolute(&tmp.path().join("new")).unwrap(), real.join("new"));
+        assert!(absolute(&tmp.path().join("no/new")).unwrap_err().message.contains("cannot find"));
+    }
+}

@@ -1,0 +1,330 @@
+//! The process that serves a mount: it waits for the cluster, mounts, and serves until it is unmounted.
+
+use super::guard::MountPoint;
+use super::overlap::Shown;
+use super::parent::Parent;
+use super::restarts::{self, Restarts};
+use super::{incidents, metrics, oom};
+use crate::client;
+use crate::fs::{FileKind, Ino};
+use crate::fuse::{Mount, MountOptions, Namespace, Retry, Unserved};
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::host::export::Export;
+use crate::machine::remote::Remote;
+use crate::net::keys::reload_on_sighup;
+use crate::net::{Keys, depends_on_clock, has_expired};
+use crate::node::signals::Signals;
+use crate::volume::{Failure, Freshness, Volume, ask};
+use std::path::Path;
+use std::time::{Duration, Instant};
+use tokio::signal::unix::{SignalKind, signal};
+use uuid::Uuid;
+
+/// The time limit of one attempt to reach the cluster. Each attempt looks up the names again.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
+/// The delay before the next attempt: at first, and at most.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
+/// How long mounting is tried in the foreground and in the background. These are the values of nfs(5).
+const FOREGROUND_TIMEOUT: Duration = Duration::from_secs(2 * 60);
+const BACKGROUND_TIMEOUT: Duration = Duration::from_secs(10_000 * 60);
+/// How long a mount may delay the boot. systemd allows 90 seconds.
+const BOOT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// What to mount, and for whom.
+pub struct MountRequest<'a> {
+    pub export: &'a Export,
+    /// The directory of the keys. `None`: KEELFS_TLS decides.
+    pub keys: Option<&'a Path>,
+    /// `None`: any cluster that responds.
+    pub cluster: Option<Uuid>,
+    /// The mount namespace, as for `mount -N`.
+    pub namespace: Option<&'a str>,
+    /// Mount before the cluster has responded.
+    pub at_once: bool,
+    /// Whether the [`Parent`] waits for reports.
+    pub parent_waits: bool,
+}
+
+/// Mount, and serve until a signal arrives or a user unmounts.
+pub async fn serve(
+    request: &MountRequest<'_>,
+    dir: &Path,
+    options: MountOptions,
+    point: Option<MountPoint>,
+) -> ExitResult {
+    oom::protect();
+    let (mut signals, mut parent) = (Signals::listen()?, Parent::new(request.parent_waits));
+    let namespace = Namespace::named(request.namespace).context(|| "cannot mount in another namespace".into())?;
+    let what = || format!("cannot mount at {}", dir.display());
+    let interrupted = || ExitError::failed(format!("{}: interrupted", what()));
+    let mut waiting = Waiting::new(dir, if request.at_once { Limits::none() } else { Limits::of(&options.retry) });
+    let keys = tokio::select! {
+        keys = wait_for_keys(request, &mut waiting, &mut parent) => keys?,
+        () = signals.next() => return Err(interrupted()),
+    };
+    reload_on_sighup(keys.clone()).context(|| "cannot listen for SIGHUP".into())?;
+    let may_write = keys.as_ref().and_then(Keys::limit).is_none_or(|limit| !limit.read_only);
+    let options = MountOptions { read_only: options.read_only || !may_write, ..options };
+    let above = keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).unwrap_or_default();
+    let path = [&above[..], request.export.path.as_bytes()].concat();
+    let cluster = Cluster { request, keys, dir, freshness: options.freshness };
+    let (at, metrics) = (dir.to_owned(), metrics::options(&options)?);
+    let (restart, is_in_our_namespace) = (options.restart, namespace.is_ours());
+    let mount = async move |options| {
+        let mount_and_record = move || {
+            let mounted = Unserved::mount(&at, options, namespace);
+            if mounted.is_ok() && is_in_our_namespace {
+                restarts::record(&at, restart);
+            }
+            mounted
+        };
+        tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
+    };
+    let (unserved, Tree { volume, cluster, root }) = if request.at_once {
+        let mounted = mount(options).await;
+        // The directory was open until now, because users can mount only on directories that they can write to.
+        if let Some(point) = point {
+            point.close();
+        }
+        let mut unserved = mounted?;
+        parent.mounted()?;
+        let tree = tokio::select! {
+            tree = cluster.wait_until_ready(waiting, &mut parent) => tree?,
+            () = signals.next() => return Ok(()),
+            ended = unserved.ended() => return ended.context(what),
+        };
+        (unserved, tree)
+    } else {
+        let tree = tokio::select! {
+            tree = cluster.wait_until_ready(waiting, &mut parent) => tree?,
+            () = signals.next() => return Err(interrupted()),
+        };
+        (mount(options).await?, tree)
+    };
+    let (mounting, runtime) = (volume.clone(), tokio::runtime::Handle::current());
+    let followed = request.export.path.clone();
+    let mounted =
+        tokio::task::spawn_blocking(move || unserved.serve_path(mounting, (root, followed.as_bytes()), runtime)).await;
+    let mounted = mounted.context(what)?.context(what)?;
+    let shown = Shown::new(cluster, &path, mounted.path());
+    let _announced = shown.announce();
+    if let Some(overlap) = shown.warning() {
+        parent.warn(overlap)?;
+    }
+    parent.mounted()?;
+    if let Some(metrics) = metrics {
+        tokio::spawn(metrics::serve(metrics, mounted.activity()));
+    }
+    let restarts = if restart { Restarts::new(mounted.path(), &volume, is_in_our_namespace) } else { None };
+    let ended = tokio::select! {
+        () = signals.next() => Ok(()),
+        never = incidents::follow(mounted.fences(), restarts, volume.clone()) => match never {},
+        end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
+    };
+    unmount(mounted, &volume).await?;
+    ended
+}
+
+/// Load the keys, as soon as they are valid by this machine's clock.
+async fn wait_for_keys(
+    request: &MountRequest<'_>,
+    waiting: &mut Waiting<'_>,
+    parent: &mut Parent,
+) -> ExitResult<Option<Keys>> {
+    // `keelfs reload` must not end the process. Each attempt reads the files anyway.
+    let _hangups = signal(SignalKind::hangup()).context(|| "cannot listen for SIGHUP".into())?;
+    loop {
+        match client::load_keys(request.keys) {
+            Err(why) if depends_on_clock(&why.to_string()) => waiting.report(why.into(), parent)?,
+            loaded => return Ok(loaded?),
+        }
+        waiting.pause(parent).await?;
+    }
+}
+
+async fn unmount(mounted: Mount, volume: &Volume) -> ExitResult {
+    let path = mounted.path().to_owned();
+    let unmounted = tokio::task::spawn_blocking(move || mounted.unmount()).await;
+    volume.close().await;
+    let what = || format!("cannot unmount {}", path.display());
+    unmounted.context(what)?.context(what)?;
+    match volume.write_behind_status().lost_changes {
+        0 => Ok(()),
+        lost => Err(ExitError::failed(format!("the mount at {} has lost up to {lost} changes", path.display()))),
+    }
+}
+
+/// Check that the cluster could be mounted, without mounting it.
+pub async fn probe(request: &MountRequest<'_>, dir: &Path, options: &MountOptions) -> ExitResult {
+    let keys = client::load_keys(request.keys)?;
+    Cluster { request, keys, dir, freshness: options.freshness }.connect().await.map(drop)
+}
+
+/// How long to wait for the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Limits {
+    /// How long the process that started the mount waits for it.
+    foreground: Duration,
+    /// How long mounting is tried. `None`: without limit, and after any error.
+    total: Option<Duration>,
+}
+
+impl Limits {
+    fn none() -> Limits {
+        Limits { foreground: Duration::MAX, total: None }
+    }
+
+    fn of(retry: &Retry) -> Limits {
+        let (foreground, total) = match retry.background {
+            Some(true) => (Duration::ZERO, retry.time.unwrap_or(BACKGROUND_TIMEOUT)),
+            None if retry.at_boot && retry.time.is_none() => (BOOT_TIMEOUT, BACKGROUND_TIMEOUT),
+            _ => (Duration::MAX, retry.time.unwrap_or(FOREGROUND_TIMEOUT)),
+        };
+        Limits { foreground, total: Some(total) }
+    }
+}
+
+/// The attempts to mount so far.
+struct Waiting<'a> {
+    dir: &'a Path,
+    limits: Limits,
+    started: Instant,
+    delay: Duration,
+    reported: String,
+}
+
+impl Waiting<'_> {
+    fn new(dir: &Path, limits: Limits) -> Waiting<'_> {
+        Waiting { dir, limits, started: Instant::now(), delay: RETRY_DELAY_MIN, reported: String::new() }
+    }
+
+    /// An attempt has failed. Each reason is reported once. Returns the error if no attempt may follow.
+    fn report(&mut self, why: ExitError, parent: &Parent) -> ExitResult {
+        let is_about_clock = depends_on_clock(&why.message);
+        // A user who waits for the mount must learn at once that the keys have expired.
+        let is_attended = self.limits.foreground == Duration::MAX && self.limits.total <= Some(FOREGROUND_TIMEOUT);
+        let may_pass = (is_about_clock && !(is_attended && has_expired(&why.message))) || why.exit == Exit::NoMajority;
+        let is_over = |total| !may_pass || self.started.elapsed() + self.delay > total;
+        if self.limits.total.is_some_and(is_over) {
+            return Err(why);
+        }
+        if self.reported != why.message {
+            self.reported = why.message;
+            let awaited = if is_about_clock { "the clock or for new keys" } else { "its cluster" };
+            tracing::warn!("{} waits for {awaited}: {}", self.dir.display(), self.reported);
+            parent.waiting(&self.reported)?;
+        }
+        Ok(())
+    }
+
+    /// Wait until the next attempt is due.
+    async fn pause(&mut self, parent: &mut Parent) -> ExitResult {
+        if self.started.elapsed() >= self.limits.foreground {
+            parent.stop_waiting(&self.reported)?;
+        }
+        tokio::time::sleep(self.delay).await;
+        self.delay = (2 * self.delay).min(RETRY_DELAY_MAX);
+        Ok(())
+    }
+}
+
+/// The cluster to mount.
+struct Cluster<'a> {
+    request: &'a MountRequest<'a>,
+    keys: Option<Keys>,
+    dir: &'a Path,
+    freshness: Freshness,
+}
+
+/// What a mount shows.
+struct Tree {
+    volume: Volume,
+    cluster: Uuid,
+    root: Ino,
+}
+
+impl Cluster<'_> {
+    /// Wait until the cluster responds, and return its tree and the directory to mount.
+    async fn wait_until_ready(&self, mut waiting: Waiting<'_>, parent: &mut Parent) -> ExitResult<Tree> {
+        loop {
+            match self.connect().await {
+                Ok(tree) => return Ok(tree),
+                Err(why) => waiting.report(why, parent)?,
+            }
+            if waiting.started.elapsed() >= ATTEMPT_TIMEOUT
+                && let Some(tree) = self.without_majority().await
+            {
+                return Ok(tree);
+            }
+            waiting.pause(parent).await?;
+        }
+    }
+
+    /// The tree for the mount of a node, which needs no response to know its cluster and its root. Until a mount is
+    /// served, programs wait in the kernel, where `timeout=` does not apply.
+    async fn without_majority(&self) -> Option<Tree> {
+        if !self.request.at_once || self.request.export.path != "/" {
+            return None;
+        }
+        let remote = self.look_up().await.ok()?;
+        Some(Tree { volume: self.volume(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
+    }
+
+    async fn look_up(&self) -> ExitResult<Remote> {
+        let names = self.request.export.nodes.clone();
+        let found = tokio::task::spawn_blocking(move || client::look_up(&names)).await;
+        let found = found.context(|| format!("cannot look up {}", self.request.export.nodes))??;
+        // Nil: any cluster that responds.
+        Remote::to(found, self.request.cluster.unwrap_or_default(), self.keys.clone(), ATTEMPT_TIMEOUT)
+    }
+
+    fn volume(&self, remote: &Remote) -> Volume {
+        remote.volume(&format!("mount {}", self.dir.display()))
+    }
+
+    /// One attempt. If another process waits for the mount, a majority must respond too, so that the mount is usable.
+    async fn connect(&self) -> ExitResult<Tree> {
+        let Export { nodes, path } = self.request.export;
+        let remote = self.look_up().await?.pinned().await?;
+        let (volume, cluster) = (self.volume(&remote), remote.cluster().await?);
+        if path == "/" && !self.request.parent_waits && !self.request.at_once {
+            return Ok(Tree { volume, cluster, root: Ino::ROOT });
+        }
+        let (client, find) = (client::Client::new(volume.clone(), ATTEMPT_TIMEOUT), ask::resolve(path.as_bytes()));
+        let found = match self.freshness {
+            Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,
+            Freshness::Nearest => client.peek(find).await,
+        };
+        match found {
+            Ok(found) if found.kind == FileKind::Directory => Ok(Tree { volume, cluster, root: found.ino }),
+            Ok(_) => Err(ExitError::failed(format!("{path} in the tree at {nodes} is not a directory"))),
+            Err(why @ Failure::Refused(_)) => {
+                Err(ExitError::call("mount", format!("{path} of the tree at {nodes}"), &why))
+            }
+            Err(why) => Err(ExitError::new(Exit::NoMajority, format!("the nodes at {nodes} respond, but {why}"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_limits_are_those_of_nfs_and_a_boot_is_not_held_up() {
+        let minutes = |minutes: u64| Duration::from_secs(60 * minutes);
+        let of = |argv: &[&str]| {
+            let mut options = MountOptions::default();
+            options.take(argv).unwrap();
+            let limits = Limits::of(&options.retry);
+            (limits.foreground, limits.total.unwrap())
+        };
+        assert_eq!(of(&[]), (Duration::MAX, minutes(2)));
+        assert_eq!(of(&["retry=5"]), (Duration::MAX, minutes(5)));
+        assert_eq!(of(&["bg"]), (Duration::ZERO, minutes(10_000)));
+        assert_eq!(of(&["bg", "retry=1h"]), (Duration::ZERO, minutes(60)));
+        assert_eq!(of(&["_netdev", "nofail"]), (BOOT_TIMEOUT, minutes(10_000)));
+        assert_eq!(of(&["_netdev", "fg"]), (Duration::MAX, minutes(2)));
+    }
+}

@@ -1,0 +1,66 @@
+//! Asks the leader for a change of the members, and explains its answer.
+
+use crate::fs::Refusal;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::remote::Remote;
+use crate::net::{NodeAddress, NodeId};
+use crate::raft::{Member, MemberChange, MemberChanged, Roster};
+use crate::volume::Failure;
+
+/// Change the membership, and return the id of the node concerned.
+pub async fn change_members(remote: &Remote, change: MemberChange, what: &str) -> ExitResult<NodeId> {
+    remote.check_access().await?;
+    outcome(remote.change_members(change).await, what)
+}
+
+pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &str) -> ExitResult<NodeId> {
+    let unknown = "no response in time: the outcome is unknown. Check with `keelfs member list` before you try again";
+    match changed {
+        Ok(Ok(changed)) => Ok(match changed {
+            MemberChanged::Added(node)
+            | MemberChanged::Promoted(node)
+            | MemberChanged::Removed(node)
+            | MemberChanged::Moved(node)
+            | MemberChanged::Nothing(node) => node,
+        }),
+        Ok(Err(why)) => Err(ExitError::failed(format!("cannot {what}: {why}"))),
+        Err(Failure::Unknown) => Err(ExitError::new(Exit::NoMajority, format!("cannot {what}: {unknown}"))),
+        Err(Failure::Refused(Refusal::Unsupported)) => Err(ExitError::failed(format!(
+            "cannot {what}: the leader runs an earlier release, which does not know this change; upgrade all nodes first"
+        ))),
+        Err(failure) => {
+            let (action, object) = what.rsplit_once(' ').unwrap_or((what, ""));
+            Err(ExitError::call(action, object, &failure))
+        }
+    }
+}
+
+/// The member that a user means: by its id, its host, or else its label. Whether an id is a member is not checked.
+pub fn find_member(roster: &Roster, name: &str) -> ExitResult<NodeId> {
+    if let Ok(node) = name.parse() {
+        return Ok(node);
+    }
+    let matching = |matches: &dyn Fn(&Member) -> bool| -> Vec<NodeId> {
+        roster.nodes.iter().filter(|(_, entry)| matches(&entry.member)).map(|(node, _)| *node).collect()
+    };
+    let mut found =
+        matching(&|member| member.address.parse().is_ok_and(|address: NodeAddress| address.is_called(name)));
+    if found.is_empty() && !name.is_empty() {
+        found = matching(&|member| member.name == name);
+    }
+    match found[..] {
+        [node] => Ok(node),
+        [] => Err(no_member(roster, name)),
+        _ => Err(ExitError::usage(format!("several nodes are called {name}: give one of the numbers {found:?}"))),
+    }
+}
+
+pub fn no_member(roster: &Roster, node: impl std::fmt::Display) -> ExitError {
+    let ids: Vec<_> = roster.nodes.keys().map(u64::to_string).collect();
+    let addresses: Vec<_> = roster.nodes.values().map(|entry| entry.member.address.as_str()).collect();
+    ExitError::usage(format!(
+        "node {node} is not a member: the members are {} ({})",
+        ids.join(", "),
+        addresses.join(", ")
+    ))
+}

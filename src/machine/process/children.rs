@@ -1,0 +1,374 @@
+//! The processes of a cluster: its nodes and its mounts. They are started in sessions of their own and found again
+//! through /proc.
+//!
+//! Decision: pid files are written only for users, and never read, because another process may have the number by now.
+//! A node's process is the one that runs `keelfs serve --data` on that directory. A mount's process is the one that
+//! runs `keelfs mount` for this cluster at that path. The name of the program file does not matter. Signals are sent
+//! through a pidfd that was opened before the process was checked, so they cannot reach a later process with the same
+//! number.
+//!
+//! In another mount namespace (a container), the same path may lead to another directory. So data directories are
+//! compared by device and inode, and paths only with processes in our mount namespace.
+
+use crate::client::KEYS_VARIABLE;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use rustix::fd::OwnedFd;
+use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, openat, openat2, stat, statx};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use std::ffi::{OsStr, OsString};
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+use uuid::Uuid;
+
+/// How often to check whether a process has ended.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// What a process serves. Both paths are absolute.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Service {
+    /// The node with this data directory.
+    Node(PathBuf),
+    /// The mount of this cluster at this path.
+    Mount { path: PathBuf, cluster: Uuid },
+    /// Any node in our mount namespace, also one whose settings name its data directory.
+    AnyNode,
+    /// Any mount in our mount namespace, whoever has started it.
+    AnyMount,
+}
+
+/// A running `keelfs` process, identified by a pidfd.
+#[derive(Debug)]
+pub struct Daemon {
+    pub pid: u32,
+    handle: OwnedFd,
+    service: Service,
+}
+
+impl Daemon {
+    /// The process that provides this service, if there is one.
+    pub fn find(service: &Service) -> Option<Daemon> {
+        pids().find_map(|pid| Daemon::open(pid, service))
+    }
+
+    pub fn all(service: &Service) -> Vec<Daemon> {
+        pids().filter_map(|pid| Daemon::open(pid, service)).collect()
+    }
+
+    /// `None`: this process does not provide the service.
+    pub fn open(pid: u32, service: &Service) -> Option<Daemon> {
+        if !serves(pid, service) {
+            return None;
+        }
+        let handle = pidfd_open(Pid::from_raw(pid as i32)?, PidfdFlags::empty()).ok()?;
+        serves(pid, service).then(|| Daemon { pid, handle, service: service.clone() })
+    }
+
+    pub fn signal(&self, signal: Signal) -> ExitResult {
+        match pidfd_send_signal(&self.handle, signal) {
+            Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
+            Err(why) => Err(why).context(|| format!("cannot signal process {}", self.pid)),
+        }
+    }
+
+    /// Wait until the process has ended. Returns `false` if the deadline passes first.
+    pub fn wait_ended(&self, deadline: Instant) -> bool {
+        while self.runs() {
+            if Instant::now() >= deadline {
+                return false;
+            }
+            std::thread::sleep(POLL_INTERVAL);
+        }
+        true
+    }
+
+    /// Wait until the process has ended.
+    pub async fn ended(self) {
+        // SAFETY: the handle is moved into the `AsyncFd`, so it stays open while it is registered.
+        match unsafe { AsyncFd::register_with_interest(self.handle, Interest::READABLE) } {
+            Ok(handle) => drop(handle.readable().await),
+            Err(why) => tracing::warn!("cannot watch process {}: {why}", self.pid),
+        }
+    }
+
+    /// The argument that follows this one on the command line of the process.
+    pub fn option(&self, name: &str) -> Option<OsString> {
+        let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
+        let mut argv = line.split(|byte| *byte == 0);
+        argv.find(|arg| *arg == name.as_bytes())?;
+        argv.next().map(|arg| OsStr::from_bytes(arg).to_owned())
+    }
+
+    /// The directory of a mount that a node, mount(8) or `--background` has started.
+    pub fn mount_point(&self) -> Option<PathBuf> {
+        let line = fs::read(format!("/proc/{}/cmdline", self.pid)).ok()?;
+        match line.split(|byte| *byte == 0).collect::<Vec<_>>()[..] {
+            [_, b"mount", b"--own-session", _, path, ..] => Some(OsStr::from_bytes(path).into()),
+            _ => None,
+        }
+    }
+
+    /// Whether another program has replaced the file that the process runs, as in an upgrade.
+    pub fn is_outdated(&self) -> bool {
+        let running = format!("/proc/{}/exe", self.pid);
+        let path = fs::read_link(&running).unwrap_or_default();
+        let Some(installed) = path.to_str().and_then(|path| path.strip_suffix(" (deleted)")) else { return false };
+        Path::new(installed).is_file() && fs::read(running).ok() != fs::read(installed).ok()
+    }
+
+    /// A zombie counts as ended: it no longer has a command line.
+    fn runs(&self) -> bool {
+        serves(self.pid, &self.service)
+    }
+}
+
+fn pids() -> impl Iterator<Item = u32> {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
+}
+
+/// Whether process `pid` provides this service.
+fn serves(pid: u32, service: &Service) -> bool {
+    // Check the program before the arguments. Reading the arguments waits while the process maps or unmaps memory, and
+    // that may never end if it involves a file on a mount that hangs.
+    if !is_named_keelfs(pid) && !runs_program(pid, Path::new("/proc/self/exe")) {
+        return false;
+    }
+    let Ok(line) = fs::read(format!("/proc/{pid}/cmdline")) else { return false };
+    let argv: Vec<&[u8]> = line.split(|b| *b == 0).collect();
+    match (service_of(&argv), service) {
+        (Some(Service::Node(named)), Service::Node(data)) => is_same_directory(pid, &named, data),
+        // Compare only the paths: a dead mount cannot be accessed. `keelfs cluster` passes absolute paths.
+        (Some(named @ Service::Mount { .. }), wanted @ Service::Mount { .. }) => {
+            named == *wanted && sees_our_mounts(pid)
+        }
+        (_, Service::AnyNode) => matches!(argv[..], [_, b"serve", ..]) && sees_our_mounts(pid),
+        (_, Service::AnyMount) => matches!(argv[..], [_, b"mount", ..]) && sees_our_mounts(pid),
+        _ => false,
+    }
+}
+
+/// Whether the path `named` of this process leads to the directory `data`. Either path may contain links.
+fn is_same_directory(pid: u32, named: &Path, data: &Path) -> bool {
+    let found = |stat: rustix::fs::Stat| (stat.st_dev, stat.st_ino);
+    match (seen_by(pid, named).map(found), stat(data).map(found)) {
+        (Ok(theirs), Ok(ours)) => theirs == ours,
+        // A directory was deleted or is not accessible: only the paths can be compared.
+        _ => {
+            let named = if named.is_relative() {
+                fs::read_link(format!("/proc/{pid}/cwd")).map(|cwd| cwd.join(named))
+            } else {
+                Ok(named.to_owned())
+            };
+            let plain = |path: &Path| path.canonicalize().unwrap_or_else(|_| path.to_owned());
+            named.is_ok_and(|named| sees_our_mounts(pid) && plain(&named) == plain(data))
+        }
+    }
+}
+
+/// What is at this path for the process, starting from its root or its working directory.
+fn seen_by(pid: u32, path: &Path) -> rustix::io::Result<rustix::fs::Stat> {
+    let flags = OFlags::PATH | OFlags::CLOEXEC;
+    if path.is_relative() {
+        return stat(Path::new(&format!("/proc/{pid}/cwd")).join(path));
+    }
+    let root = openat(CWD, format!("/proc/{pid}/root"), flags | OFlags::DIRECTORY, Mode::empty())?;
+    // Absolute links must start at the root of the process, not at ours.
+    fstat(openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT)?)
+}
+
+/// Whether the process is in our mount namespace. For processes of other users this is assumed: only root can look it
+/// up, and only root could signal them.
+fn sees_our_mounts(pid: u32) -> bool {
+    let theirs = match fs::read_link(format!("/proc/{pid}/ns/mnt")) {
+        Err(why) if why.kind() == std::io::ErrorKind::PermissionDenied => return true,
+        theirs => theirs.ok(),
+    };
+    theirs.is_some() && theirs == fs::read_link("/proc/self/ns/mnt").ok()
+}
+
+/// Whether the name of the process is that of this program, possibly with a suffix. The kernel keeps only 15 bytes of a
+/// name.
+fn is_named_keelfs(pid: u32) -> bool {
+    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"keelfs"))
+}
+
+/// Whether the process runs this program file, whatever its name. Uses only attributes that the kernel has in memory:
+/// reading others would block if the file is on a mount that hangs.
+fn runs_program(pid: u32, file: &Path) -> bool {
+    let found = |path: &Path| {
+        let found = statx(CWD, path, AtFlags::STATX_DONT_SYNC, StatxFlags::INO).ok()?;
+        Some((found.stx_dev_major, found.stx_dev_minor, found.stx_ino))
+    };
+    found(file).is_some_and(|file| found(Path::new(&format!("/proc/{pid}/exe"))) == Some(file))
+}
+
+/// The service that a command line provides: `keelfs serve --data DIR`, or
+/// `keelfs mount --own-session NODES DIR --cluster UUID`. A mount without `--cluster` was not started by
+/// `keelfs cluster` or `keelfs serve`.
+fn service_of(argv: &[&[u8]]) -> Option<Service> {
+    let path = |arg: &[u8]| PathBuf::from(OsStr::from_bytes(arg));
+    match (*argv.get(1)?, *argv.get(2)?) {
+        (b"serve", _) => {
+            let at = argv.iter().position(|w| *w == b"--data" || w.starts_with(b"--data="))?;
+            let data = argv.get(at)?.strip_prefix(b"--data=").or_else(|| argv.get(at + 1).copied())?;
+            Some(Service::Node(path(data)))
+        }
+        (b"mount", b"--own-session") => {
+            let at = argv.iter().position(|w| *w == b"--cluster")?;
+            let cluster = std::str::from_utf8(argv.get(at + 1)?).ok()?.parse().ok()?;
+            Some(Service::Mount { path: path(argv.get(4)?), cluster })
+        }
+        _ => None,
+    }
+}
+
+/// A `keelfs` process to start: its arguments, and where its output goes.
+pub struct Detached<'a> {
+    pub argv: Vec<&'a OsStr>,
+    /// `None`: the same output as this process.
+    pub log: Option<&'a Path>,
+}
+
+impl Detached<'_> {
+    /// Start this program again. The child creates a session of its own, detached from the terminal.
+    pub fn start(&self) -> ExitResult<Child> {
+        let what = || "cannot start a keelfs process".to_string();
+        let mut command = Command::new(own_program().context(what)?);
+        if let Some(log) = self.log {
+            let file = append(log).context(|| format!("cannot write {}", log.display()))?;
+            command.stdout(file.try_clone().context(what)?).stderr(file);
+        }
+        command
+            .args(&self.argv)
+            // The child's arguments name its keys.
+            .env_remove(KEYS_VARIABLE)
+            .current_dir("/")
+            .stdin(Stdio::null())
+            .spawn()
+            .context(what)
+    }
+}
+
+fn append(log: &Path) -> std::io::Result<File> {
+    OpenOptions::new().create(true).append(true).open(log)
+}
+
+/// The path of this program. If the file was replaced since the start, the new file is used.
+fn own_program() -> std::io::Result<PathBuf> {
+    let program = std::env::current_exe()?;
+    match program.as_os_str().as_bytes().strip_suffix(b" (deleted)") {
+        Some(path) if !program.exists() => Ok(OsString::from_vec(path.to_vec()).into()),
+        _ => Ok(program),
+    }
+}
+
+/// Create a new session, so that Ctrl-C and the end of the terminal's session do not reach this process.
+pub fn leave_session() -> ExitResult {
+    match rustix::process::setsid() {
+        // EPERM: this process already leads a session.
+        Ok(_) | Err(rustix::io::Errno::PERM) => Ok(()),
+        Err(why) => Err(why).context(|| "cannot leave the terminal's session".into()),
+    }
+}
+
+/// The last lines of a log, starting at byte `from`, indented for an error message.
+pub fn last_lines(log: &Path, from: u64, lines: usize) -> String {
+    let Ok(bytes) = fs::read(log) else { return String::new() };
+    let fresh = bytes.get(from as usize..).unwrap_or(&bytes);
+    let text = String::from_utf8_lossy(fresh);
+    let all: Vec<&str> = text.lines().collect();
+    all[all.len().saturating_sub(lines)..].iter().map(|line| format!("\n    {line}")).collect()
+}
+
+/// Ask these processes to end, wait, and kill those that do not end in time. Returns the pids of the killed ones.
+pub fn end(servers: &[Daemon], limit: Duration) -> ExitResult<Vec<u32>> {
+    for server in servers {
+        server.signal(Signal::TERM)?;
+        // A paused process handles SIGTERM only after it continues.
+        server.signal(Signal::CONT)?;
+    }
+    let deadline = Instant::now() + limit;
+    let mut killed = Vec::new();
+    for server in servers.iter().filter(|s| !s.wait_ended(deadline)) {
+        server.signal(Signal::KILL)?;
+        killed.push(server.pid);
+        if !server.wait_ended(Instant::now() + Duration::from_secs(5)) {
+            return Err(ExitError::failed(format!("process {} does not end, not even after SIGKILL", server.pid)));
+        }
+    }
+    Ok(killed)
+}
+
+/// Have the node and the mounts of this machine read their keys again.
+pub fn reload_all() -> ExitResult {
+    for process in [Service::AnyNode, Service::AnyMount].iter().flat_map(Daemon::all) {
+        process.signal(Signal::HUP)?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_is_recognised_by_its_arguments() {
+        let service = |line: &'static str| service_of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+        let node = Some(Service::Node("/d/node-1".into()));
+        assert_eq!(service("/usr/bin/keelfs serve --data /d/node-1 --mount /m"), node);
+        assert_eq!(service("keelfs serve --own-session --data=/d/node-1"), node);
+        let mount =
+            "keelfs mount --own-session 127.0.0.1:1,127.0.0.1:2 /m --cluster 00000000-0000-0000-0000-000000000007";
+        assert_eq!(service(mount), Some(Service::Mount { path: "/m".into(), cluster: Uuid::from_u128(7) }));
+        assert_eq!(service("keelfs mount --own-session 127.0.0.1:1 /m --source keelfs"), None, "without a cluster");
+        assert_eq!(service("keelfs mount 127.0.0.1:1 /m"), None);
+        assert_eq!(service("keelfs serve"), None);
+    }
+
+    #[test]
+    fn the_program_is_recognised_by_its_name_or_by_its_file() {
+        let (sleep, tmp) = (Path::new("/usr/bin/sleep"), tempfile::tempdir().unwrap());
+        let recognised = |name: &str| {
+            let program = tmp.path().join(name);
+            std::os::unix::fs::symlink(sleep, &program).unwrap();
+            let mut other = Command::new(&program).arg("60").spawn().unwrap();
+            let pid = other.id();
+            // `spawn` may return before execve(2) has set the name of the child.
+            while fs::read(format!("/proc/{pid}/cmdline")).unwrap().is_empty() {
+                std::thread::yield_now();
+            }
+            let found =
+                (is_named_keelfs(pid), runs_program(pid, sleep), runs_program(pid, Path::new("/proc/self/exe")));
+            other.kill().unwrap();
+            other.wait().unwrap();
+            found
+        };
+        assert_eq!(recognised("keelfs-2"), (true, true, false));
+        assert_eq!(recognised("not-keelfs"), (false, true, false));
+        assert!(runs_program(std::process::id(), Path::new("/proc/self/exe")));
+    }
+
+    #[test]
+    fn another_program_with_a_reused_pid_is_not_taken_for_ours() {
+        let tmp = tempfile::tempdir().unwrap();
+        let mount = Service::Mount { path: tmp.path().into(), cluster: Uuid::nil() };
+        for service in [Service::Node(tmp.path().into()), mount] {
+            assert!(Daemon::open(std::process::id(), &service).is_none());
+            assert!(Daemon::find(&service).is_none());
+        }
+    }
+
+    #[test]
+    fn the_end_of_a_log_is_quoted() {
+        let tmp = tempfile::tempdir().unwrap();
+        let log = tmp.path().join("log");
+        fs::write(&log, "old\none\ntwo\nthree\n").unwrap();
+        assert_eq!(last_lines(&log, 4, 2), "\n    two\n    three");
+        assert_eq!(last_lines(&tmp.path().join("none"), 0, 2), "");
+    }
+}

@@ -1,0 +1,19 @@
+//! Processes on this machine: how children are started and ended, and where a process logs.
+
+pub mod children;
+pub mod programs;
+pub mod runtime;
+pub mod system_log;
+pub mod trace;
+
+use rustix::fs::Mode;
+use std::sync::LazyLock;
+
+pub fn umask() -> u32 {
+    static MASK: LazyLock<u32> = LazyLock::new(|| {
+        let mask = rustix::process::umask(Mode::from_raw_mode(0o077));
+        rustix::process::umask(mask);
+        mask.as_raw_mode()
+    });
+    *MASK
+}

@@ -1,0 +1,75 @@
+//! Runs the programs of this machine, such as `systemctl` and `docker`, with a time limit.
+
+use crate::machine::error::{Context, ExitError, ExitResult};
+use rustix::fs::{MemfdFlags, memfd_create};
+use std::fs::File;
+use std::io::{self, Read, Seek};
+use std::os::unix::process::CommandExt;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::{Duration, Instant};
+
+/// How long a program may take to answer a question. systemd allows itself 25 seconds.
+pub const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(100);
+const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+
+/// Returns the output. Ctrl-C does not reach the program, so that the caller decides what an interruption means.
+pub fn run(command: &mut Command, limit: Duration) -> ExitResult<String> {
+    let words = [command.get_program()].into_iter().chain(command.get_args());
+    let line = words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ");
+    let what = || format!("cannot run `{line}`");
+    let output = memory_file().context(what)?;
+    let errors = memory_file().context(what)?;
+    command.stdin(Stdio::null()).process_group(0);
+    command.stdout(output.try_clone().context(what)?).stderr(errors.try_clone().context(what)?);
+    let mut child = command.spawn().context(what)?;
+    match wait(&mut child, limit).context(what)? {
+        Some(status) if status.success() => text_of(output).context(what),
+        Some(_) => Err(ExitError::failed(format!("`{line}` has failed: {}", text_of(errors).context(what)?))),
+        None => {
+            child.kill().context(what)?;
+            wait(&mut child, KILL_TIMEOUT).context(what)?;
+            Err(ExitError::failed(format!("`{line}` has not ended within {} s", limit.as_secs())))
+        }
+    }
+}
+
+/// Not a pipe, because a daemon that the program leaves behind would keep a pipe open.
+fn memory_file() -> io::Result<File> {
+    Ok(memfd_create("output", MemfdFlags::CLOEXEC)?.into())
+}
+
+fn text_of(mut file: File) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    file.rewind()?;
+    file.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).trim().into())
+}
+
+fn wait(child: &mut Child, limit: Duration) -> io::Result<Option<ExitStatus>> {
+    let deadline = Instant::now() + limit;
+    let mut interval = POLL_INTERVAL_MIN;
+    loop {
+        let status = child.try_wait()?;
+        if status.is_some() || Instant::now() >= deadline {
+            return Ok(status);
+        }
+        std::thread::sleep(interval);
+        interval = POLL_INTERVAL_MAX.min(interval * 2);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_program_gives_its_output_or_its_complaint_or_is_ended() {
+        let shell = |script, limit| run(Command::new("sh").args(["-c", script]), limit);
+        assert_eq!(shell("echo yes", ANSWER_TIMEOUT).unwrap(), "yes");
+        assert!(shell("echo no >&2; false", ANSWER_TIMEOUT).unwrap_err().message.ends_with("has failed: no"));
+        assert!(shell("exec sleep 600", Duration::ZERO).unwrap_err().message.contains("has not ended"));
+    }
+}

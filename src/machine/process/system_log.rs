@@ -1,0 +1,269 @@
+//! Where a mount in the background writes its log: to the journal, else to syslog, else to a file of its own with a
+//! limited size.
+
+use crate::machine::console::{is_journal, warn};
+use crate::machine::error::{Context, ExitResult};
+use crate::text::plain;
+use rustix::fs::fstat;
+use rustix::net::{Shutdown, shutdown};
+use std::ffi::{CString, OsStr, OsString};
+use std::fmt;
+use std::fs::{DirBuilder, File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::os::fd::OwnedFd;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::net::{UnixDatagram, UnixStream};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::sync::Mutex;
+
+/// The socket on which journald accepts a stream of lines, as systemd-cat(1) uses it.
+const JOURNAL: &str = "/run/systemd/journal/stdout";
+const SYSLOG: &str = "/dev/log";
+/// The argument of `--log-to` that stands for syslog.
+const SYSLOG_ARGUMENT: &str = "syslog";
+/// When a file reaches this size, its first half is deleted.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+/// The longest part of a log file's name that comes from the mount point.
+const NAME_BYTES_MAX: usize = 200;
+
+pub enum Log {
+    /// The standard error of this process, which already goes to the journal.
+    Inherited,
+    Journal(UnixStream),
+    Syslog,
+    /// A file that the user has chosen. Its size is not limited.
+    Named(PathBuf),
+    /// A file chosen by keelfs, with a limited size.
+    Own(PathBuf),
+}
+
+impl Log {
+    /// The log of the mount at `dir`.
+    pub fn choose(named: Option<&Path>, dir: &Path) -> ExitResult<Log> {
+        if let Some(path) = named {
+            let path = std::path::absolute(path).context(|| format!("cannot write {}", path.display()))?;
+            return Ok(Log::Named(path));
+        }
+        if is_journal() {
+            return Ok(Log::Inherited);
+        }
+        if let Ok(journal) = journal() {
+            return Ok(Log::Journal(journal));
+        }
+        if UnixDatagram::unbound().and_then(|socket| socket.connect(SYSLOG)).is_ok() {
+            return Ok(Log::Syslog);
+        }
+        let path = directory().join(file_name(dir));
+        match path.parent().map_or(Ok(()), make_directory).and_then(|()| open(&path)) {
+            Ok(_) => Ok(Log::Own(path)),
+            // A mount without a log is better than no mount.
+            Err(why) => {
+                warn(&format!(
+                    "{} has no log, because {} cannot be written: {}",
+                    dir.display(),
+                    path.display(),
+                    plain(&why)
+                ));
+                Ok(Log::Named("/dev/null".into()))
+            }
+        }
+    }
+
+    /// The argument of `--log-to` for the serving process.
+    pub fn argument(&self) -> Option<OsString> {
+        match self {
+            Log::Syslog => Some(SYSLOG_ARGUMENT.into()),
+            Log::Own(path) => Some(path.into()),
+            _ => None,
+        }
+    }
+
+    /// Make this log the standard error of the serving process.
+    pub fn attach<'c>(&self, command: &'c mut Command) -> ExitResult<&'c mut Command> {
+        let what = || format!("cannot write to {self}");
+        match self {
+            Log::Inherited => Ok(command),
+            Log::Syslog => Ok(command.stderr(Stdio::null())),
+            Log::Journal(stream) => {
+                let id = fstat(stream).context(what)?;
+                command.env("JOURNAL_STREAM", format!("{}:{}", id.st_dev, id.st_ino));
+                Ok(command.stderr(OwnedFd::from(stream.try_clone().context(what)?)))
+            }
+            Log::Named(path) => {
+                let file = OpenOptions::new().create(true).append(true).open(path).context(what)?;
+                Ok(command.stderr(file))
+            }
+            Log::Own(path) => Ok(command.stderr(open(path).context(what)?)),
+        }
+    }
+}
+
+impl fmt::Display for Log {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Log::Inherited | Log::Journal(_) => f.write_str("the journal"),
+            Log::Syslog => f.write_str("syslog"),
+            Log::Named(path) | Log::Own(path) => path.display().fmt(f),
+        }
+    }
+}
+
+/// Connect to journald. Lines on this stream may begin with a priority.
+fn journal() -> io::Result<UnixStream> {
+    let mut stream = UnixStream::connect(JOURNAL)?;
+    shutdown(&stream, Shutdown::Read)?;
+    // Identifier, unit, default priority, whether lines may have a priority; do not forward to syslog, kernel log or
+    // console.
+    stream.write_all(b"keelfs\n\n6\n1\n0\n0\n0\n")?;
+    Ok(stream)
+}
+
+/// The directory for logs of the current user's programs.
+fn directory() -> PathBuf {
+    if rustix::process::geteuid().is_root() {
+        return "/var/log/keelfs".into();
+    }
+    let of = |name: &str| std::env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
+    let state = of("XDG_STATE_HOME").or_else(|| Some(of("HOME")?.join(".local/state")));
+    match state {
+        Some(state) => state.join("keelfs"),
+        None => std::env::temp_dir().join(format!("keelfs-{}", rustix::process::geteuid())),
+    }
+}
+
+fn make_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o700).create(path)
+}
+
+/// A unique file name for each mount point, such as `srv-shared.log` for `/srv/shared`.
+fn file_name(dir: &Path) -> String {
+    let path = dir.as_os_str().as_bytes();
+    let letter = |byte: &u8| match byte {
+        b'/' => "-".to_owned(),
+        b'.' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(*byte).to_string(),
+        other => format!("%{other:02x}"),
+    };
+    let name: String = path.strip_prefix(b"/").unwrap_or(path).iter().map(letter).collect();
+    if name.len() <= NAME_BYTES_MAX {
+        format!("{name}.log")
+    } else {
+        format!("{}%{:016x}.log", &name[..NAME_BYTES_MAX], xxhash_rust::xxh3::xxh3_64(path))
+    }
+}
+
+/// Open a log file. Only its owner can read it, and links are not followed, because another user could have made them.
+fn open(path: &Path) -> io::Result<File> {
+    OpenOptions::new().read(true).append(true).create(true).mode(0o600).custom_flags(libc::O_NOFOLLOW).open(path)
+}
+
+/// Remove the log file of a mount that has ended, if nothing was logged.
+pub fn remove_if_empty(argument: &OsStr) {
+    if argument != SYSLOG_ARGUMENT && std::fs::metadata(argument).is_ok_and(|file| file.is_file() && file.len() == 0) {
+        // If this fails, the empty file stays.
+        let _ = std::fs::remove_file(argument);
+    }
+}
+
+/// Writes the log for `--log-to`. Each write is a complete line.
+pub enum LogWriter {
+    Syslog,
+    File(Mutex<File>),
+}
+
+impl LogWriter {
+    pub fn to(argument: &OsStr) -> ExitResult<LogWriter> {
+        if argument == SYSLOG_ARGUMENT {
+            let options = libc::LOG_PID;
+            // SAFETY: the C library keeps the pointer, which points to a constant.
+            unsafe { libc::openlog(c"keelfs".as_ptr(), options, libc::LOG_DAEMON) };
+            // Standard error is /dev/null.
+            std::panic::set_hook(Box::new(|panic| tracing::error!("{panic}")));
+            return Ok(LogWriter::Syslog);
+        }
+        let path = Path::new(argument);
+        Ok(LogWriter::File(Mutex::new(open(path).context(|| format!("cannot write {}", path.display()))?)))
+    }
+
+    /// Whether lines must begin with a priority and have no time.
+    pub fn is_syslog(&self) -> bool {
+        matches!(self, LogWriter::Syslog)
+    }
+}
+
+impl Write for &LogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        match self {
+            LogWriter::Syslog => to_syslog(line),
+            LogWriter::File(file) => {
+                let mut file = file.lock().unwrap_or_else(|broken| broken.into_inner());
+                limit_size(&mut file, FILE_BYTES_MAX)?;
+                file.write_all(line)?;
+            }
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+/// Write a line in the format for journald, `<6>text`, to syslog.
+fn to_syslog(line: &[u8]) {
+    let (priority, text) = match line {
+        [b'<', digit @ b'0'..=b'7', b'>', text @ ..] => (i32::from(digit - b'0'), text),
+        text => (libc::LOG_INFO, text),
+    };
+    let text: Vec<u8> = text.trim_ascii_end().iter().copied().filter(|byte| *byte != 0).collect();
+    if let Ok(text) = CString::new(text) {
+        // SAFETY: the format takes one string, and `text` ends with NUL.
+        unsafe { libc::syslog(priority, c"%s".as_ptr(), text.as_ptr()) };
+    }
+}
+
+/// Keep only the second half of a file that has reached its maximum size. Other processes that have it open continue at
+/// its end.
+fn limit_size(file: &mut File, bytes_max: u64) -> io::Result<()> {
+    if file.metadata()?.len() < bytes_max {
+        return Ok(());
+    }
+    file.seek(SeekFrom::End(-((bytes_max / 2) as i64)))?;
+    let mut tail = Vec::new();
+    file.read_to_end(&mut tail)?;
+    let first_line = tail.iter().position(|byte| *byte == b'\n').map_or(0, |end| end + 1);
+    file.set_len(0)?;
+    file.write_all(&tail[first_line..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_mount_point_has_its_own_file() {
+        let name = |path: &str| file_name(Path::new(path));
+        assert_eq!(name("/srv/shared"), "srv-shared.log");
+        assert_eq!(name("/srv-shared"), "srv%2dshared.log");
+        let long = format!("/{}", "ü/".repeat(500));
+        assert!(name(&long).len() < 255 && name(&long) != name(&format!("{long}a")));
+    }
+
+    #[test]
+    fn a_log_file_keeps_its_newest_lines_and_only_its_owner_can_read_it() {
+        use std::os::unix::fs::PermissionsExt;
+        let tmp = tempfile::tempdir().unwrap();
+        let path = tmp.path().join("log");
+        let mut file = open(&path).unwrap();
+        for number in 0..1000 {
+            limit_size(&mut file, 4096).unwrap();
+            writeln!(file, "line {number}").unwrap();
+        }
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert!(text.len() <= 4096 + 9 && text.starts_with("line ") && text.ends_with("line 999\n"), "{}", text.len());
+        assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+        std::os::unix::fs::symlink(&path, tmp.path().join("link")).unwrap();
+        assert!(open(&tmp.path().join("link")).is_err());
+    }
+}

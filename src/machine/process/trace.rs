@@ -1,0 +1,213 @@
+//! Logging of the process, by default to standard error.
+
+use super::system_log::LogWriter;
+use crate::fuse::log_of_killed_caller;
+use crate::machine::console::is_journal;
+use crate::telemetry::lines::{self, Lines};
+use std::fmt as text;
+use std::fmt::Debug;
+use std::io::{Write, stderr};
+use tracing::field::{Field, Visit};
+use tracing::{Event, Level, Subscriber};
+use tracing_subscriber::EnvFilter;
+use tracing_subscriber::fmt::format::{Format, Full, Writer};
+use tracing_subscriber::fmt::{self, FmtContext, FormatEvent, FormatFields};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::registry::LookupSpan;
+use tracing_subscriber::util::SubscriberInitExt;
+
+const LOG_VARIABLE: &str = "KEELFS_LOG";
+/// The released names of the program's parts, which filters and lines use, and their names in the compiler.
+const PARTS: [(&str, &str); 7] = [
+    ("keelfs::cli", "keelfs::machine"),
+    ("keelfs::telemetry", "keelfs_base::telemetry"),
+    ("keelfs::log", "keelfs_log"),
+    ("keelfs::net", "keelfs_net"),
+    ("keelfs::raft", "keelfs_raft"),
+    ("keelfs::volume", "keelfs_volume"),
+    ("keelfs::fuse", "keelfs_fuse"),
+];
+
+/// Start logging to standard error or to `writer`, with the filter in `KEELFS_LOG` or else `default`.
+pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
+    let wanted = std::env::var(LOG_VARIABLE).unwrap_or_default();
+    let wanted = by_crate(wanted);
+    let (filter, bad) = match EnvFilter::try_new(if wanted.is_empty() { default } else { &wanted }) {
+        Ok(filter) => (filter, None),
+        Err(why) => (EnvFilter::new(default), Some(why)),
+    };
+    let is_journal = writer.as_ref().map_or_else(is_journal, LogWriter::is_syslog);
+    if must_not_wait {
+        lines::start(move |line| writer.as_ref().map_or_else(|| stderr().write_all(line), |mut to| to.write_all(line)));
+        extern "C" fn flush() {
+            let _ = Lines.flush();
+        }
+        // SAFETY: the function does not panic, and does not end the process.
+        unsafe { libc::atexit(flush) };
+    }
+    let lines = fmt::layer().with_writer(|| Lines).with_ansi(false);
+    let lines = if is_journal {
+        lines.event_format(ByPart(Journal::default())).boxed()
+    } else {
+        lines.map_event_format(ByPart).boxed()
+    };
+    tracing_subscriber::registry().with(filter).with(KilledCallers).with(lines).init();
+    if let Some(why) = bad {
+        tracing::warn!("{LOG_VARIABLE} is ignored: {why}; examples: debug; info,keelfs::raft=debug");
+    }
+}
+
+fn by_crate(filter: String) -> String {
+    let translate = |directive: &str| {
+        let renamed = PARTS.iter().find_map(|(part, target)| {
+            let (before, after) = directive.split_once(part)?;
+            // `keelfs::client` is no part of `keelfs::cli`.
+            (!after.starts_with(char::is_alphanumeric)).then(|| format!("{before}{target}{after}"))
+        });
+        renamed.unwrap_or_else(|| directive.into())
+    };
+    filter.split(',').map(translate).collect::<Vec<_>>().join(",")
+}
+
+/// Names the source of a line as filters do, in whichever crate it is.
+struct ByPart<F>(F);
+
+impl<S, N, F: FormatEvent<S, N>> FormatEvent<S, N> for ByPart<F>
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut to: Writer<'_>, event: &Event<'_>) -> text::Result {
+        let Some((part, target)) = PARTS.iter().find(|(_, target)| event.metadata().target().starts_with(target))
+        else {
+            return self.0.format_event(context, to, event);
+        };
+        let mut line = String::new();
+        self.0.format_event(context, Writer::new(&mut line), event)?;
+        to.write_str(&line.replacen(target, part, 1))
+    }
+}
+
+/// Formats lines for journald: with a priority (`sd-daemon(3)`), and without a time, which journald adds.
+struct Journal(Format<Full, ()>);
+
+impl Default for Journal {
+    fn default() -> Journal {
+        Journal(Format::default().without_time().with_level(false).with_ansi(false))
+    }
+}
+
+impl<S, N> FormatEvent<S, N> for Journal
+where
+    S: Subscriber + for<'a> LookupSpan<'a>,
+    N: for<'a> FormatFields<'a> + 'static,
+{
+    fn format_event(&self, context: &FmtContext<'_, S, N>, mut to: Writer<'_>, event: &Event<'_>) -> text::Result {
+        let priority = match *event.metadata().level() {
+            Level::ERROR => 3,
+            Level::WARN => 4,
+            Level::INFO => 6,
+            _ => 7,
+        };
+        write!(to, "<{priority}>")?;
+        self.0.format_event(context, to, event)
+    }
+}
+
+/// Hides one error of the FUSE library: a reply to a caller that was killed in the meantime. All other failed replies
+/// are real errors and are shown.
+struct KilledCallers;
+
+impl<S: Subscriber> Layer<S> for KilledCallers {
+    fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
+        // Events of the crate `log`, which the library uses, have this target. Their own target is in a field.
+        if event.metadata().target() != "log" {
+            return true;
+        }
+        let mut library_event = LibraryEvent::default();
+        event.record(&mut library_event);
+        !library_event.is_killed_caller()
+    }
+}
+
+#[derive(Default)]
+struct LibraryEvent {
+    target: String,
+    message: String,
+}
+
+impl LibraryEvent {
+    fn is_killed_caller(&self) -> bool {
+        let (target, message) = log_of_killed_caller();
+        self.target == target && self.message == message
+    }
+}
+
+impl Visit for LibraryEvent {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "log.target" {
+            self.target = value.to_owned();
+        }
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
+        if field.name() == "message" {
+            self.message = format!("{value:?}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A file to log to, and a function that returns its new lines.
+    fn log_file() -> (std::fs::File, impl Fn() -> Vec<String>) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        (file.reopen().unwrap(), move || std::io::read_to_string(&file).unwrap().lines().map(str::to_owned).collect())
+    }
+
+    #[test]
+    fn journal_lines_have_a_priority_and_no_time() {
+        let (writer, new_lines) = log_file();
+        let layer = fmt::layer().with_writer(writer).event_format(Journal::default());
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(layer), || {
+            tracing::error!(target: "keelfs", "a disk has failed");
+            tracing::info!(target: "keelfs", "node 2 leads");
+        });
+        assert_eq!(new_lines(), ["<3>keelfs: a disk has failed", "<6>keelfs: node 2 leads"]);
+    }
+
+    #[test]
+    fn filters_and_lines_name_crates_as_modules() {
+        let (writer, new_lines) = log_file();
+        let filter = EnvFilter::new(by_crate("keelfs=info,keelfs::raft::replica=debug".into()));
+        let layer = fmt::layer().with_writer(writer).event_format(ByPart(Journal::default()));
+        tracing::subscriber::with_default(tracing_subscriber::registry().with(filter).with(layer), || {
+            tracing::debug!(target: "keelfs_raft::replica", "a file keelfs_raft");
+            tracing::debug!(target: "keelfs_net", "hidden");
+            tracing::info!(target: "keelfs_net", "shown");
+        });
+        assert_eq!(new_lines(), ["<7>keelfs::raft::replica: a file keelfs_raft", "<6>keelfs::net: shown"]);
+        assert_eq!(by_crate("keelfs::client,keelfs::cli=off".into()), "keelfs::client,keelfs::machine=off");
+    }
+
+    /// The events have the form that tracing-log gives to those of the crate `log`.
+    #[test]
+    fn only_replies_to_killed_callers_are_hidden() {
+        let (writer, new_lines) = log_file();
+        let subscriber = tracing_subscriber::registry().with(KilledCallers).with(fmt::layer().with_writer(writer));
+        let (target, message) = log_of_killed_caller();
+        tracing::subscriber::with_default(subscriber, || {
+            let log = |target: &str, message: &str| {
+                tracing::error!(target: "log", { log.target = target }, "{message}");
+            };
+            log(target, &message);
+            assert!(new_lines().is_empty());
+            log(target, "Failed to send FUSE reply: Invalid argument (os error 22)");
+            log("elsewhere", &message);
+            tracing::error!("{message}");
+        });
+        assert_eq!(new_lines().len(), 3);
+    }
+}

@@ -1,0 +1,336 @@
+//! The connection to a running cluster: which nodes this process contacts, with which keys, and for how long.
+
+use crate::client::{self, Chosen, NODES_VARIABLE, TreePath, choose_cluster, look_up, no_response};
+use crate::fs::{LogIndex, Query, Refusal, SessionEntry, SessionId};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::settings::local::Local;
+use crate::monitor::health::{NodeReport, gather_members};
+use crate::net::{Keys, NodeAddress, NodeId};
+use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
+use crate::text::plain;
+use crate::volume::{Client, Failure, NodeStatus, Volume, ask};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::time::{Duration, Instant};
+use uuid::Uuid;
+
+/// The cluster directory that is used if the arguments name no cluster.
+pub const DEFAULT_DIR: &str = "./cluster";
+
+/// How long the leader may take to respond when another node has responded already.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// How long a node may take to test whether it can reach an address.
+const REACH_TIMEOUT: Duration = Duration::from_secs(5);
+const SESSIONS_PER_REQUEST: u32 = 1000;
+
+/// A running cluster: the nodes to contact, the keys, and the time limit of the subcommand.
+pub struct Remote {
+    client: Client,
+    keys: Option<Keys>,
+    cluster: Uuid,
+    /// The cluster that [`Remote::check_access`] has chosen, and a client of only that one.
+    found: OnceLock<(Uuid, Client)>,
+    nodes: Vec<SocketAddr>,
+    pub timeout: Duration,
+    started: Instant,
+}
+
+impl Remote {
+    /// The cluster of this machine's settings, with its keys unless there are others.
+    pub fn of_machine(local: &Local, keys: Option<&Path>, timeout: Duration) -> ExitResult<Remote> {
+        let (cluster, nodes) = local.cluster()?.ok_or_else(|| {
+            if local.needs_root() {
+                return ExitError::usage(
+                    "only root can read the keys of this machine: use sudo, or give --node and your own keys with --tls",
+                );
+            }
+            ExitError::usage(format!(
+                "which cluster? There is none in {DEFAULT_DIR}: name nodes with --node HOST:PORT (or {NODES_VARIABLE}), or a \
+                 cluster's directory with --dir. After `keelfs setup`, root needs neither"
+            ))
+        })?;
+        Remote::to(look_up(&nodes)?, cluster, client::load_keys(local.keys(keys).as_deref())?, timeout)
+    }
+
+    pub fn to(nodes: Vec<SocketAddr>, cluster: Uuid, keys: Option<Keys>, timeout: Duration) -> ExitResult<Remote> {
+        let client = Client::with_keys(nodes.clone(), cluster, keys.clone());
+        let client = client.context(|| "cannot reach a cluster".into())?;
+        Ok(Remote { client, keys, cluster, found: OnceLock::new(), nodes, timeout, started: Instant::now() })
+    }
+
+    pub fn client(&self) -> &Client {
+        self.found.get().map_or(&self.client, |(_, client)| client)
+    }
+
+    pub fn keys(&self) -> Option<&Keys> {
+        self.keys.as_ref()
+    }
+
+    /// Whether this client uses keys. Then the nodes have keys, too.
+    pub fn has_keys(&self) -> bool {
+        self.keys.is_some()
+    }
+
+    /// A path of this client from the root of the whole tree, as a backup records it.
+    pub fn whole_path(&self, path: &TreePath) -> String {
+        let above =
+            self.keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).filter(|above| above != b"/");
+        let below = if above.is_some() && path.is_root() { &[][..] } else { path.as_bytes() };
+        [&above.unwrap_or_default()[..], below].concat().escape_ascii().to_string()
+    }
+
+    /// The time limit of the subcommand.
+    pub fn deadline(&self) -> Instant {
+        self.started + self.timeout
+    }
+
+    /// The tree, with a session for this purpose.
+    pub fn volume(&self, purpose: &str) -> Volume {
+        client::Client::with_session(self.client(), purpose, self.timeout).volume
+    }
+
+    /// The tree, for a subcommand that only reads metadata.
+    pub async fn tree(&self) -> ExitResult<client::Client> {
+        self.check_access().await?;
+        let mut tree = client::Client::with_session(self.client(), &purpose(), self.timeout);
+        tree.umask = crate::machine::process::umask();
+        Ok(tree)
+    }
+
+    /// Use the tree, and end the session afterwards.
+    pub async fn with_tree<T>(&self, work: impl AsyncFnOnce(&client::Client) -> ExitResult<T>) -> ExitResult<T> {
+        let tree = self.tree().await?;
+        let mut result = work(&tree).await;
+        if let Err(ExitError { message, .. }) = &mut result
+            && message.contains(&Refusal::NoSpace.to_string())
+            && let Some(advice) = tree.space_in_snapshots().await
+        {
+            *message += &format!("; {advice}");
+        }
+        tree.close().await;
+        result
+    }
+
+    /// The same for a subcommand that runs for long. The only node that was named may fail at any moment.
+    pub async fn with_all_nodes<T>(&self, work: impl AsyncFnOnce(&client::Client) -> ExitResult<T>) -> ExitResult<T> {
+        self.check_access().await?;
+        self.client().learn_members(self.deadline().min(Instant::now() + LEADER_TIMEOUT)).await;
+        self.with_tree(work).await
+    }
+
+    /// [Choose the cluster](choose_cluster). From then on, only that one is used.
+    pub async fn check_access(&self) -> ExitResult {
+        if self.found.get().is_none()
+            && let Some(Chosen { cluster, client, warning }) =
+                choose_cluster(&self.client, &self.nodes, self.keys.as_ref(), self.deadline()).await?
+        {
+            warning.inspect(|warning| warn(warning));
+            let _ = self.found.set((cluster, client));
+        }
+        Ok(())
+    }
+
+    /// The id of the cluster that responds.
+    pub async fn cluster(&self) -> ExitResult<Uuid> {
+        self.check_access().await?;
+        match self.known_cluster() {
+            cluster if cluster.is_nil() => {
+                Ok(self.client.status(self.deadline()).await.map_err(|_| self.no_response())?.cluster)
+            }
+            cluster => Ok(cluster),
+        }
+    }
+
+    /// Nil: none has responded yet.
+    fn known_cluster(&self) -> Uuid {
+        self.found.get().map_or(self.cluster, |(cluster, _)| *cluster)
+    }
+
+    /// The same, but restricted to the cluster that responds now, even if later another one responds at these
+    /// addresses.
+    pub async fn pinned(self) -> ExitResult<Remote> {
+        self.check_access().await?;
+        let cluster = self.client().status(self.deadline()).await.map_err(|_| self.no_response())?.cluster;
+        Remote::to(self.nodes, cluster, self.keys, self.timeout)
+    }
+
+    /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
+    pub async fn has_majority(&self, limit: Duration) -> bool {
+        let deadline = self.deadline().min(Instant::now() + limit);
+        let confirms = async |volume: Volume| {
+            let answer = volume.confirmed_query(Query::Usage, deadline).await;
+            // The directory of a limited key may be missing.
+            matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
+        };
+        // A node that catches up answers only when it is done.
+        let through_leader = async {
+            tokio::time::sleep(limit / 5).await;
+            let leader = self.leader_in(&self.client().roster(deadline).await.ok()?).await?;
+            Some(confirms(leader.volume("status")).await)
+        };
+        tokio::select! {
+            is_confirmed = confirms(self.volume("status")) => is_confirmed,
+            Some(true) = Box::pin(through_leader) => true,
+        }
+    }
+
+    async fn leader_in(&self, roster: &Roster) -> Option<Client> {
+        let address: NodeAddress = roster.nodes.get(&roster.leader?)?.member.address.parse().ok()?;
+        self.only(address.looked_up().await.ok()?).ok()
+    }
+
+    /// The membership according to the leader; without one, according to the first node that responds.
+    pub async fn roster(&self) -> ExitResult<Roster> {
+        self.check_access().await?;
+        let roster = self.client().roster(self.deadline()).await.map_err(|_| self.no_response())?;
+        let Some(leader) = self.leader_in(&roster).await else { return Ok(roster) };
+        let deadline = self.deadline().min(Instant::now() + LEADER_TIMEOUT);
+        Ok(leader.roster(deadline).await.unwrap_or(roster))
+    }
+
+    /// Have the leader change the membership, after any change that is in progress: several nodes may join at the same
+    /// time. The inner `Err` is the leader's refusal.
+    pub async fn change_members(&self, change: MemberChange) -> Result<Result<MemberChanged, String>, Failure> {
+        loop {
+            let changed = self.client().change_members(change.clone(), self.deadline()).await;
+            let must_wait =
+                matches!(&changed, Ok(Err(why)) if MemberError::from(why.clone()) == MemberError::InProgress);
+            if !must_wait || Instant::now() + RETRY_INTERVAL >= self.deadline() {
+                return changed;
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The members that are witnesses, according to the node that has sent this roster.
+    pub async fn witnesses(&self, roster: &Roster) -> ExitResult<Vec<NodeId>> {
+        // Only the roster of a leader says who responds.
+        if roster.failure_tolerance().is_some()
+            && let Some(leader) = self.leader_in(roster).await
+            && let Ok(witnesses) = leader.witnesses(Instant::now() + LEADER_TIMEOUT).await
+        {
+            return Ok(witnesses);
+        }
+        // The roster may have used up the time of the command.
+        let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
+        self.client().witnesses(deadline).await.map_err(|_| self.no_response())
+    }
+
+    /// What each of these members says about itself.
+    pub async fn reports(&self, roster: &Roster) -> Vec<NodeReport> {
+        let addresses = self.client().addresses(roster, self.deadline()).await;
+        Box::pin(gather_members(self.client(), roster, addresses)).await.0
+    }
+
+    /// The members whose names resolve, according to the first node that responds.
+    pub async fn members(&self) -> ExitResult<BTreeMap<NodeId, SocketAddr>> {
+        self.check_access().await?;
+        let members = self.client().members(self.deadline()).await;
+        members.map_err(|_| self.no_response())
+    }
+
+    /// The metrics of the first node that responds.
+    pub async fn metrics(&self) -> ExitResult<Result<String, Failure>> {
+        self.check_access().await?;
+        Ok(self.client().metrics(self.deadline()).await)
+    }
+
+    fn no_response(&self) -> ExitError {
+        no_response(&self.nodes).into()
+    }
+
+    /// The members according to the node at this address; none if it does not respond.
+    pub async fn members_at(&self, address: SocketAddr, deadline: Instant) -> BTreeMap<NodeId, SocketAddr> {
+        match self.only(address) {
+            Ok(client) => client.members(deadline).await.unwrap_or_default(),
+            Err(_) => BTreeMap::new(),
+        }
+    }
+
+    pub async fn status_of(&self, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
+        self.client.status_of(address, deadline).await.map_err(|why| plain(&why))
+    }
+
+    /// The nodes that the user has named.
+    pub fn nodes(&self) -> &[SocketAddr] {
+        &self.nodes
+    }
+
+    /// The clock of the node at this address, as the time since 1970.
+    pub async fn clock_of(&self, address: SocketAddr, deadline: Instant) -> Option<Duration> {
+        self.client.clock_of(address, deadline).await
+    }
+
+    /// The hash of the node's state after entry `index`, in hexadecimal. `None`: the node has not applied the entry
+    /// yet, or no longer has the hash.
+    pub async fn hash_at(
+        &self,
+        address: SocketAddr,
+        index: LogIndex,
+        deadline: Instant,
+    ) -> Result<Option<String>, String> {
+        let hash = self.only(address)?.hash_at(index, deadline).await.map_err(|why| plain(&why))?;
+        Ok(hash.map(|hash| format!("{hash:032x}")))
+    }
+
+    /// The first broken invariant in the node's state, if any.
+    pub async fn check_of(&self, address: SocketAddr, deadline: Instant) -> Result<Option<String>, String> {
+        self.only(address)?.check(deadline).await.map_err(|why| format!("its invariants were not checked: {why}"))
+    }
+
+    /// Whether the node at `address` can reach `node_address`, where this process responds with `token`. `None`: the
+    /// node cannot test this.
+    pub async fn reaches(
+        &self,
+        address: SocketAddr,
+        node_address: &NodeAddress,
+        token: Uuid,
+    ) -> Option<Result<(), String>> {
+        let deadline = self.deadline().min(Instant::now() + REACH_TIMEOUT);
+        self.only(address).ok()?.reaches(node_address, token, deadline).await
+    }
+
+    /// Start a scrub of the node, and return its number.
+    pub async fn scrub(&self, address: SocketAddr, repair: bool) -> Result<u64, String> {
+        let started = self.only(address)?.scrub(repair, self.deadline()).await;
+        started.map_err(|why| plain(&why))?.ok_or_else(|| "too many scrubs are waiting there".into())
+    }
+
+    /// A client that contacts only this node.
+    fn only(&self, address: SocketAddr) -> Result<Client, String> {
+        Client::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
+    }
+}
+
+/// Whether a node has refused this process for its revoked key. Nodes of all releases give their reason only as text.
+pub fn is_revocation(why: &str) -> bool {
+    why.contains("the caller's key was revoked")
+}
+
+/// For `keelfs sessions`: the subcommand, and the program that `lock` runs. Other arguments may be secret.
+fn purpose() -> String {
+    let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());
+    let subcommand = words.find(|word| !word.starts_with('-')).unwrap_or_default();
+    match words.skip_while(|word| word != "--").nth(1) {
+        Some(program) if subcommand == "lock" => format!("keelfs lock -- {program}"),
+        _ => format!("keelfs {subcommand}"),
+    }
+}
+
+/// All sessions, the oldest first.
+pub async fn all_sessions(tree: &client::Client) -> Result<Vec<SessionEntry>, Failure> {
+    let mut all: Vec<SessionEntry> = Vec::new();
+    loop {
+        let after = all.last().map_or(SessionId(0), |last| last.session);
+        let sessions = tree.ask(ask::sessions(after, SESSIONS_PER_REQUEST)).await?;
+        if sessions.is_empty() {
+            return Ok(all);
+        }
+        all.extend(sessions);
+    }
+}

@@ -1,0 +1,86 @@
+//! `keelfs remount`: gives the mounts of this machine the installed release and the current options.
+//!
+//! The command checks first, and changes nothing if a check fails. Then it stops the users of the mounts, unmounts,
+//! mounts, and starts the users again. Whatever it has stopped or unmounted, it tries to bring back after any failure.
+//!
+//! Deliberately absent: handing the FUSE device to a new process. The inodes, handles and locks of the kernel would have
+//! to mean the same in two releases. So nothing here talks to the running mount, which may be of any release.
+
+mod mounts;
+mod users;
+
+use crate::machine::console::warn;
+use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::settings::local::Local;
+use futures_util::FutureExt;
+use mounts::Mounts;
+use rustix::fs::{FlockOperation, flock};
+use std::fs::OpenOptions;
+use std::os::unix::fs::OpenOptionsExt;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+use users::Stopped;
+
+const LOCK: &str = "/run/keelfs-remount.lock";
+
+pub struct Remounted {
+    pub points: Vec<String>,
+    /// The names of services and containers.
+    pub restarted: Vec<String>,
+}
+
+/// Only for root. `show_step` gets a line before each stop and start.
+pub async fn run(local: &Local, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
+    std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
+    let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(LOCK);
+    let lock = lock.context(|| format!("cannot open {LOCK}"))?;
+    flock(&lock, FlockOperation::NonBlockingLockExclusive)
+        .map_err(|_| ExitError::failed("another `keelfs remount` runs: wait for its end"))?;
+    let mounts = Mounts::wanted()?;
+    check(&mounts, local).await.map_err(|why| ExitError::new(why.exit, format!("{why}. Nothing was changed")))?;
+
+    let mut interruption = Interruption::listen()?;
+    let mut stopped = Stopped::new(show_step);
+    let mut failures = Vec::new();
+    match stopped.stop_users(&mounts, &mut || interruption.check()) {
+        Ok(()) => failures.extend(mounts.replace()),
+        Err(why) => failures.push(why),
+    }
+    failures.extend(stopped.start_again());
+    outcome(failures, &mounts, &stopped)
+}
+
+async fn check(mounts: &Mounts, local: &Local) -> ExitResult {
+    mounts.check(local).await?;
+    users::check(mounts)?;
+    // A mount may be unable to reach the majority that this process has reached.
+    mounts.sync()
+}
+
+fn outcome(failures: Vec<ExitError>, mounts: &Mounts, stopped: &Stopped) -> ExitResult<Remounted> {
+    let mut failures = failures.into_iter();
+    if let Some(first) = failures.next() {
+        failures.for_each(|failure| warn(&failure.message));
+        return Err(first);
+    }
+    let points: Vec<_> = mounts.points().iter().map(|point| point.to_string_lossy().into_owned()).collect();
+    Ok(Remounted { points, restarted: stopped.names() })
+}
+
+/// These signals no longer end the process, which would leave the users stopped. The login may end together with a
+/// container, such as that of a VPN.
+struct Interruption([Signal; 3]);
+
+impl Interruption {
+    fn listen() -> ExitResult<Interruption> {
+        let listen = |kind| signal(kind).context(|| "cannot listen for signals".into());
+        let interrupt = listen(SignalKind::interrupt())?;
+        Ok(Interruption([interrupt, listen(SignalKind::terminate())?, listen(SignalKind::hangup())?]))
+    }
+
+    fn check(&mut self) -> ExitResult {
+        if self.0.iter_mut().any(|signal| signal.recv().now_or_never().is_some()) {
+            return Err(ExitError::failed("interrupted: the mounts stay as they were"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,281 @@
+//! Checks, ends and makes the mounts. The node and systemd make them as at boot, so they do not belong to a login.
+
+use crate::fuse;
+use crate::machine::console::warn;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::host::export::TLS_OPTION;
+use crate::machine::host::fstab::{FSTAB, Line};
+use crate::machine::host::manager::{self, NODE_UNIT};
+use crate::machine::host::mount_table::{Entry, Table};
+use crate::machine::host::{self, units};
+use crate::machine::mount::metrics;
+use crate::machine::mount::options::mount_options;
+use crate::machine::mount::points::{self, Found, Unmount};
+use crate::machine::process::children::{Daemon, Service};
+use crate::machine::process::programs;
+use crate::machine::remote::Remote;
+use crate::machine::settings::SETTINGS;
+use crate::machine::settings::local::Local;
+use crate::net::Keys;
+use crate::node::check_keys;
+use crate::volume::{Failure, ask};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+/// Longer than an election.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A call that passes through a mount, such as one of `df`, makes it busy for a moment.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+/// How long the process of a mount may take to close its session: longer than it waits for a majority by default.
+const END_TIMEOUT: Duration = Duration::from_secs(40);
+/// A node reads its data before it is ready.
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+
+/// What the settings and fstab ask for, whether it is mounted or not.
+pub struct Mounts {
+    of_node: Option<PathBuf>,
+    /// The bind mounts come last.
+    lines: Vec<Line>,
+}
+
+/// A bind mount that has no line in fstab.
+struct Bind {
+    source: PathBuf,
+    target: PathBuf,
+    /// `None`: those of the source.
+    flags: Option<String>,
+}
+
+impl Mounts {
+    pub fn wanted() -> ExitResult<Mounts> {
+        let resolved = |path: PathBuf| points::absolute(&path).unwrap_or(path);
+        let lines = host::mounts::of_fstab().into_iter().map(|mut line| {
+            line.target = resolved(line.target);
+            line
+        });
+        let mounts = Mounts { of_node: host::mounts::of_node().map(resolved), lines: lines.collect() };
+        if mounts.origins().next().is_none() {
+            return Err(ExitError::failed(format!(
+                "neither a node nor {FSTAB} mounts keelfs on this machine: repeat a mount that was made by hand with \
+                 `keelfs umount` and `keelfs mount`"
+            )));
+        }
+        Ok(mounts)
+    }
+
+    pub fn has_node(&self) -> bool {
+        self.of_node.is_some()
+    }
+
+    pub fn points(&self) -> Vec<&Path> {
+        self.of_node.as_deref().into_iter().chain(self.lines.iter().map(|line| line.target.as_path())).collect()
+    }
+
+    /// The mount points that have a process of their own.
+    fn origins(&self) -> impl Iterator<Item = &Path> {
+        let of_fstab = self.lines.iter().filter(|line| !line.is_bind()).map(|line| line.target.as_path());
+        self.of_node.as_deref().into_iter().chain(of_fstab)
+    }
+
+    /// What is mounted at these points now, and all other places that show the same mounts. The latest comes last.
+    pub fn entries(&self) -> Vec<Entry> {
+        let Table(mut entries) = Table::own();
+        entries.retain(Entry::is_keelfs);
+        let points = self.points();
+        let at_points = entries.iter().filter(|entry| points.contains(&entry.path.as_path()));
+        let devices: Vec<_> = at_points.map(|entry| entry.device).collect();
+        entries.retain(|entry| devices.contains(&entry.device));
+        entries
+    }
+
+    /// Fails if the unmount or a new mount would fail.
+    pub async fn check(&self, local: &Local) -> ExitResult {
+        self.check_nothing_is_on_top()?;
+        if self.has_node() {
+            check_node(local).await?;
+        }
+        for line in self.lines.iter().filter(|line| !line.is_bind()) {
+            check_options(&fuse::split(&line.options), FSTAB)?;
+            let remote = host::mounts::cluster_of(line, |nodes| local.keys_for(nodes), MAJORITY_TIMEOUT)?;
+            check_cluster(&remote, &line.export().map_err(ExitError::failed)?.path).await?;
+        }
+        Ok(())
+    }
+
+    fn check_nothing_is_on_top(&self) -> ExitResult {
+        let table = Table::own();
+        let entries = self.entries();
+        let is_ours = |entry: &Entry| entries.iter().any(|own| own.device == entry.device);
+        let is_on_top = |entry: &&Entry| !is_ours(entry) && table.parent_of(entry).is_some_and(is_ours);
+        let Some(other) = table.0.iter().find(is_on_top) else { return Ok(()) };
+        Err(ExitError::failed(format!("another file system is mounted at {}: unmount it first", other.path.display())))
+    }
+
+    /// Make the queued changes durable.
+    pub fn sync(&self) -> ExitResult {
+        for point in self.origins() {
+            let shown = point.display();
+            match points::sync(point) {
+                Ok(()) => {}
+                Err(why) if why.raw_os_error() == Some(libc::EIO) => {
+                    warn(&format!("the mount at {shown} has lost changes; its log says why"));
+                }
+                Err(why) => {
+                    let why = format!("the mount at {shown} cannot send its last changes ({why}): see its log");
+                    return Err(ExitError::new(Exit::NoMajority, why));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the failures. After a failed unmount, what is unmounted already is mounted again.
+    pub fn replace(&self) -> Vec<ExitError> {
+        if let Err(why) = self.sync() {
+            return vec![why];
+        }
+        let entries = self.entries();
+        let binds = self.binds_by_hand(&entries);
+        let mut servers = Daemon::all(&Service::AnyMount);
+        servers.retain(|server| entries.iter().any(|entry| server.mount_point().as_ref() == Some(&entry.path)));
+        let mut failures = Vec::from_iter(self.unmount(&entries).err());
+        wait_for_ends(&servers);
+        failures.extend(self.mount());
+        failures.extend(binds.iter().filter(|bind| is_missing(&bind.target)).filter_map(|bind| bind.make().err()));
+        failures
+    }
+
+    fn binds_by_hand(&self, entries: &[Entry]) -> Vec<Bind> {
+        let points = self.points();
+        let bind = |entry: &Entry| {
+            let is_origin = |other: &&Entry| self.origins().any(|point| point == other.path);
+            let origin = entries.iter().filter(is_origin).find(|origin| origin.device == entry.device)?;
+            let source = origin.path.join(entry.root.strip_prefix("/").ok()?).components().collect();
+            let flags = (entry.flags != origin.flags).then(|| entry.flags.clone());
+            Some(Bind { source, target: entry.path.clone(), flags })
+        };
+        entries.iter().filter(|entry| !points.contains(&entry.path.as_path())).filter_map(bind).collect()
+    }
+
+    /// Not through systemd, which would also stop each engine that requires a mount.
+    fn unmount(&self, entries: &[Entry]) -> ExitResult {
+        let is_origin = |entry: &&Entry| self.origins().any(|point| point == entry.path);
+        let (origins, binds): (Vec<_>, Vec<_>) = entries.iter().rev().partition(is_origin);
+        for Entry { path, .. } in binds.into_iter().chain(origins) {
+            // A program that starts meanwhile must not write to the local disk.
+            if self.lines.iter().any(|line| line.is_bind() && line.target == *path)
+                && let Ok(point) = points::underneath(path)
+            {
+                point.close();
+            }
+            unmount(path)?;
+        }
+        Ok(())
+    }
+
+    fn mount(&self) -> Vec<ExitError> {
+        let mut failures = Vec::new();
+        if self.of_node.as_deref().is_some_and(is_missing) {
+            // At once: if the old mount has ended with an error, the running node would mount with its old options.
+            failures.extend(units::order("restart", &[NODE_UNIT.into()], MOUNT_TIMEOUT).err());
+        }
+        if manager::has_systemd() {
+            // systemd reads fstab, and notices the unmounts.
+            failures.extend(manager::reload().err());
+        }
+        for line in self.lines.iter().filter(|line| is_missing(&line.target)) {
+            failures.extend(mount_line(line).err());
+        }
+        failures
+    }
+}
+
+impl Bind {
+    fn make(&self) -> ExitResult {
+        check_source(&self.source, &self.target)?;
+        let mut command = Command::new("mount");
+        command.arg("--bind").args(self.flags.iter().flat_map(|flags| ["-o", flags]));
+        programs::run(command.arg(&self.source).arg(&self.target), programs::ANSWER_TIMEOUT).map(drop)
+    }
+}
+
+fn is_missing(point: &Path) -> bool {
+    points::found(point) != Found::Ours
+}
+
+async fn check_node(local: &Local) -> ExitResult {
+    if !manager::has_node_unit() {
+        let why = "systemd does not run the node: stop the programs, run `keelfs umount`, and restart the node";
+        return Err(ExitError::failed(why));
+    }
+    let settings = local.settings_of_package().ok_or_else(|| ExitError::setup(format!("cannot read {SETTINGS}")))?;
+    check_options(&fuse::split(&settings.options.join(",")), SETTINGS)?;
+    check_keys(settings.tls.as_deref().map(Keys::load).transpose()?.as_ref())?;
+    check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT)?, "/").await
+}
+
+fn check_options(options: &[String], file: &str) -> ExitResult {
+    let of_mount: Vec<String> = options.iter().filter(|option| !option.starts_with(TLS_OPTION)).cloned().collect();
+    let parsed = mount_options(&of_mount).and_then(|options| metrics::options(&options));
+    parsed.map(drop).context(|| format!("cannot use the options in {file}"))
+}
+
+/// A majority responds, and has the directory to mount.
+async fn check_cluster(remote: &Remote, directory: &str) -> ExitResult {
+    let found = remote.tree().await?.ask(ask::resolve(directory.as_bytes())).await;
+    found.map(drop).map_err(|why: Failure| ExitError::call("mount", format!("{directory} of the tree"), &why))
+}
+
+fn unmount(point: &Path) -> ExitResult {
+    let deadline = Instant::now() + BUSY_TIMEOUT;
+    // The unmount of another place may have reached this one.
+    while !is_missing(point) {
+        if fuse::try_unmount(point, Unmount::Clean).context(|| format!("cannot unmount {}", point.display()))? {
+            break;
+        }
+        if Instant::now() >= deadline {
+            return Err(ExitError::failed(format!(
+                "cannot unmount {0}: it is in use, perhaps by a loop device or an export; see `fuser -vm {0}`",
+                point.display()
+            )));
+        }
+        std::thread::sleep(RETRY_INTERVAL);
+    }
+    Ok(())
+}
+
+/// So the locks of the old mounts are free. No process is killed, because it may have changes to send.
+fn wait_for_ends(servers: &[Daemon]) {
+    let deadline = Instant::now() + END_TIMEOUT;
+    for server in servers.iter().filter(|server| server.mount_point().is_some_and(|point| is_missing(&point))) {
+        if !server.wait_ended(deadline) {
+            warn(&format!("process {} still serves a former mount, until its last user ends", server.pid));
+        }
+    }
+}
+
+fn mount_line(line: &Line) -> ExitResult {
+    if line.is_bind() {
+        check_source(&line.source, &line.target)?;
+    }
+    if manager::has_systemd() {
+        // Not `restart`, which would reach the units that require the mount.
+        units::order("start", &[line.target.to_string_lossy().into()], MOUNT_TIMEOUT)?;
+    } else {
+        programs::run(Command::new("mount").arg(&line.target), MOUNT_TIMEOUT)?;
+    }
+    if is_missing(&line.target) {
+        return Err(ExitError::failed(format!("{} is not mounted: see `keelfs doctor`", line.target.display())));
+    }
+    Ok(())
+}
+
+/// Otherwise a bind mount could show the local directory under the mount.
+fn check_source(source: &Path, target: &Path) -> ExitResult {
+    if source.ancestors().all(is_missing) {
+        return Err(ExitError::failed(format!("cannot mount {}: its source is not mounted", target.display())));
+    }
+    Ok(())
+}

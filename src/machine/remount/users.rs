@@ -1,0 +1,173 @@
+//! Stops the services and containers that use the mounts, and starts them again.
+//!
+//! A service is stopped only if its unit says that it needs a mount. The cgroup of any other service may hold logins or
+//! jobs, as those of sshd and cron do.
+
+use super::mounts::Mounts;
+use crate::machine::error::{ExitError, ExitResult};
+use crate::machine::host::containers::must_keep_running;
+use crate::machine::host::engines::{Container, Engine};
+use crate::machine::host::manager::{self, NODE_UNIT};
+use crate::machine::host::mount_users::{self, Process};
+use crate::machine::host::units::{self, Unit};
+use std::time::Duration;
+
+/// How long all services may take to stop, or to start. Each has its own limit too.
+const SERVICES_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// While a slow container stops, Swarm may replace a fast one.
+const ROUNDS_MAX: usize = 3;
+const PROGRAMS_SHOWN: usize = 5;
+
+/// Fails if a mount has a user that this command cannot stop and start again.
+pub fn check(mounts: &Mounts) -> ExitResult {
+    let services = services(mounts)?;
+    if let Some(own) = Process::read(std::process::id())
+        && let Some(service) = services.iter().find(|service| own.is_in(&service.cgroup))
+    {
+        let why = format!("this command runs in {}, which it would stop: run it with `systemd-run`", service.name);
+        return Err(ExitError::failed(why));
+    }
+    let mut users = mount_users::find(&mounts.entries());
+    if let Some(paused) = containers("paused", mounts, &users)?.first() {
+        let why = format!("the container {} uses the mount, and is paused: unpause or stop it", paused.name);
+        return Err(ExitError::failed(why));
+    }
+    let containers = containers("running", mounts, &users)?;
+    // A service may have started such a container, and would stop it.
+    if services.is_empty() {
+        check_restartable(&containers)?;
+    }
+    users.retain(|user| !services.iter().any(|service| user.is_in(&service.cgroup)));
+    users.retain(|user| !containers.iter().any(|container| is_part_of(user, container)));
+    if users.is_empty() { Ok(()) } else { Err(in_use(&users)) }
+}
+
+fn in_use(users: &[Process]) -> ExitError {
+    let shown = users.iter().take(PROGRAMS_SHOWN).map(|user| format!("{} (process {})", user.name, user.pid));
+    let mut names = shown.collect::<Vec<_>>().join(", ");
+    if users.len() > PROGRAMS_SHOWN {
+        names += &format!(" and {} more", users.len() - PROGRAMS_SHOWN);
+    }
+    ExitError::failed(format!(
+        "the mount is used by {names}, which keelfs does not stop. Leave the directory in shells, end other programs, \
+         and drain a node of Kubernetes; a service that is ordered after the mount is stopped for you"
+    ))
+}
+
+fn check_restartable(containers: &[Container]) -> ExitResult {
+    let Some(container) = containers.iter().find(|container| container.is_deleted_by_stop) else { return Ok(()) };
+    Err(ExitError::failed(format!(
+        "the container {} uses the mount, and a stop would delete it (--rm): stop it yourself, or wait for its end",
+        container.name
+    )))
+}
+
+/// The running services that are ordered after a mount, and the units that systemd would stop together with them.
+fn services(mounts: &Mounts) -> ExitResult<Vec<Unit>> {
+    if !manager::has_systemd() {
+        return Ok(Vec::new());
+    }
+    let mut providers =
+        mounts.points().iter().map(|point| manager::mount_unit(point)).collect::<ExitResult<Vec<_>>>()?;
+    providers.extend(mounts.has_node().then(|| NODE_UNIT.into()));
+    let mut names: Vec<String> = units::show(&providers)?.into_iter().flat_map(|unit| unit.later).collect();
+    names.retain(|name| name.ends_with(".service") && !is_kept(name));
+    units::running_with_dependents(names)
+}
+
+fn is_kept(unit: &str) -> bool {
+    must_keep_running(unit) || unit.starts_with("systemd-")
+}
+
+/// By its sources, a container also counts if its volume is on an earlier mount.
+fn containers(status: &str, mounts: &Mounts, users: &[Process]) -> ExitResult<Vec<Container>> {
+    let points = mounts.points();
+    let mut containers = Vec::new();
+    for engine in Engine::running()? {
+        containers.extend(engine.containers(status)?);
+    }
+    containers.retain(|container| {
+        users.iter().any(|user| is_part_of(user, container))
+            || container.sources.iter().any(|source| points.iter().any(|point| source.starts_with(point)))
+    });
+    Ok(containers)
+}
+
+fn is_part_of(process: &Process, container: &Container) -> bool {
+    process.pid == container.pid || process.cgroups.contains(&container.id)
+}
+
+/// What the command has begun to stop.
+pub struct Stopped<'a> {
+    services: Vec<Unit>,
+    containers: Vec<Container>,
+    show_step: &'a dyn Fn(&str),
+}
+
+impl<'a> Stopped<'a> {
+    pub fn new(show_step: &'a dyn Fn(&str)) -> Stopped<'a> {
+        Stopped { services: Vec::new(), containers: Vec::new(), show_step }
+    }
+
+    pub fn names(&self) -> Vec<String> {
+        let services = self.services.iter().map(|service| service.name.clone());
+        services.chain(self.containers.iter().map(|container| container.name.clone())).collect()
+    }
+
+    /// Services come first, because a service may stop its own containers. `may_continue` is asked between the steps.
+    pub fn stop_users(&mut self, mounts: &Mounts, may_continue: &mut dyn FnMut() -> ExitResult) -> ExitResult {
+        self.services = services(mounts)?;
+        let names: Vec<String> = self.services.iter().map(|service| service.name.clone()).collect();
+        names.iter().for_each(|name| self.tell("stopping", name));
+        units::order("stop", &names, SERVICES_TIMEOUT)?;
+        for _ in 0..ROUNDS_MAX {
+            may_continue()?;
+            let containers = containers("running", mounts, &mount_users::find(&mounts.entries()))?;
+            if containers.is_empty() {
+                break;
+            }
+            check_restartable(&containers)?;
+            self.stop_containers(&containers)?;
+        }
+        may_continue()?;
+        let users = mount_users::find(&mounts.entries());
+        if users.is_empty() { Ok(()) } else { Err(in_use(&users)) }
+    }
+
+    fn stop_containers(&mut self, containers: &[Container]) -> ExitResult {
+        containers.iter().for_each(|container| self.tell("stopping", &container.name));
+        self.containers.retain(|known| containers.iter().all(|container| container.id != known.id));
+        self.containers.extend_from_slice(containers);
+        std::thread::scope(|scope| {
+            let stops: Vec<_> = containers.iter().map(|container| scope.spawn(|| container.stop())).collect();
+            stops.into_iter().try_for_each(|stop| stop.join().expect("a stop does not panic"))
+        })
+    }
+
+    /// Returns the failures. None of them keeps the others from starting.
+    pub fn start_again(&mut self) -> Vec<ExitError> {
+        let mut failures = Vec::new();
+        // A container may need one that has started earlier.
+        self.containers.sort_by(|one, other| one.started_at.cmp(&other.started_at));
+        for container in self.containers.iter().filter(|container| !container.is_task_of_swarm) {
+            self.tell("starting", &container.name);
+            failures.extend(container.start().err());
+        }
+        let mut awaited = Vec::new();
+        for service in &self.services {
+            self.tell("starting", &service.name);
+            // A job, such as a backup, is activating for as long as it works.
+            if service.state == "activating" {
+                failures.extend(units::begin_anew(&service.name).err());
+            } else {
+                awaited.push(service.name.clone());
+            }
+        }
+        failures.extend(units::order("start", &awaited, SERVICES_TIMEOUT).err());
+        failures
+    }
+
+    fn tell(&self, step: &str, name: &str) {
+        (self.show_step)(&format!("{step} {name}"));
+    }
+}

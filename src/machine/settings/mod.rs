@@ -1,0 +1,55 @@
+//! The settings of this machine's node, and where the package keeps its files.
+//!
+//! Each setting is also a flag of `keelfs serve`. So the command line parses the file, and passes on [`Settings`].
+
+pub mod local;
+pub mod remedy;
+
+use std::fs::File;
+use std::io::Read;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use toml::Spanned;
+use toml::de::DeTable;
+
+/// Where the data of a node is unless `--data` says otherwise. Its package uses this, too.
+pub const DATA_DIRECTORY: &str = "/var/lib/keelfs";
+/// The settings that the service of the package uses.
+pub const SETTINGS: &str = "/etc/keelfs/keelfs.toml";
+/// Where the first machine keeps the authority.
+pub const AUTHORITY: &str = "/etc/keelfs/authority";
+pub const MOUNT_POINT: &str = "/srv/shared";
+/// At most this much of the file is read, in bytes.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// The settings that matter outside the node's process. `keelfs serve --help` explains them.
+#[derive(Clone, Debug)]
+pub struct Settings {
+    pub data: PathBuf,
+    pub listen: Option<SocketAddr>,
+    pub tls: Option<PathBuf>,
+    pub mount: Option<PathBuf>,
+    pub options: Vec<String>,
+}
+
+pub fn read(file: &Path) -> std::io::Result<String> {
+    let mut text = String::new();
+    File::open(file)?.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
+    Ok(text)
+}
+
+/// The text of valid settings with this value for a key. Comments and the other lines stay.
+pub fn with_value(text: &str, key: &str, value: &toml::Value) -> String {
+    let table = DeTable::parse(text).ok();
+    match table.and_then(|table| table.get_ref().get(key).map(Spanned::span)) {
+        Some(old) => format!("{}{value}{}", &text[..old.start], &text[old.end..]),
+        None => format!("{text}\n{key} = {value}\n"),
+    }
+}
+
+/// A path in the settings of the package. Loading all settings would look up their host names, and a generator runs
+/// before the network is up.
+pub fn path_of_package(key: &str) -> Option<PathBuf> {
+    let settings: toml::Table = read(Path::new(SETTINGS)).ok()?.parse().ok()?;
+    settings.get(key)?.as_str().map(PathBuf::from)
+}

@@ -1,0 +1,55 @@
+//! The command that replaces a node which can never start again. It depends on the machine, so the errors of lower
+//! layers give only the cause.
+
+use super::SETTINGS;
+use super::local::other_members;
+use crate::machine::console::shell_word;
+use crate::machine::error::{Exit, ExitError};
+use crate::node::DataDirectory;
+use std::path::Path;
+
+/// For a machine that no longer knows its cluster.
+pub const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
+                                   with the authority";
+
+/// Add the command to an error of `keelfs serve`, if the error needs it.
+pub fn explain(error: ExitError, config: Option<&Path>, data: &Path, keys: Option<&Path>) -> ExitError {
+    let is_of_package = config == Some(Path::new(SETTINGS)) && keys.is_some();
+    with_remedy(error, data, if is_of_package { of_package(data) } else { by_hand(data, keys) })
+}
+
+/// The same for the node that the settings of the package describe.
+pub fn explain_for_package(error: ExitError, data: &Path) -> ExitError {
+    with_remedy(error, data, of_package(data))
+}
+
+fn with_remedy(error: ExitError, data: &Path, remedy: String) -> ExitError {
+    if error.exit != Exit::Damaged && !DataDirectory::is_removed(data) {
+        return error;
+    }
+    ExitError::new(error.exit, format!("{}. For a new node on this machine, {remedy}", error.message))
+}
+
+pub fn of_package(data: &Path) -> String {
+    match DataDirectory::read_identity(data) {
+        Ok(own) if own.members.len() > 1 => "run `keelfs setup --rejoin`".into(),
+        _ => WITH_INVITATION.into(),
+    }
+}
+
+fn by_hand(data: &Path, keys: Option<&Path>) -> String {
+    let Ok(own) = DataDirectory::read_identity(data) else { return "see `keelfs member replace --help`".into() };
+    let mut command = match own.address() {
+        Some(address) if own.removed || own.is_superseded() => format!("keelfs join --address {address}"),
+        _ => format!("keelfs member replace {}", own.node),
+    };
+    let word = |path: &Path| shell_word(&std::path::absolute(path).unwrap_or_else(|_| path.into()));
+    command += &format!(" --data {}", word(&data.with_added_extension("new")));
+    if let Some(keys) = keys {
+        command += &format!(" --tls {}", word(keys));
+    }
+    match other_members(&own) {
+        others if others.0.is_empty() => format!("run `{command}` with --node and the address of another node"),
+        others => format!("run `{command} --node {others}`"),
+    }
+}

@@ -1,0 +1,146 @@
+//! The files of a client: its list of nodes, and its line in `/etc/fstab`.
+
+use super::machine::Machine;
+use crate::durable;
+use crate::machine::error::{Context, ExitResult};
+use crate::machine::host::containers;
+use crate::machine::host::export::TLS_OPTION;
+use crate::machine::host::fstab::{self, FSTAB, Line, TYPE_PREFIX};
+use crate::machine::settings::local::NODES;
+use crate::net::NodeList;
+use std::fs::{self, File};
+use std::io::{Read, Write};
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::time::Duration;
+
+const ANSWER_TIME: Duration = Duration::from_secs(10);
+const OPTIONS_FIELD: usize = 3;
+
+/// Remember today's members, if a node responds. Over the years, all the first ones may be replaced.
+pub async fn refresh_nodes(machine: &Machine) -> ExitResult {
+    let remote = machine.remote(ANSWER_TIME)?;
+    let Ok(roster) = remote.roster().await else { return Ok(()) };
+    let nodes: Vec<_> = roster.nodes.values().filter_map(|entry| entry.member.address.parse().ok()).collect();
+    if nodes.is_empty() {
+        return Ok(());
+    }
+    remember_nodes(&NodeList(nodes))
+}
+
+/// The lines of fstab that name a former or a present node get the new list too.
+pub fn remember_nodes(nodes: &NodeList) -> ExitResult {
+    if let Some(former) = fstab::nodes_of_client() {
+        let known = NodeList([&former.0[..], &nodes.0[..]].concat());
+        edit_fstab(&known, |text| with_nodes(text, nodes))?;
+    }
+    durable::replace(Path::new(NODES), format!("{nodes}\n").as_bytes(), 0o644)
+        .context(|| format!("cannot write {NODES}"))
+}
+
+/// Give this client's lines of fstab the options for containers. Returns whether a line lacked some.
+pub fn add_container_options() -> ExitResult<bool> {
+    let Some(nodes) = fstab::nodes_of_client() else { return Ok(false) };
+    edit_fstab(&nodes, with_container_options)
+}
+
+/// Edit the lines that name one of these nodes, and keep all other bytes. Returns whether that has changed the file.
+fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitResult<bool> {
+    let what = || format!("cannot change {FSTAB}");
+    if !Path::new(FSTAB).exists() {
+        return Ok(false);
+    }
+    let file = fs::canonicalize(FSTAB).context(what)?;
+    let old = fs::read(&file).context(what)?;
+    let mut new = Vec::new();
+    for bytes in old.split_inclusive(|byte| *byte == b'\n') {
+        let text =
+            str::from_utf8(bytes).ok().filter(|text| Line::parse(text).is_some_and(|line| line.names_any(nodes)));
+        let edited = text.and_then(&edit);
+        new.extend_from_slice(edited.as_ref().map_or(bytes, String::as_bytes));
+    }
+    if new == old {
+        return Ok(false);
+    }
+    durable::replace(&file, &new, file.metadata().context(what)?.mode()).context(what)?;
+    Ok(true)
+}
+
+/// `None`: the line names exactly these nodes, in whatever order and spelling.
+fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
+    let named = Line::parse(text)?.export().ok()?.nodes.0;
+    if named.len() == nodes.0.len() && nodes.0.iter().all(|node| named.contains(node)) {
+        return None;
+    }
+    let source = text.split_whitespace().next()?.trim_start_matches(TYPE_PREFIX);
+    let list = source.split_once(":/").map_or(source, |(list, _)| list);
+    let start = end_of_field(text, 0)? - source.len();
+    Some(format!("{}{nodes}{}", &text[..start], &text[start + list.len()..]))
+}
+
+/// `None`: the line lacks none.
+fn with_container_options(text: &str) -> Option<String> {
+    let missing = containers::missing_options(&Line::parse(text)?.options);
+    if missing.is_empty() {
+        return None;
+    }
+    let (end, separator) = match end_of_field(text, OPTIONS_FIELD) {
+        Some(end) => (end, ','),
+        None => (text.trim_end().len(), ' '),
+    };
+    Some(format!("{}{separator}{}{}", &text[..end], missing.join(","), &text[end..]))
+}
+
+/// The position after a field of a line. Fields count from 0.
+fn end_of_field(text: &str, number: usize) -> Option<usize> {
+    let field = text.split_whitespace().nth(number)?;
+    Some(field.as_ptr().addr() - text.as_ptr().addr() + field.len())
+}
+
+/// A line for this mount point that is there stays as it is.
+pub fn add_to_fstab(machine: &Machine, mount: &Path) -> ExitResult {
+    let what = || format!("cannot add the mount to {FSTAB}");
+    let nodes = fs::read_to_string(NODES).context(|| format!("cannot read {NODES}"))?;
+    let nodes = nodes.parse::<NodeList>().context(|| format!("cannot use {NODES}"))?;
+    let mut fstab = File::options().read(true).append(true).create(true).open(FSTAB).context(what)?;
+    let mut text = Vec::new();
+    fstab.read_to_end(&mut text).context(what)?;
+    if let Some(line) = String::from_utf8_lossy(&text).lines().filter_map(Line::parse).find(|line| line.target == mount)
+    {
+        if line.names_any(&nodes) {
+            return Ok(());
+        }
+        return Err(format!("it mounts {} at {}; remove that line", line.source.display(), mount.display()))
+            .context(what);
+    }
+    let mut options = vec![format!("_netdev,nofail,{TLS_OPTION}{}", machine.keys.display())];
+    options.extend_from_slice(&machine.options);
+    let line =
+        format!("\n{nodes}:/ {} fuse.keelfs {} 0 0\n", escaped(&mount.to_string_lossy()), escaped(&options.join(",")));
+    fstab.write_all(line.as_bytes()).context(what)?;
+    fstab.sync_all().context(what)
+}
+
+/// A field of fstab(5).
+fn escaped(text: &str) -> String {
+    text.chars().map(|c| if c <= ' ' || c == '\\' { format!("\\{:03o}", u32::from(c)) } else { c.into() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edit_keeps_the_rest_of_its_line() {
+        let nodes: NodeList = "b,c".parse().unwrap();
+        let renamed = |text| with_nodes(text, &nodes);
+        assert_eq!(renamed(" a,b:/w\\040w\t/a keelfs ro\n").unwrap(), " b:7700,c:7700:/w\\040w\t/a keelfs ro\n");
+        assert_eq!(renamed("keelfs#b /a fuse ro").unwrap(), "keelfs#b:7700,c:7700 /a fuse ro");
+        assert_eq!(renamed("c,b:7700:/ /a keelfs ro"), None);
+        let extended = with_container_options("a:/ /a  keelfs  write-behind,soft  0 0\n").unwrap();
+        assert_eq!(extended, "a:/ /a  keelfs  write-behind,soft,snapshots=root,restart  0 0\n");
+        assert_eq!(with_container_options(&extended), None);
+        let without_options = with_container_options("a:/ /a keelfs\n").unwrap();
+        assert_eq!(without_options, "a:/ /a keelfs write-behind,snapshots=root,hard,restart\n");
+    }
+}

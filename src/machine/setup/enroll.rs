@@ -1,0 +1,218 @@
+//! Gives this machine its keys, and its place in a new cluster or in an existing one.
+//!
+//! Each function checks all that it can before its first change, so that the next try can have other flags.
+
+use super::client;
+use super::credentials::Credentials;
+use super::machine::{Choices, Machine};
+use super::seat::Seat;
+use crate::client::look_up;
+use crate::durable;
+use crate::log::{DirectoryLock, StorageError};
+use crate::machine::console::warn;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::keys::authority::{Authority, Draft, entries};
+use crate::machine::keys::invitation::Invitation;
+use crate::machine::mount::points::{self, Found, Unmount};
+use crate::machine::remote::Remote;
+use crate::machine::settings::AUTHORITY;
+use crate::machine::settings::local::other_members;
+use crate::machine::settings::remedy::WITH_INVITATION;
+use crate::net::keys::create_authority;
+use crate::net::{Keys, NodeAddress, NodeList, Role, answer_at, lineage};
+use crate::node::{DataDirectory, InitOptions, check_keys, witness};
+use std::path::Path;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// How long the cluster may take to respond, and to add a member.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Create a cluster, unless this machine has one.
+pub async fn found(machine: &Machine, address: Option<NodeAddress>) -> ExitResult {
+    if machine.node()?.is_some() {
+        return machine.save();
+    }
+    if Machine::is_client() {
+        client::refresh_nodes(machine).await?;
+        return machine.save();
+    }
+    let authority = Authority(Path::new(AUTHORITY));
+    let has_authority = !entries(authority.0)?.is_empty();
+    let founded = authority.0.join("founded");
+    // After a lost disk, a new cluster would show an empty directory beside the real one.
+    if (machine.has_keys()? && !has_authority) || founded.exists() {
+        return Err(ExitError::failed(format!(
+            "this machine has keys of a cluster, but no node in {}. If that disk is not mounted, mount it. To join the \
+             cluster as a new node, {WITH_INVITATION}. For a new cluster with these keys, run `keelfs init`",
+            machine.data.display()
+        )));
+    }
+    DataDirectory::undo_interrupted_init(&machine.data)?;
+    let address = machine.address(address)?;
+    let what = || format!("give another --address: no node can listen at {address}");
+    address.looked_up().await.context(what)?;
+    // Only a check: the port must be free again when the node starts.
+    drop(answer_at(&address, Uuid::nil()).await.context(what)?);
+    if !has_authority {
+        let draft = Draft::of(authority.0)?;
+        create_authority(draft.path())?;
+        draft.install()?;
+    }
+    if !machine.has_keys()? {
+        let draft = Draft::of(&machine.keys)?;
+        authority.issue("key-1", Role::Node, None, draft.path())?;
+        draft.install()?;
+    }
+    machine.save()?;
+    let members = [(1, address)].into();
+    DataDirectory::init(InitOptions {
+        data: machine.data.clone(),
+        cluster: Uuid::new_v4(),
+        node: 1,
+        members,
+        joins: false,
+    })?;
+    durable::replace(&founded, b"", 0o600).context(|| format!("cannot write to {AUTHORITY}"))
+}
+
+/// Join the cluster of an invitation, unless this machine has done so.
+pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choices) -> ExitResult {
+    let node = machine.node()?;
+    if let Some(own) = &node
+        && own.cluster != invitation.cluster
+    {
+        check_lineage(own, invitation.cluster)?;
+        return Err(ExitError::failed(
+            "the invitation's cluster has replaced that of this node: repeat this with --rejoin",
+        ));
+    }
+    let credentials = Credentials::choose(machine, Some(invitation), choices.new_keys)?;
+    let nodes = NodeList(invitation.nodes.clone());
+    if let Some(own) = &node {
+        check_keys(Some(&credentials.keys))?;
+        if invitation.witness && !witness::is_marked(&own.path) {
+            check_witness(&connect(&nodes, invitation.cluster, &credentials.keys).await?, own).await?;
+        }
+        if credentials.are_new() && machine.has_keys()? {
+            // The node must not give up its keys for some that the cluster refuses.
+            connect(&nodes, invitation.cluster, &credentials.keys).await?;
+        }
+        credentials.install(machine)?;
+        return machine.save();
+    }
+    let remote = connect(&nodes, invitation.cluster, &credentials.keys).await?;
+    if credentials.keys.role() == Role::Client {
+        if choices.data.is_some() || choices.replace.is_some() {
+            return Err(ExitError::usage("--data and --replace are for nodes, and this invitation is for a client"));
+        }
+        let root = remote.tree().await?.metadata("/").await;
+        root.context(|| "the directory of this invitation must exist, and a majority of the nodes must run".into())?;
+        credentials.install(machine)?;
+        machine.save()?;
+        return client::remember_nodes(&nodes);
+    }
+    DataDirectory::undo_interrupted_init(&machine.data)?;
+    let seat =
+        Seat::find(&remote, machine.address(choices.address.clone())?, choices.replace.as_deref(), invitation.witness)
+            .await?;
+    credentials.install(machine)?;
+    machine.save()?;
+    seat.take(&remote, machine).await
+}
+
+/// Replace this machine's node with a new one. Its data may be damaged or missing.
+pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices: &Choices) -> ExitResult {
+    if Machine::is_client() {
+        return Err(ExitError::usage("--rejoin is for nodes, and this machine is a client"));
+    }
+    let old = DataDirectory::read_identity(&machine.data).ok();
+    let has_data = DataDirectory::exists(&machine.data) || machine.data.join("incarnation").exists();
+    // The lock keeps the old node from starting.
+    let lock = if has_data { DirectoryLock::acquire(&machine.data).map(Some) } else { Ok(None) };
+    let _lock = match lock {
+        Err(StorageError::InUse { .. }) => {
+            warn("this machine's node runs, and stays. To replace it, first run `systemctl stop keelfs`");
+            return match invitation {
+                Some(invitation) => Box::pin(accept(machine, invitation, choices)).await,
+                None => machine.save(),
+            };
+        }
+        lock => lock?,
+    };
+    let nodes = match (invitation, &old) {
+        (Some(invitation), _) => NodeList(invitation.nodes.clone()),
+        (None, Some(old)) if old.members.len() > 1 => other_members(old),
+        _ => return Err(ExitError::failed(format!("this machine knows no other node: {WITH_INVITATION}"))),
+    };
+    let credentials = Credentials::choose(machine, invitation, choices.new_keys)?;
+    check_keys(Some(&credentials.keys))?;
+    let remote = connect(&nodes, Uuid::nil(), &credentials.keys).await?;
+    let cluster = remote.cluster().await?;
+    if let Some(old) = &old {
+        check_lineage(old, cluster)?;
+    }
+    let address = machine.address(choices.address.clone().or_else(|| old.as_ref()?.address().cloned()))?;
+    let is_witness = invitation.map_or(witness::is_marked(&machine.data), |invitation| invitation.witness);
+    let seat = Seat::find(&remote, address, choices.replace.as_deref(), is_witness).await?;
+
+    if has_data {
+        let kept = DataDirectory::set_aside(&machine.data)?;
+        warn(&format!("the old data is in {}: delete it when you no longer need it", kept.display()));
+    }
+    // A mount serves only the cluster with which it has started.
+    if old.is_some_and(|old| old.cluster != cluster)
+        && let Some(mount) = &machine.mount
+        && points::found(mount) == Found::Ours
+    {
+        points::detach(mount, Unmount::Lazy)?;
+    }
+    credentials.install(machine)?;
+    machine.save()?;
+    seat.take(&remote, machine).await
+}
+
+/// An invitation does not change the kind of a node that exists.
+async fn check_witness(remote: &Remote, own: &DataDirectory) -> ExitResult {
+    if remote.witnesses(&remote.roster().await?).await?.contains(&own.node) {
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "this machine is node {}, which stores all data. To replace that node with a witness, run `systemctl stop keelfs`, \
+         and repeat this with --rejoin",
+        own.node
+    )))
+}
+
+/// Fails unless this cluster is that of the node, or was recovered from it.
+fn check_lineage(own: &DataDirectory, cluster: Uuid) -> ExitResult {
+    if cluster == own.cluster || lineage::supersedes(cluster, own.cluster) {
+        return Ok(());
+    }
+    Err(ExitError::failed(format!(
+        "cannot join another cluster: this machine is node {} of cluster {}. To give that up, stop the node, unmount its \
+         directory, and move {} and /etc/keelfs away",
+        own.node,
+        own.cluster,
+        own.path.display()
+    )))
+}
+
+async fn connect(nodes: &NodeList, cluster: Uuid, keys: &Keys) -> ExitResult<Remote> {
+    // One lost member must not keep new machines out.
+    for node in &nodes.0 {
+        if let Err(why) = node.looked_up().await {
+            warn(&why.to_string());
+        }
+    }
+    let remote = Remote::to(look_up(nodes)?, cluster, Some(keys.clone()), TIMEOUT)?;
+    match remote.roster().await {
+        Err(error) if error.exit == Exit::NoMajority => {
+            let why =
+                format!("no node responds at {nodes}: they must run, and their ports must be open to this machine");
+            Err(ExitError::new(error.exit, why))
+        }
+        Err(error) => Err(error),
+        Ok(_) => Ok(remote),
+    }
+}

@@ -1,0 +1,134 @@
+//! From the package to a mounted directory, with one command on each machine.
+//!
+//! Setup only composes keys, `init` or `join`, the service and the mount. Each step is skipped if its result exists, so a
+//! second run completes an interrupted one.
+//!
+//! Decision: an invitation carries the keys themselves. So no node needs a port that answers without keys.
+
+mod client;
+mod credentials;
+mod enroll;
+pub mod machine;
+mod progress;
+mod seat;
+mod start;
+
+use crate::machine::console::{shell_word, warn};
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::keys::invitation::Invitation;
+use crate::machine::mount::points::is_usable;
+use crate::net::NodeId;
+use crate::node::witness;
+use crate::raft::{FailureTolerance, TargetRole};
+use machine::{Choices, Machine};
+use std::time::{Duration, Instant};
+
+/// What this machine has become.
+pub struct SetupOutcome {
+    /// `None`: a client.
+    pub node: Option<NodeId>,
+    pub is_witness: bool,
+    /// `None`: no service starts the node.
+    pub tolerance: Option<FailureTolerance>,
+    /// Whether the cluster has a schedule of snapshots.
+    pub has_undo: bool,
+}
+
+pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &Choices) -> ExitResult<SetupOutcome> {
+    if choices.rejoin {
+        Box::pin(enroll::rejoin(machine, invitation, choices)).await?;
+    } else {
+        check_address(machine, choices)?;
+        match invitation {
+            Some(invitation) => Box::pin(enroll::accept(machine, invitation, choices)).await?,
+            None => Box::pin(enroll::found(machine, choices.address.clone())).await?,
+        }
+    }
+    let node = machine.node()?.map(|own| own.node);
+    let has_new_options = match node {
+        Some(_) => machine.has_new_options(),
+        None => machine.containers && client::add_container_options()?,
+    };
+    if has_new_options && machine.mount.as_deref().is_some_and(is_usable) {
+        warn("the running mount keeps its options. To get the new ones, run `keelfs remount`");
+    }
+    let deadline = Instant::now() + choices.timeout;
+    let started = tokio::select! {
+        started = Box::pin(bring_up(machine, node, deadline)) => started,
+        never = Box::pin(progress::show(machine, node)) => match never {},
+    };
+    let has_timed_out = matches!(started, Err(ExitError { exit: Exit::NoMajority, .. }));
+    if has_timed_out && let Some(node) = node {
+        let progress = Box::pin(progress::of_node(machine, node)).await;
+        if let Some(progress) = progress {
+            let why = format!("the node is still {progress}. It continues by itself: see `keelfs status`");
+            return Err(ExitError::new(Exit::NoMajority, why));
+        }
+    }
+    let tolerance = started?;
+    let is_running_node = node.is_some() && tolerance.is_some();
+    let has_undo = if is_running_node { Box::pin(has_schedule(machine)).await.unwrap_or(false) } else { false };
+    let is_witness = witness::is_marked(&machine.data) || invitation.is_some_and(|invitation| invitation.witness);
+    Ok(SetupOutcome { node, is_witness, tolerance, has_undo })
+}
+
+async fn has_schedule(machine: &Machine) -> ExitResult<bool> {
+    // Only a hint depends on the answer.
+    const ANSWER_TIME: Duration = Duration::from_secs(10);
+    let remote = machine.remote(ANSWER_TIME)?;
+    let schedules = remote.tree().await?.schedules().await?;
+    Ok(!schedules.is_empty())
+}
+
+fn check_address(machine: &Machine, choices: &Choices) -> ExitResult {
+    match (machine.node()?, &choices.address) {
+        (Some(own), Some(address)) if own.address() != Some(address) => Err(ExitError::failed(format!(
+            "this node has another address: change it with `keelfs member move {} {address}`",
+            own.node
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// `None`: this machine has no service that starts the node.
+async fn bring_up(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<Option<FailureTolerance>> {
+    if node.is_some() {
+        let has_service = start::service(machine, deadline).await?;
+        // Without a service, a usable mount shows that the administrator has started the node.
+        if !has_service && !machine.mount.as_deref().is_some_and(is_usable) {
+            return Ok(None);
+        }
+    } else {
+        start::client(machine, deadline).await?;
+    }
+    Ok(Some(await_usable(machine, node, deadline).await?))
+}
+
+/// A new node counts only when it votes.
+async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant) -> ExitResult<FailureTolerance> {
+    let remote = machine.remote(deadline - Instant::now())?;
+    let tolerance = loop {
+        let roster = remote.roster().await?;
+        let own = node.and_then(|node| roster.nodes.get(&node));
+        let is_ready = own
+            .is_none_or(|own| own.answers != Some(false) && (own.voter || own.member.becomes == TargetRole::Learner));
+        if is_ready
+            && !roster.changing
+            && let Some(tolerance) = roster.failure_tolerance()
+        {
+            break tolerance;
+        }
+        if Instant::now() + start::POLL_INTERVAL >= deadline {
+            let why = "the node still copies the data, or waits for a majority: see `keelfs status`, and repeat `keelfs setup`";
+            return Err(ExitError::new(Exit::NoMajority, why));
+        }
+        tokio::time::sleep(start::POLL_INTERVAL).await;
+    };
+    if let Some(mount) = &machine.mount
+        && !is_usable(mount)
+    {
+        let mount = shell_word(mount);
+        return Err(ExitError::failed(format!("no mount responds at {mount}: run `keelfs remount`")));
+    }
+    Ok(tolerance)
+}

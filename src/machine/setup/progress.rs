@@ -1,0 +1,40 @@
+//! Shows how much of the data a new node has copied.
+
+use super::machine::Machine;
+use crate::machine::console::Progress;
+use crate::monitor::health::gather;
+use crate::net::NodeId;
+use std::convert::Infallible;
+use std::io::{IsTerminal, Write, stderr};
+use std::time::{Duration, Instant};
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// `ssh HOST keelfs setup` has no terminal, and gets a new line so often.
+const LINE_INTERVAL: Duration = Duration::from_secs(10);
+const ANSWER_TIME: Duration = Duration::from_secs(5);
+
+/// Runs until it is dropped.
+pub async fn show(machine: &Machine, node: Option<NodeId>) -> Infallible {
+    let Some(node) = node else { return std::future::pending().await };
+    let mut terminal = Progress::new();
+    let mut next_line = Instant::now();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let Some(line) = of_node(machine, node).await else {
+            terminal.show("waiting until the node has all data …");
+            continue;
+        };
+        terminal.show(&line);
+        if !stderr().is_terminal() && Instant::now() >= next_line {
+            let _ = writeln!(stderr(), "{line}");
+            next_line = Instant::now() + LINE_INTERVAL;
+        }
+    }
+}
+
+/// `None`: the node copies nothing, or does not run yet.
+pub async fn of_node(machine: &Machine, node: NodeId) -> Option<String> {
+    let remote = machine.remote(ANSWER_TIME).ok()?;
+    let reports = gather(remote.client(), remote.members().await.ok()?).await;
+    reports.iter().find(|report| report.id == node)?.progress()
+}

@@ -1,0 +1,99 @@
+//! The place of a new node among the members.
+
+use super::machine::Machine;
+use crate::machine::console::warn;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::node::changes::{change_members, find_member};
+use crate::machine::node::join::{NewRole, RESERVE_FIRST, check_address, init_reserved, new_node};
+use crate::machine::remote::Remote;
+use crate::net::{NodeAddress, NodeId};
+use crate::raft::{MemberChange, NodeKind, TargetRole};
+use std::time::Duration;
+
+/// Longer than an election.
+const MAJORITY_TIME: Duration = Duration::from_secs(10);
+
+pub enum Seat {
+    /// `member add`, or an interrupted setup, has added the node already.
+    Reserved(NodeId),
+    New {
+        address: NodeAddress,
+        replaces: Option<NodeId>,
+        /// A former node of this machine that has never become a voter.
+        abandoned: Option<NodeId>,
+        /// As in [`NewRole`].
+        kind: Option<NodeKind>,
+    },
+}
+
+impl Seat {
+    /// Changes nothing. `replace`: the node that the user has named.
+    pub async fn find(
+        remote: &Remote,
+        address: NodeAddress,
+        replace: Option<&str>,
+        is_witness: bool,
+    ) -> ExitResult<Seat> {
+        let roster = remote.roster().await?;
+        let witnesses = remote.witnesses(&roster).await?;
+        let mut replaces = replace.map(|name| find_member(&roster, name)).transpose()?;
+        let mut abandoned = None;
+        for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.member.address == address.to_string()) {
+            match (entry.incarnation, entry.voter) {
+                (None, _) if witnesses.contains(&node) == is_witness => return Ok(Seat::Reserved(node)),
+                (_, true) => replaces = replaces.or(Some(node)),
+                (_, false) => abandoned = Some(node),
+            }
+        }
+        // If the members reach this process at the address of a node, that node is gone. A second machine with the
+        // same name fails here.
+        check_address(remote, &address, replaces, RESERVE_FIRST).await.map_err(|error| {
+            let advice = "For setup, give --address, or add the name to /etc/hosts of each node";
+            ExitError::new(error.exit, format!("{}. {advice}. Port {} must be open", error.message, address.port()))
+        })?;
+        if let Some(old) = replaces {
+            let reports = remote.reports(&roster).await;
+            if reports.iter().any(|report| report.id == old && report.responds()) {
+                return Err(ExitError::failed(format!(
+                    "cannot replace node {old}: it runs. Join with another address and without --replace, and then let \
+                     that node leave"
+                )));
+            }
+        }
+        let has_majority = remote.has_majority(MAJORITY_TIME).await;
+        if !has_majority {
+            let why =
+                "a new node needs a majority of the members: start them. If they are lost, see `keelfs recover --help`";
+            return Err(ExitError::new(Exit::NoMajority, why));
+        }
+        let kind = match replaces.filter(|old| witnesses.contains(old)) {
+            _ if is_witness => Some(NodeKind::Witness),
+            Some(old) => {
+                warn(&format!(
+                    "node {old} is a witness, but this machine was invited without --witness: it copies all data"
+                ));
+                Some(NodeKind::Data)
+            }
+            None => None,
+        };
+        Ok(Seat::New { address, replaces, abandoned, kind })
+    }
+
+    /// Add the member, and create its data directory.
+    pub async fn take(self, remote: &Remote, machine: &Machine) -> ExitResult {
+        let (address, replaces, abandoned, kind) = match self {
+            Seat::Reserved(node) => return init_reserved(remote, &machine.data, node).await,
+            Seat::New { address, replaces, abandoned, kind } => (address, replaces, abandoned, kind),
+        };
+        if let Some(node) = abandoned {
+            change_members(remote, MemberChange::Remove { node }, &format!("remove node {node}")).await?;
+        }
+        let role = NewRole { becomes: replaces.map_or(TargetRole::Voter, TargetRole::Instead), kind };
+        let what = format!("join as {address}");
+        let node = new_node(remote, (&machine.data, machine.name_of_keys()), &address, role, &what).await?;
+        if let Some(old) = replaces {
+            warn(&format!("this machine is node {node}, and replaces node {old} when it has all data"));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! Starts the node or the mount of this machine, now and at each boot.
+
+use super::client::add_to_fstab;
+use super::machine::Machine;
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::host::manager;
+use crate::machine::mount::points::{self, Found};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// `false`: this machine has no such service.
+pub async fn service(machine: &Machine, deadline: Instant) -> ExitResult<bool> {
+    if !manager::has_node_unit() {
+        return Ok(false);
+    }
+    // `enable` also has systemd run the generator again.
+    let started = run(&["systemctl", "--quiet", "enable", "--now", "keelfs"], deadline).await;
+    // A node that was down learns of its removal only now.
+    machine.node()?;
+    started?;
+    Ok(true)
+}
+
+/// Mount through `/etc/fstab`.
+pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
+    let Some(mount) = &machine.mount else { return Ok(()) };
+    let mount = points::absolute(mount)?;
+    add_to_fstab(machine, &mount)?;
+    if manager::has_systemd() {
+        manager::reload()?;
+    }
+    if points::found(&mount) == Found::Ours {
+        return Ok(());
+    }
+    if manager::has_systemd() {
+        // As a unit, the mount does not end with the session of its administrator.
+        run(&["systemctl", "start", &mount.to_string_lossy()], deadline).await
+    } else {
+        run(&["mount", &mount.to_string_lossy()], deadline).await
+    }
+}
+
+async fn run(words: &[&str], deadline: Instant) -> ExitResult {
+    let line = words.join(" ");
+    let advice = "see `journalctl -t keelfs`, and repeat `keelfs setup`";
+    let what = || format!("cannot run `{line}`");
+    let mut child =
+        Command::new(words[0]).args(&words[1..]).stdin(Stdio::null()).stdout(Stdio::null()).spawn().context(what)?;
+    while Instant::now() < deadline {
+        match child.try_wait().context(what)? {
+            Some(status) if status.success() => return Ok(()),
+            Some(_) => return Err(ExitError::failed(format!("`{line}` has failed: {advice}"))),
+            None => tokio::time::sleep(POLL_INTERVAL).await,
+        }
+    }
+    let _ = child.kill().and_then(|()| child.wait());
+    Err(ExitError::new(Exit::NoMajority, format!("`{line}` has not ended in time: {advice}")))
+}

@@ -1,0 +1,62 @@
+//! Mounts the lines of `/etc/fstab` again after the process of their mount was killed. systemd does not notice that,
+//! because the dead mount stays in the kernel's table. A node starts its own mount again, but not the bind mounts.
+
+use super::probes::Probes;
+use crate::fuse::table::mounted_at;
+use crate::machine::error::ExitResult;
+use crate::machine::host::fstab::{self, Line};
+use crate::machine::host::manager;
+use crate::machine::mount::overlap::is_announced;
+use crate::machine::mount::points::{self, Found, Health, Unmount};
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// systemd refuses to start a unit more than five times in ten seconds.
+const INTERVAL: Duration = Duration::from_secs(3);
+
+/// Runs until the process is ended.
+pub fn watch() -> ExitResult {
+    let mut removed = BTreeSet::new();
+    let mut probes = Probes::default();
+    loop {
+        for line in fstab::lines() {
+            if let Err(why) = repair(&line, &mut removed, &mut probes) {
+                tracing::warn!("cannot mount {} again: {why}", line.target.display());
+            }
+        }
+        std::thread::sleep(INTERVAL);
+    }
+}
+
+/// `removed` has the dead mounts that are not replaced yet. What a user has unmounted is not among them.
+fn repair(line: &Line, removed: &mut BTreeSet<PathBuf>, probes: &mut Probes) -> ExitResult {
+    let target = &line.target;
+    if is_dead(target, probes) && has_source(line, probes) {
+        tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
+        match points::underneath(target) {
+            Ok(point) => point.close(),
+            Err(why) => tracing::warn!("{why}"),
+        }
+        points::detach(target, Unmount::Lazy)?;
+        removed.insert(target.clone());
+    }
+    if points::found(target) != Found::Nothing {
+        removed.remove(target);
+    }
+    if removed.contains(target) && has_source(line, probes) {
+        manager::begin_mount(target)?;
+    }
+    Ok(())
+}
+
+/// A mount whose process is known to run gets no request, because that would keep its lease alive.
+fn is_dead(target: &Path, probes: &mut Probes) -> bool {
+    let is_suspect = mounted_at(target).is_some_and(|mount| mount.is_ours() && !is_announced(&mount));
+    is_suspect && probes.health(target) == Some(Health::Dead)
+}
+
+/// A bind mount must wait for the new mount of its source.
+fn has_source(line: &Line, probes: &mut Probes) -> bool {
+    !line.is_bind() || probes.works(&line.source)
+}

@@ -1,0 +1,57 @@
+//! Ends the programs that still use a mount when the services have stopped: containers that outlive their engine, as
+//! under k3s or Docker's live-restore, and what a service with `KillMode=process` leaves behind.
+//!
+//! systemd sends them the same signals, but only after all units have stopped, when the mounts are gone.
+
+use crate::machine::host::mount_table::Table;
+use crate::machine::host::mount_users::{self, Process};
+use crate::machine::host::units;
+use rustix::process::{Pid, Signal, kill_process};
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+pub fn end(limit: Duration) {
+    let deadline = Instant::now() + limit;
+    let spared = running_services(&users(&BTreeSet::new()));
+    let mut survivors = users(&spared);
+    for survivor in &survivors {
+        send(survivor, Signal::TERM);
+        // A paused process handles SIGTERM only after it continues.
+        send(survivor, Signal::CONT);
+    }
+    while !survivors.is_empty() && Instant::now() < deadline {
+        std::thread::sleep(POLL_INTERVAL);
+        survivors = users(&spared);
+    }
+    for survivor in &survivors {
+        tracing::warn!("{} (process {}) has not ended in time, and is killed", survivor.name, survivor.pid);
+        send(survivor, Signal::KILL);
+    }
+}
+
+fn users(spared_services: &BTreeSet<String>) -> Vec<Process> {
+    let Table(mut mounts) = Table::own();
+    mounts.retain(|mount| mount.is_keelfs());
+    let mut users = mount_users::find(&mounts);
+    users.retain(|user| user.pid != 1 && user.service().is_none_or(|service| !spared_services.contains(service)));
+    users
+}
+
+/// A service that still runs is ordered to stop later, and the mounts may need it: a VPN is an example.
+fn running_services(users: &[Process]) -> BTreeSet<String> {
+    let mut names: BTreeSet<String> = users.iter().filter_map(Process::service).map(String::from).collect();
+    match units::show(&Vec::from_iter(names.iter().cloned())) {
+        Ok(units) => names.retain(|name| units.iter().any(|unit| unit.name == *name && unit.runs())),
+        Err(why) => tracing::warn!("{why}"),
+    }
+    names
+}
+
+fn send(process: &Process, signal: Signal) {
+    if let Some(pid) = Pid::from_raw(process.pid as i32) {
+        // The process may have ended.
+        let _ = kill_process(pid, signal);
+    }
+}
