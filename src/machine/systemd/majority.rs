@@ -1,24 +1,16 @@
 //! When several machines shut down together, a majority of the nodes stays until the mounts of all of them have ended.
 //!
-//! The machines tell each other by *notices*: sessions with a known label. So all releases can store them, and the
-//! notice of a machine that fails expires.
-//!
-//! A node opens its notice before it reads those of the others. So of two nodes that stop together, at least one knows
+//! A node opens its [`Notice`] before it reads those of the others. So of two nodes that stop together, at least one knows
 //! of the other, and they cannot both rely on each other for the majority.
 
+use super::notice::Notice;
 use crate::client::Client;
-use crate::fs::SessionEntry;
-use crate::machine::remote::{self, Remote};
+use crate::machine::remote::Remote;
 use crate::net::NodeId;
 use crate::volume::{Failure, Volume};
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
-
-/// The machine shuts down, and its services and mounts still need the cluster. Other releases read both labels.
-pub const MOUNTS_NOTICE: &str = "shutdown of mounts";
-/// With a node id: that node is about to stop.
-const NODE_NOTICE: &str = "shutdown of node";
 
 /// How long a needed node stays at least, because the order to shut down reaches some machines later.
 const STAY_TIME_MIN: Duration = Duration::from_secs(5);
@@ -32,34 +24,31 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Wait until no other shutdown needs this node. If the cluster continues without the node, this returns its notice:
 /// close that after the node has ended.
 pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Volume> {
-    let notice = remote.volume(&node_notice(node));
+    let notice = Notice::Node(node).volume(remote);
     notice.session(Instant::now() + MAJORITY_TIMEOUT).await.ok()?;
     let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
         return Some(notice);
     }
     sleep(STAY_TIME_MIN).await;
-    if timeout(STAY_TIME_MAX, wait_for_end_of(&tree, MOUNTS_NOTICE)).await.is_err() {
+    if timeout(STAY_TIME_MAX, wait_for_end_of(&tree, |other| other == Notice::Mounts)).await.is_err() {
         tracing::warn!("the node stops, although other machines are still shutting down and need it for a majority");
     }
     notice.close().await;
     // Otherwise the notices of the other nodes would remain until after the next start.
-    let _ = timeout(STAY_TIME_MIN + NODE_TIMEOUT, wait_for_end_of(&tree, NODE_NOTICE)).await;
+    let _ =
+        timeout(STAY_TIME_MIN + NODE_TIMEOUT, wait_for_end_of(&tree, |other| matches!(other, Notice::Node(_)))).await;
     None
-}
-
-fn node_notice(node: NodeId) -> String {
-    format!("{NODE_NOTICE} {node}")
 }
 
 /// Whether a majority of the voters responds, and is not about to stop.
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
     // The notices come first: a node that has closed its notice by now does not respond afterwards.
-    let sessions = remote::all_sessions(tree).await?;
+    let notices = Notice::all(tree).await?;
     let deadline = Instant::now() + MAJORITY_TIMEOUT;
     let mut voters = remote.client().roster(deadline).await?.nodes;
     voters.retain(|_, entry| entry.voter);
-    let is_stopping = |node| sessions.iter().any(|session| session.label.ends_with(&node_notice(node)));
+    let is_stopping = |node| notices.contains(&Notice::Node(node));
     let mut staying = remote.client().members(deadline).await?;
     staying.retain(|node, _| voters.contains_key(node) && !is_stopping(*node));
     let deadline = Instant::now() + NODE_TIMEOUT;
@@ -68,9 +57,8 @@ async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Fail
 }
 
 /// Wait until no such notice is left, or the majority is lost.
-async fn wait_for_end_of(tree: &Client, notice: &str) {
-    let is_notice = |session: &SessionEntry| session.label.contains(notice);
-    while remote::all_sessions(tree).await.is_ok_and(|sessions| sessions.iter().any(is_notice)) {
+async fn wait_for_end_of(tree: &Client, is_awaited: fn(Notice) -> bool) {
+    while Notice::all(tree).await.is_ok_and(|notices| notices.into_iter().any(is_awaited)) {
         sleep(POLL_INTERVAL).await;
     }
 }

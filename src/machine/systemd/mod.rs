@@ -5,6 +5,7 @@
 
 pub mod generator;
 mod majority;
+mod notice;
 mod probes;
 mod remount;
 pub mod shutdown;

@@ -6,8 +6,8 @@
 //!
 //! No step is skipped because an earlier one has failed: each saves something that the others do not.
 
-use super::majority::{self, MOUNTS_NOTICE};
-use super::survivors;
+use super::notice::Notice;
+use super::{majority, survivors};
 use crate::fuse::table;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::{fstab, manager, mounts};
@@ -47,7 +47,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
             return Err(why);
         }
     }
-    let notices: Vec<Volume> = clusters(own_keys).iter().map(|cluster| cluster.volume(MOUNTS_NOTICE)).collect();
+    let notices: Vec<Volume> = clusters(own_keys).iter().map(|cluster| Notice::Mounts.volume(cluster)).collect();
     let deadline = Instant::now() + NOTICE_TIMEOUT;
     join_all(notices.iter().map(|notice| notice.session(deadline))).await;
     match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
