@@ -25,7 +25,7 @@ impl From<client::Error> for ExitError {
             ErrorKind::VersionMismatch { .. } | ErrorKind::LockLost => Exit::VersionMismatch,
             ErrorKind::LockBusy => Exit::LockBusy,
             ErrorKind::HistoryGone { .. } => Exit::HistoryGone,
-            ErrorKind::Unavailable | ErrorKind::Unknown => Exit::NoMajority,
+            ErrorKind::Unavailable | ErrorKind::Unknown => Exit::Unavailable,
             ErrorKind::Damaged => Exit::Damaged,
             _ if error.is_usage() => Exit::Usage,
             _ => Exit::Failed,
@@ -60,7 +60,7 @@ mod tests {
     fn a_failure_reports_whether_the_command_was_sent() {
         let not_sent = ExitError::call("write", "/a", &Failure::NoMajority);
         let unknown = ExitError::call("write", "/a", &Failure::Unknown);
-        assert_eq!((not_sent.exit, unknown.exit), (Exit::NoMajority, Exit::NoMajority));
+        assert_eq!((not_sent.exit, unknown.exit), (Exit::Unavailable, Exit::Unavailable));
         assert!(not_sent.message.contains("not sent"), "{not_sent}");
         assert_eq!(unknown.message.matches("unknown").count(), 1, "{unknown}");
     }

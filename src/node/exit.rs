@@ -13,8 +13,8 @@ pub enum Exit {
     /// The file does not have the expected version.
     VersionMismatch = 3,
     NotFound = 4,
-    /// No majority, or no response in time.
-    NoMajority = 5,
+    /// No majority, no response or result in time, or a lock was lost. The message names the cause.
+    Unavailable = 5,
     /// Somebody else holds the lock.
     LockBusy = 6,
     /// No node has the events that a watcher needs.
@@ -27,6 +27,13 @@ pub enum Exit {
     Damaged = 75,
     /// `serve` only: the node is not set up, or its setup is wrong.
     Setup = 78,
+}
+
+// Released names.
+impl Exit {
+    #[doc(hidden)]
+    #[expect(non_upper_case_globals)]
+    pub const NoMajority: Exit = Exit::Unavailable;
 }
 
 impl From<Exit> for std::process::ExitCode {

@@ -65,7 +65,7 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     let reports = remote.reports(&remote.roster().await?).await;
     let index = reports.iter().filter_map(|report| report.applied).max();
     let index =
-        index.ok_or_else(|| ExitError::new(Exit::NoMajority, "cannot compare the replicas: no node responds"))?;
+        index.ok_or_else(|| ExitError::new(Exit::Unavailable, "cannot compare the replicas: no node responds"))?;
     let mut comparison = compare(&remote, &reports, index).await;
     if args.data || args.repair {
         scrub_all(&remote, &mut comparison.nodes, args.repair).await;

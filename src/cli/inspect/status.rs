@@ -122,11 +122,11 @@ async fn warn_of_awaited(remote: &Remote) {
 fn no_majority(reports: &[NodeReport]) -> ExitError {
     // A revoked node still answers its own machine. The others have their majority.
     if let Some(why) = reports.iter().filter_map(|report| report.error.as_ref()).find(|why| is_revocation(why)) {
-        return ExitError::new(Exit::NoMajority, format!("no majority accepts this machine: {why}"));
+        return ExitError::new(Exit::Unavailable, format!("no majority accepts this machine: {why}"));
     }
     let (up, all) = (reports.iter().filter(|report| report.responds()).count(), reports.len());
     ExitError::new(
-        Exit::NoMajority,
+        Exit::Unavailable,
         format!(
             "no majority ({up} of {all} nodes respond): files can be read and changed only while more than half of the nodes \
              run and reach one another; if a majority is lost for good, see `keelfs recover --help`"

@@ -74,12 +74,12 @@ fn still_trying(dir: &Path, why: &str, retry: &Retry, log: &Log) -> ExitResult {
         warn(&message);
         return Ok(());
     }
-    Err(ExitError::new(Exit::NoMajority, message))
+    Err(ExitError::new(Exit::Unavailable, message))
 }
 
 fn exit_of(child: &mut Child) -> ExitResult<Exit> {
     let status = child.wait().context(|| "cannot watch the mount's process".into())?;
     let known =
-        [Exit::Usage, Exit::NotFound, Exit::NoMajority].into_iter().find(|exit| Some(*exit as i32) == status.code());
+        [Exit::Usage, Exit::NotFound, Exit::Unavailable].into_iter().find(|exit| Some(*exit as i32) == status.code());
     Ok(known.unwrap_or(Exit::Failed))
 }

@@ -112,7 +112,7 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
 /// Fails if a majority of the old cluster still responds.
 async fn check_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
     match remote.check_access().await {
-        Err(why) if why.exit == Exit::NoMajority => return Ok(()),
+        Err(why) if why.exit == Exit::Unavailable => return Ok(()),
         checked => checked?,
     }
     if remote.has_majority(ELECTION_TIMEOUT).await {

@@ -272,7 +272,7 @@ fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
         .collect();
     let reasons = waiting_for.join(", ");
     ExitError::new(
-        Exit::NoMajority,
+        Exit::Unavailable,
         format!("the cluster was not ready in time (--timeout): {reasons}; its processes keep running{quoted}"),
     )
 }

@@ -33,7 +33,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
         }
         Ok(registry) => (registry, None),
         // The authority may be kept on a machine that knows no cluster.
-        Err(ExitError { exit: Exit::Usage | Exit::NoMajority, message }) => {
+        Err(ExitError { exit: Exit::Usage | Exit::Unavailable, message }) => {
             (Registry::of_authority(authority).await?, Some(message))
         }
         Err(error) => return Err(error),
@@ -48,7 +48,7 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
     let undelivered = || {
         let why =
             format!("no node has the revocation. {}; or repeat this when you reach them", how_to_install(&list, count));
-        Err(ExitError::new(Exit::NoMajority, why))
+        Err(ExitError::new(Exit::Unavailable, why))
     };
     if unreached.is_some() {
         return undelivered();
@@ -126,7 +126,7 @@ fn check_delivery(registry: &Registry) -> ExitResult {
     if !registry.is_majority(runs) {
         let why = "only a minority of the nodes has the revocation. The others may run behind a broken link, and accept \
                    the keys until they reach one of these";
-        return Err(ExitError::new(Exit::NoMajority, why));
+        return Err(ExitError::new(Exit::Unavailable, why));
     }
     Ok(())
 }

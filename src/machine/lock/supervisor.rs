@@ -30,7 +30,7 @@ pub async fn supervise(
         } else {
             format!("the lock on {path} could not be renewed in time, so the command {what}; see `keelfs status`")
         };
-        ExitError::new(Exit::NoMajority, why)
+        ExitError::new(Exit::Unavailable, why)
     };
     let mut deadline = lock.deadline();
     if lock.is_lost() {

@@ -171,7 +171,7 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool) -> ExitResult {
     if failure == Some(libc::ETIMEDOUT) {
         let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
                    or risk them with --lazy. Waiting does not help if its keys are revoked, or after `keelfs recover`";
-        return Err(ExitError::new(Exit::NoMajority, format!("cannot unmount {}: {why}", dir.display())));
+        return Err(ExitError::new(Exit::Unavailable, format!("cannot unmount {}: {why}", dir.display())));
     }
     let mut notes = ForeignNote::all(dir, None);
     // A mount that is dead, or that continues after a lazy unmount, may have losses that nobody was told of.

@@ -204,7 +204,7 @@ impl Waiting<'_> {
         let is_about_clock = depends_on_clock(&why.message);
         // A user who waits for the mount must learn at once that the keys have expired.
         let is_attended = self.limits.foreground == Duration::MAX && self.limits.total <= Some(FOREGROUND_TIMEOUT);
-        let may_pass = (is_about_clock && !(is_attended && has_expired(&why.message))) || why.exit == Exit::NoMajority;
+        let may_pass = (is_about_clock && !(is_attended && has_expired(&why.message))) || why.exit == Exit::Unavailable;
         let is_over = |total| !may_pass || self.started.elapsed() + self.delay > total;
         if self.limits.total.is_some_and(is_over) {
             return Err(why);
@@ -302,7 +302,7 @@ impl Cluster<'_> {
             Err(why @ Failure::Refused(_)) => {
                 Err(ExitError::call("mount", format!("{path} of the tree at {nodes}"), &why))
             }
-            Err(why) => Err(ExitError::new(Exit::NoMajority, format!("the nodes at {nodes} respond, but {why}"))),
+            Err(why) => Err(ExitError::new(Exit::Unavailable, format!("the nodes at {nodes} respond, but {why}"))),
         }
     }
 }

@@ -24,7 +24,7 @@ pub fn outcome(changed: Result<Result<MemberChanged, String>, Failure>, what: &s
             | MemberChanged::Nothing(node) => node,
         }),
         Ok(Err(why)) => Err(ExitError::failed(format!("cannot {what}: {why}"))),
-        Err(Failure::Unknown) => Err(ExitError::new(Exit::NoMajority, format!("cannot {what}: {unknown}"))),
+        Err(Failure::Unknown) => Err(ExitError::new(Exit::Unavailable, format!("cannot {what}: {unknown}"))),
         Err(Failure::Refused(Refusal::Unsupported)) => Err(ExitError::failed(format!(
             "cannot {what}: the leader runs an earlier release, which does not know this change; upgrade all nodes first"
         ))),

@@ -124,7 +124,7 @@ impl Mounts {
                 }
                 Err(why) => {
                     let why = format!("the mount at {shown} cannot send its last changes ({why}): see its log");
-                    return Err(ExitError::new(Exit::NoMajority, why));
+                    return Err(ExitError::new(Exit::Unavailable, why));
                 }
             }
         }

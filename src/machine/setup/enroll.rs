@@ -207,7 +207,7 @@ async fn connect(nodes: &NodeList, cluster: Uuid, keys: &Keys) -> ExitResult<Rem
     }
     let remote = Remote::to(look_up(nodes)?, cluster, Some(keys.clone()), TIMEOUT)?;
     match remote.roster().await {
-        Err(error) if error.exit == Exit::NoMajority => {
+        Err(error) if error.exit == Exit::Unavailable => {
             let why =
                 format!("no node responds at {nodes}: they must run, and their ports must be open to this machine");
             Err(ExitError::new(error.exit, why))

@@ -57,12 +57,12 @@ pub async fn run(machine: &Machine, invitation: Option<&Invitation>, choices: &C
         started = Box::pin(bring_up(machine, node, deadline)) => started,
         never = Box::pin(progress::show(machine, node)) => match never {},
     };
-    let has_timed_out = matches!(started, Err(ExitError { exit: Exit::NoMajority, .. }));
+    let has_timed_out = matches!(started, Err(ExitError { exit: Exit::Unavailable, .. }));
     if has_timed_out && let Some(node) = node {
         let progress = Box::pin(progress::of_node(machine, node)).await;
         if let Some(progress) = progress {
             let why = format!("the node is still {progress}. It continues by itself: see `keelfs status`");
-            return Err(ExitError::new(Exit::NoMajority, why));
+            return Err(ExitError::new(Exit::Unavailable, why));
         }
     }
     let tolerance = started?;
@@ -120,7 +120,7 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
         }
         if Instant::now() + start::POLL_INTERVAL >= deadline {
             let why = "the node still copies the data, or waits for a majority: see `keelfs status`, and repeat `keelfs setup`";
-            return Err(ExitError::new(Exit::NoMajority, why));
+            return Err(ExitError::new(Exit::Unavailable, why));
         }
         tokio::time::sleep(start::POLL_INTERVAL).await;
     };

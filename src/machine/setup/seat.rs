@@ -64,7 +64,7 @@ impl Seat {
         if !has_majority {
             let why =
                 "a new node needs a majority of the members: start them. If they are lost, see `keelfs recover --help`";
-            return Err(ExitError::new(Exit::NoMajority, why));
+            return Err(ExitError::new(Exit::Unavailable, why));
         }
         let kind = match replaces.filter(|old| witnesses.contains(old)) {
             _ if is_witness => Some(NodeKind::Witness),

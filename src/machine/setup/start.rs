@@ -56,5 +56,5 @@ async fn run(words: &[&str], deadline: Instant) -> ExitResult {
         }
     }
     let _ = child.kill().and_then(|()| child.wait());
-    Err(ExitError::new(Exit::NoMajority, format!("`{line}` has not ended in time: {advice}")))
+    Err(ExitError::new(Exit::Unavailable, format!("`{line}` has not ended in time: {advice}")))
 }

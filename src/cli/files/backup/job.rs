@@ -50,7 +50,7 @@ impl Job<'_> {
         let failed = |error: save::Error| match error {
             save::Error::Archive(error) => unwritten(error),
             save::Error::Call(path, Failure::Refused(Refusal::SessionEnded)) => ExitError::new(
-                Exit::NoMajority,
+                Exit::Unavailable,
                 format!(
                     "cannot read {path}: the node no longer keeps entry {}, because it was restarted, its disk is full, or the \
                  backup stood still for a minute; the archive is incomplete: start again",
@@ -58,7 +58,7 @@ impl Job<'_> {
                 ),
             ),
             save::Error::Call(path, Failure::NoMajority) if self.snapshot.is_none() => ExitError::new(
-                Exit::NoMajority,
+                Exit::Unavailable,
                 format!(
                     "cannot read {path}: the node that keeps entry {} does not respond; the archive is incomplete: start again",
                     start.entry

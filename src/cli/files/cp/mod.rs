@@ -202,7 +202,7 @@ impl Copier<'_> {
                     waiting.extend(entries);
                 }
                 // The others would fail as well, each after its timeout.
-                Err(error) if error.exit == Exit::NoMajority => return Err(error),
+                Err(error) if error.exit == Exit::Unavailable => return Err(error),
                 Err(error) => copied.errors.push(error),
             }
             if copied.errors.len() >= ERRORS_MAX {

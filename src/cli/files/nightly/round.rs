@@ -142,7 +142,7 @@ impl Round<'_> {
     fn check_lock(&self) -> ExitResult {
         if self.lock.is_lost() {
             return Err(ExitError::new(
-                Exit::NoMajority,
+                Exit::Unavailable,
                 "this machine was cut off, so another one may make the backup",
             ));
         }

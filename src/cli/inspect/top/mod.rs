@@ -70,7 +70,7 @@ async fn print_json(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
 async fn print_once(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     overviews.recv().await;
     let overview = overviews.recv().await.flatten();
-    let overview = overview.ok_or_else(|| ExitError::new(Exit::NoMajority, "no node responds"))?;
+    let overview = overview.ok_or_else(|| ExitError::new(Exit::Unavailable, "no node responds"))?;
     let text: String = report(&overview).into_iter().map(|line| line.text + "\n").collect();
     raw(text.as_bytes()).map(drop)
 }
