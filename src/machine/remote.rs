@@ -9,7 +9,7 @@ use crate::monitor::health::{NodeReport, gather_members};
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
 use crate::text::plain;
-use crate::volume::{Client, Failure, NodeStatus, Volume, ask};
+use crate::volume::{Client as ClusterClient, Failure, NodeStatus, Volume, ask};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -30,11 +30,11 @@ const SESSIONS_PER_REQUEST: u32 = 1000;
 
 /// A running cluster: the nodes to contact, the keys, and the time limit of the subcommand.
 pub struct Remote {
-    client: Client,
+    client: ClusterClient,
     keys: Option<Keys>,
     cluster: Uuid,
     /// The cluster that [`Remote::check_access`] has chosen, and a client of only that one.
-    found: OnceLock<(Uuid, Client)>,
+    found: OnceLock<(Uuid, ClusterClient)>,
     nodes: Vec<SocketAddr>,
     pub timeout: Duration,
     started: Instant,
@@ -58,12 +58,12 @@ impl Remote {
     }
 
     pub fn to(nodes: Vec<SocketAddr>, cluster: Uuid, keys: Option<Keys>, timeout: Duration) -> ExitResult<Remote> {
-        let client = Client::with_keys(nodes.clone(), cluster, keys.clone());
+        let client = ClusterClient::with_keys(nodes.clone(), cluster, keys.clone());
         let client = client.context(|| "cannot reach a cluster".into())?;
         Ok(Remote { client, keys, cluster, found: OnceLock::new(), nodes, timeout, started: Instant::now() })
     }
 
-    pub fn client(&self) -> &Client {
+    pub fn client(&self) -> &ClusterClient {
         self.found.get().map_or(&self.client, |(_, client)| client)
     }
 
@@ -179,7 +179,7 @@ impl Remote {
         }
     }
 
-    async fn leader_in(&self, roster: &Roster) -> Option<Client> {
+    async fn leader_in(&self, roster: &Roster) -> Option<ClusterClient> {
         let address: NodeAddress = roster.nodes.get(&roster.leader?)?.member.address.parse().ok()?;
         self.only(address.looked_up().await.ok()?).ok()
     }
@@ -302,8 +302,8 @@ impl Remote {
     }
 
     /// A client that contacts only this node.
-    fn only(&self, address: SocketAddr) -> Result<Client, String> {
-        Client::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
+    fn only(&self, address: SocketAddr) -> Result<ClusterClient, String> {
+        ClusterClient::with_keys(vec![address], self.known_cluster(), self.keys.clone()).map_err(|why| why.to_string())
     }
 }
 

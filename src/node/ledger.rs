@@ -21,7 +21,7 @@ const ANSWER_TIME: Duration = Duration::from_secs(1);
 /// The same after a round in which no member has answered: a large ledger needs longer on a slow link.
 const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
 
-pub(super) struct Keeper {
+pub(super) struct LedgerKeeper {
     node: NodeId,
     keys: Keys,
     /// That of a client, because the cluster may not have admitted this start yet.
@@ -30,11 +30,15 @@ pub(super) struct Keeper {
     links: Mutex<BTreeMap<NodeId, Link>>,
 }
 
-impl Keeper {
+impl LedgerKeeper {
     /// Read the ledger, and learn what was revoked while the node was down. Call this before the node serves.
-    pub(super) async fn open(directory: &DataDirectory, keys: Keys, incarnation: u64) -> Result<Keeper, ExitError> {
+    pub(super) async fn open(
+        directory: &DataDirectory,
+        keys: Keys,
+        incarnation: u64,
+    ) -> Result<LedgerKeeper, ExitError> {
         keys.keep_ledger_in(&directory.path).map_err(|why| ExitError::setup(why.to_string()))?;
-        let keeper = Keeper {
+        let keeper = LedgerKeeper {
             node: directory.node,
             keys: keys.clone(),
             identity: Identity { cluster: directory.cluster, node: None, start: Start::default(), keys: Some(keys) },

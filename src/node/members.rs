@@ -9,7 +9,7 @@ use crate::fs::{Command, LogIndex, NodeCommand, NodeHolds, Request};
 use crate::net::{Identity, NodeAddress, NodeId, Rejection};
 use crate::raft::pauses::until_next;
 use crate::raft::{MemberError, Replica, TryError, compute};
-use crate::volume::{Client, NodeStatus, Server};
+use crate::volume::{Client as ClusterClient, NodeStatus, Server};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -171,7 +171,9 @@ async fn holds_of_all(replica: &Replica, identity: &Identity) -> Vec<NodeHolds> 
 pub(super) async fn ask_peers(own: &Identity, members: &BTreeMap<NodeId, SocketAddr>) -> Vec<NodeStatus> {
     let addresses: Vec<_> =
         members.iter().filter(|(node, _)| Some(**node) != own.node).map(|(_, address)| *address).collect();
-    let Ok(client) = Client::with_keys(addresses.clone(), own.cluster, own.keys.clone()) else { return Vec::new() };
+    let Ok(client) = ClusterClient::with_keys(addresses.clone(), own.cluster, own.keys.clone()) else {
+        return Vec::new();
+    };
     let deadline = Instant::now() + PROBE_TIMEOUT;
     let responses = addresses.into_iter().map(|address| client.status_of(address, deadline));
     join_all(responses).await.into_iter().flatten().collect()

@@ -13,7 +13,8 @@ use std::fmt;
 use std::fs::read_to_string;
 use std::io::Write;
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
@@ -38,7 +39,7 @@ impl Allocator {
             // This must not allocate.
             let mut line = [0; 600];
             let mut rest = &mut line[..];
-            let _ = write!(rest, "{}", Failed { bytes: bytes as u64, needed: NEEDED.load(Relaxed) });
+            let _ = write!(rest, "{}", FailedAllocation { bytes: bytes as u64, needed: NEEDED.load(Relaxed) });
             let unused = rest.len();
             let _ = std::io::stderr().write_all(&line[..line.len() - unused]);
         }
@@ -66,12 +67,12 @@ unsafe impl GlobalAlloc for Allocator {
 }
 
 /// An allocation that has failed.
-struct Failed {
+struct FailedAllocation {
     bytes: u64,
     needed: u64,
 }
 
-impl fmt::Display for Failed {
+impl fmt::Display for FailedAllocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "keelfs: out of memory: cannot allocate {} bytes. ", self.bytes)?;
         if self.needed > 0 {
@@ -175,13 +176,13 @@ mod tests {
 
     #[test]
     fn a_failed_allocation_reports_the_needed_memory_and_the_remedy() {
-        let message = Failed { bytes: 4096, needed: 1300 * MIB }.to_string();
+        let message = FailedAllocation { bytes: 4096, needed: 1300 * MIB }.to_string();
         assert!(
             message.contains("4096 bytes") && message.contains("about 1300 MiB") && message.contains("MemoryMax="),
             "{message}"
         );
         assert!(message.len() < 600 - 40, "it fits also with the longest numbers: {}", message.len());
-        assert!(!Failed { bytes: 1, needed: 0 }.to_string().contains("node"), "this process is not a node");
+        assert!(!FailedAllocation { bytes: 1, needed: 0 }.to_string().contains("node"), "this process is not a node");
     }
 
     #[test]

@@ -40,7 +40,7 @@ use crate::monitor::metrics::{self, NodeMetrics};
 use crate::monitor::{self, page};
 use crate::net::{Identity, Keys, NodeAddress, Role, Start};
 use crate::raft::{self, Replica, Rewriting, Timing, Tuning};
-use crate::volume::{Client, NodeStatus, Server, Volume};
+use crate::volume::{Client as ClusterClient, NodeStatus, Server, Volume};
 use fatal::Fatal;
 use futures_util::future::join_all;
 use members::ask_peers;
@@ -167,7 +167,7 @@ impl Claim {
         let DataDirectory { cluster, node, path, .. } = &directory;
         tracing::info!("keelfs {VERSION}: node {node} of cluster {cluster}, at {address}, data in {}", path.display());
         let ledger = match &options.keys {
-            Some(keys) => Some(ledger::Keeper::open(&directory, keys.clone(), incarnation).await?),
+            Some(keys) => Some(ledger::LedgerKeeper::open(&directory, keys.clone(), incarnation).await?),
             None => None,
         };
         // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
@@ -272,7 +272,7 @@ impl Node {
         let stop = self.front.clone();
         self.tasks.spawn(metrics.clone().count_leaders(stop.clone()));
         if let Some(server) = server {
-            let page = page::routes(Client::within(self.server.clone()), self.volume("status page"));
+            let page = page::routes(ClusterClient::within(self.server.clone()), self.volume("status page"));
             let routes = metrics::route(move || metrics.text()).merge(page);
             let serving = server.serve(routes, stop.clone());
             self.spawn_essential("the metrics listener", stop, serving);
@@ -306,7 +306,8 @@ impl Node {
     /// The tree as seen through this node. The volume has a session of its own, which ends when the node stops.
     pub fn volume(&mut self, purpose: &str) -> Volume {
         let NodeStatus { node, pid, .. } = self.status();
-        let volume = Client::within(self.server.clone()).volume(&format!("node {node}, process {pid}, {purpose}"));
+        let volume =
+            ClusterClient::within(self.server.clone()).volume(&format!("node {node}, process {pid}, {purpose}"));
         self.volumes.push(volume.clone());
         volume
     }

@@ -11,7 +11,7 @@ use super::identity::DataDirectory;
 use crate::net::{Identity, Keys, NodeAddress};
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
-use crate::volume::{Client, Dispatch};
+use crate::volume::{Client as ClusterClient, Dispatch};
 use futures_util::future::join_all;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -31,7 +31,7 @@ pub async fn new_address(directory: &DataDirectory, keys: Option<&Keys>) -> Opti
     let others = directory.members.iter().filter(|(node, _)| **node != directory.node);
     let asked = others.map(async |(_, node_address)| {
         let address = tokio::time::timeout(ASK_TIME, node_address.looked_up()).await.ok()?.ok()?;
-        let client = Client::with_keys(vec![address], directory.cluster, keys.cloned()).ok()?;
+        let client = ClusterClient::with_keys(vec![address], directory.cluster, keys.cloned()).ok()?;
         let roster = client.roster(deadline).await.ok()?;
         roster.nodes.get(&directory.node)?.member.address.parse().ok()
     });

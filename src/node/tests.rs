@@ -104,7 +104,7 @@ async fn each_node_reads_what_was_written_through_the_others_also_after_restarts
     // The leader stops in order. The others continue, and so does a client that knows only addresses.
     let first = leader(&nodes);
     nodes.remove(&first).unwrap().stop().await;
-    let client = Client::new(members.values().copied().collect(), CLUSTER).unwrap();
+    let client = ClusterClient::new(members.values().copied().collect(), CLUSTER).unwrap();
     let remote = client.volume("a client");
     write(&remote, "remote", "from outside").await;
     for id in nodes.keys() {
@@ -125,7 +125,7 @@ async fn each_node_reads_what_was_written_through_the_others_also_after_restarts
     let index = LogIndex(nodes[&first].status().replica.applied);
     let mut hashes = Vec::new();
     for address in members.values() {
-        let node = Client::new(vec![*address], CLUSTER).unwrap();
+        let node = ClusterClient::new(vec![*address], CLUSTER).unwrap();
         hashes.push(node.hash_at(index, later()).await.unwrap().expect("applied and remembered"));
         assert_eq!(node.check(later()).await, Ok(None));
         assert_eq!(node.members(later()).await.unwrap(), members);
@@ -273,7 +273,7 @@ async fn a_node_without_a_leader_refers_its_clients_to_others() {
     let data = root.path().join("cut off");
     let cut_off = InitOptions { data, cluster: CLUSTER, node: 3, members: places(&elsewhere), joins: false };
     let mut cut_off = Node::start(options(&DataDirectory::init(cut_off).unwrap().path)).await.unwrap();
-    let client = || Client::new(vec![elsewhere[&3], members[&1]], CLUSTER).unwrap().volume("client");
+    let client = || ClusterClient::new(vec![elsewhere[&3], members[&1]], CLUSTER).unwrap().volume("client");
     // Less than a client waits for a node that is working on its request.
     let in_time = || Instant::now() + Duration::from_secs(7);
     let lookup = Query::Lookup { parent: Ino::ROOT, name: Name::new(b"file").unwrap() };

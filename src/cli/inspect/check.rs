@@ -47,7 +47,7 @@ struct NodeResult {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-struct Comparison {
+struct CheckReport {
     index: u64,
     /// All members responded with the same hash, no invariant is broken, and no data is left damaged.
     agree: bool,
@@ -75,12 +75,12 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
     conclusion(&comparison)
 }
 
-async fn compare(remote: &Remote, reports: &[NodeReport], index: u64) -> Comparison {
+async fn compare(remote: &Remote, reports: &[NodeReport], index: u64) -> CheckReport {
     let mut progress = Progress::new();
     progress.show(&format!("waiting until all replicas have applied index {index} …"));
     let nodes = reports.iter().map(|report| check_node(remote, report, index));
     let nodes = futures_util::future::join_all(nodes).await;
-    Comparison { index, agree: all_agree(&nodes), nodes }
+    CheckReport { index, agree: all_agree(&nodes), nodes }
 }
 
 async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeResult {
@@ -197,7 +197,7 @@ fn unrepaired(node: &NodeResult) -> u64 {
     node.scrub.as_ref().map_or(0, |scrub| scrub.damaged - scrub.mended)
 }
 
-fn summary(comparison: &Comparison) -> String {
+fn summary(comparison: &CheckReport) -> String {
     let mut lines: Vec<_> = comparison.nodes.iter().flat_map(lines_of).collect();
     if comparison.agree {
         let (count, index) = (comparison.nodes.len(), comparison.index);
@@ -233,12 +233,12 @@ fn line(node: &NodeResult) -> String {
     format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or("ok", String::as_str))
 }
 
-fn conclusion(comparison: &Comparison) -> ExitResult {
+fn conclusion(comparison: &CheckReport) -> ExitResult {
     let exit = if comparison.nodes.iter().any(|node| unrepaired(node) > 0) { Exit::Damaged } else { Exit::Failed };
     if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison))) }
 }
 
-fn problems(comparison: &Comparison) -> String {
+fn problems(comparison: &CheckReport) -> String {
     let list = |ids: Vec<NodeId>| ids.iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     let broken: Vec<_> = comparison.nodes.iter().filter(|n| n.broken.is_some()).map(|n| n.id).collect();
     let missing: Vec<_> = comparison.nodes.iter().filter(|n| n.error.is_some()).map(|n| n.id).collect();
@@ -299,7 +299,7 @@ mod tests {
     }
 
     fn of(nodes: Vec<NodeResult>) -> ExitResult {
-        conclusion(&Comparison { index: 7, agree: all_agree(&nodes), nodes })
+        conclusion(&CheckReport { index: 7, agree: all_agree(&nodes), nodes })
     }
 
     #[test]

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 const STEP: u32 = 1000;
 
 /// The clients by their sessions.
-type Clients = BTreeMap<SessionId, String>;
+type SessionLabels = BTreeMap<SessionId, String>;
 
 /// `keelfs locks`
 pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
@@ -36,7 +36,7 @@ pub async fn locks(args: LocksArgs, output: Output) -> ExitResult {
     })
 }
 
-async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, Clients), Failure> {
+async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, SessionLabels), Failure> {
     let (mut all, mut after) = (Vec::new(), Ino(0));
     loop {
         let LockedFiles { files, next } = tree.ask(ask::locks(under, after, STEP)).await?;
@@ -49,7 +49,7 @@ async fn all(tree: &Client, under: Ino) -> Result<(Vec<LockedFile>, Clients), Fa
 }
 
 /// A path is text if it can be, and else in hexadecimal, because JSON has only text.
-fn object(file: &LockedFile, clients: &Clients) -> Value {
+fn object(file: &LockedFile, clients: &SessionLabels) -> Value {
     let (text, binary): (Vec<&Bytes>, Vec<&Bytes>) =
         file.paths.iter().partition(|path| std::str::from_utf8(path).is_ok());
     let locks = file.locks.iter().map(|LockEntry { lock, standing }| {
@@ -68,12 +68,12 @@ fn object(file: &LockedFile, clients: &Clients) -> Value {
     })
 }
 
-fn table(files: &[LockedFile], clients: &Clients) -> String {
+fn table(files: &[LockedFile], clients: &SessionLabels) -> String {
     let rows = files.iter().flat_map(|file| file.locks.iter().map(|entry| row(file, entry, clients)));
     columns(["FILE", "STATE", "MODE", "KIND", "BYTES", "PROCESS", "CLIENT"], rows.collect())
 }
 
-fn row(file: &LockedFile, LockEntry { lock, standing }: &LockEntry, clients: &Clients) -> [String; 7] {
+fn row(file: &LockedFile, LockEntry { lock, standing }: &LockEntry, clients: &SessionLabels) -> [String; 7] {
     let client = clients.get(&lock.session).map(|label| for_stdout(label.as_bytes()));
     [
         name(file),

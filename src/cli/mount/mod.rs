@@ -15,7 +15,7 @@ use crate::machine::mount::options::{bad_option, defaults};
 use crate::machine::mount::parent::Parent;
 use crate::machine::mount::points;
 use crate::machine::mount::serving::{self, MountRequest};
-use crate::machine::process::children::leave_session;
+use crate::machine::process::children::detach_from_terminal;
 use crate::machine::process::runtime::{block_on, block_on_one_thread};
 use crate::machine::process::system_log;
 use crate::machine::remount::{self, Remounted};
@@ -41,7 +41,7 @@ pub fn mount(mut args: MountArgs, output: Output) -> ExitResult {
 
 fn try_mount(args: &MountArgs, output: Output) -> ExitResult {
     if args.own_session && !args.tell {
-        leave_session()?;
+        detach_from_terminal()?;
     }
     let what = || "cannot mount in another namespace".to_string();
     let namespace = Namespace::named(args.namespace.as_deref()).context(what)?;

@@ -58,7 +58,7 @@ async fn revoke_named(authority: &Authority<'_>, name: &str, remote: &RemoteArgs
 
 /// A row of `invite --list`.
 #[derive(Serialize)]
-struct Row {
+struct KeyRow {
     name: String,
     role: String,
     path: String,
@@ -87,20 +87,20 @@ async fn list(authority: &Authority<'_>, remote: &RemoteArgs, output: Output) ->
             warn(&format!("{} does not list keys: {why}", node.name));
         }
     }
-    let mut rows: Vec<Row> = registry.ledger.invited().map(|key| Row::of(&registry.ledger, key)).collect();
+    let mut rows: Vec<KeyRow> = registry.ledger.invited().map(|key| KeyRow::of(&registry.ledger, key)).collect();
     rows.sort_by_cached_key(|row| (row.name.clone(), row.invited.clone()));
     let heads = ["NAME", "ROLE", "PATH", "ACCESS", "INVITED", "EXPIRES", "USED"];
     output.show(&rows, || {
-        if rows.is_empty() { "no invitations".into() } else { columns(heads, rows.iter().map(Row::cells).collect()) }
+        if rows.is_empty() { "no invitations".into() } else { columns(heads, rows.iter().map(KeyRow::cells).collect()) }
     })
 }
 
-impl Row {
-    fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> Row {
+impl KeyRow {
+    fn of(ledger: &Ledger, Invited { invitation, holder, expires }: &Invited) -> KeyRow {
         let time = |time: SystemTime| humantime::format_rfc3339_seconds(time.max(SystemTime::UNIX_EPOCH)).to_string();
         let nodes = ledger.keys_of_nodes().filter(|(serial, _)| *serial == holder.serial);
         let is_used = ledger.is_used(&holder.serial);
-        Row {
+        KeyRow {
             name: invitation.name.clone(),
             role: holder.role.to_string(),
             path: holder.limit.as_ref().map_or("/".into(), |limit| String::from_utf8_lossy(&limit.path).into()),

@@ -47,7 +47,7 @@ pub fn run(subcommand: MemberCommand, output: Output) -> ExitResult {
 
 /// A row of `member list`.
 #[derive(Debug, Serialize)]
-struct Row {
+struct MemberRow {
     id: NodeId,
     address: String,
     name: String,
@@ -71,14 +71,15 @@ async fn list(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args)?;
     let roster = remote.roster().await?;
     let witnesses = remote.witnesses(&roster).await?;
-    let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, &witnesses, *node, entry)).collect();
+    let rows: Vec<MemberRow> =
+        roster.nodes.iter().map(|(node, entry)| row(&roster, &witnesses, *node, entry)).collect();
     output.show(&rows, || {
         let changing = if roster.changing { "\na change of the voters is in progress" } else { "" };
         format!("{}{changing}", table(&rows))
     })
 }
 
-fn row(roster: &Roster, witnesses: &[NodeId], id: NodeId, entry: &RosterEntry) -> Row {
+fn row(roster: &Roster, witnesses: &[NodeId], id: NodeId, entry: &RosterEntry) -> MemberRow {
     let role = match (roster.leader == Some(id), entry.voter) {
         (true, _) => "leader",
         (false, true) => "voter",
@@ -90,7 +91,7 @@ fn row(roster: &Roster, witnesses: &[NodeId], id: NodeId, entry: &RosterEntry) -
         TargetRole::Voter => Some("voter".to_string()),
         TargetRole::Instead(old) => Some(format!("voter instead of {old}")),
     };
-    Row {
+    MemberRow {
         id,
         address: entry.member.address.clone(),
         name: entry.member.name.clone(),
@@ -104,7 +105,7 @@ fn row(roster: &Roster, witnesses: &[NodeId], id: NodeId, entry: &RosterEntry) -
     }
 }
 
-fn table(rows: &[Row]) -> String {
+fn table(rows: &[MemberRow]) -> String {
     let dash = |value: Option<String>| value.filter(|value| !value.is_empty()).unwrap_or("-".into());
     let cells = rows.iter().map(|row| {
         let role = if row.witness { format!("{} (witness)", row.role) } else { row.role.into() };
@@ -345,7 +346,7 @@ mod tests {
             (7, entry(false, TargetRole::Learner, Some(1), true)),
         ];
         let roster = Roster { leader: Some(1), changing: false, nodes: nodes.into() };
-        let rows: Vec<Row> = roster.nodes.iter().map(|(node, entry)| row(&roster, &[7], *node, entry)).collect();
+        let rows: Vec<MemberRow> = roster.nodes.iter().map(|(node, entry)| row(&roster, &[7], *node, entry)).collect();
         let shown = table(&rows);
         let cells =
             |line: &str| line.split("  ").map(str::trim).filter(|c| !c.is_empty()).collect::<Vec<_>>().join("|");

@@ -8,7 +8,7 @@ use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::mount::beside_node::NodeMount;
 use crate::machine::mount::options::mount_options;
 use crate::machine::node::serve::run_node;
-use crate::machine::process::children::leave_session;
+use crate::machine::process::children::detach_from_terminal;
 use crate::machine::settings::local::members;
 use crate::machine::settings::remedy;
 use crate::monitor;
@@ -51,7 +51,7 @@ pub fn serve(args: ServeArgs) -> ExitResult {
 
 fn run(args: &ServeArgs) -> ExitResult {
     if args.own_session {
-        leave_session()?;
+        detach_from_terminal()?;
     }
     mount_options(&args.options)?;
     let mount = args.mount.as_deref().map(|path| node_mount(args, path)).transpose()?;

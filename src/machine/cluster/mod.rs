@@ -1,6 +1,6 @@
 //! A whole cluster on this machine, as `keelfs cluster` runs it.
 //!
-//! Each node is an ordinary `keelfs serve` process in a session of its own. Each mount is an ordinary `keelfs mount`
+//! Each node is an ordinary `keelfs serve` process without a terminal. Each mount is an ordinary `keelfs mount`
 //! process beside its node. The subcommands start, watch and end these processes. They keep no state in memory: the
 //! cluster's directory is enough to find everything again.
 //!

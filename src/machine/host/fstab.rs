@@ -12,7 +12,7 @@ pub const FSTAB: &str = "/etc/fstab";
 pub const TYPE_PREFIX: &str = "keelfs#";
 
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct FstabLine {
     pub source: PathBuf,
     pub target: PathBuf,
     fs_type: String,
@@ -20,13 +20,13 @@ pub struct Line {
     pub options: String,
 }
 
-impl Line {
-    pub fn parse(text: &str) -> Option<Line> {
+impl FstabLine {
+    pub fn parse(text: &str) -> Option<FstabLine> {
         if text.trim_start().starts_with('#') {
             return None;
         }
         let mut fields = text.split_whitespace().map(|field| unescape(field.as_bytes()));
-        Some(Line {
+        Some(FstabLine {
             source: fields.next()?,
             target: fields.next()?,
             fs_type: fields.next()?.to_str()?.into(),
@@ -60,13 +60,13 @@ impl Line {
 }
 
 /// The mounts come before the bind mounts. No path is accessed, because a mount may be dead or wait for its cluster.
-pub fn lines() -> Vec<Line> {
+pub fn lines() -> Vec<FstabLine> {
     let text = std::fs::read(FSTAB).unwrap_or_default();
     select(&String::from_utf8_lossy(&text), settings::path_of_package("mount"))
 }
 
 /// The mounts of the cluster of which `keelfs setup` has made this machine a client.
-pub fn lines_of_client() -> Vec<Line> {
+pub fn lines_of_client() -> Vec<FstabLine> {
     let Some(nodes) = nodes_of_client() else { return Vec::new() };
     lines().into_iter().filter(|line| line.names_any(&nodes)).collect()
 }
@@ -75,9 +75,10 @@ pub fn nodes_of_client() -> Option<NodeList> {
     std::fs::read_to_string(NODES).ok()?.trim().parse().ok()
 }
 
-fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<Line> {
-    let (mut binds, mut mounts): (Vec<_>, Vec<_>) = text.lines().filter_map(Line::parse).partition(Line::is_bind);
-    mounts.retain(Line::is_keelfs);
+fn select(text: &str, mount_of_node: Option<PathBuf>) -> Vec<FstabLine> {
+    let (mut binds, mut mounts): (Vec<_>, Vec<_>) =
+        text.lines().filter_map(FstabLine::parse).partition(FstabLine::is_bind);
+    mounts.retain(FstabLine::is_keelfs);
     let points: Vec<_> = mounts.iter().map(|mount| &mount.target).chain(&mount_of_node).collect();
     binds.retain(|bind| points.iter().any(|point| bind.source.starts_with(point)));
     [mounts, binds].concat()

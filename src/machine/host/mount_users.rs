@@ -7,17 +7,17 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-pub struct Process {
+pub struct MountUser {
     pub pid: u32,
     pub name: String,
     /// The text of `/proc/PID/cgroup`.
     pub cgroups: String,
 }
 
-impl Process {
-    pub fn read(pid: u32) -> Option<Process> {
+impl MountUser {
+    pub fn read(pid: u32) -> Option<MountUser> {
         let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-        Some(Process { pid, name: workloads::program_of(pid)?, cgroups })
+        Some(MountUser { pid, name: workloads::program_of(pid)?, cgroups })
     }
 
     /// Whether the process is in this cgroup, or below it.
@@ -38,7 +38,7 @@ impl Process {
 }
 
 /// The users of these mounts of the host, without keelfs's own processes.
-pub fn find(mounts: &[Entry]) -> Vec<Process> {
+pub fn find(mounts: &[Entry]) -> Vec<MountUser> {
     let servers: Vec<u32> = Daemon::all(&Service::AnyMount).iter().map(|server| server.pid).collect();
     let is_server = |pid: u32| servers.contains(&pid) || parent_of(pid).is_some_and(|parent| servers.contains(&parent));
     let mut keeping: BTreeMap<PathBuf, bool> = BTreeMap::new();
@@ -51,7 +51,7 @@ pub fn find(mounts: &[Entry]) -> Vec<Process> {
     let devices: Vec<Device> = mounts.iter().map(|mount| mount.device).collect();
     let has_file = |pid: u32| workloads::files_of(pid).iter().any(|file| devices.contains(&file.device));
     let others = workloads::all_processes().filter(|pid| *pid != std::process::id() && !is_server(*pid));
-    others.filter(|pid| keeps_copy(*pid) || has_file(*pid)).filter_map(Process::read).collect()
+    others.filter(|pid| keeps_copy(*pid) || has_file(*pid)).filter_map(MountUser::read).collect()
 }
 
 /// The helper of a mount with `notify` is a child of the mount's process.

@@ -1,7 +1,7 @@
 //! The mounts that this machine makes by itself, and their clusters.
 
 use super::export::TLS_OPTION;
-use super::fstab::{self, Line};
+use super::fstab::{self, FstabLine};
 use crate::client;
 use crate::fuse::table::mounted_at;
 use crate::machine::error::{ExitError, ExitResult};
@@ -22,8 +22,8 @@ pub fn of_node() -> Option<PathBuf> {
 }
 
 /// The lines of fstab, without those that wait for an order to mount.
-pub fn of_fstab() -> Vec<Line> {
-    let is_on_demand = |line: &Line| line.has("noauto") || line.has("x-systemd.automount");
+pub fn of_fstab() -> Vec<FstabLine> {
+    let is_on_demand = |line: &FstabLine| line.has("noauto") || line.has("x-systemd.automount");
     let mut lines = fstab::lines();
     lines.retain(|line| !is_on_demand(line) || mounted_at(&line.target).is_some());
     lines
@@ -42,7 +42,7 @@ pub fn cluster_of_node(timeout: Duration) -> ExitResult<Remote> {
 
 /// `own_keys` finds the keys for a line that names none.
 pub fn cluster_of(
-    line: &Line,
+    line: &FstabLine,
     own_keys: impl Fn(&NodeList) -> Option<PathBuf>,
     timeout: Duration,
 ) -> ExitResult<Remote> {

@@ -20,10 +20,10 @@ const ANSWER_TIME: Duration = Duration::from_secs(10);
 pub struct Registry {
     pub ledger: Ledger,
     /// Empty if no cluster was asked.
-    pub nodes: Vec<Node>,
+    pub nodes: Vec<AskedNode>,
 }
 
-pub struct Node {
+pub struct AskedNode {
     pub name: String,
     pub is_voter: bool,
     /// `Err`: the first request to the node that has failed. It gets no further one.
@@ -48,7 +48,7 @@ impl Registry {
     pub async fn of_cluster(remote: &Remote, authority: &Authority<'_>) -> ExitResult<Registry> {
         let roster = remote.roster().await?;
         let Some(keys) = remote.keys() else { return Registry::of_authority(authority).await };
-        let nodes = join_all(roster.nodes.values().map(|member| Node::ask(remote, keys, member))).await;
+        let nodes = join_all(roster.nodes.values().map(|member| AskedNode::ask(remote, keys, member))).await;
         let mut registry = Registry { ledger: Ledger::clone(&keys.ledger()), nodes };
         if authority.exists() {
             registry.import(authority).await?;
@@ -94,14 +94,14 @@ impl Registry {
         self.nodes.iter().any(|node| matches!(node.contact, Err(GossipError::Unsupported)))
     }
 
-    pub fn is_majority(&self, counts: impl Fn(&Node) -> bool) -> bool {
+    pub fn is_majority(&self, counts: impl Fn(&AskedNode) -> bool) -> bool {
         let voters = || self.nodes.iter().filter(|node| node.is_voter);
         voters().filter(|node| counts(node)).count() > voters().count() / 2
     }
 }
 
-impl Node {
-    async fn ask(remote: &Remote, keys: &Keys, entry: &RosterEntry) -> Node {
+impl AskedNode {
+    async fn ask(remote: &Remote, keys: &Keys, entry: &RosterEntry) -> AskedNode {
         let address: Result<NodeAddress, _> = entry.member.address.parse();
         let name = address.as_ref().map_or(entry.member.address.clone(), NodeAddress::short);
         let contact = async {
@@ -110,7 +110,7 @@ impl Node {
             let serial = gossip::learn(&link, keys, Scope::All, Instant::now() + ANSWER_TIME).await?;
             Ok(Contact { link, serial })
         };
-        Node { name, is_voter: entry.voter, contact: contact.await }
+        AskedNode { name, is_voter: entry.voter, contact: contact.await }
     }
 
     async fn tell(&mut self, entry: Entry) {

@@ -1,7 +1,7 @@
 //! Revokes keys by their name, and delivers the revocation to the nodes.
 
 use super::authority::Authority;
-use super::registry::{Node, Registry};
+use super::registry::{AskedNode, Registry};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
@@ -75,7 +75,7 @@ fn keys_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
 
 /// Nothing undoes a revocation, so it must not lock the administrator out.
 fn check(registry: &Registry, serials: &[Serial], own: Option<Serial>) -> Result<(), &'static str> {
-    let stays = |node: &Node| runs(node) && !runs_with(node, serials);
+    let stays = |node: &AskedNode| runs(node) && !runs_with(node, serials);
     if serials.is_empty() {
         Err("no keys have this name; see `keelfs invite --list`, and for older nodes `keelfs member list`")
     } else if own.is_some_and(|own| serials.contains(&own)) {
@@ -100,16 +100,16 @@ fn warn_of_running_nodes(registry: &Registry, serials: &[Serial]) {
     }
 }
 
-fn runs_with(node: &Node, serials: &[Serial]) -> bool {
+fn runs_with(node: &AskedNode, serials: &[Serial]) -> bool {
     node.contact.as_ref().is_ok_and(|contact| serials.contains(&contact.serial))
 }
 
-fn runs(node: &Node) -> bool {
+fn runs(node: &AskedNode) -> bool {
     !matches!(node.contact, Err(GossipError::NoResponse(_)))
 }
 
 fn check_delivery(registry: &Registry) -> ExitResult {
-    for Node { name, contact, .. } in &registry.nodes {
+    for AskedNode { name, contact, .. } in &registry.nodes {
         match contact {
             Ok(_) => {}
             Err(GossipError::NoResponse(why)) => warn(&format!("{name} learns of this when it returns ({why})")),

@@ -1,14 +1,14 @@
 //! The process between `keelfs lock` and its command. It ends when all processes of the command have ended, and kills
 //! them if `keelfs lock` dies or misses its deadline. Orphans become its children, so it finds them in any group or
-//! session.
+//! process session. A *sid* is the id of such a session, as in setsid(2).
 //!
-//! A *daemon* does not belong to the command: an orphan in another session, unless a signal has made it one.
+//! A *daemon* does not belong to the command: an orphan in another process session, unless a signal has made it one.
 //!
 //! On a terminal, the command stays in the process group of `keelfs lock`, as with flock(1). Elsewhere it gets its own,
 //! which the kernel kills even if both processes of keelfs die together.
 
 use super::deadline::{self, Deadline};
-use super::processes::{Process, descendants, own_pid, send, session_of};
+use super::processes::{Process, descendants, own_pid, send, sid_of};
 use crate::fuse::{GUARD_NAME, LOST_GUARD_NAME};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitResult};
@@ -46,7 +46,7 @@ struct Guard {
     command: i32,
     /// As a shell reports it.
     code: Option<i32>,
-    /// Sessions: of daemons, of recent orphans, and those that belong to the command for good.
+    /// Sids: of daemons, of recent orphans, and those that belong to the command for good.
     daemons: BTreeSet<i32>,
     orphaned: BTreeSet<i32>,
     kept: BTreeSet<i32>,
@@ -164,7 +164,7 @@ impl Guard {
             }
             Some(signal) if STOPS.contains(&signal) => self.was_suspended = true,
             Some(signal) if PASSED.contains(&signal) => {
-                self.keep_sessions();
+                self.keep_sids();
                 // Others, such as systemd, send it to all processes themselves.
                 if sender == self.holder || sender == self.command {
                     self.pass(signal, is_of_terminal && signal != Signal::HUP);
@@ -208,7 +208,7 @@ impl Guard {
                     self.code = status.exit_status().or(status.terminating_signal().map(|signal| 128 + signal));
                     // From 124 on, `timeout` and shells report that a program was ended.
                     if self.code >= Some(124) {
-                        self.keep_sessions();
+                        self.keep_sids();
                     }
                 }
                 Ok(Some(_)) => {}
@@ -220,7 +220,7 @@ impl Guard {
     // --- which processes belong to the command
 
     fn members(&self) -> Vec<Process> {
-        descendants(|pid| !self.daemons.contains(&session_of(pid)))
+        descendants(|pid| !self.daemons.contains(&sid_of(pid)))
     }
 
     /// The members whose parents have ended.
@@ -228,17 +228,16 @@ impl Guard {
         self.members().iter().filter(|member| member.parent == own_pid()).map(|member| member.pid).collect()
     }
 
-    fn keep_sessions(&mut self) {
-        self.kept = self.members().iter().map(|member| member.session).collect();
+    fn keep_sids(&mut self) {
+        self.kept = self.members().iter().map(|member| member.sid).collect();
     }
 
     /// The members that are no daemons, and cannot become ones as things stand.
     fn awaited(&self) -> Vec<Process> {
         descendants(|pid| {
-            let session = session_of(pid);
-            let is_kept =
-                self.is_lost || pid == self.command || session == session_of(0) || self.kept.contains(&session);
-            !self.daemons.contains(&session) && (is_kept || Process::read(pid).is_some_and(|it| it.parent != own_pid()))
+            let sid = sid_of(pid);
+            let is_kept = self.is_lost || pid == self.command || sid == sid_of(0) || self.kept.contains(&sid);
+            !self.daemons.contains(&sid) && (is_kept || Process::read(pid).is_some_and(|it| it.parent != own_pid()))
         })
     }
 
@@ -252,8 +251,8 @@ impl Guard {
         {
             return (self.daemons, self.orphaned) = Default::default();
         }
-        let sessions = |all: Vec<Process>| all.iter().map(|process| process.session).collect::<BTreeSet<i32>>();
-        let orphaned = &sessions(descendants(|_| true)) - &sessions(self.awaited());
+        let sids = |all: Vec<Process>| all.iter().map(|process| process.sid).collect::<BTreeSet<i32>>();
+        let orphaned = &sids(descendants(|_| true)) - &sids(self.awaited());
         self.daemons = &orphaned & &self.orphaned;
         self.orphaned = orphaned;
     }
@@ -269,7 +268,7 @@ impl Guard {
         if foreground != self.holders_group && Some(foreground) != self.borrower {
             return;
         }
-        let members = descendants(|pid| session_of(pid) == session_of(0));
+        let members = descendants(|pid| sid_of(pid) == sid_of(0));
         if self.borrower.take_if(|group| members.iter().all(|member| member.group != *group)).is_some() {
             give(self.holders_group);
         }

@@ -7,9 +7,9 @@ use std::fs;
 pub struct Process {
     pub pid: i32,
     pub parent: i32,
-    /// This and the session are 0 if they began in another pid namespace.
+    /// This and the sid are 0 if they began in another pid namespace.
     pub group: i32,
-    pub session: i32,
+    pub sid: i32,
     /// The signal that has stopped it; 0 if that is unknown.
     pub stopped_by: Option<i32>,
 }
@@ -21,7 +21,7 @@ impl Process {
         let fields: Vec<&str> = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?.split(' ').collect();
         let number = |position: usize| fields.get(position)?.trim().parse().ok();
         let stopped_by = (*fields.get(1)? == "T").then(|| number(50).unwrap_or(0));
-        Some(Process { pid, parent: number(2)?, group: number(3)?, session: number(4)?, stopped_by })
+        Some(Process { pid, parent: number(2)?, group: number(3)?, sid: number(4)?, stopped_by })
     }
 }
 
@@ -29,7 +29,7 @@ pub fn own_pid() -> i32 {
     std::process::id() as i32
 }
 
-pub fn session_of(pid: i32) -> i32 {
+pub fn sid_of(pid: i32) -> i32 {
     // SAFETY: the call takes only a number.
     unsafe { libc::getsid(pid) }
 }

@@ -2,7 +2,7 @@
 
 use crate::machine::console::raw;
 use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::process::children::leave_session;
+use crate::machine::process::children::detach_from_terminal;
 use serde::{Deserialize, Serialize};
 
 /// A progress report: one line of JSON on the standard output of the serving process. The two processes may be of
@@ -63,7 +63,7 @@ impl Parent {
             return Ok(());
         }
         // Until now Ctrl-C, or the end of the parent's service, was meant to end this process, too.
-        leave_session()?;
+        detach_from_terminal()?;
         send(progress)
     }
 }

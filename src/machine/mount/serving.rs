@@ -81,7 +81,7 @@ pub async fn serve(
         };
         tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
     };
-    let (unserved, Tree { volume, cluster, root }) = if request.at_once {
+    let (unserved, MountedTree { volume, cluster, root }) = if request.at_once {
         let mounted = mount(options).await;
         // The directory was open until now, because users can mount only on directories that they can write to.
         if let Some(point) = point {
@@ -238,7 +238,7 @@ struct Cluster<'a> {
 }
 
 /// What a mount shows.
-struct Tree {
+struct MountedTree {
     volume: Volume,
     cluster: Uuid,
     root: Ino,
@@ -246,7 +246,7 @@ struct Tree {
 
 impl Cluster<'_> {
     /// Wait until the cluster responds, and return its tree and the directory to mount.
-    async fn wait_until_ready(&self, mut waiting: Waiting<'_>, parent: &mut Parent) -> ExitResult<Tree> {
+    async fn wait_until_ready(&self, mut waiting: Waiting<'_>, parent: &mut Parent) -> ExitResult<MountedTree> {
         loop {
             match self.connect().await {
                 Ok(tree) => return Ok(tree),
@@ -263,12 +263,12 @@ impl Cluster<'_> {
 
     /// The tree for the mount of a node, which needs no response to know its cluster and its root. Until a mount is
     /// served, programs wait in the kernel, where `timeout=` does not apply.
-    async fn without_majority(&self) -> Option<Tree> {
+    async fn without_majority(&self) -> Option<MountedTree> {
         if !self.request.at_once || self.request.export.path != "/" {
             return None;
         }
         let remote = self.look_up().await.ok()?;
-        Some(Tree { volume: self.volume(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
+        Some(MountedTree { volume: self.volume(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
     }
 
     async fn look_up(&self) -> ExitResult<Remote> {
@@ -284,12 +284,12 @@ impl Cluster<'_> {
     }
 
     /// One attempt. If another process waits for the mount, a majority must respond too, so that the mount is usable.
-    async fn connect(&self) -> ExitResult<Tree> {
+    async fn connect(&self) -> ExitResult<MountedTree> {
         let Export { nodes, path } = self.request.export;
         let remote = self.look_up().await?.pinned().await?;
         let (volume, cluster) = (self.volume(&remote), remote.cluster().await?);
         if path == "/" && !self.request.parent_waits && !self.request.at_once {
-            return Ok(Tree { volume, cluster, root: Ino::ROOT });
+            return Ok(MountedTree { volume, cluster, root: Ino::ROOT });
         }
         let (client, find) = (client::Client::new(volume.clone(), ATTEMPT_TIMEOUT), ask::resolve(path.as_bytes()));
         let found = match self.freshness {
@@ -297,7 +297,7 @@ impl Cluster<'_> {
             Freshness::Nearest => client.peek(find).await,
         };
         match found {
-            Ok(found) if found.kind == FileKind::Directory => Ok(Tree { volume, cluster, root: found.ino }),
+            Ok(found) if found.kind == FileKind::Directory => Ok(MountedTree { volume, cluster, root: found.ino }),
             Ok(_) => Err(ExitError::failed(format!("{path} in the tree at {nodes} is not a directory"))),
             Err(why @ Failure::Refused(_)) => {
                 Err(ExitError::call("mount", format!("{path} of the tree at {nodes}"), &why))

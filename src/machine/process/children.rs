@@ -1,4 +1,4 @@
-//! The processes of a cluster: its nodes and its mounts. They are started in sessions of their own and found again
+//! The processes of a cluster: its nodes and its mounts. They are detached from the terminal, and found again
 //! through /proc.
 //!
 //! Decision: pid files are written only for users, and never read, because another process may have the number by now.
@@ -235,7 +235,7 @@ pub struct Detached<'a> {
 }
 
 impl Detached<'_> {
-    /// Start this program again. The child creates a session of its own, detached from the terminal.
+    /// Start this program again. The child detaches itself from the terminal.
     pub fn start(&self) -> ExitResult<Child> {
         let what = || "cannot start a keelfs process".to_string();
         let mut command = Command::new(own_program().context(what)?);
@@ -267,10 +267,10 @@ fn own_program() -> std::io::Result<PathBuf> {
     }
 }
 
-/// Create a new session, so that Ctrl-C and the end of the terminal's session do not reach this process.
-pub fn leave_session() -> ExitResult {
+/// Call setsid(2), so that Ctrl-C and a hangup of the terminal do not reach this process.
+pub fn detach_from_terminal() -> ExitResult {
     match rustix::process::setsid() {
-        // EPERM: this process already leads a session.
+        // EPERM: this process already leads a process session.
         Ok(_) | Err(rustix::io::Errno::PERM) => Ok(()),
         Err(why) => Err(why).context(|| "cannot leave the terminal's session".into()),
     }

@@ -4,7 +4,7 @@ use crate::fuse;
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::export::TLS_OPTION;
-use crate::machine::host::fstab::{FSTAB, Line};
+use crate::machine::host::fstab::{FSTAB, FstabLine};
 use crate::machine::host::manager::{self, NODE_UNIT};
 use crate::machine::host::mount_table::{Entry, Table};
 use crate::machine::host::{self, units};
@@ -37,7 +37,7 @@ const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 pub struct Mounts {
     of_node: Option<PathBuf>,
     /// The bind mounts come last.
-    lines: Vec<Line>,
+    lines: Vec<FstabLine>,
 }
 
 /// A bind mount that has no line in fstab.
@@ -256,7 +256,7 @@ fn wait_for_ends(servers: &[Daemon]) {
     }
 }
 
-fn mount_line(line: &Line) -> ExitResult {
+fn mount_line(line: &FstabLine) -> ExitResult {
     if line.is_bind() {
         check_source(&line.source, &line.target)?;
     }

@@ -8,7 +8,7 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::host::containers::must_keep_running;
 use crate::machine::host::engines::{Container, Engine};
 use crate::machine::host::manager::{self, NODE_UNIT};
-use crate::machine::host::mount_users::{self, Process};
+use crate::machine::host::mount_users::{self, MountUser};
 use crate::machine::host::units::{self, Unit};
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ const PROGRAMS_SHOWN: usize = 5;
 /// Fails if a mount has a user that this command cannot stop and start again.
 pub fn check(mounts: &Mounts) -> ExitResult {
     let services = services(mounts)?;
-    if let Some(own) = Process::read(std::process::id())
+    if let Some(own) = MountUser::read(std::process::id())
         && let Some(service) = services.iter().find(|service| own.is_in(&service.cgroup))
     {
         let why = format!("this command runs in {}, which it would stop: run it with `systemd-run`", service.name);
@@ -42,7 +42,7 @@ pub fn check(mounts: &Mounts) -> ExitResult {
     if users.is_empty() { Ok(()) } else { Err(in_use(&users)) }
 }
 
-fn in_use(users: &[Process]) -> ExitError {
+fn in_use(users: &[MountUser]) -> ExitError {
     let shown = users.iter().take(PROGRAMS_SHOWN).map(|user| format!("{} (process {})", user.name, user.pid));
     let mut names = shown.collect::<Vec<_>>().join(", ");
     if users.len() > PROGRAMS_SHOWN {
@@ -80,7 +80,7 @@ fn is_kept(unit: &str) -> bool {
 }
 
 /// By its sources, a container also counts if its volume is on an earlier mount.
-fn containers(status: &str, mounts: &Mounts, users: &[Process]) -> ExitResult<Vec<Container>> {
+fn containers(status: &str, mounts: &Mounts, users: &[MountUser]) -> ExitResult<Vec<Container>> {
     let points = mounts.points();
     let mut containers = Vec::new();
     for engine in Engine::running()? {
@@ -93,7 +93,7 @@ fn containers(status: &str, mounts: &Mounts, users: &[Process]) -> ExitResult<Ve
     Ok(containers)
 }
 
-fn is_part_of(process: &Process, container: &Container) -> bool {
+fn is_part_of(process: &MountUser, container: &Container) -> bool {
     process.pid == container.pid || process.cgroups.contains(&container.id)
 }
 

@@ -5,7 +5,7 @@ use crate::durable;
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::host::containers;
 use crate::machine::host::export::TLS_OPTION;
-use crate::machine::host::fstab::{self, FSTAB, Line, TYPE_PREFIX};
+use crate::machine::host::fstab::{self, FSTAB, FstabLine, TYPE_PREFIX};
 use crate::machine::settings::local::NODES;
 use crate::net::NodeList;
 use std::fs::{self, File};
@@ -55,7 +55,7 @@ fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitRe
     let mut new = Vec::new();
     for bytes in old.split_inclusive(|byte| *byte == b'\n') {
         let text =
-            str::from_utf8(bytes).ok().filter(|text| Line::parse(text).is_some_and(|line| line.names_any(nodes)));
+            str::from_utf8(bytes).ok().filter(|text| FstabLine::parse(text).is_some_and(|line| line.names_any(nodes)));
         let edited = text.and_then(&edit);
         new.extend_from_slice(edited.as_ref().map_or(bytes, String::as_bytes));
     }
@@ -68,7 +68,7 @@ fn edit_fstab(nodes: &NodeList, edit: impl Fn(&str) -> Option<String>) -> ExitRe
 
 /// `None`: the line names exactly these nodes, in whatever order and spelling.
 fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
-    let named = Line::parse(text)?.export().ok()?.nodes.0;
+    let named = FstabLine::parse(text)?.export().ok()?.nodes.0;
     if named.len() == nodes.0.len() && nodes.0.iter().all(|node| named.contains(node)) {
         return None;
     }
@@ -80,7 +80,7 @@ fn with_nodes(text: &str, nodes: &NodeList) -> Option<String> {
 
 /// `None`: the line lacks none.
 fn with_container_options(text: &str) -> Option<String> {
-    let missing = containers::missing_options(&Line::parse(text)?.options);
+    let missing = containers::missing_options(&FstabLine::parse(text)?.options);
     if missing.is_empty() {
         return None;
     }
@@ -105,7 +105,8 @@ pub fn add_to_fstab(machine: &Machine, mount: &Path) -> ExitResult {
     let mut fstab = File::options().read(true).append(true).create(true).open(FSTAB).context(what)?;
     let mut text = Vec::new();
     fstab.read_to_end(&mut text).context(what)?;
-    if let Some(line) = String::from_utf8_lossy(&text).lines().filter_map(Line::parse).find(|line| line.target == mount)
+    if let Some(line) =
+        String::from_utf8_lossy(&text).lines().filter_map(FstabLine::parse).find(|line| line.target == mount)
     {
         if line.names_any(&nodes) {
             return Ok(());

@@ -9,19 +9,19 @@ use crate::machine::process::children::reload_all;
 use crate::net::Keys;
 
 /// New keys stay in memory until all checks have passed: the user may interrupt the wait for the cluster.
-pub struct Credentials<'a> {
+pub struct ChosenKeys<'a> {
     pub keys: Keys,
     /// Where the keys come from, unless the machine has them already.
     invitation: Option<&'a Invitation>,
 }
 
-impl<'a> Credentials<'a> {
+impl<'a> ChosenKeys<'a> {
     /// `replace`: prefer the keys of the invitation to those of the machine.
-    pub fn choose(machine: &Machine, invitation: Option<&'a Invitation>, replace: bool) -> ExitResult<Credentials<'a>> {
-        let Some(source) = invitation else { return Ok(Credentials { keys: Keys::load(&machine.keys)?, invitation }) };
+    pub fn choose(machine: &Machine, invitation: Option<&'a Invitation>, replace: bool) -> ExitResult<ChosenKeys<'a>> {
+        let Some(source) = invitation else { return Ok(ChosenKeys { keys: Keys::load(&machine.keys)?, invitation }) };
         let invited = Keys::load(draft(machine, source)?.path())?;
         if !machine.has_keys()? {
-            return Ok(Credentials { keys: invited, invitation });
+            return Ok(ChosenKeys { keys: invited, invitation });
         }
         let directory = machine.keys.display();
         let mismatch = |what: &str| {
@@ -33,7 +33,7 @@ impl<'a> Credentials<'a> {
         let own = match Keys::load(&machine.keys) {
             Ok(own) => own,
             // Keys that have expired do not load, and can be replaced.
-            Err(_) if replace => return Ok(Credentials { keys: invited, invitation }),
+            Err(_) if replace => return Ok(ChosenKeys { keys: invited, invitation }),
             Err(why) => return Err(why.into()),
         };
         if !replace && !own.ledger().shares_authority(&invited.ledger()) {
@@ -45,7 +45,7 @@ impl<'a> Credentials<'a> {
             return Err(ExitError::failed(format!("{}. {advice}", mismatch("another role or limit").message)));
         }
         if replace {
-            return Ok(Credentials { keys: invited, invitation });
+            return Ok(ChosenKeys { keys: invited, invitation });
         }
         if invited.ledger().is_revoked(&own.serial()) {
             return Err(ExitError::failed(format!("the keys in {directory} are revoked: repeat this with --new-keys")));
@@ -53,7 +53,7 @@ impl<'a> Credentials<'a> {
         if own.serial() != invited.serial() {
             warn("this machine keeps its keys: those of the invitation are not used");
         }
-        Ok(Credentials { keys: own, invitation: None })
+        Ok(ChosenKeys { keys: own, invitation: None })
     }
 
     pub fn are_new(&self) -> bool {

@@ -3,7 +3,7 @@
 //! Each function checks all that it can before its first change, so that the next try can have other flags.
 
 use super::client;
-use super::credentials::Credentials;
+use super::credentials::ChosenKeys;
 use super::machine::{Choices, Machine};
 use super::seat::Seat;
 use crate::client::look_up;
@@ -87,7 +87,7 @@ pub async fn accept(machine: &Machine, invitation: &Invitation, choices: &Choice
             "the invitation's cluster has replaced that of this node: repeat this with --rejoin",
         ));
     }
-    let credentials = Credentials::choose(machine, Some(invitation), choices.new_keys)?;
+    let credentials = ChosenKeys::choose(machine, Some(invitation), choices.new_keys)?;
     let nodes = NodeList(invitation.nodes.clone());
     if let Some(own) = &node {
         check_keys(Some(&credentials.keys))?;
@@ -145,7 +145,7 @@ pub async fn rejoin(machine: &Machine, invitation: Option<&Invitation>, choices:
         (None, Some(old)) if old.members.len() > 1 => other_members(old),
         _ => return Err(ExitError::failed(format!("this machine knows no other node: {WITH_INVITATION}"))),
     };
-    let credentials = Credentials::choose(machine, invitation, choices.new_keys)?;
+    let credentials = ChosenKeys::choose(machine, invitation, choices.new_keys)?;
     check_keys(Some(&credentials.keys))?;
     let remote = connect(&nodes, Uuid::nil(), &credentials.keys).await?;
     let cluster = remote.cluster().await?;

@@ -35,7 +35,7 @@ pub async fn client(machine: &Machine, deadline: Instant) -> ExitResult {
         return Ok(());
     }
     if manager::has_systemd() {
-        // As a unit, the mount does not end with the session of its administrator.
+        // As a unit, the mount does not end with the login of its administrator.
         run(&["systemctl", "start", &mount.to_string_lossy()], deadline).await
     } else {
         run(&["mount", &mount.to_string_lossy()], deadline).await

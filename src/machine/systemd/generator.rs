@@ -3,7 +3,7 @@
 
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::host::containers;
-use crate::machine::host::fstab::{self, Line};
+use crate::machine::host::fstab::{self, FstabLine};
 use crate::machine::host::manager::{self, NODE_UNIT, SHUTDOWN_UNIT};
 use crate::machine::settings;
 use std::fs::{self, File};
@@ -59,7 +59,7 @@ fn drop_in_of_engine() -> ExitResult<String> {
     Ok(text)
 }
 
-fn drop_in(line: &Line) -> String {
+fn drop_in(line: &FstabLine) -> String {
     let mut text = "[Unit]\nWants=keelfs-remount.service\nBefore=keelfs-shutdown.service\n".to_owned();
     let options = line.options.replace('%', "%%");
     if line.is_bind() {

@@ -4,7 +4,7 @@
 use super::probes::Probes;
 use crate::fuse::table::mounted_at;
 use crate::machine::error::ExitResult;
-use crate::machine::host::fstab::{self, Line};
+use crate::machine::host::fstab::{self, FstabLine};
 use crate::machine::host::manager;
 use crate::machine::mount::overlap::is_announced;
 use crate::machine::mount::points::{self, Found, Health, Unmount};
@@ -30,7 +30,7 @@ pub fn watch() -> ExitResult {
 }
 
 /// `removed` has the dead mounts that are not replaced yet. What a user has unmounted is not among them.
-fn repair(line: &Line, removed: &mut BTreeSet<PathBuf>, probes: &mut Probes) -> ExitResult {
+fn repair(line: &FstabLine, removed: &mut BTreeSet<PathBuf>, probes: &mut Probes) -> ExitResult {
     let target = &line.target;
     if is_dead(target, probes) && has_source(line, probes) {
         tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
@@ -57,6 +57,6 @@ fn is_dead(target: &Path, probes: &mut Probes) -> bool {
 }
 
 /// A bind mount must wait for the new mount of its source.
-fn has_source(line: &Line, probes: &mut Probes) -> bool {
+fn has_source(line: &FstabLine, probes: &mut Probes) -> bool {
     !line.is_bind() || probes.works(&line.source)
 }

@@ -97,7 +97,7 @@ fn clusters(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Remote> {
     clusters.into_iter().filter_map(|cluster| cluster.inspect_err(warn).ok()).collect()
 }
 
-/// This includes engines, the sessions of users, and services that do not declare that they use the tree.
+/// This includes engines, the logins of users, and services that do not declare that they use the tree.
 async fn wait_for_services() -> ExitResult {
     // One look could fall between the end of a job and the start of the next.
     let mut quiet_looks = 0;

@@ -7,7 +7,7 @@ use super::probes::Probes;
 use crate::fuse::table;
 use crate::machine::error::ExitResult;
 use crate::machine::host::engines::{Container, Engine};
-use crate::machine::host::fstab::Line;
+use crate::machine::host::fstab::FstabLine;
 use crate::machine::host::units::{self, Unit};
 use crate::machine::host::{containers, manager, mounts};
 use crate::machine::mount::overlap::announcement;
@@ -75,7 +75,7 @@ impl Starter {
         }
     }
 
-    fn start_units(&mut self, lines: &[Line], points: &[PathBuf]) -> ExitResult {
+    fn start_units(&mut self, lines: &[FstabLine], points: &[PathBuf]) -> ExitResult {
         let mut sources = BTreeMap::new();
         for line in lines.iter().filter(|line| line.is_bind()) {
             sources.insert(manager::mount_unit(&line.target)?, std::slice::from_ref(&line.source));

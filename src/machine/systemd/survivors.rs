@@ -4,7 +4,7 @@
 //! systemd sends them the same signals, but only after all units have stopped, when the mounts are gone.
 
 use crate::machine::host::mount_table::Table;
-use crate::machine::host::mount_users::{self, Process};
+use crate::machine::host::mount_users::{self, MountUser};
 use crate::machine::host::units;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ pub fn end(limit: Duration) {
     }
 }
 
-fn users(spared_services: &BTreeSet<String>) -> Vec<Process> {
+fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     let Table(mut mounts) = Table::own();
     mounts.retain(|mount| mount.is_keelfs());
     let mut users = mount_users::find(&mounts);
@@ -40,8 +40,8 @@ fn users(spared_services: &BTreeSet<String>) -> Vec<Process> {
 }
 
 /// A service that still runs is ordered to stop later, and the mounts may need it: a VPN is an example.
-fn running_services(users: &[Process]) -> BTreeSet<String> {
-    let mut names: BTreeSet<String> = users.iter().filter_map(Process::service).map(String::from).collect();
+fn running_services(users: &[MountUser]) -> BTreeSet<String> {
+    let mut names: BTreeSet<String> = users.iter().filter_map(MountUser::service).map(String::from).collect();
     match units::show(&Vec::from_iter(names.iter().cloned())) {
         Ok(units) => names.retain(|name| units.iter().any(|unit| unit.name == *name && unit.runs())),
         Err(why) => tracing::warn!("{why}"),
@@ -49,7 +49,7 @@ fn running_services(users: &[Process]) -> BTreeSet<String> {
     names
 }
 
-fn send(process: &Process, signal: Signal) {
+fn send(process: &MountUser, signal: Signal) {
     if let Some(pid) = Pid::from_raw(process.pid as i32) {
         // The process may have ended.
         let _ = kill_process(pid, signal);

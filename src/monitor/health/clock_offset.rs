@@ -1,6 +1,6 @@
 //! How far the clock of a node is from that of the machine that asks.
 
-use crate::volume::Client;
+use crate::volume::Client as ClusterClient;
 use serde::Serialize;
 use std::fmt;
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ pub struct ClockOffset {
 
 impl ClockOffset {
     /// `None`: the node does not respond, or runs an earlier release.
-    pub async fn measure(client: &Client, address: SocketAddr, deadline: Instant) -> Option<ClockOffset> {
+    pub async fn measure(client: &ClusterClient, address: SocketAddr, deadline: Instant) -> Option<ClockOffset> {
         let begun = Instant::now();
         let sent = UNIX_EPOCH.elapsed().unwrap_or_default();
         let there = client.clock_of(address, deadline).await?;

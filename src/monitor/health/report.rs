@@ -9,7 +9,7 @@ use super::witnesses::{WitnessReport, is_witness};
 use super::work::value;
 use crate::net::{NetError, NodeAddress, NodeId};
 use crate::raft::{CatchUp, Comparison, Roster, ScrubStatus};
-use crate::volume::{Client, NodeStatus};
+use crate::volume::{Client as ClusterClient, NodeStatus};
 use futures_util::future::join_all;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -207,14 +207,14 @@ impl NodeReport {
 }
 
 /// Get the status of all these nodes at the same time.
-pub async fn gather(client: &Client, nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Vec<NodeReport> {
+pub async fn gather(client: &ClusterClient, nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>) -> Vec<NodeReport> {
     gather_with_metrics(client, nodes).await.0
 }
 
 /// A report for each member, and their metrics. A member without an address counts as down: the name of a dead machine
 /// often disappears with it.
 pub async fn gather_members(
-    client: &Client,
+    client: &ClusterClient,
     roster: &Roster,
     addresses: BTreeMap<NodeId, SocketAddr>,
 ) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
@@ -257,7 +257,7 @@ fn silent_seconds(leaders_metrics: &str, member: NodeId) -> Option<u64> {
 
 /// The reports, and the metrics of the nodes that have some for this client.
 async fn gather_with_metrics(
-    client: &Client,
+    client: &ClusterClient,
     nodes: impl IntoIterator<Item = (NodeId, SocketAddr)>,
 ) -> (Vec<NodeReport>, BTreeMap<NodeId, String>) {
     let deadline = Instant::now() + NODE_TIMEOUT;
@@ -292,7 +292,12 @@ async fn gather_with_metrics(
 }
 
 /// The node of this process answers through memory: it need not be able to connect to its own address.
-async fn status_of(client: &Client, id: NodeId, address: SocketAddr, deadline: Instant) -> Result<NodeStatus, String> {
+async fn status_of(
+    client: &ClusterClient,
+    id: NodeId,
+    address: SocketAddr,
+    deadline: Instant,
+) -> Result<NodeStatus, String> {
     if client.node() == Some(id) {
         client.status(deadline).await.map_err(|why| why.to_string())
     } else {

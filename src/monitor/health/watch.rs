@@ -9,7 +9,7 @@ use super::work::{Rates, Work, value};
 use crate::fs::Activity;
 use crate::net::NodeId;
 use crate::raft::Roster;
-use crate::volume::Client;
+use crate::volume::Client as ClusterClient;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -80,7 +80,7 @@ pub struct Member {
 
 /// Compares each look with the one before.
 pub struct Watch {
-    client: Client,
+    client: ClusterClient,
     /// Shown as long as no node responds.
     known: Option<Members>,
     last: Sample,
@@ -102,7 +102,7 @@ struct Sample {
 }
 
 impl Watch {
-    pub fn new(client: Client) -> Watch {
+    pub fn new(client: ClusterClient) -> Watch {
         let last = Sample { at: Instant::now(), work: BTreeMap::new() };
         Watch { client, known: None, last, down: BTreeMap::new(), shows_paths: false }
     }

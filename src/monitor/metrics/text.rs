@@ -13,22 +13,22 @@ pub struct Writer<'a>(DescriptorEncoder<'a>);
 /// What `write` adds, as text.
 pub fn text(write: impl Fn(&mut Writer) -> Result + Send + Sync + 'static) -> String {
     let (mut registry, mut text) = (Registry::default(), String::new());
-    registry.register_collector(Box::new(Source(write)));
+    registry.register_collector(Box::new(MetricSource(write)));
     if let Err(error) = prometheus_text::encode(&mut text, &registry) {
         tracing::error!("cannot encode the metrics: {error}");
     }
     text
 }
 
-struct Source<W>(W);
+struct MetricSource<W>(W);
 
-impl<W> Debug for Source<W> {
+impl<W> Debug for MetricSource<W> {
     fn fmt(&self, f: &mut Formatter<'_>) -> Result {
-        f.write_str("Source")
+        f.write_str("MetricSource")
     }
 }
 
-impl<W: Fn(&mut Writer) -> Result + Send + Sync + 'static> Collector for Source<W> {
+impl<W: Fn(&mut Writer) -> Result + Send + Sync + 'static> Collector for MetricSource<W> {
     fn encode(&self, encoder: DescriptorEncoder) -> fmt::Result {
         (self.0)(&mut Writer(encoder))
     }

@@ -32,7 +32,7 @@ const SEARCH: u32 = 0o1;
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
 /// A file or directory that every user may reach.
-struct Found {
+struct PublicFile {
     attributes: Attributes,
     path: TreePath,
 }
@@ -40,13 +40,13 @@ struct Found {
 #[derive(Serialize)]
 struct Listing {
     /// Directories first, each group by name.
-    entries: Vec<Entry>,
+    entries: Vec<FileRow>,
     /// The directory has more entries than are listed.
     more: bool,
 }
 
 #[derive(Serialize)]
-struct Entry {
+struct FileRow {
     name: String,
     /// The name as part of a URL.
     path: String,
@@ -131,7 +131,7 @@ async fn list(State(client): State<Client>, uri: Uri) -> Result<Response, Denied
 }
 
 async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, Denied> {
-    let Found { attributes, path } = find(&client, &uri).await?;
+    let PublicFile { attributes, path } = find(&client, &uri).await?;
     let Some((_, name)) = path.split().filter(|_| attributes.kind == FileKind::File) else {
         return Err(Denied::Kind("Only files can be downloaded."));
     };
@@ -155,7 +155,7 @@ async fn download(State(client): State<Client>, uri: Uri) -> Result<Response, De
 }
 
 /// What the path in the URL leads to, after its first part, the route.
-async fn find(client: &Client, uri: &Uri) -> Result<Found, Denied> {
+async fn find(client: &Client, uri: &Uri) -> Result<PublicFile, Denied> {
     let names = uri.path().split('/').skip(2).map(|part| percent_decode_str(part).collect());
     walk(client, names.collect(), SEARCH).await
 }
@@ -167,8 +167,8 @@ pub async fn is_listed_for_all(client: &Client, path: &[u8]) -> bool {
 }
 
 /// `needed`: the permissions on each directory on the way.
-async fn walk(client: &Client, names: Vec<Vec<u8>>, needed: u32) -> Result<Found, Denied> {
-    let mut found = Found { attributes: client.ask(ask::attributes(Ino::ROOT)).await?, path: TreePath::root() };
+async fn walk(client: &Client, names: Vec<Vec<u8>>, needed: u32) -> Result<PublicFile, Denied> {
+    let mut found = PublicFile { attributes: client.ask(ask::attributes(Ino::ROOT)).await?, path: TreePath::root() };
     for bytes in names.into_iter().filter(|name| !name.is_empty()) {
         let name = Name::new(&bytes).map_err(|_| Denied::Path)?;
         let parent = found.attributes;
@@ -178,7 +178,8 @@ async fn walk(client: &Client, names: Vec<Vec<u8>>, needed: u32) -> Result<Found
         if !permits(&parent, needed) {
             return Err(Denied::Permission);
         }
-        found = Found { attributes: client.ask(ask::lookup(parent.ino, name)).await?, path: found.path.join(&bytes) };
+        found =
+            PublicFile { attributes: client.ask(ask::lookup(parent.ino, name)).await?, path: found.path.join(&bytes) };
     }
     Ok(found)
 }
@@ -188,7 +189,7 @@ fn permits(attributes: &Attributes, permissions: u32) -> bool {
     attributes.mode & permissions == permissions
 }
 
-async fn shown(client: &Client, DirectoryEntry { name, attributes, .. }: DirectoryEntry) -> Entry {
+async fn shown(client: &Client, DirectoryEntry { name, attributes, .. }: DirectoryEntry) -> FileRow {
     let kind = match attributes.kind {
         FileKind::File => "file",
         FileKind::Directory => "directory",
@@ -196,7 +197,7 @@ async fn shown(client: &Client, DirectoryEntry { name, attributes, .. }: Directo
         _ => "special",
     };
     let needed = if attributes.kind == FileKind::Directory { READ | SEARCH } else { READ };
-    Entry {
+    FileRow {
         name: printable(name.as_bytes()),
         path: percent_encode(name.as_bytes(), ENCODED).to_string(),
         kind,

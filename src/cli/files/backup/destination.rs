@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 /// An archive contains the files of all users.
 const PRIVATE: u32 = 0o600;
 
-pub enum Destination {
+pub enum ArchiveTarget {
     StandardOutput,
     Stream(File),
     File(Unfinished),
@@ -24,13 +24,14 @@ pub struct Unfinished {
     is_kept: bool,
 }
 
-impl Destination {
-    pub fn open(path: Option<&Path>) -> ExitResult<Destination> {
-        let destination = path.filter(|path| *path != "-").map_or(Ok(Destination::StandardOutput), Destination::at)?;
+impl ArchiveTarget {
+    pub fn open(path: Option<&Path>) -> ExitResult<ArchiveTarget> {
+        let destination =
+            path.filter(|path| *path != "-").map_or(Ok(ArchiveTarget::StandardOutput), ArchiveTarget::at)?;
         let is_terminal = match &destination {
-            Destination::StandardOutput => stdout().is_terminal(),
-            Destination::Stream(file) => file.is_terminal(),
-            Destination::File(_) => false,
+            ArchiveTarget::StandardOutput => stdout().is_terminal(),
+            ArchiveTarget::Stream(file) => file.is_terminal(),
+            ArchiveTarget::File(_) => false,
         };
         if is_terminal {
             Err(ExitError::usage("the archive is not text: redirect the output, or name a file with --to"))
@@ -39,18 +40,18 @@ impl Destination {
         }
     }
 
-    fn at(path: &Path) -> ExitResult<Destination> {
+    fn at(path: &Path) -> ExitResult<ArchiveTarget> {
         let what = || format!("cannot write the archive to {}", path.display());
         let refused = |why: &str| Err(ExitError::failed(format!("{}: {why}", what())));
         match fs::metadata(path) {
-            Ok(found) if is_standard_output(&found) => Ok(Destination::StandardOutput),
+            Ok(found) if is_standard_output(&found) => Ok(ArchiveTarget::StandardOutput),
             Ok(found) if found.is_dir() => refused("it is a directory; name a file in it"),
             Ok(found) if found.file_type().is_block_device() => {
                 refused("it is a disk, whose content would be lost; to overwrite it, redirect the output there")
             }
             // A symbolic link stays.
             Ok(found) if found.is_file() => Unfinished::create(path.canonicalize().context(what)?),
-            Ok(_) => File::options().write(true).open(path).map(Destination::Stream).context(what),
+            Ok(_) => File::options().write(true).open(path).map(ArchiveTarget::Stream).context(what),
             Err(_) if path.is_symlink() => refused("it is a symbolic link that leads nowhere"),
             Err(why) if why.kind() == ErrorKind::NotFound => Unfinished::create(path.into()),
             Err(why) => Err(why).context(what),
@@ -60,15 +61,15 @@ impl Destination {
     /// The file that the archive will replace, if there is one.
     pub fn file(&self) -> Option<&Path> {
         match self {
-            Destination::File(unfinished) => Some(&unfinished.path),
+            ArchiveTarget::File(unfinished) => Some(&unfinished.path),
             _ => None,
         }
     }
 
     pub fn writer(&self) -> Box<dyn Write + Send + '_> {
         match self {
-            Destination::StandardOutput => Box::new(stdout()),
-            Destination::Stream(file) | Destination::File(Unfinished { file, .. }) => Box::new(file),
+            ArchiveTarget::StandardOutput => Box::new(stdout()),
+            ArchiveTarget::Stream(file) | ArchiveTarget::File(Unfinished { file, .. }) => Box::new(file),
         }
     }
 
@@ -79,7 +80,7 @@ impl Destination {
 
     /// The same, but a file gets its name only if it passes a check, which gets its temporary path.
     pub fn keep_if(self, check: impl FnOnce(&Path) -> ExitResult) -> ExitResult {
-        let Destination::File(mut unfinished) = self else { return Ok(()) };
+        let ArchiveTarget::File(mut unfinished) = self else { return Ok(()) };
         let Unfinished { file, temporary, path, is_kept } = &mut unfinished;
         let what = || format!("cannot create {}", path.display());
         file.sync_all().context(what)?;
@@ -98,7 +99,7 @@ fn is_standard_output(file: &Metadata) -> bool {
 }
 
 impl Unfinished {
-    fn create(path: PathBuf) -> ExitResult<Destination> {
+    fn create(path: PathBuf) -> ExitResult<ArchiveTarget> {
         let mut name = path.as_os_str().to_owned();
         name.push(".part");
         let temporary = PathBuf::from(name);
@@ -115,7 +116,7 @@ impl Unfinished {
         }
         let file = File::options().write(true).create_new(true).mode(PRIVATE).open(&temporary).context(what)?;
         lock(&file)?;
-        Ok(Destination::File(Unfinished { file, temporary, path, is_kept: false }))
+        Ok(ArchiveTarget::File(Unfinished { file, temporary, path, is_kept: false }))
     }
 }
 

@@ -1,6 +1,6 @@
 //! `keelfs backup --data`: the files of a stopped node, from its disk alone.
 
-use super::job::{Job, Saved};
+use super::job::{BackupJob, Saved};
 use crate::backup::save::DAMAGED_SUFFIX;
 use crate::backup::source::Source;
 use crate::cli::files::stat::rfc3339;
@@ -58,7 +58,7 @@ impl Disk {
         Ok(Disk { directory, tree: Arc::new(tree), _lock })
     }
 
-    pub async fn save(&self, job: Job<'_>) -> ExitResult<Saved> {
+    pub async fn save(&self, job: BackupJob<'_>) -> ExitResult<Saved> {
         let source = |root| Source::Disk { tree: self.tree.clone(), root };
         let (root, entry) = match job.snapshot {
             Some(name) => self.snapshot(&source(Ino::ROOT), name).await?,

@@ -1,6 +1,6 @@
 //! Writes one archive, whether the files come from a cluster or from a disk.
 
-use super::destination::Destination;
+use super::destination::ArchiveTarget;
 use crate::archive::{Compression, FORMAT, Start, Writer};
 use crate::backup::save::{self, Omitted};
 use crate::backup::source::Source;
@@ -18,11 +18,11 @@ const BUFFER_BYTES: usize = 1 << 20;
 
 /// What to save.
 #[derive(Clone, Copy)]
-pub struct Job<'a> {
+pub struct BackupJob<'a> {
     pub path: &'a TreePath,
     pub snapshot: Option<&'a str>,
     pub since: Option<&'a Since>,
-    pub destination: &'a Destination,
+    pub destination: &'a ArchiveTarget,
     pub compression: Compression,
 }
 
@@ -34,7 +34,7 @@ pub struct Saved {
     pub omitted: Omitted,
 }
 
-impl Job<'_> {
+impl BackupJob<'_> {
     /// That of a full backup. `path` begins at the root of the whole tree.
     pub async fn start(&self, source: &Source, cluster: Uuid, path: String, entry: u64) -> ExitResult<Start> {
         let schedules = if path == "/" { source.schedules().await } else { Ok(Vec::new()) };

@@ -11,9 +11,9 @@ mod disk;
 mod increment;
 mod job;
 
-pub use destination::Destination;
+pub use destination::ArchiveTarget;
 pub use increment::start_of;
-pub use job::Job;
+pub use job::BackupJob;
 
 use crate::archive::{Compression, Start};
 use crate::backup::save::Omitted;
@@ -43,9 +43,9 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
             "cannot compress with {program}: end the name of the archive in .gz, .zst, .xz or .tar"
         ))
     })?;
-    let destination = Destination::open(args.to.as_deref())?;
+    let destination = ArchiveTarget::open(args.to.as_deref())?;
     let (snapshot, since) = (args.snapshot.as_deref(), args.since.as_ref());
-    let job = Job { path: &args.path, snapshot, since, destination: &destination, compression };
+    let job = BackupJob { path: &args.path, snapshot, since, destination: &destination, compression };
     let (saved, disk) = match &args.data {
         Some(data) => {
             let disk = Disk::open(data)?;
@@ -53,7 +53,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
         }
         None => (of_cluster(&find::cluster(&args.remote)?, job).await?, None),
     };
-    let is_on_stdout = matches!(destination, Destination::StandardOutput);
+    let is_on_stdout = matches!(destination, ArchiveTarget::StandardOutput);
     destination.keep()?;
     let details = disk.as_ref().map_or(json!({}), |disk| disk.details(&saved));
     report(&args.path, &saved, details, is_on_stdout, output)?;
@@ -61,7 +61,7 @@ pub async fn backup(args: BackupArgs, output: Output) -> ExitResult {
 }
 
 /// The caller keeps the archive.
-pub async fn of_cluster(remote: &Remote, job: Job<'_>) -> ExitResult<Saved> {
+pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved> {
     let cluster = remote.cluster().await?;
     let tree = remote.tree().await?;
     let save = async |tree: Client, entry| {

@@ -35,7 +35,7 @@ const AT_ONCE: usize = 16;
 const ERRORS_MAX: usize = 100;
 
 /// One file or directory to copy.
-struct Task {
+struct CopyTask {
     from: Endpoint,
     to: Endpoint,
     item: Item,
@@ -144,7 +144,7 @@ impl Copier<'_> {
         self.close_directories().context(|| format!("cannot set the modes of the directories in {}", target.endpoint))
     }
 
-    async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> ExitResult<Task> {
+    async fn first_task(&self, source: &CopyPath, to: Endpoint, is_named: bool) -> ExitResult<CopyTask> {
         let links = if self.recursive && !source.is_directory { Links::Keep } else { Links::Follow };
         let from = match (&source.endpoint, &links) {
             (Endpoint::Tree(path), Links::Follow) => Endpoint::Tree(paths::followed(self.tree, "copy", path).await?),
@@ -173,11 +173,11 @@ impl Copier<'_> {
             }
             _ => None,
         };
-        Ok(Task { from, to, item, is_named, target })
+        Ok(CopyTask { from, to, item, is_named, target })
     }
 
     /// Copy these, and everything in them.
-    async fn run(&self, mut waiting: Vec<Task>, copied: &mut Copied) -> ExitResult {
+    async fn run(&self, mut waiting: Vec<CopyTask>, copied: &mut Copied) -> ExitResult {
         let (mut running, mut progress) = (FuturesUnordered::new(), Progress::new());
         loop {
             while running.len() < AT_ONCE
@@ -215,7 +215,7 @@ impl Copier<'_> {
         }
     }
 
-    async fn copy(&self, Task { from, to, item, is_named, target }: &Task) -> ExitResult<Done> {
+    async fn copy(&self, CopyTask { from, to, item, is_named, target }: &CopyTask) -> ExitResult<Done> {
         match item.kind {
             FileKind::Directory => {
                 if target.is_some_and(|target| target == item.ino) {
@@ -225,7 +225,7 @@ impl Copier<'_> {
                     self.make_directory(to, item, Links::Keep).await?;
                 }
                 let entries = self.entries(from).await?.into_iter();
-                let task = |(name, item): (Vec<u8>, Item)| Task {
+                let task = |(name, item): (Vec<u8>, Item)| CopyTask {
                     from: from.entry(&name),
                     to: to.entry(&name),
                     item,
@@ -267,5 +267,5 @@ impl Copier<'_> {
 
 enum Done {
     File { bytes: u64 },
-    Directory { entries: Vec<Task> },
+    Directory { entries: Vec<CopyTask> },
 }

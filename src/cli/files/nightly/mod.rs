@@ -6,7 +6,7 @@
 mod round;
 mod settings;
 
-pub use settings::{Health, health};
+pub use settings::{NightlyHealth, health};
 
 use super::series::Series;
 use crate::cli::args::{NightlyArgs, NightlyCommand};
@@ -17,7 +17,7 @@ use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::host::manager;
 use crate::machine::remote::Remote;
 use serde_json::json;
-use settings::Settings;
+use settings::NightlySettings;
 use std::time::Duration;
 
 const TIMER: &str = "keelfs-nightly.timer";
@@ -55,7 +55,7 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     let cluster = Remote::of_machine(&local, None, ANSWER_TIME)?.cluster().await?;
     Series::create(&directory)?;
     round::check_cluster(&Series::open(&directory)?, cluster)?;
-    Settings { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) }.save()?;
+    NightlySettings { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) }.save()?;
     let has_timer = manager::has_systemd();
     if has_timer {
         manager::enable(TIMER)?;
@@ -76,6 +76,6 @@ fn turn_off(output: Output) -> ExitResult {
     if manager::has_systemd() {
         manager::disable(TIMER)?;
     }
-    Settings::remove()?;
+    NightlySettings::remove()?;
     output.show(&json!({ "directory": null }), || "this machine makes no nightly backups".into())
 }

@@ -1,9 +1,9 @@
 //! One run of the nightly backup: save, verify, and only then delete.
 
-use super::settings::{LastRun, Settings};
+use super::settings::{LastRun, NightlySettings};
 use crate::archive::{Compression, Start};
 use crate::cli::args::{NightlyRunArgs, Since};
-use crate::cli::files::backup::{self, Destination, Job, start_of};
+use crate::cli::files::backup::{self, ArchiveTarget, BackupJob, start_of};
 use crate::cli::files::series::{Archive, Series, misplaced};
 use crate::cli::files::verify::{self, Verdict};
 use crate::cli::find;
@@ -23,7 +23,7 @@ use uuid::Uuid;
 const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
 
 /// What a run has done.
-struct Done {
+struct RoundOutcome {
     newest: PathBuf,
     /// This run has made it. If not, no backup was due.
     is_own: bool,
@@ -31,14 +31,14 @@ struct Done {
 }
 
 pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
-    let Some(settings) = Settings::load()? else {
+    let Some(settings) = NightlySettings::load()? else {
         return Err(ExitError::failed("the nightly backup is off on this machine: see `keelfs nightly on --help`"));
     };
     let mut last_run = LastRun::load();
     let done = with_lock(args, &settings, &mut last_run).await;
     last_run.failure = done.as_ref().err().map(|error| error.message.clone());
     let recorded = last_run.save();
-    let Done { newest, is_own, deleted } = done?;
+    let RoundOutcome { newest, is_own, deleted } = done?;
     recorded?;
     output.show(&json!({ "archive": newest.to_string_lossy(), "made": is_own, "deleted": deleted }), || {
         match (is_own, deleted) {
@@ -49,7 +49,11 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     })
 }
 
-async fn with_lock(args: &NightlyRunArgs, settings: &Settings, last_run: &mut LastRun) -> ExitResult<Done> {
+async fn with_lock(
+    args: &NightlyRunArgs,
+    settings: &NightlySettings,
+    last_run: &mut LastRun,
+) -> ExitResult<RoundOutcome> {
     // A machine whose directory hangs must not keep the others waiting.
     Series::open(&settings.directory)?;
     let remote = find::cluster(&args.remote)?;
@@ -65,12 +69,12 @@ async fn with_lock(args: &NightlyRunArgs, settings: &Settings, last_run: &mut La
 
 struct Round<'a> {
     remote: &'a Remote,
-    settings: &'a Settings,
+    settings: &'a NightlySettings,
     lock: &'a Lock,
 }
 
 impl Round<'_> {
-    async fn run(&self, last_run: &mut LastRun, if_due: bool) -> ExitResult<Done> {
+    async fn run(&self, last_run: &mut LastRun, if_due: bool) -> ExitResult<RoundOutcome> {
         let mut series = Series::open(&self.settings.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
@@ -79,7 +83,7 @@ impl Round<'_> {
             && last_run.archive.as_ref() != Some(&newest.path)
             && self.is_recent(newest)
         {
-            return Ok(Done { newest: newest.path.clone(), is_own: false, deleted: 0 });
+            return Ok(RoundOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
         }
         series.unfinished.iter().try_for_each(|file| remove(file))?;
         let base = self.base(&series, cluster);
@@ -87,7 +91,7 @@ impl Round<'_> {
         self.save(&new, base.map(Since::Archive)).await?;
         last_run.archive = Some(new.path.clone());
         series.archives.push(new.clone());
-        Ok(Done { newest: new.path, is_own: true, deleted: self.prune(&series)? })
+        Ok(RoundOutcome { newest: new.path, is_own: true, deleted: self.prune(&series)? })
     }
 
     /// The margin is for timers that fire a little earlier than the night before.
@@ -112,9 +116,9 @@ impl Round<'_> {
     }
 
     async fn save(&self, archive: &Archive, since: Option<Since>) -> ExitResult {
-        let destination = Destination::open(Some(&archive.path))?;
+        let destination = ArchiveTarget::open(Some(&archive.path))?;
         let (path, since) = (&TreePath::root(), since.as_ref());
-        let job = Job { path, snapshot: None, since, destination: &destination, compression: Compression::Zstd };
+        let job = BackupJob { path, snapshot: None, since, destination: &destination, compression: Compression::Zstd };
         backup::of_cluster(self.remote, job).await?;
         destination.keep_if(|written| {
             check_intact(&verify::of_file(written)?)?;

@@ -5,7 +5,7 @@ use crate::cli::files::series::Series;
 use crate::durable;
 use crate::fuse::table;
 use crate::machine::error::{Context, ExitResult};
-use crate::machine::host::fstab::{FSTAB, Line};
+use crate::machine::host::fstab::{FSTAB, FstabLine};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
@@ -19,7 +19,7 @@ const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
 
 /// The flags of `keelfs nightly on`.
 #[derive(Serialize, Deserialize)]
-pub struct Settings {
+pub struct NightlySettings {
     pub directory: PathBuf,
     pub keep: u32,
     pub increments: u32,
@@ -34,14 +34,14 @@ pub struct LastRun {
 }
 
 /// For `keelfs doctor`.
-pub enum Health {
+pub enum NightlyHealth {
     Good(String),
     Bad(String),
 }
 
-impl Settings {
+impl NightlySettings {
     /// `None`: the nightly backup is off.
-    pub fn load() -> ExitResult<Option<Settings>> {
+    pub fn load() -> ExitResult<Option<NightlySettings>> {
         let what = || format!("cannot use {SETTINGS}");
         match fs::read_to_string(SETTINGS) {
             Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
@@ -86,22 +86,22 @@ impl LastRun {
 pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
     let text = fs::read(FSTAB).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
-    let points = text.lines().filter_map(Line::parse).filter_map(|line| line.target.canonicalize().ok());
+    let points = text.lines().filter_map(FstabLine::parse).filter_map(|line| line.target.canonicalize().ok());
     points.filter(|point| directory.starts_with(point)).find(|point| table::mounted_at(point).is_none())
 }
 
 /// Blocks while the directory does not respond. `None`: the nightly backup is off.
-pub fn health() -> ExitResult<Option<Health>> {
-    let Some(settings) = Settings::load()? else { return Ok(None) };
+pub fn health() -> ExitResult<Option<NightlyHealth>> {
+    let Some(settings) = NightlySettings::load()? else { return Ok(None) };
     if let Some(failure) = LastRun::load().failure {
-        return Ok(Some(Health::Bad(format!("the last nightly backup has failed: {failure}"))));
+        return Ok(Some(NightlyHealth::Bad(format!("the last nightly backup has failed: {failure}"))));
     }
     let series = Series::open(&settings.directory)?;
     let directory = settings.directory.display();
     let (since, found) = match series.archives.last() {
         Some(newest) => {
             if let Err(why) = start_of(&newest.path) {
-                return Ok(Some(Health::Bad(format!("{} is unusable: {why}", newest.path.display()))));
+                return Ok(Some(NightlyHealth::Bad(format!("{} is unusable: {why}", newest.path.display()))));
             }
             let time = humantime::format_rfc3339_seconds(newest.time);
             (newest.time, format!("the newest backup in {directory} is from {time}"))
@@ -112,8 +112,10 @@ pub fn health() -> ExitResult<Option<Health>> {
         }
     };
     Ok(Some(match SystemTime::now().duration_since(since) {
-        Ok(age) if age > settings.every().saturating_mul(3) / 2 => Health::Bad(format!("a backup is overdue: {found}")),
-        Err(ahead) if ahead.duration() > CLOCK_MARGIN => Health::Bad(format!("a clock is wrong: {found}")),
-        _ => Health::Good(found),
+        Ok(age) if age > settings.every().saturating_mul(3) / 2 => {
+            NightlyHealth::Bad(format!("a backup is overdue: {found}"))
+        }
+        Err(ahead) if ahead.duration() > CLOCK_MARGIN => NightlyHealth::Bad(format!("a clock is wrong: {found}")),
+        _ => NightlyHealth::Good(found),
     }))
 }

@@ -18,7 +18,7 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::node::signals::Signals;
 use serde_json::json;
-use sources::Source;
+use sources::OpenArchive;
 use std::time::Duration;
 
 pub async fn restore(args: RestoreArgs, output: Output) -> ExitResult {
@@ -32,7 +32,7 @@ async fn run(
     remote: &Remote,
     tree: &Client,
     (args, path): (&RestoreArgs, &TreePath),
-    sources: Vec<Source>,
+    sources: Vec<OpenArchive>,
     output: Output,
 ) -> ExitResult {
     let [first, last] = [sources.first(), sources.last()].map(|source| source?.start.clone());
@@ -61,7 +61,7 @@ async fn dry_run(
     tree: &Client,
     path: &TreePath,
     entry: Option<u64>,
-    sources: Vec<Source>,
+    sources: Vec<OpenArchive>,
     output: Output,
 ) -> ExitResult {
     let mut preview = Preview::default();
@@ -101,7 +101,7 @@ impl Observer for Signals {
 }
 
 /// Create everything in the hidden directory, and verify the archives.
-async fn load(mut upload: Upload, sources: Vec<Source>) -> Result<(u64, Top), Error> {
+async fn load(mut upload: Upload, sources: Vec<OpenArchive>) -> Result<(u64, Top), Error> {
     let (mut members, mut bytes, mut last) = (0, 0, String::new());
     let mut progress = Progress::new();
     for source in sources {

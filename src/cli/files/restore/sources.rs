@@ -17,7 +17,7 @@ use tokio::sync::mpsc::{Receiver, channel};
 const AHEAD: usize = 32;
 
 /// An opened archive.
-pub struct Source {
+pub struct OpenArchive {
     /// For messages.
     pub name: String,
     /// `None`: it is not a backup.
@@ -34,7 +34,7 @@ pub struct Items {
 }
 
 /// Open the archives, and check that each increment continues the one before.
-pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<Source>> {
+pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
     let mut paths = series::chain_to(&args.archive)?.unwrap_or_else(|| vec![args.archive.clone()]);
     paths.extend_from_slice(&args.then);
     match paths.iter().filter(|path| *path == Path::new("-")).count() {
@@ -48,7 +48,7 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<Source>> {
         }
         _ => {}
     }
-    let mut sources: Vec<Source> = Vec::new();
+    let mut sources: Vec<OpenArchive> = Vec::new();
     for path in paths {
         let mut source = open(&path)?;
         source.reader.needs_all_files = args.replace;
@@ -60,19 +60,19 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<Source>> {
     Ok(sources)
 }
 
-fn open(path: &Path) -> ExitResult<Source> {
+fn open(path: &Path) -> ExitResult<OpenArchive> {
     let Input { source, name } = Input::open(path)?;
     let reader = Reader::open(source).map_err(|why| unusable(&name, &why))?;
-    Ok(Source { name, start: reader.start.clone(), reader })
+    Ok(OpenArchive { name, start: reader.start.clone(), reader })
 }
 
 fn unusable(name: &str, why: &str) -> Error {
     Error::other(format!("cannot restore {name}: {why}"))
 }
 
-impl Source {
+impl OpenArchive {
     pub fn read(self) -> Items {
-        let (Source { name, start, mut reader }, (sender, received)) = (self, channel(AHEAD));
+        let (OpenArchive { name, start, mut reader }, (sender, received)) = (self, channel(AHEAD));
         std::thread::spawn(move || {
             loop {
                 let next = reader.next_item();

@@ -73,12 +73,12 @@ fn escaped(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::inspect::bench::report::{Figure, Machine};
+    use crate::cli::inspect::bench::report::{Figure, Hardware};
 
     #[test]
     fn names_of_directories_stay_text_in_the_chart() {
         let figure = Figure { name: "lstat", unit: "files", per_second: vec![10.0, 100_000.0] };
-        let machine = Machine { floor: None, disk_sync_ms: None, round_trip_ms: Default::default() };
+        let machine = Hardware { floor: None, disk_sync_ms: None, round_trip_ms: Default::default() };
         let directories = vec!["<script>&\"'".into(), "b".into()];
         let svg = svg(&Report { directories, operations: vec![figure], machine });
         assert!(svg.contains("&lt;script&gt;&amp;&quot;&#39;") && !svg.contains("<script"), "{svg}");

@@ -14,8 +14,8 @@ use crate::machine::console::Progress;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::net::NodeId;
 use crate::node::signals::Signals;
-use operations::{OPERATIONS, Time, Work};
-use report::{DISK, Figure, Floor, Machine, Report};
+use operations::{OPERATIONS, Time, WorkDirectory};
+use report::{DISK, Figure, Floor, Hardware, Report};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -56,7 +56,7 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
     if is_stopped.load(Ordering::Relaxed) {
         return Err(ExitError::failed("interrupted; the files of the benchmark are removed"));
     }
-    let machine = Machine { disk_sync_ms: disk_sync_ms(), round_trip_ms, floor };
+    let machine = Hardware { disk_sync_ms: disk_sync_ms(), round_trip_ms, floor };
     let names = directories.iter().map(|path| path.to_string_lossy().into_owned()).collect();
     let report = Report { directories: names, operations, machine };
     if let Some(path) = &args.chart {
@@ -66,7 +66,8 @@ pub async fn bench(args: BenchArgs, output: Output) -> ExitResult {
 }
 
 fn measure(directories: &[PathBuf], time: Duration, is_stopped: &AtomicBool) -> ExitResult<Vec<Figure>> {
-    let works: Vec<Work> = directories.iter().map(|directory| Work::new(directory)).collect::<ExitResult<_>>()?;
+    let works: Vec<WorkDirectory> =
+        directories.iter().map(|directory| WorkDirectory::new(directory)).collect::<ExitResult<_>>()?;
     let mut progress = Progress::new();
     let mut figures = Vec::new();
     for (number, operation) in OPERATIONS.iter().enumerate() {
@@ -87,7 +88,7 @@ fn measure(directories: &[PathBuf], time: Duration, is_stopped: &AtomicBool) -> 
 }
 
 fn disk_sync_ms() -> Option<f64> {
-    let work = Work::new(Path::new(DISK)).ok()?;
+    let work = WorkDirectory::new(Path::new(DISK)).ok()?;
     fastest_ms((0..TRIES).map(|_| {
         let started = Instant::now();
         work.write_synced().ok().map(|()| started.elapsed())

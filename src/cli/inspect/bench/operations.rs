@@ -21,7 +21,7 @@ pub struct Operation {
     pub name: &'static str,
     /// What `run` counts.
     pub unit: &'static str,
-    pub run: fn(&Work, &Time) -> io::Result<usize>,
+    pub run: fn(&WorkDirectory, &Time) -> io::Result<usize>,
 }
 
 /// Later operations use the files of earlier ones.
@@ -83,15 +83,15 @@ impl Time<'_> {
 }
 
 /// A new directory for the files of the benchmark, removed at the end.
-pub struct Work {
+pub struct WorkDirectory {
     path: PathBuf,
 }
 
-impl Work {
-    pub fn new(parent: &Path) -> ExitResult<Work> {
+impl WorkDirectory {
+    pub fn new(parent: &Path) -> ExitResult<WorkDirectory> {
         let path = parent.join(format!(".keelfs-bench-{}", uuid::Uuid::new_v4().simple()));
         fs::create_dir(&path).context(|| format!("cannot create a directory in {}", parent.display()))?;
-        Ok(Work { path })
+        Ok(WorkDirectory { path })
     }
 
     fn file(&self, number: usize) -> PathBuf {
@@ -111,14 +111,14 @@ impl Work {
     }
 }
 
-impl Drop for Work {
+impl Drop for WorkDirectory {
     fn drop(&mut self) {
         // If this fails, the name of the directory shows where it came from.
         let _ = fs::remove_dir_all(&self.path);
     }
 }
 
-fn list(work: &Work, time: &Time) -> io::Result<usize> {
+fn list(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let mut listed = 0;
     time.repeat(|_| {
         for entry in fs::read_dir(&work.path)? {
@@ -130,17 +130,17 @@ fn list(work: &Work, time: &Time) -> io::Result<usize> {
     Ok(listed)
 }
 
-fn fstat(work: &Work, time: &Time) -> io::Result<usize> {
+fn fstat(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let file = File::open(work.file(0))?;
     time.repeat(|_| file.metadata())
 }
 
-fn read(work: &Work, time: &Time) -> io::Result<usize> {
+fn read(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let (file, mut buffer) = (File::open(work.file(0))?, [0; FILE_BYTES]);
     time.repeat(|_| file.read_exact_at(&mut buffer, 0))
 }
 
-fn lock(work: &Work, time: &Time) -> io::Result<usize> {
+fn lock(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let file = File::open(work.file(0))?;
     time.repeat(|_| {
         flock(&file, FlockOperation::LockExclusive)?;
@@ -148,7 +148,7 @@ fn lock(work: &Work, time: &Time) -> io::Result<usize> {
     })
 }
 
-fn rename(work: &Work, time: &Time) -> io::Result<usize> {
+fn rename(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let names = [work.file(0), work.path.join("renamed")];
     let steps = time.repeat(|step| fs::rename(&names[step % 2], &names[(step + 1) % 2]))?;
     if steps % 2 == 1 {
@@ -157,7 +157,7 @@ fn rename(work: &Work, time: &Time) -> io::Result<usize> {
     Ok(steps)
 }
 
-fn write_large(work: &Work, time: &Time) -> io::Result<usize> {
+fn write_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let (mut file, mebibyte) = (File::create_new(work.path.join("large"))?, vec![7; 1 << 20]);
     let mut written = 0;
     while written == 0 || written < LARGE_MIB && time.remains() {
@@ -168,7 +168,7 @@ fn write_large(work: &Work, time: &Time) -> io::Result<usize> {
     Ok(written)
 }
 
-fn read_large(work: &Work, time: &Time) -> io::Result<usize> {
+fn read_large(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let mut buffer = vec![0; 1 << 20];
     let mut file = File::open(work.path.join("large"))?;
     time.repeat(|_| match file.read_exact(&mut buffer) {
@@ -180,7 +180,7 @@ fn read_large(work: &Work, time: &Time) -> io::Result<usize> {
     })
 }
 
-fn unpack(work: &Work, time: &Time) -> io::Result<usize> {
+fn unpack(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let files = time.repeat(|step| {
         let directory = work.path.join(format!("tree{}", step / 10));
         if step % 10 == 0 {
@@ -194,14 +194,14 @@ fn unpack(work: &Work, time: &Time) -> io::Result<usize> {
     File::open(&work.path)?.sync_all().map(|()| files)
 }
 
-fn append(work: &Work, time: &Time) -> io::Result<usize> {
+fn append(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let open = || OpenOptions::new().append(true).create(true).open(work.path.join("log"));
     let lines = time.repeat(|_| open()?.write_all(b"a line\n"))?;
     open()?.sync_data().map(|()| lines)
 }
 
 /// With a rollback journal.
-fn commit(work: &Work, time: &Time) -> io::Result<usize> {
+fn commit(work: &WorkDirectory, time: &Time) -> io::Result<usize> {
     let (database, journal) = (File::create_new(work.path.join("database"))?, work.path.join("journal"));
     time.repeat(|_| {
         flock(&database, FlockOperation::LockExclusive)?;

@@ -15,7 +15,7 @@ pub const DISK: &str = "/var/tmp";
 pub struct Report {
     pub directories: Vec<String>,
     pub operations: Vec<Figure>,
-    pub machine: Machine,
+    pub machine: Hardware,
 }
 
 #[derive(Debug, Serialize)]
@@ -29,7 +29,7 @@ pub struct Figure {
 
 /// What no replicated file system on this machine can exceed.
 #[derive(Debug, Serialize)]
-pub struct Machine {
+pub struct Hardware {
     /// A synced write of 4 KiB. `None`: not possible in `/var/tmp`.
     pub disk_sync_ms: Option<f64>,
     /// A request to each node of the cluster, if one was found.

@@ -1,7 +1,7 @@
 //! The checks of this machine. They may block.
 
 use super::finding::{Check, Finding};
-use crate::cli::files::nightly::{self, Health};
+use crate::cli::files::nightly::{self, NightlyHealth};
 use crate::fuse::kernel;
 use crate::limits::{CLIENTS_MAX, OPEN_FILES_PER_CLIENT};
 use crate::machine::mount::points::check_fuse;
@@ -78,8 +78,8 @@ pub fn open_files() -> Finding {
 pub fn backup() -> Option<Finding> {
     const ADVICE: &str = "see `journalctl -u keelfs-nightly`, mend the cause, and run `keelfs nightly run`";
     Some(match nightly::health().transpose()? {
-        Ok(Health::Good(found)) => Check::Backup.good(found),
-        Ok(Health::Bad(found)) => Check::Backup.bad(found, ADVICE),
+        Ok(NightlyHealth::Good(found)) => Check::Backup.good(found),
+        Ok(NightlyHealth::Bad(found)) => Check::Backup.bad(found, ADVICE),
         Err(why) if rustix::process::geteuid().is_root() => Check::Backup.bad(why.message, ADVICE),
         Err(why) => Check::Backup.skipped(why.message),
     })

@@ -45,7 +45,7 @@ pub fn check(local: &Local) -> Vec<Finding> {
         judged.into_iter().map(|judged| judged.join().unwrap_or_else(failed)).collect()
     });
     let wants_mount = local.settings_of_package().is_some_and(|settings| settings.mount.is_some());
-    if wants_mount && Path::new(NODES).exists() && fstab::lines().iter().all(fstab::Line::is_bind) {
+    if wants_mount && Path::new(NODES).exists() && fstab::lines().iter().all(fstab::FstabLine::is_bind) {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
     }
     findings.extend(check_container_options(local));

@@ -14,7 +14,7 @@ use crate::monitor::health::clients::{ClientReport, PathReport};
 use crate::monitor::health::{Member, Overview, Rate, State, Watch};
 use crate::node::signals::Signals;
 use crate::text::size;
-use screen::{Colour, Line, Screen};
+use screen::{Colour, Screen, ScreenLine};
 use std::io::{IsTerminal, stdout};
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -79,13 +79,13 @@ async fn show(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     let mut signals = Signals::listen()?;
     let mut resized = signal(SignalKind::window_change()).context(|| "cannot listen for signals".into())?;
     let mut screen = Screen::open()?;
-    let mut lines = vec![Line::plain("asking the nodes …")];
+    let mut lines = vec![ScreenLine::plain("asking the nodes …")];
     loop {
         screen.draw(&lines)?;
         tokio::select! {
             overview = overviews.recv() => match overview.flatten() {
                 Some(overview) => lines = report(&overview),
-                None => lines = vec![Line::plain("no node responds")],
+                None => lines = vec![ScreenLine::plain("no node responds")],
             },
             _ = resized.recv() => {}
             () = screen.quit() => return Ok(()),
@@ -94,25 +94,29 @@ async fn show(mut overviews: Receiver<Option<Overview>>) -> ExitResult {
     }
 }
 
-fn report(overview: &Overview) -> Vec<Line> {
+fn report(overview: &Overview) -> Vec<ScreenLine> {
     let colour = match overview.state {
         State::Healthy => Colour::Good,
         State::Attention => Colour::Warning,
         State::Unavailable => Colour::Bad,
     };
-    let mut lines = vec![Line { text: overview.summary.clone(), colour }, Line::plain(work(overview)), Line::plain("")];
+    let mut lines = vec![
+        ScreenLine { text: overview.summary.clone(), colour },
+        ScreenLine::plain(work(overview)),
+        ScreenLine::plain(""),
+    ];
     let tables = match &overview.paths {
         Some(paths) if paths.is_empty() => "no changes are known: there are none, or the key is limited".into(),
         Some(paths) => table_of_paths(paths),
         None if overview.clients.is_empty() => table(overview),
         None => format!("{}\n\n{}", table(overview), table_of_clients(&overview.clients)),
     };
-    lines.extend(tables.lines().map(Line::plain));
+    lines.extend(tables.lines().map(ScreenLine::plain));
     if !overview.problems.is_empty() {
-        lines.push(Line::plain(""));
+        lines.push(ScreenLine::plain(""));
     }
     let label = |id| overview.nodes.iter().find(|node| node.report.id == id).map(|node| node.report.label());
-    lines.extend(overview.problems.iter().map(|problem| Line::plain(problem.with_label(label))));
+    lines.extend(overview.problems.iter().map(|problem| ScreenLine::plain(problem.with_label(label))));
     lines
 }
 

@@ -24,14 +24,14 @@ pub enum Colour {
 
 /// A line without control characters.
 #[derive(Clone, Debug)]
-pub struct Line {
+pub struct ScreenLine {
     pub text: String,
     pub colour: Colour,
 }
 
-impl Line {
-    pub fn plain(text: impl Into<String>) -> Line {
-        Line { text: text.into(), colour: Colour::Plain }
+impl ScreenLine {
+    pub fn plain(text: impl Into<String>) -> ScreenLine {
+        ScreenLine { text: text.into(), colour: Colour::Plain }
     }
 }
 
@@ -71,7 +71,7 @@ impl Screen {
     }
 
     /// Fill the screen. What does not fit is cut at the end.
-    pub fn draw(&self, lines: &[Line]) -> ExitResult {
+    pub fn draw(&self, lines: &[ScreenLine]) -> ExitResult {
         let size = tcgetwinsize(stdout()).ok().filter(|size| size.ws_col > 0 && size.ws_row > 0);
         let (columns, rows) = size.map_or((80, 24), |size| (size.ws_col.into(), size.ws_row.into()));
         raw(frame(lines, columns, rows, self.is_coloured).as_bytes()).map(drop)
@@ -100,7 +100,7 @@ fn read_keys() -> Receiver<u8> {
     receiver
 }
 
-fn frame(lines: &[Line], columns: usize, rows: usize, is_coloured: bool) -> String {
+fn frame(lines: &[ScreenLine], columns: usize, rows: usize, is_coloured: bool) -> String {
     let wrapped = lines.iter().flat_map(|line| wrap(&line.text, columns).into_iter().map(|text| (text, line.colour)));
     let mut frame = String::from("\x1b[H");
     for (row, (text, colour)) in wrapped.take(rows).enumerate() {
@@ -147,7 +147,11 @@ mod tests {
         assert_eq!(wrap("one two three four five six", 21), ["one two three four", "  five six"]);
         assert_eq!(wrap("123456789", 4), ["1234", "5678", "9"]);
         assert_eq!(wrap("", 4), [""]);
-        let lines = vec![Line { text: "healthy".into(), colour: Colour::Good }, Line::plain("a"), Line::plain("b")];
+        let lines = vec![
+            ScreenLine { text: "healthy".into(), colour: Colour::Good },
+            ScreenLine::plain("a"),
+            ScreenLine::plain("b"),
+        ];
         let expected = "\x1b[H\x1b[32mhealthy\x1b[0m\x1b[K\r\na\x1b[K\x1b[J\x1b[1;14Hq: quit";
         assert_eq!(frame(&lines, 20, 2, true), expected);
         assert_eq!(frame(&lines[..1], 10, 2, false), "\x1b[Hhealthy\x1b[K\x1b[J");
