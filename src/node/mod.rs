@@ -170,21 +170,8 @@ impl Claim {
             Some(keys) => Some(ledger::LedgerKeeper::open(&directory, keys.clone(), incarnation).await?),
             None => None,
         };
-        // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
-        // requests have a run of their own, and a log end that admission always accepts.
-        let (instance, run) = (directory.instance, Uuid::new_v4().as_u64_pair());
-        let opening = Start { instance, incarnation, run: run.1, log_end: u64::MAX };
-        let own = Identity {
-            cluster: directory.cluster,
-            node: Some(directory.node),
-            start: opening,
-            keys: options.keys.clone(),
-        };
-        let (fatal, log) = (Fatal::new(), open_log(&directory, own.clone()).await?);
-        let log_end = log.reach();
-        memory::expect(log.snapshot_bytes());
-        let start = Start { run: run.0, log_end, ..opening };
-        let own = Identity { start, ..own };
+        let (log, own) = open_log_of_start(&directory, options.keys.clone(), incarnation).await?;
+        let fatal = Fatal::new();
         fatal.watch_log(&log);
         let fresh = log.state().last.is_none() && log.state().last_purged.is_none();
         let replica =
@@ -192,7 +179,7 @@ impl Claim {
                 .await
                 .map_err(|e| with_exit_code(&e, "start raft"))?;
         fatal.watch_replica(replica.clone(), directory.path.clone());
-        let status = status_of(&directory, &options, start, replica.clone(), address, cs733.as_ref());
+        let status = status_of(&directory, &options, own.start, replica.clone(), address, cs733.as_ref());
         let report = status.clone();
         let server = Server::new(replica.clone(), own.clone(), move || report());
         let metrics = NodeMetrics::new(status.clone(), replica.clone(), server.requests());
@@ -463,6 +450,24 @@ async fn bind(
             "cannot listen for {purpose} at {address}: {error}. {data} holds node {node}: is it the right directory?{advice}"
         ))
     })
+}
+
+/// Returns the log, and the identity of this start, which includes the end of that log.
+async fn open_log_of_start(
+    directory: &DataDirectory,
+    keys: Option<Keys>,
+    incarnation: u64,
+) -> Result<(Log, Identity), ExitError> {
+    // Opening the log may request intact copies of damaged entries. The end of the log is not known then, so these
+    // requests have a run of their own, and a log end that admission always accepts.
+    let (instance, run) = (directory.instance, Uuid::new_v4().as_u64_pair());
+    let opening = Start { instance, incarnation, run: run.1, log_end: u64::MAX };
+    let own = Identity { cluster: directory.cluster, node: Some(directory.node), start: opening, keys };
+    let log = open_log(directory, own.clone()).await?;
+    let log_end = log.reach();
+    memory::expect(log.snapshot_bytes());
+    let start = Start { run: run.0, log_end, ..opening };
+    Ok((log, Identity { start, ..own }))
 }
 
 /// Open the log. Damaged entries that no snapshot covers are fetched from the other nodes.

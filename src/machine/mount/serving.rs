@@ -69,20 +69,10 @@ pub async fn serve(
     let above = keys.as_ref().and_then(Keys::limit).map(|limit| limit.path.clone()).unwrap_or_default();
     let path = [&above[..], request.export.path.as_bytes()].concat();
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
-    let (at, metrics) = (dir.to_owned(), metrics::options(&options)?);
+    let metrics = metrics::options(&options)?;
     let (restart, is_in_our_namespace) = (options.restart, namespace.is_ours());
-    let mount = async move |options| {
-        let mount_and_record = move || {
-            let mounted = Unserved::mount(&at, options, namespace);
-            if mounted.is_ok() && is_in_our_namespace {
-                restarts::record(&at, restart);
-            }
-            mounted
-        };
-        tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
-    };
     let (unserved, MountedTree { volume, cluster, root }) = if request.at_once {
-        let mounted = mount(options).await;
+        let mounted = mount(dir, options, namespace).await;
         // The directory was open until now, because users can mount only on directories that they can write to.
         if let Some(point) = point {
             point.close();
@@ -100,7 +90,7 @@ pub async fn serve(
             tree = cluster.wait_until_ready(waiting, &mut parent) => tree?,
             () = signals.next() => return Err(interrupted()),
         };
-        (mount(options).await?, tree)
+        (mount(dir, options, namespace).await?, tree)
     };
     let (mounting, runtime) = (volume.clone(), tokio::runtime::Handle::current());
     let followed = request.export.path.clone();
@@ -117,6 +107,31 @@ pub async fn serve(
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
     let restarts = if restart { Restarts::new(mounted.path(), &volume, is_in_our_namespace) } else { None };
+    serve_until_end(mounted, volume, restarts, signals).await
+}
+
+/// Create the mount in the kernel. Programs that use the mount wait until it is served.
+async fn mount(dir: &Path, options: MountOptions, namespace: Namespace) -> ExitResult<Unserved> {
+    let what = || format!("cannot mount at {}", dir.display());
+    let at = dir.to_owned();
+    let mount_and_record = move || {
+        let restart = options.restart;
+        let is_in_our_namespace = namespace.is_ours();
+        let mounted = Unserved::mount(&at, options, namespace);
+        if mounted.is_ok() && is_in_our_namespace {
+            restarts::record(&at, restart);
+        }
+        mounted
+    };
+    tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
+}
+
+async fn serve_until_end(
+    mounted: Mount,
+    volume: Volume,
+    restarts: Option<Restarts>,
+    mut signals: Signals,
+) -> ExitResult {
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
         never = incidents::follow(mounted.fences(), restarts, volume.clone()) => match never {},
