@@ -7,7 +7,7 @@
 //!
 //! Decision: a session ends only if its client could have renewed it. Without a majority no renewal is committed, while
 //! cluster time may continue at a leader that stays. So sessions are ended only after entries were committed for
-//! [`LISTENED_FOR`] without a break, or for the lifetime that the session has chosen.
+//! [`ALL_RENEWED_TIME`] without a break, or for the lifetime that the session has chosen.
 //! Cost: after a break, the locks of a dead mount are held for that much longer.
 //!
 //! The programs of a mount lose locks and changes with its session. So that session lives for [`COURTESY_NS`], unless
@@ -23,6 +23,7 @@ use crate::fs::{COURTESY_NS, ClusterTime, Command, Request, State};
 use crate::limits::SESSION_TTL_NS;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
+use crate::timing::{ALL_RENEWED_TIME, COMMIT_BREAK_TIME, TICK_INTERVAL};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use std::pin::pin;
@@ -32,14 +33,6 @@ use tokio_util::sync::CancellationToken;
 
 /// How often the leader checks what is due.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The longest time without a new entry while there are deadlines.
-const TICK_AFTER: Duration = Duration::from_secs(1);
-/// If no entry was committed for this long, renewals may have been lost. While there is a session, ticks add one entry
-/// a second.
-const BREAK: Duration = Duration::from_secs(5);
-/// In this time every live client has renewed its session: a mount tries every 5 s, and one try takes up to half the
-/// lifetime of a session.
-const LISTENED_FOR: Duration = Duration::from_nanos(SESSION_TTL_NS / 2 + BREAK.as_nanos() as u64);
 /// The most proposals in flight. If a full batch was applied, the next check follows without a pause.
 pub(super) const BATCH_MAX: usize = 256;
 /// The time limit of a batch.
@@ -53,8 +46,8 @@ enum Due {
     Commands(Vec<Command>),
 }
 
-/// How much longer the lifetime of a session is than [`LISTENED_FOR`].
-const GRACE: Duration = Duration::from_nanos(SESSION_TTL_NS).saturating_sub(LISTENED_FOR);
+/// How much longer the lifetime of a session is than [`ALL_RENEWED_TIME`].
+const GRACE: Duration = Duration::from_nanos(SESSION_TTL_NS).saturating_sub(ALL_RENEWED_TIME);
 
 /// How long ago, on this node's monotonic clock, the last entry was committed, and for how long entries came without a
 /// break.
@@ -73,7 +66,7 @@ impl Silence {
     }
 
     fn see(&mut self, last: ClusterTime, now: Instant) {
-        if now.saturating_duration_since(self.since) >= BREAK {
+        if now.saturating_duration_since(self.since) >= COMMIT_BREAK_TIME {
             self.unbroken = self.unbroken.max(now);
         }
         if last != self.last {
@@ -85,7 +78,7 @@ impl Silence {
     /// If cluster time advanced more than real time since the last entry, the cluster was down in between.
     fn see_jump(&mut self, time: ClusterTime, now: Instant) {
         let passed = Duration::from_nanos(time.0.saturating_sub(self.last.0));
-        if passed >= now.saturating_duration_since(self.since) + BREAK {
+        if passed >= now.saturating_duration_since(self.since) + COMMIT_BREAK_TIME {
             self.unbroken = now + GRACE;
         }
     }
@@ -102,12 +95,12 @@ impl Silence {
     }
 
     fn is_long(&self, now: Instant) -> bool {
-        now.saturating_duration_since(self.since) >= TICK_AFTER
+        now.saturating_duration_since(self.since) >= TICK_INTERVAL
     }
 
     /// Whether every live client had time to renew its session.
     fn has_listened(&self, now: Instant) -> bool {
-        self.has_listened_for(LISTENED_FOR, now)
+        self.has_listened_for(ALL_RENEWED_TIME, now)
     }
 
     fn has_listened_for(&self, time: Duration, now: Instant) -> bool {
@@ -188,9 +181,9 @@ mod tests {
     #[test]
     fn expired_sessions_are_ended_and_ticks_are_added_when_idle() {
         let (at, mut root, start) = (ClusterTime(5_000_000_000), State::new(), Instant::now());
-        let now = start + LISTENED_FOR;
+        let now = start + ALL_RENEWED_TIME;
         let silence = |since| Silence { last: at, since, unbroken: start };
-        let (long, short) = (silence(now - TICK_AFTER), silence(now));
+        let (long, short) = (silence(now - TICK_INTERVAL), silence(now));
         assert_eq!(due(&root, at, &long, now, || true), Due::Nothing, "without deadlines no entry is needed");
         let open = Request::sessionless(Command::OpenSession { label: "test".into() });
         assert_eq!(root.apply(stamp(3, at), &open, 0), Ok(Reply::Session(SessionId(3))));
@@ -276,7 +269,7 @@ mod tests {
     async fn a_slow_batch_is_not_a_break() {
         let (mut silence, stamps) = (Silence::begin(Instant::now()), Cell::new(0));
         let last = || ClusterTime(stamps.replace(stamps.get() + 1));
-        silence.see_during(sleep(LISTENED_FOR), last).await;
+        silence.see_during(sleep(ALL_RENEWED_TIME), last).await;
         silence.see(last(), Instant::now());
         assert!(silence.has_listened(Instant::now()));
     }
@@ -285,9 +278,9 @@ mod tests {
     fn each_new_stamp_ends_the_silence() {
         let start = Instant::now();
         let mut silence = Silence::begin(start);
-        silence.see(ClusterTime(0), start + TICK_AFTER);
-        assert!(silence.is_long(start + TICK_AFTER));
-        silence.see(ClusterTime(1), start + TICK_AFTER);
-        assert!(!silence.is_long(start + TICK_AFTER));
+        silence.see(ClusterTime(0), start + TICK_INTERVAL);
+        assert!(silence.is_long(start + TICK_INTERVAL));
+        silence.see(ClusterTime(1), start + TICK_INTERVAL);
+        assert!(!silence.is_long(start + TICK_INTERVAL));
     }
 }

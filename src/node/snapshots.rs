@@ -3,6 +3,7 @@
 use crate::fs::{Command, Name, Request, SnapshotCommand, Verdict};
 use crate::raft::pauses::until_next;
 use crate::raft::{Replica, compute};
+use crate::timing::FULL_RECLAIM_TIME;
 use bytes::Bytes;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, timeout};
@@ -10,9 +11,6 @@ use tokio_util::sync::CancellationToken;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const PROPOSAL_TIME: Duration = Duration::from_secs(60);
-/// The disks must be full for so long before snapshots are given up. Until then the nodes may be reclaiming what was
-/// deleted, which can need a Raft snapshot: a full node writes one every 30 seconds.
-const RECLAIM_TIME: Duration = Duration::from_secs(40);
 /// The last second that has a year of four digits.
 const LAST_TIME: Duration = Duration::from_secs(253_402_300_799);
 
@@ -24,7 +22,7 @@ pub async fn run(replica: Replica, stop: CancellationToken) {
             let leaders_time = replica.cluster_time();
             if leaders_time.is_none() || !replica.are_data_nodes_full() {
                 full_since = None;
-            } else if full_since.get_or_insert_with(Instant::now).elapsed() >= RECLAIM_TIME {
+            } else if full_since.get_or_insert_with(Instant::now).elapsed() >= FULL_RECLAIM_TIME {
                 relieve_disks(&replica).await;
                 full_since = None;
             }

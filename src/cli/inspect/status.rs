@@ -10,11 +10,10 @@ use crate::monitor::health::{
     NodeReport, Severity, WitnessReport, clients, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup,
     summary,
 };
+use crate::timing::MAJORITY_TIMEOUT;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// How long a majority may take to respond. This is longer than an election.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader may take to list the mounts.
 const ACTIVITY_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -70,7 +69,7 @@ pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
     let remote = find::cluster(&args)?;
     let mut roster = remote.roster().await?;
     // A leader that has lost its majority may not have noticed, so the roles alone are not enough.
-    let (mut reports, majority) = tokio::join!(remote.reports(&roster), remote.has_majority(ELECTION_TIMEOUT));
+    let (mut reports, majority) = tokio::join!(remote.reports(&roster), remote.has_majority(MAJORITY_TIMEOUT));
     if majority {
         // An election may have ended meanwhile.
         roster = remote.roster().await?;

@@ -14,14 +14,13 @@ use crate::monitor::health::is_witness;
 use crate::net::{Keys, lineage};
 use crate::node::{DataDirectory, witness};
 use crate::raft::{LogEnd, lead_alone, log_end};
+use crate::timing::MAJORITY_TIMEOUT;
 use crate::volume::NodeStatus;
 use futures_util::future::join_all;
 use serde_json::json;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 use uuid::Uuid;
 
-/// How long the old cluster may take to show that it still has a majority. This is longer than an election.
-const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long another node may take to show that it runs.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -92,7 +91,7 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
             new.cluster, new.address
         )));
     }
-    check_lost(directory, Remote::to(addresses, directory.cluster, keys, 2 * ELECTION_TIMEOUT)?).await?;
+    check_lost(directory, Remote::to(addresses, directory.cluster, keys, 2 * MAJORITY_TIMEOUT)?).await?;
     let survivors: Vec<_> = running.iter().filter(|other| other.cluster == directory.cluster).collect();
     let have_majority = survivors.len() + 1 > directory.members.len() / 2;
     for survivor @ NodeStatus { node, address, .. } in survivors {
@@ -115,7 +114,7 @@ async fn check_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
         Err(why) if why.exit == Exit::Unavailable => return Ok(()),
         checked => checked?,
     }
-    if remote.has_majority(ELECTION_TIMEOUT).await {
+    if remote.has_majority(MAJORITY_TIMEOUT).await {
         Err(ExitError::failed(format!(
             "a majority of cluster {} responds, so nothing is lost: start this node again, or replace it \
              (docs/membership.md)",

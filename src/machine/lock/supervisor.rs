@@ -4,6 +4,7 @@ use super::guard::{KILL_ALL, PASSED, TERMINATE_ALL};
 use super::job::{Job, is_ignored};
 use crate::client::{Lock, TreePath};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::timing::LOCK_KILL_AHEAD;
 use crate::volume::since_boot;
 use futures_util::future::select_all;
 use rustix::process::Signal;
@@ -13,8 +14,6 @@ use tokio::signal::unix::{self, SignalKind};
 
 /// How often the lock is checked.
 const CHECK_EVERY: Duration = Duration::from_millis(50);
-/// This process kills the command so long before the kernel would kill both.
-const KILL_AHEAD: Duration = Duration::from_millis(150);
 
 /// Returns the exit code of the command. `path` is that of the locked file.
 pub async fn supervise(
@@ -55,7 +54,7 @@ pub async fn supervise(
             is_stopping = true;
             job.tell_guard(TERMINATE_ALL);
         }
-        let is_over = since_boot() + KILL_AHEAD >= deadline;
+        let is_over = since_boot() + LOCK_KILL_AHEAD >= deadline;
         if is_over {
             job.tell_guard(KILL_ALL);
         }

@@ -9,6 +9,7 @@ use crate::fuse::table::{is_automounted, mounted_at};
 use crate::fuse::{ForeignNote, try_unmount};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::timing::MOUNT_SYNC_TIMEOUT;
 use rustix::fs::{Access, AtFlags, CWD, StatxFlags, access, statx};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -17,8 +18,6 @@ use std::time::Duration;
 const DEVICE: &str = "/dev/fuse";
 /// How long a mount may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// And to send its queue: longer than it waits for a majority by default.
-const SYNC_TIMEOUT: Duration = Duration::from_secs(35);
 
 /// What is mounted on exactly this path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +88,7 @@ pub fn sync(path: &Path) -> std::io::Result<()> {
     if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
         return Ok(());
     }
-    let synced = within(SYNC_TIMEOUT, path, |path| std::fs::File::open(path)?.sync_all());
+    let synced = within(MOUNT_SYNC_TIMEOUT, path, |path| std::fs::File::open(path)?.sync_all());
     let synced = synced.unwrap_or_else(|_| Err(rustix::io::Errno::TIMEDOUT.into()));
     synced.or_else(|error| if error.raw_os_error() == Some(libc::ENOTCONN) { Ok(()) } else { Err(error) })
 }

@@ -16,14 +16,13 @@ use crate::machine::error::ExitResult;
 use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::host::{fstab, manager, units};
+use crate::timing::MAJORITY_TIMEOUT;
 use crate::volume::{Volume, ask, since_boot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
-/// How long a majority may take to answer. Without an answer, the next check asks again.
-const MAJORITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the bind mounts of `/etc/fstab` may take to return. Their watcher needs a few seconds.
 const BIND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The delay before the second search for users of a predecessor. It doubles each time.

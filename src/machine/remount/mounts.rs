@@ -18,18 +18,15 @@ use crate::machine::settings::SETTINGS;
 use crate::machine::settings::local::Local;
 use crate::net::Keys;
 use crate::node::check_keys;
+use crate::timing::{MAJORITY_TIMEOUT_LONG, MOUNT_END_TIMEOUT};
 use crate::volume::{Failure, ask};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Longer than an election.
-const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A call that passes through a mount, such as one of `df`, makes it busy for a moment.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// How long the process of a mount may take to close its session: longer than it waits for a majority by default.
-const END_TIMEOUT: Duration = Duration::from_secs(40);
 /// A node reads its data before it is ready.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
@@ -98,7 +95,7 @@ impl Mounts {
         }
         for line in self.lines.iter().filter(|line| !line.is_bind()) {
             check_options(&fuse::split(&line.options), FSTAB)?;
-            let remote = host::mounts::cluster_of(line, |nodes| local.keys_for(nodes), MAJORITY_TIMEOUT)?;
+            let remote = host::mounts::cluster_of(line, |nodes| local.keys_for(nodes), MAJORITY_TIMEOUT_LONG)?;
             check_cluster(&remote, &line.export().map_err(ExitError::failed)?.path).await?;
         }
         Ok(())
@@ -213,7 +210,7 @@ async fn check_node(local: &Local) -> ExitResult {
     let settings = local.settings_of_package().ok_or_else(|| ExitError::setup(format!("cannot read {SETTINGS}")))?;
     check_options(&fuse::split(&settings.options.join(",")), SETTINGS)?;
     check_keys(settings.tls.as_deref().map(Keys::load).transpose()?.as_ref())?;
-    check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT)?, "/").await
+    check_cluster(&host::mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)?, "/").await
 }
 
 fn check_options(options: &[String], file: &str) -> ExitResult {
@@ -248,7 +245,7 @@ fn unmount(point: &Path) -> ExitResult {
 
 /// So the locks of the old mounts are free. No process is killed, because it may have changes to send.
 fn wait_for_ends(servers: &[Daemon]) {
-    let deadline = Instant::now() + END_TIMEOUT;
+    let deadline = Instant::now() + MOUNT_END_TIMEOUT;
     for server in servers.iter().filter(|server| server.mount_point().is_some_and(|point| is_missing(&point))) {
         if !server.wait_ended(deadline) {
             warn(&format!("process {} still serves a former mount, until its last user ends", server.pid));

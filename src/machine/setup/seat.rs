@@ -8,10 +8,7 @@ use crate::machine::node::join::{NewRole, RESERVE_FIRST, check_address, init_res
 use crate::machine::remote::Remote;
 use crate::net::{NodeAddress, NodeId};
 use crate::raft::{MemberChange, NodeKind, TargetRole};
-use std::time::Duration;
-
-/// Longer than an election.
-const MAJORITY_TIME: Duration = Duration::from_secs(10);
+use crate::timing::MAJORITY_TIMEOUT_LONG;
 
 pub enum Seat {
     /// `member add`, or an interrupted setup, has added the node already.
@@ -60,7 +57,7 @@ impl Seat {
                 )));
             }
         }
-        let has_majority = remote.has_majority(MAJORITY_TIME).await;
+        let has_majority = remote.has_majority(MAJORITY_TIMEOUT_LONG).await;
         if !has_majority {
             let why =
                 "a new node needs a majority of the members: start them. If they are lost, see `keelfs recover --help`";

@@ -7,6 +7,7 @@ use super::notice::Notice;
 use crate::client::Client;
 use crate::machine::remote::Remote;
 use crate::net::NodeId;
+use crate::timing::MAJORITY_TIMEOUT_LONG;
 use crate::volume::{Failure, Volume};
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
@@ -15,8 +16,6 @@ use tokio::time::{sleep, timeout};
 /// How long a needed node stays at least, because the order to shut down reaches some machines later.
 const STAY_TIME_MIN: Duration = Duration::from_secs(5);
 const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
-/// After this time without a response, the majority counts as lost already.
-const MAJORITY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long another node may take to respond, or to close its notice.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -25,8 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// close that after the node has ended.
 pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Volume> {
     let notice = Notice::Node(node).volume(remote);
-    notice.session(Instant::now() + MAJORITY_TIMEOUT).await.ok()?;
-    let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT);
+    notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await.ok()?;
+    let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {
         return Some(notice);
     }
@@ -45,7 +44,7 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Volume> {
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
     // The notices come first: a node that has closed its notice by now does not respond afterwards.
     let notices = Notice::all(tree).await?;
-    let deadline = Instant::now() + MAJORITY_TIMEOUT;
+    let deadline = Instant::now() + MAJORITY_TIMEOUT_LONG;
     let mut voters = remote.client().roster(deadline).await?.nodes;
     voters.retain(|_, entry| entry.voter);
     let is_stopping = |node| notices.contains(&Notice::Node(node));

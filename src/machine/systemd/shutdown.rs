@@ -17,6 +17,7 @@ use crate::machine::remote::Remote;
 use crate::machine::settings::SETTINGS;
 use crate::net::NodeList;
 use crate::node::DataDirectory;
+use crate::timing::MAJORITY_TIMEOUT;
 use crate::volume::Volume;
 use futures_util::future::join_all;
 use std::path::PathBuf;
@@ -29,8 +30,6 @@ use tokio::time::{sleep, timeout};
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(17 * 60);
 /// How long a container, a mount or the node may take to end: the default of systemd for a service.
 const PROCESS_TIMEOUT: Duration = Duration::from_secs(90);
-/// How long the cluster may take to accept a notice. This is longer than an election.
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a question to systemd is repeated while it fails.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -48,7 +47,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
         }
     }
     let notices: Vec<Volume> = clusters(own_keys).iter().map(|cluster| Notice::Mounts.volume(cluster)).collect();
-    let deadline = Instant::now() + NOTICE_TIMEOUT;
+    let deadline = Instant::now() + MAJORITY_TIMEOUT;
     join_all(notices.iter().map(|notice| notice.session(deadline))).await;
     match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
         Ok(Ok(())) => {}
@@ -89,9 +88,9 @@ fn sync_mounts() {
 fn clusters(own_keys: fn(&NodeList) -> Option<PathBuf>) -> Vec<Remote> {
     let mut lines = fstab::lines();
     lines.retain(|line| !line.is_bind() && points::found(&line.target) == Found::Ours);
-    let mut clusters: Vec<_> = lines.iter().map(|line| mounts::cluster_of(line, own_keys, NOTICE_TIMEOUT)).collect();
+    let mut clusters: Vec<_> = lines.iter().map(|line| mounts::cluster_of(line, own_keys, MAJORITY_TIMEOUT)).collect();
     if DataDirectory::exists(&mounts::data_of_node()) {
-        clusters.push(mounts::cluster_of_node(NOTICE_TIMEOUT));
+        clusters.push(mounts::cluster_of_node(MAJORITY_TIMEOUT));
     }
     let warn = |why: &ExitError| tracing::warn!("cannot announce the shutdown to the cluster: {why}");
     clusters.into_iter().filter_map(|cluster| cluster.inspect_err(warn).ok()).collect()
@@ -148,6 +147,6 @@ async fn node_process() -> Option<Daemon> {
 
 async fn wait_until_spare() -> ExitResult<Option<Volume>> {
     let node = DataDirectory::read_identity(&mounts::data_of_node())?.node;
-    let remote = mounts::cluster_of_node(NOTICE_TIMEOUT)?;
+    let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;
     Ok(majority::wait_until_spare(&remote, node).await)
 }

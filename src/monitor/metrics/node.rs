@@ -3,18 +3,18 @@
 use super::text::{Writer, text};
 use super::{process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
-use crate::net::{Keys, keys::Summary};
+use crate::net::Keys;
+use crate::net::keys::Summary;
 use crate::raft::{Gauges, Replica, ReplicaStatus, Roster};
 use crate::telemetry::timings::Timings;
+use crate::timing::LEADERLESS_TIME;
 use crate::volume::{NodeStatus, Traffic};
 use std::fmt::Result;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::{SystemTime, UNIX_EPOCH};
 use tokio_util::sync::CancellationToken;
-
-/// A node that has heard no leader for so long has none. This is longer than an election.
-const LEADERLESS_TIME: Duration = Duration::from_millis(2500);
 
 /// Clones report the same node.
 #[derive(Clone)]
