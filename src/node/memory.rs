@@ -5,6 +5,7 @@
 //! overcommits memory and kills a process without warning; for that case there is only the earlier warning.
 
 use crate::fs::{Answer, Query, State};
+use crate::fuse::proc;
 use crate::raft::Replica;
 use crate::text::size;
 use rustix::process::{Resource, getrlimit};
@@ -164,10 +165,10 @@ fn group(status: &str) -> Option<Limit> {
     Some(Limit { what: "control group, MemoryMax=", used: kib(status, "VmRSS:")?, bytes })
 }
 
-/// The value of a line of a /proc file that gives it in KiB, in bytes.
+/// The value of a line of a /proc file that gives it in KiB, in bytes. procfs would demand many other lines, which
+/// the emulated /proc of a container may lack.
 fn kib(text: &str, name: &str) -> Option<u64> {
-    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
-    line.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)
+    proc::field(text, name)?.split_whitespace().next()?.parse::<u64>().ok().map(|kib| kib << 10)
 }
 
 #[cfg(test)]

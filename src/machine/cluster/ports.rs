@@ -1,5 +1,6 @@
 //! Checks that a TCP port is free, and reports the process that uses it.
 
+use crate::fuse::proc;
 use crate::machine::error::{ExitError, ExitResult};
 use std::fs;
 use std::io::ErrorKind;
@@ -35,8 +36,7 @@ fn listener(port: u16) -> Option<String> {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
     let inode = tables.iter().find_map(|table| listening_inode(table, port))?;
     let wanted = format!("socket:[{inode}]");
-    let pids = fs::read_dir("/proc").ok()?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<u32>().ok());
-    let pid = pids.into_iter().find(|pid| holds(*pid, &wanted))?;
+    let pid = proc::processes().find(|pid| holds(*pid, &wanted))?;
     let name = fs::read(format!("/proc/{pid}/comm")).ok()?;
     Some(format!("{} (pid {pid})", String::from_utf8_lossy(&name).trim()))
 }

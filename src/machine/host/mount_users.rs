@@ -1,7 +1,9 @@
 //! The processes that would prevent an unmount, or keep the old mount afterwards. No mount gets a request.
 
-use super::mount_table::{Device, Entry, Table};
+use super::mount_table::{Device, Table};
 use super::workloads;
+use crate::fuse::proc;
+use crate::fuse::table::MountInfo;
 use crate::machine::process::children::{Daemon, Service};
 use std::collections::BTreeMap;
 use std::fs;
@@ -38,7 +40,7 @@ impl MountUser {
 }
 
 /// The users of these mounts of the host, without keelfs's own processes.
-pub fn find(mounts: &[Entry]) -> Vec<MountUser> {
+pub fn find(mounts: &[MountInfo]) -> Vec<MountUser> {
     let servers: Vec<u32> = Daemon::all(&Service::AnyMount).iter().map(|server| server.pid).collect();
     let is_server = |pid: u32| servers.contains(&pid) || parent_of(pid).is_some_and(|parent| servers.contains(&parent));
     let mut keeping: BTreeMap<PathBuf, bool> = BTreeMap::new();
@@ -50,12 +52,12 @@ pub fn find(mounts: &[Entry]) -> Vec<MountUser> {
     };
     let devices: Vec<Device> = mounts.iter().map(|mount| mount.device).collect();
     let has_file = |pid: u32| workloads::files_of(pid).iter().any(|file| devices.contains(&file.device));
-    let others = workloads::all_processes().filter(|pid| *pid != std::process::id() && !is_server(*pid));
+    let others = proc::processes().filter(|pid| *pid != std::process::id() && !is_server(*pid));
     others.filter(|pid| keeps_copy(*pid) || has_file(*pid)).filter_map(MountUser::read).collect()
 }
 
 /// The helper of a mount with `notify` is a child of the mount's process.
 fn parent_of(pid: u32) -> Option<u32> {
     let status = fs::read(format!("/proc/{pid}/status")).ok()?;
-    String::from_utf8_lossy(&status).lines().find_map(|line| line.strip_prefix("PPid:"))?.trim().parse().ok()
+    proc::field(&String::from_utf8_lossy(&status), "PPid:")?.parse().ok()
 }

@@ -9,8 +9,12 @@
 //! Nothing here sends a request to a mount, because a mount may wait for its cluster without a limit.
 
 use super::containers;
-use super::mount_table::{Device, Entry, Table};
+use super::mount_table::{Device, Table};
+use crate::fuse::proc;
+use crate::fuse::table::MountInfo;
 use crate::machine::process::children::{Daemon, Service};
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
@@ -43,7 +47,7 @@ impl Workload {
     pub fn all() -> Vec<Workload> {
         let Some(hierarchy) = Hierarchy::find() else { return Vec::new() };
         let listed = containers::units();
-        let found: BTreeSet<_> = all_processes().filter_map(|pid| hierarchy.workload_of(pid, &listed)).collect();
+        let found: BTreeSet<_> = proc::processes().filter_map(|pid| hierarchy.workload_of(pid, &listed)).collect();
         found.into_iter().filter(|workload| !workload.is_protected()).collect()
     }
 
@@ -233,11 +237,6 @@ impl Use {
     }
 }
 
-pub fn all_processes() -> impl Iterator<Item = u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-}
-
 /// The name of a process, safe to print.
 pub fn program_of(pid: u32) -> Option<String> {
     let name = fs::read(format!("/proc/{pid}/comm")).ok()?;
@@ -247,11 +246,11 @@ pub fn program_of(pid: u32) -> Option<String> {
 /// The keelfs mounts that a process sees, dead or alive.
 pub fn mounts_of(pid: u32) -> Vec<Use> {
     let process = &directory_of(pid);
-    let as_use = |mount: Entry| {
+    let as_use = |mount: MountInfo| {
         let link = process.join("root").join(mount.path.strip_prefix("/").ok()?);
         Some(Use { device: mount.device, link, mount_point: Some(mount.path) })
     };
-    Table::of(process).0.into_iter().filter(Entry::is_keelfs).filter_map(as_use).collect()
+    Table::of(process).0.into_iter().filter(MountInfo::is_ours).filter_map(as_use).collect()
 }
 
 /// The root, the working directory, the open files and the mappings of a process, on all file systems.
@@ -266,6 +265,7 @@ pub fn files_of(pid: u32) -> Vec<Use> {
     files.chain(mappings).map(|(device, link)| Use { device, link, mount_point: None }).collect()
 }
 
+/// procfs would fail for all mappings if one path is not UTF-8. A line:
 /// `00400000-00452000 r-xp 00000000 08:02 173521 /usr/bin/program`
 fn mapping(pid: u32, line: &str) -> Option<(Device, PathBuf)> {
     let mut fields = line.split(' ');
@@ -294,17 +294,14 @@ fn directory_of(pid: u32) -> PathBuf {
 }
 
 fn start_of(pid: u32) -> Option<Duration> {
-    // The fields follow the name, which may contain anything.
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    let fields = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?;
-    let ticks: u64 = fields.split(' ').nth(20)?.parse().ok()?;
+    let ticks = Stat::from_file(format!("/proc/{pid}/stat")).ok()?.starttime;
     Some(Duration::from_millis(ticks * TICK.as_millis() as u64))
 }
 
 /// Whether the process or this machine has mounted the device with another type than keelfs.
 pub fn is_other_file_system(pid: u32, device: Device) -> bool {
     let tables = [Table::of(&directory_of(pid)), Table::own()];
-    tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_keelfs())
+    tables.iter().flat_map(|table| &table.0).any(|mount| mount.device == device && !mount.is_ours())
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! The descendants of this process, as `/proc` shows them.
 
+use crate::fuse::proc;
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::process::{Pid, Signal, kill_process};
-use std::fs;
 
 #[derive(Clone, Copy)]
 pub struct Process {
@@ -16,12 +18,9 @@ pub struct Process {
 
 impl Process {
     pub fn read(pid: i32) -> Option<Process> {
-        // The fields follow the name, which may contain anything.
-        let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-        let fields: Vec<&str> = str::from_utf8(stat.rsplit(|byte| *byte == b')').next()?).ok()?.split(' ').collect();
-        let number = |position: usize| fields.get(position)?.trim().parse().ok();
-        let stopped_by = (*fields.get(1)? == "T").then(|| number(50).unwrap_or(0));
-        Some(Process { pid, parent: number(2)?, group: number(3)?, sid: number(4)?, stopped_by })
+        let stat = Stat::from_file(format!("/proc/{pid}/stat")).ok()?;
+        let stopped_by = (stat.state == 'T').then(|| stat.exit_code.unwrap_or(0));
+        Some(Process { pid, parent: stat.ppid, group: stat.pgrp, sid: stat.session, stopped_by })
     }
 }
 
@@ -41,8 +40,7 @@ pub fn send(pid: i32, signal: Signal) {
 
 /// Parents come first. A process that does not count hides its own descendants too.
 pub fn descendants(counts: impl Fn(i32) -> bool) -> Vec<Process> {
-    let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let pids = names.filter_map(|name| name.to_str()?.parse().ok()).filter(|pid| counts(*pid));
+    let pids = proc::processes().map(|pid| pid as i32).filter(|pid| counts(*pid));
     let (mut all, mut found): (Vec<Process>, Vec<Process>) = (pids.filter_map(Process::read).collect(), Vec::new());
     let mut parents = vec![own_pid()];
     while let Some(parent) = parents.pop() {

@@ -8,8 +8,8 @@
 //! process is known to run gets none.
 
 use super::overlap::announced_devices;
-use crate::fuse::table::{MountEntry, mounted_at};
-use crate::machine::host::mount_table::{Device, parse_device};
+use crate::fuse::table::{MountEntry, mounted_at, parse_device};
+use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Use};
 use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
 use rustix::io::Errno;

@@ -5,9 +5,11 @@
 //!
 //! The table of mounts does not say what a mount shows, and asking a mount may block. So the process of each mount
 //! holds an abstract socket whose name says it. Nobody sends to the socket.
+//!
+//! The table of sockets is not read with procfs, which fails if any program has chosen a name that is not UTF-8.
 
-use crate::fuse::table;
-use crate::machine::host::mount_table::{Device, parse_device};
+use crate::fuse::table::{self, parse_device};
+use crate::machine::host::mount_table::Device;
 use std::collections::BTreeSet;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

@@ -11,6 +11,7 @@
 //! compared by device and inode, and paths only with processes in our mount namespace.
 
 use crate::client::KEYS_VARIABLE;
+use crate::fuse::proc;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use rustix::fd::OwnedFd;
 use rustix::fs::{AtFlags, CWD, Mode, OFlags, ResolveFlags, StatxFlags, fstat, openat, openat2, stat, statx};
@@ -52,11 +53,11 @@ pub struct Daemon {
 impl Daemon {
     /// The process that provides this service, if there is one.
     pub fn find(service: &Service) -> Option<Daemon> {
-        pids().find_map(|pid| Daemon::open(pid, service))
+        proc::processes().find_map(|pid| Daemon::open(pid, service))
     }
 
     pub fn all(service: &Service) -> Vec<Daemon> {
-        pids().filter_map(|pid| Daemon::open(pid, service)).collect()
+        proc::processes().filter_map(|pid| Daemon::open(pid, service)).collect()
     }
 
     /// `None`: this process does not provide the service.
@@ -124,11 +125,6 @@ impl Daemon {
     fn runs(&self) -> bool {
         serves(self.pid, &self.service)
     }
-}
-
-fn pids() -> impl Iterator<Item = u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
 }
 
 /// Whether process `pid` provides this service.

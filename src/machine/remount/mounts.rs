@@ -1,12 +1,13 @@
 //! Checks, ends and makes the mounts. The node and systemd make them as at boot, so they do not belong to a login.
 
 use crate::fuse;
+use crate::fuse::table::MountInfo;
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::export::TLS_OPTION;
 use crate::machine::host::fstab::{FSTAB, FstabLine};
 use crate::machine::host::manager::{self, NODE_UNIT};
-use crate::machine::host::mount_table::{Entry, Table};
+use crate::machine::host::mount_table::Table;
 use crate::machine::host::{self, units};
 use crate::machine::mount::metrics;
 use crate::machine::mount::options::mount_options;
@@ -77,9 +78,9 @@ impl Mounts {
     }
 
     /// What is mounted at these points now, and all other places that show the same mounts. The latest comes last.
-    pub fn entries(&self) -> Vec<Entry> {
+    pub fn entries(&self) -> Vec<MountInfo> {
         let Table(mut entries) = Table::own();
-        entries.retain(Entry::is_keelfs);
+        entries.retain(MountInfo::is_ours);
         let points = self.points();
         let at_points = entries.iter().filter(|entry| points.contains(&entry.path.as_path()));
         let devices: Vec<_> = at_points.map(|entry| entry.device).collect();
@@ -104,8 +105,8 @@ impl Mounts {
     fn check_nothing_is_on_top(&self) -> ExitResult {
         let table = Table::own();
         let entries = self.entries();
-        let is_ours = |entry: &Entry| entries.iter().any(|own| own.device == entry.device);
-        let is_on_top = |entry: &&Entry| !is_ours(entry) && table.parent_of(entry).is_some_and(is_ours);
+        let is_ours = |entry: &MountInfo| entries.iter().any(|own| own.device == entry.device);
+        let is_on_top = |entry: &&MountInfo| !is_ours(entry) && table.parent_of(entry).is_some_and(is_ours);
         let Some(other) = table.0.iter().find(is_on_top) else { return Ok(()) };
         Err(ExitError::failed(format!("another file system is mounted at {}: unmount it first", other.path.display())))
     }
@@ -144,10 +145,10 @@ impl Mounts {
         failures
     }
 
-    fn binds_by_hand(&self, entries: &[Entry]) -> Vec<Bind> {
+    fn binds_by_hand(&self, entries: &[MountInfo]) -> Vec<Bind> {
         let points = self.points();
-        let bind = |entry: &Entry| {
-            let is_origin = |other: &&Entry| self.origins().any(|point| point == other.path);
+        let bind = |entry: &MountInfo| {
+            let is_origin = |other: &&MountInfo| self.origins().any(|point| point == other.path);
             let origin = entries.iter().filter(is_origin).find(|origin| origin.device == entry.device)?;
             let source = origin.path.join(entry.root.strip_prefix("/").ok()?).components().collect();
             let flags = (entry.flags != origin.flags).then(|| entry.flags.clone());
@@ -157,10 +158,10 @@ impl Mounts {
     }
 
     /// Not through systemd, which would also stop each engine that requires a mount.
-    fn unmount(&self, entries: &[Entry]) -> ExitResult {
-        let is_origin = |entry: &&Entry| self.origins().any(|point| point == entry.path);
+    fn unmount(&self, entries: &[MountInfo]) -> ExitResult {
+        let is_origin = |entry: &&MountInfo| self.origins().any(|point| point == entry.path);
         let (origins, binds): (Vec<_>, Vec<_>) = entries.iter().rev().partition(is_origin);
-        for Entry { path, .. } in binds.into_iter().chain(origins) {
+        for MountInfo { path, .. } in binds.into_iter().chain(origins) {
             // A program that starts meanwhile must not write to the local disk.
             if self.lines.iter().any(|line| line.is_bind() && line.target == *path)
                 && let Ok(point) = points::underneath(path)

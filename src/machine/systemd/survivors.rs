@@ -33,7 +33,7 @@ pub fn end(limit: Duration) {
 
 fn users(spared_services: &BTreeSet<String>) -> Vec<MountUser> {
     let Table(mut mounts) = Table::own();
-    mounts.retain(|mount| mount.is_keelfs());
+    mounts.retain(|mount| mount.is_ours());
     let mut users = mount_users::find(&mounts);
     users.retain(|user| user.pid != 1 && user.service().is_none_or(|service| !spared_services.contains(service)));
     users

@@ -1,7 +1,10 @@
 //! What all exporters report about their process, under the same names. A value that cannot be read is 0.
 
 use super::text::Writer;
+use crate::fuse::proc;
 use crate::telemetry::{lines, stalls};
+use procfs_core::FromRead;
+use procfs_core::process::Stat;
 use rustix::process::{Resource, getrlimit};
 use rustix::time::{ClockId, clock_gettime};
 use std::fmt::Result;
@@ -9,7 +12,7 @@ use std::fs::{read_dir, read_to_string};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 /// The unit of times in /proc, the same on all machines that Linux still supports.
-const TICK: Duration = Duration::from_millis(10);
+const TICK_MS: u64 = 10;
 
 pub fn write(writer: &mut Writer) -> Result {
     writer.info("keelfs_build", "The version of the program", &[("version", env!("KEELFS_VERSION"))])?;
@@ -36,16 +39,13 @@ fn elapsed(clock: ClockId) -> Duration {
 
 /// The start of this process, since 1970.
 fn started() -> Duration {
-    let stat = read_to_string("/proc/self/stat").unwrap_or_default();
-    // The name of the program may contain spaces, and ends with the last bracket. `starttime` is the 20th field after
-    // it.
-    let ticks = stat.rsplit(')').next().and_then(|fields| fields.split_whitespace().nth(19)?.parse().ok()).unwrap_or(0);
-    let age = elapsed(ClockId::Boottime).saturating_sub(TICK.saturating_mul(ticks));
+    let ticks = Stat::from_file("/proc/self/stat").map_or(0, |stat| stat.starttime);
+    let age = elapsed(ClockId::Boottime).saturating_sub(Duration::from_millis(ticks * TICK_MS));
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(age)
 }
 
 fn resident_bytes() -> u64 {
     let status = read_to_string("/proc/self/status").unwrap_or_default();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"));
-    line.and_then(|kib| kib.trim().parse::<u64>().ok()).unwrap_or(0) << 10
+    let line = proc::field(&status, "VmRSS:").and_then(|value| value.strip_suffix(" kB"));
+    line.and_then(|kib| kib.parse::<u64>().ok()).unwrap_or(0) << 10
 }

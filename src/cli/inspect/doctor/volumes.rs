@@ -1,6 +1,7 @@
 //! Finds the containers, services and other processes that still use a mount whose process has ended.
 
 use super::finding::{Check, Finding};
+use crate::fuse::proc;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::mount::dead_mounts::Search;
 use std::collections::BTreeSet;
@@ -10,7 +11,7 @@ const NAMES_MAX: usize = 20;
 
 pub fn check() -> Option<Finding> {
     let mut search = Search::for_all();
-    let hit = workloads::all_processes().filter(|pid| search.is_hit(*pid));
+    let hit = proc::processes().filter(|pid| search.is_hit(*pid));
     let names: BTreeSet<String> = hit.filter_map(name_of).collect();
     if names.is_empty() {
         return None;
