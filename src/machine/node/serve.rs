@@ -77,8 +77,8 @@ pub fn run_node(
 
 /// Load the keys, as soon as they are valid by this machine's clock.
 ///
-/// Expired keys cannot be told from a clock that is far ahead. Under systemd, which would never start the node again, the
-/// node waits for either to be corrected. Anybody else gets the error at once.
+/// Expired keys cannot be told from a clock that is far ahead. Under systemd, which would never start the node again,
+/// the node waits for either to be corrected. Anybody else gets the error at once.
 async fn wait_for_keys(directory: &Path, until_running: &mut JoinSet<()>) -> ExitResult<Keys> {
     let is_worth_waiting = |why: &str| depends_on_clock(why) && (notify::is_wanted() || !has_expired(why));
     let mut why = match Keys::load(directory) {

@@ -1,7 +1,7 @@
 //! From the package to a mounted directory, with one command on each machine.
 //!
-//! Setup only composes keys, `init` or `join`, the service and the mount. Each step is skipped if its result exists, so a
-//! second run completes an interrupted one.
+//! Setup only composes keys, `init` or `join`, the service and the mount. Each step is skipped if its result exists, so
+//! a second run completes an interrupted one.
 //!
 //! Decision: an invitation carries the keys themselves. So no node needs a port that answers without keys.
 

@@ -1,7 +1,7 @@
 //! When several machines shut down together, a majority of the nodes stays until the mounts of all of them have ended.
 //!
-//! A node opens its [`Notice`] before it reads those of the others. So of two nodes that stop together, at least one knows
-//! of the other, and they cannot both rely on each other for the majority.
+//! A node opens its [`Notice`] before it reads those of the others. So of two nodes that stop together, at least one
+//! knows of the other, and they cannot both rely on each other for the majority.
 
 use super::notice::Notice;
 use crate::client::Client;

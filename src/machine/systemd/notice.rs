@@ -1,5 +1,5 @@
-//! Machines tell each other of their shutdown by *notices*: sessions with a known label. So all releases can store them,
-//! and the notice of a machine that fails expires.
+//! Machines tell each other of their shutdown by *notices*: sessions with a known label. So all releases can store
+//! them, and the notice of a machine that fails expires.
 
 use crate::client::Client;
 use crate::machine::remote::{Remote, all_sessions};
