@@ -37,17 +37,16 @@ pub mod node;
 use {
     keelfs_archive as archive,
     keelfs_base::{durable, text},
-    keelfs_protocol as protocol, keelfs_server as server,
 };
 #[cfg_attr(not(internal_docs), doc(hidden))]
 pub use {
     keelfs_base::{bugs, codec, limits, telemetry, timing},
-    keelfs_fs as fs, keelfs_fuse as fuse, keelfs_log as log, keelfs_net as net, keelfs_raft as raft,
-    released::volume,
+    keelfs_fs as fs, keelfs_fuse as fuse, keelfs_log as log, keelfs_net as net, keelfs_protocol as protocol,
+    keelfs_proxy as proxy, keelfs_raft as raft, keelfs_server as server,
 };
 
 mod released;
 
 // Released names.
 #[doc(hidden)]
-pub use {bugs as seeded, raft::pauses, telemetry::repeated, telemetry::timings};
+pub use {bugs as seeded, raft::pauses, released::volume, telemetry::repeated, telemetry::timings};

@@ -2,6 +2,6 @@
 
 pub mod volume {
     pub use crate::protocol::{KIND_FIRST, fuzz_message};
+    pub use crate::proxy::{Proxy as Volume, *};
     pub use crate::server::{Dispatch, Limited, Server, Traffic};
-    pub use keelfs_volume::*;
 }

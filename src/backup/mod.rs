@@ -2,7 +2,7 @@
 //!
 //! | part | contents |
 //! |---|---|
-//! | [`source`] | a [view](crate::volume::View), a snapshot, or the disk of a stopped node |
+//! | [`source`] | a [view](crate::proxy::View), a snapshot, or the disk of a stopped node |
 //! | [`save`] | from a source to an archive |
 //! | [`restore`] | from archives or a snapshot to a hidden directory, which one log entry makes visible |
 //!

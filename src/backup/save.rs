@@ -14,7 +14,7 @@ use crate::archive::{Content, Kind, Listed, Member, Segment, Writer};
 use crate::client::TreePath;
 use crate::fs::{Attributes, Details, DirectoryEntry, FileKind, Ino, LogIndex};
 use crate::limits::NAME_BYTES_MAX;
-use crate::volume::{Failure, ask};
+use crate::proxy::{Failure, ask};
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use std::collections::HashMap;

@@ -3,9 +3,9 @@
 use crate::archive::{SavedSchedule, Segment};
 use crate::client::{Client, TreePath};
 use crate::fs::{Answer, Attributes, DirectoryEntry, Ino, Name, Refusal};
+use crate::proxy::Failure;
+use crate::proxy::ask::{self, Ask, Within, typed};
 use crate::raft::StoredTree;
-use crate::volume::Failure;
-use crate::volume::ask::{self, Ask, Within, typed};
 use bytes::Bytes;
 use std::sync::Arc;
 

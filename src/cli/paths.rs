@@ -4,7 +4,7 @@ use crate::client::{Client, Error, ErrorKind, TreePath};
 use crate::fs::Ino;
 use crate::fuse::table;
 use crate::machine::error::{ExitError, ExitResult};
-use crate::volume::Failure;
+use crate::proxy::Failure;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

@@ -7,8 +7,8 @@ use crate::fs::{
     AclKind, Answer, Attributes, Command, Credentials, DirectoryEntry, FileKind, Ino, Location, Name, Query, Refusal,
     Reply,
 };
-use crate::volume::ask::{self, Ask, Within, typed};
-use crate::volume::{Failure, Sender, View, Volume};
+use crate::proxy::ask::{self, Ask, Within, typed};
+use crate::proxy::{Failure, Proxy, Sender, View};
 use bytes::Bytes;
 use std::fmt;
 use std::sync::Arc;
@@ -27,8 +27,8 @@ const PAGE_ENTRIES: u32 = 1000;
 /// If the future of a change is dropped, the change may or may not be made.
 #[derive(Clone)]
 pub struct Client {
-    pub(crate) volume: Volume,
-    /// Answers the queries instead of the volume.
+    pub(crate) proxy: Proxy,
+    /// Answers the queries instead of the proxy.
     view: Option<Arc<View>>,
     /// Where paths begin. A client whose root is in a snapshot is only for reading.
     pub(crate) root: Ino,
@@ -64,15 +64,15 @@ impl Client {
     /// after the last clone was dropped.
     pub async fn close(&self) {
         self.releases.close();
-        tokio::join!(self.volume.close(), self.releases.wait());
+        tokio::join!(self.proxy.close(), self.releases.wait());
     }
 
     /// Public for the simulation, which has connections of its own.
     #[doc(hidden)]
-    pub fn new(volume: Volume, timeout: Duration) -> Client {
+    pub fn new(proxy: Proxy, timeout: Duration) -> Client {
         let (queues, releases) = Default::default();
         Client {
-            volume,
+            proxy,
             view: None,
             root: Ino::ROOT,
             timeout,
@@ -85,7 +85,7 @@ impl Client {
 
     /// A client with the same connections and another session.
     pub(super) fn sibling(&self) -> Client {
-        Client { volume: self.volume.sibling(), ..self.clone() }
+        Client { proxy: self.proxy.sibling(), ..self.clone() }
     }
 
     /// Give something back in the background. Without a runtime, the cluster takes it back after a while.
@@ -97,7 +97,7 @@ impl Client {
 
     /// The session, for commands that must not be executed in a later one.
     pub(super) async fn sender(&self) -> Result<Sender, Failure> {
-        let session = Box::pin(self.volume.session(self.deadline())).await?;
+        let session = Box::pin(self.proxy.session(self.deadline())).await?;
         Ok(Sender { session, credentials: self.credentials, timeout: self.timeout })
     }
 
@@ -121,14 +121,14 @@ impl Client {
 
     /// Ask the nearest node, however old its state is.
     pub(crate) async fn peek<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Failure> {
-        typed(Box::pin(self.volume.peek(ask.query, self.deadline())).await?)
+        typed(Box::pin(self.proxy.peek(ask.query, self.deadline())).await?)
     }
 
     // Boxed: these futures are large, and each operation would contain them several times.
     async fn query(&self, query: Query) -> Result<Answer, Failure> {
         match &self.view {
             Some(view) => Box::pin(view.query(query, self.deadline())).await,
-            None => Box::pin(self.volume.query(query, self.deadline())).await,
+            None => Box::pin(self.proxy.query(query, self.deadline())).await,
         }
     }
 
@@ -143,7 +143,7 @@ impl Client {
     }
 
     pub(crate) async fn submit(&self, command: Command, body: Bytes) -> Result<Reply, Failure> {
-        match Box::pin(self.volume.submit(self.credentials, command, body, self.deadline())).await {
+        match Box::pin(self.proxy.submit(self.credentials, command, body, self.deadline())).await {
             // A command reads no data, so it is the response that was unreadable.
             Err(Failure::Damaged(_)) => Err(Failure::Unknown),
             reply => reply,
@@ -166,7 +166,7 @@ impl Client {
     pub(crate) async fn bytes(&self, ino: Ino, offset: u64, length: u32) -> Result<Bytes, Failure> {
         match &self.view {
             Some(view) => view.read(ino, offset, length, self.deadline()).await,
-            None => self.volume.read(ino, offset, length, self.deadline()).await,
+            None => self.proxy.read(ino, offset, length, self.deadline()).await,
         }
     }
 

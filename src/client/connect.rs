@@ -4,9 +4,9 @@ use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::survey::{choose_cluster, no_response};
 use crate::net::{Keys, NodeList};
+use crate::proxy;
 use crate::text::plain;
 use crate::timing::DEFAULT_TIMEOUT;
-use crate::volume;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -41,9 +41,9 @@ impl Client {
     }
 
     /// A client with a session that is named after this process and its purpose.
-    pub(crate) fn with_session(nodes: &volume::Client, purpose: &str, timeout: Duration) -> Client {
+    pub(crate) fn with_session(nodes: &proxy::Client, purpose: &str, timeout: Duration) -> Client {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-        Client::new(nodes.volume(&format!("{}, process {}, {purpose}", host.trim(), std::process::id())), timeout)
+        Client::new(nodes.proxy(&format!("{}, process {}, {purpose}", host.trim(), std::process::id())), timeout)
     }
 }
 
@@ -83,7 +83,7 @@ impl ConnectOptions {
         let nodes = timeout_at(deadline.into(), tokio::task::spawn_blocking(move || look_up(&names))).await;
         let nodes = nodes.map_err(|_| Error::new(ErrorKind::Unavailable, "cannot look up the nodes in time"))?;
         let nodes = nodes.map_err(|why| Error::other(format!("cannot look up the nodes: {why}")))??;
-        let any = volume::Client::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
+        let any = proxy::Client::with_keys(nodes.clone(), Uuid::nil(), keys.clone())?;
         let chosen = match choose_cluster(&any, &nodes, keys.as_ref(), deadline).await? {
             Some(chosen) => {
                 chosen.warning.inspect(|warning| tracing::warn!("{warning}"));
@@ -91,7 +91,7 @@ impl ConnectOptions {
             }
             None => {
                 let cluster = any.status(deadline).await.map_err(|_| no_response(&nodes))?.cluster;
-                volume::Client::with_keys(nodes, cluster, keys)?
+                proxy::Client::with_keys(nodes, cluster, keys)?
             }
         };
         // The only node that was named may fail at any moment.

@@ -5,7 +5,7 @@ use super::error::Result;
 use super::moment::of_view;
 use super::snapshot::{Snapshot, quoted};
 use crate::fs::{DifferingName, FileKind, Ino};
-use crate::volume::ask;
+use crate::proxy::ask;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;

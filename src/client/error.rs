@@ -1,7 +1,7 @@
 //! The error of all operations.
 
 use crate::fs::{Refusal, Shortage};
-use crate::volume::{Failure, NoAddress};
+use crate::proxy::{Failure, NoAddress};
 use std::{fmt, io};
 
 /// The result of an operation.

@@ -4,7 +4,7 @@ use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use crate::fs::{Command, ExpiryChange, Ino};
-use crate::volume::Failure;
+use crate::proxy::Failure;
 use bytes::Bytes;
 use std::path::Path;
 use std::time::Duration;

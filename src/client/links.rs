@@ -6,8 +6,8 @@ use super::error::{Error, ErrorKind, Result};
 use super::moment::of_view;
 use super::path::TreePath;
 use crate::fs::{FileKind, Refusal};
+use crate::proxy::{Failure, ask};
 use crate::text::printable;
-use crate::volume::{Failure, ask};
 
 /// As in Linux.
 const LINKS_MAX: usize = 40;

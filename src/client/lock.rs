@@ -22,8 +22,8 @@ use crate::fs::{
     Refusal, Reply,
 };
 use crate::limits::{SESSION_LIFETIMES_NS, SESSION_TTL_NS};
+use crate::proxy::{Failure, InUse, Sender, ask, since_boot};
 use crate::timing::KEEP_ALIVE_INTERVAL;
-use crate::volume::{Failure, InUse, Sender, ask, since_boot};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -114,8 +114,8 @@ struct Renewer {
 
 impl Drop for Renewer {
     fn drop(&mut self) {
-        let volume = self.client.volume.clone();
-        self.client.release(async move { volume.close().await });
+        let proxy = self.client.proxy.clone();
+        self.client.release(async move { proxy.close().await });
     }
 }
 
@@ -190,7 +190,7 @@ impl Client {
         holder.renew(Command::SetLifetime { ns: ttl.as_nanos() as u64 }, self.deadline()).await.map_err(of_session)?;
         let file = if is_of_root { Some(Ino::ROOT) } else { holder.client.lock_file(path).await? };
         let Some(ino) = file else { return Ok(None) };
-        let Some(_in_use) = holder.client.volume.keep_open(ino) else { return Ok(None) };
+        let Some(_in_use) = holder.client.proxy.keep_open(ino) else { return Ok(None) };
         let mode = if is_shared { LockMode::Shared } else { LockMode::Exclusive };
         let wait = until.is_none_or(|until| Instant::now() < until);
         let request = Command::Lock { ino, owner: OWNER, range: WHOLE_FILE, mode, pid: std::process::id(), wait };
@@ -243,8 +243,7 @@ impl LockSession {
     /// Execute a command in the session, which gives it a new lifetime.
     async fn renew(&self, command: Command, until: Instant) -> Result<Reply, Failure> {
         let (Sender { session, credentials, .. }, sent) = (self.sender, since_boot());
-        let reply =
-            Box::pin(self.client.volume.submit_within(session, credentials, command, Bytes::new(), until)).await;
+        let reply = Box::pin(self.client.proxy.submit_within(session, credentials, command, Bytes::new(), until)).await;
         let ttl =
             if bugs::is_enabled(Bug::LockOutlastsSession) { Duration::from_nanos(SESSION_TTL_NS) } else { self.ttl };
         let mut deadline = self.deadline.lock();
@@ -307,7 +306,7 @@ impl LockSession {
                 }
             }
             sleep(ASK_PAUSE).await;
-            seen = client.volume.changed_since(seen, Instant::now() + TRY_TIMES[0]).await;
+            seen = client.proxy.changed_since(seen, Instant::now() + TRY_TIMES[0]).await;
         }
     }
 }
@@ -360,7 +359,7 @@ impl Lock {
     /// Release the lock, and remove its published files. Without a majority this gives up after five seconds, and the
     /// lock ends after its ttl.
     pub async fn unlock(self) {
-        self.holder.client.volume.close().await;
+        self.holder.client.proxy.close().await;
     }
 
     pub(crate) fn is_lost(&self) -> bool {
@@ -383,7 +382,7 @@ impl Lock {
         if let Err(Failure::NoMajority | Failure::Unknown) =
             self.holder.renew(Command::Barrier, Instant::now() + BARRIER_TIME).await
         {
-            self.holder.client.volume.abandon();
+            self.holder.client.proxy.abandon();
         }
     }
 }

@@ -7,7 +7,7 @@ use super::path::TreePath;
 use super::read::{Contents, check_is_file};
 use crate::fs::Refusal;
 use crate::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
-use crate::volume::{Failure, View};
+use crate::proxy::{Failure, View};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -79,7 +79,7 @@ impl Client {
     {
         let deadline = self.deadline();
         loop {
-            let result = match Box::pin(self.volume.view(self.deadline())).await? {
+            let result = match Box::pin(self.proxy.view(self.deadline())).await? {
                 Some(view) => {
                     let kept = Kept(self, Arc::new(view));
                     let mut client = self.as_of(kept.1.clone());

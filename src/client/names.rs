@@ -6,7 +6,7 @@ use super::metadata::{DirEntry, Metadata};
 use super::path::TreePath;
 use super::write::hidden_name;
 use crate::fs::{Command, FileKind, Location, NewNode, Refusal, RenameMode};
-use crate::volume::{Failure, ask};
+use crate::proxy::{Failure, ask};
 use bytes::Bytes;
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt, OsStringExt};

@@ -5,7 +5,7 @@ use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
 use crate::fs::{Attributes, FileKind, Ino, Refusal};
 use crate::limits::{BODY_BYTES_MAX, WHOLE_READ_BYTES_MAX};
-use crate::volume::{Failure, Freshness, Head, InUse};
+use crate::proxy::{Failure, Freshness, Head, InUse};
 use bytes::Bytes;
 use std::fmt;
 use std::path::Path;
@@ -99,8 +99,8 @@ impl Client {
             let mut in_use = None;
             if file.size > FIRST_BYTES.into() {
                 // Only a session can have open files.
-                self.volume.session(self.deadline()).await?;
-                in_use = self.volume.keep_open(file.ino);
+                self.proxy.session(self.deadline()).await?;
+                in_use = self.proxy.keep_open(file.ino);
             }
             match self.open_inode(path, file.ino, FIRST_BYTES).await {
                 // It was replaced or removed since it was found.
@@ -118,7 +118,7 @@ impl Client {
     }
 
     async fn read_range(&self, ino: Ino, offset: u64, length: u32) -> Result<(Head, Bytes)> {
-        match Box::pin(self.volume.read_as(ino, offset, length, Freshness::Linearizable, self.deadline())).await {
+        match Box::pin(self.proxy.read_as(ino, offset, length, Freshness::Linearizable, self.deadline())).await {
             Err(Failure::Refused(Refusal::VersionMismatch { .. })) => Err(changed()),
             read => Ok(read?),
         }

@@ -4,7 +4,7 @@ use super::calls::{Client, Pages};
 use super::error::Result;
 use super::path::TreePath;
 use crate::fs::{Command, DirectoryEntry, FileKind, Ino, Location, Name, Refusal};
-use crate::volume::{Failure, ask};
+use crate::proxy::{Failure, ask};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::HashMap;

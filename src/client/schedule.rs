@@ -5,7 +5,7 @@ use super::error::{Error, ErrorKind, Result};
 use super::snapshot::{checked_name, quoted, text};
 use crate::fs::SnapshotCommand;
 use crate::limits::{SCHEDULE_INTERVALS_NS, SCHEDULE_NAME_BYTES_MAX, SNAPSHOTS_MAX};
-use crate::volume::ask;
+use crate::proxy::ask;
 use std::time::Duration;
 
 /// A schedule of snapshots.

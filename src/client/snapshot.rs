@@ -10,8 +10,8 @@ use crate::fs::{
     is_snapshot_name,
 };
 use crate::limits::{NAME_BYTES_MAX, SNAPSHOTS_MAX};
+use crate::proxy::{Failure, ask};
 use crate::text::{printable, size};
-use crate::volume::{Failure, ask};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 
 use super::error::{Error, ErrorKind, Result};
 use crate::net::{Keys, NetError, lineage};
-use crate::volume::Client;
+use crate::proxy::Client;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::collections::BTreeMap;

@@ -6,8 +6,8 @@ use super::path::TreePath;
 use super::write::MODE;
 use crate::fs::{self, Check, Location, LogIndex, Refusal, Reply, Step, path_below};
 use crate::limits::{TRANSACTION_BYTES_MAX, TRANSACTION_STEPS_MAX};
+use crate::proxy::{Failure, Sender};
 use crate::text::printable;
-use crate::volume::{Failure, Sender};
 use bytes::Bytes;
 use futures_util::future::try_join_all;
 use std::os::unix::ffi::OsStrExt;
@@ -210,7 +210,7 @@ impl Client {
         let (checks, steps) = tokio::try_join!(checks, steps)?;
         let (all, contents) =
             (fs::Transaction { checks, steps, spares: Vec::new() }, transaction.contents().cloned().collect());
-        let failure = match Box::pin(self.volume.transact(sender, all, contents)).await {
+        let failure = match Box::pin(self.proxy.transact(sender, all, contents)).await {
             Ok(Reply::Committed { index, versions }) => {
                 return Ok(Committed { index: index.0, versions: versions.iter().map(|version| version.0).collect() });
             }

@@ -15,7 +15,7 @@ impl Client {
         if error.kind() != ErrorKind::Unsupported {
             return error;
         }
-        let (nodes, deadline) = (self.volume.nodes(), Instant::now() + ANSWER_TIME);
+        let (nodes, deadline) = (self.proxy.nodes(), Instant::now() + ANSWER_TIME);
         let Ok(roster) = nodes.roster(deadline).await else { return error.and("all nodes must run this release") };
         let addresses = nodes.addresses(&roster, deadline).await;
         let asked = roster.nodes.into_iter().map(async |(node, entry)| {

@@ -6,7 +6,7 @@ use super::moment::of_view;
 use super::path::TreePath;
 use crate::fs::{self, Attributes, FileKind, LogIndex, Refusal, SessionId};
 use crate::limits::{INITIAL_EVENT_BYTES, INITIAL_EVENTS_BYTES_MAX, PATH_BYTES_MAX};
-use crate::volume::{Events, Failure, Gap};
+use crate::proxy::{Events, Failure, Gap};
 use bytes::Bytes;
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -132,7 +132,7 @@ impl Client {
     }
 
     async fn events(&self, top: &Bytes, after: Option<LogIndex>) -> Result<Events> {
-        match Box::pin(self.volume.nodes().events(top, after, SessionId(0), self.deadline())).await {
+        match Box::pin(self.proxy.nodes().events(top, after, SessionId(0), self.deadline())).await {
             Ok(Ok(events)) => Ok(events),
             Ok(Err(Gap::Gone { oldest: LogIndex(oldest) })) => Err(Error::new(
                 ErrorKind::HistoryGone { oldest },

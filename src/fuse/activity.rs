@@ -7,7 +7,7 @@
 use crate::abi::wire;
 use fuser::{Errno, Request};
 use keelfs_base::telemetry::timings::{Histogram, Timings};
-use keelfs_volume::{Volume, WriteBehindStatus};
+use keelfs_proxy::{Proxy, WriteBehindStatus};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
@@ -78,7 +78,7 @@ const FAILURES: [(Errno, &str); 3] = [(Errno::ETIMEDOUT, "ETIMEDOUT"), (Errno::E
 pub struct Activity {
     requests: Timings,
     failures: [AtomicU64; FAILURES.len()],
-    volume: Option<Volume>,
+    proxy: Option<Proxy>,
 }
 
 /// A request in progress.
@@ -97,17 +97,17 @@ impl Begun {
 
 impl Default for Activity {
     fn default() -> Activity {
-        Activity { requests: Timings::new(OPERATIONS), failures: Default::default(), volume: None }
+        Activity { requests: Timings::new(OPERATIONS), failures: Default::default(), proxy: None }
     }
 }
 
 impl Activity {
-    pub(crate) fn of(volume: Volume) -> Activity {
-        Activity { volume: Some(volume), ..Activity::default() }
+    pub(crate) fn of(proxy: Proxy) -> Activity {
+        Activity { proxy: Some(proxy), ..Activity::default() }
     }
 
     pub fn write_behind(&self) -> WriteBehindStatus {
-        self.volume.as_ref().map(Volume::write_behind_status).unwrap_or_default()
+        self.proxy.as_ref().map(Proxy::write_behind_status).unwrap_or_default()
     }
 
     /// Call this before the reply, so that a program finds its own requests counted.

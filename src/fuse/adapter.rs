@@ -23,7 +23,7 @@ use super::respond::Respond;
 use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
 use keelfs_base::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
 use keelfs_fs::{AclKind, Credentials};
-use keelfs_volume::Caller;
+use keelfs_proxy::Caller;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};

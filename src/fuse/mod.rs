@@ -1,6 +1,6 @@
 //! The tree as a directory of this machine, through FUSE. Only this module uses the crate fuser.
 //!
-//! Each request of the kernel runs in its own task. The task sends commands and queries to the volume, then replies.
+//! Each request of the kernel runs in its own task. The task sends commands and queries to the proxy, then replies.
 //!
 //! Each layer uses only itself and the layers above it.
 //!
@@ -17,7 +17,7 @@
 //! | 9 | `respond` `adapter` `requests` | the replies; the tasks, and limits on them; one handler for each request |
 //! | 10 | `running` `start` | a mount from its start to its end |
 //!
-//! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The volume keeps
+//! Every operation sees all changes that completed before it, on any mount (V1 in SEMANTICS.md). The proxy keeps
 //! answers in memory under a lease. The kernel caches only attributes that have stopped changing, and for a moment the
 //! names of busy directories. Files are opened for direct IO, so a `read` is one request to this process, and atomic.
 //! With the mount option `pages`, files that are open only for reading use the kernel's page cache instead, and the

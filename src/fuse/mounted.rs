@@ -13,11 +13,11 @@ use crate::outage::Outage;
 use fuser::INodeNo;
 use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::Ino;
-use keelfs_volume::Volume;
+use keelfs_proxy::Proxy;
 use std::sync::Arc;
 
 pub struct Mounted {
-    pub volume: Volume,
+    pub proxy: Proxy,
     pub runtime: tokio::runtime::Handle,
     /// As at the start. A remount changes flags such as `ro` only in the kernel.
     pub options: MountOptions,

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_base::timing::OUTAGE_TIME;
 use keelfs_fs::{Attributes, Ino, Query, Space};
-use keelfs_volume::{Capacity, Failure, Volume};
+use keelfs_proxy::{Capacity, Failure, Proxy};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -50,13 +50,13 @@ impl Outage {
     }
 
     /// A call takes long. Find out whether the majority is lost, and if so, when it is back.
-    pub fn suspect(self: &Arc<Self>, volume: &Volume) {
+    pub fn suspect(self: &Arc<Self>, proxy: &Proxy) {
         let Ok(probing) = self.probing.clone().try_lock_owned() else { return };
-        let (outage, volume) = (Arc::downgrade(self), volume.clone());
+        let (outage, proxy) = (Arc::downgrade(self), proxy.clone());
         tokio::spawn(async move {
             let begun = Instant::now();
             loop {
-                let answer = volume.confirmed_query(Query::Usage, Instant::now() + OUTAGE_TIME).await;
+                let answer = proxy.confirmed_query(Query::Usage, Instant::now() + OUTAGE_TIME).await;
                 let is_on = answer == Err(Failure::NoMajority);
                 let Some(outage) = outage.upgrade() else { break };
                 outage.set(is_on, begun);

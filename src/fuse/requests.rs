@@ -247,7 +247,7 @@ impl Filesystem for Adapter {
         let ino = self.mounted.ino(inode);
         if flags.0 & libc::O_ACCMODE != libc::O_RDONLY
             && self.mounted.files.handles().take_written(ino)
-            && !self.mounted.volume.queue_close(ino)
+            && !self.mounted.proxy.queue_close(ino)
         {
             self.mounted.files.closes().add(ino);
         }

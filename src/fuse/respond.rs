@@ -15,7 +15,7 @@ use fuser::{
 };
 use keelfs_base::limits::NAME_BYTES_MAX;
 use keelfs_fs::{FileKind, Ino, LockHolder, Query, Space};
-use keelfs_volume::Capacity;
+use keelfs_proxy::Capacity;
 use std::time::Duration;
 
 /// How files are opened, unless the mount option `pages` says otherwise. Direct IO: a read from cached pages is not
@@ -51,7 +51,7 @@ impl Mounted {
         // A handle that has lost its locks must not read cached pages.
         let may_cache = is_settled && !(self.options.pages && self.locks.is_locked(ino)) && !self.root.is_followed(ino);
         // Held until the reply is sent, so that no notification comes first.
-        let held = may_cache.then(|| self.volume.hold_cache()).flatten();
+        let held = may_cache.then(|| self.proxy.hold_cache()).flatten();
         let validity = held.as_ref().and_then(|held| held.validity(query, attributes));
         send(validity.map_or(Duration::ZERO, |validity| self.kernel.grant_attributes(ino, &validity)));
     }

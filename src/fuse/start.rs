@@ -18,7 +18,7 @@ use crate::replay::follow::Follower;
 use crate::running::{Mount, MountedAt};
 use fuser::{Config, SessionACL};
 use keelfs_fs::{Ino, MountProfile};
-use keelfs_volume::{Freshness, OnDrop, Volume, WriteBehind};
+use keelfs_proxy::{Freshness, OnDrop, Proxy, WriteBehind};
 use std::os::fd::{AsFd, OwnedFd};
 use std::path::Path;
 use std::sync::Arc;
@@ -28,16 +28,16 @@ use tokio::io::unix::AsyncFd;
 /// Threads that read requests from the kernel.
 const EVENT_LOOPS: usize = 4;
 
-/// Mount the volume at an existing directory. If a dead keelfs mount is there, it is removed first. A live keelfs mount
+/// Mount the tree at an existing directory. If a dead keelfs mount is there, it is removed first. A live keelfs mount
 /// and a dead mount of another file system are errors. Tasks on `runtime` serve the requests. Blocks until the FUSE
 /// handshake is done: call it from a thread that no task needs.
 pub fn mount(
-    volume: Volume,
+    proxy: Proxy,
     runtime: tokio::runtime::Handle,
     at: &Path,
     options: MountOptions,
 ) -> Result<Mount, MountError> {
-    Unserved::mount(at, options, Namespace::default())?.serve(volume, Ino::ROOT, runtime)
+    Unserved::mount(at, options, Namespace::default())?.serve(proxy, Ino::ROOT, runtime)
 }
 
 /// A mount that exists in the kernel but is not served yet. Programs that use it wait in the kernel without a time
@@ -83,14 +83,14 @@ impl Unserved {
 
     /// Start to serve requests. `root` is the directory of the tree that becomes the root of the mount. Blocks until
     /// the FUSE handshake is done.
-    pub fn serve(self, volume: Volume, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
-        self.serve_path(volume, (root, b""), runtime)
+    pub fn serve(self, proxy: Proxy, root: Ino, runtime: tokio::runtime::Handle) -> Result<Mount, MountError> {
+        self.serve_path(proxy, (root, b""), runtime)
     }
 
     /// The same for the directory that is at this path now. Whenever another one is there, the mount shows that.
     pub fn serve_path(
         mut self,
-        volume: Volume,
+        proxy: Proxy,
         (root, path): (Ino, &[u8]),
         runtime: tokio::runtime::Handle,
     ) -> Result<Mount, MountError> {
@@ -101,15 +101,15 @@ impl Unserved {
         let device = || requests.try_clone().map_err(failed);
         let root = Arc::new(Root::new(root, mount::root::names(path)));
         let kernel = KernelCache::new(device()?, self.device_numbers, &root, &self.options);
-        let mounted = Arc::new(self.shared_state(volume, runtime, root, kernel));
+        let mounted = Arc::new(self.shared_state(proxy, runtime, root, kernel));
         let profile = MountProfile { release: env!("CARGO_PKG_VERSION").into(), options: self.options.summary() };
-        mounted.volume.register_mount(profile);
+        mounted.proxy.register_mount(profile);
 
         let adapter = Adapter::new(mounted.clone(), &self.at.path, &self.options, Polling::new(device()?, EVENT_LOOPS));
         // Without `allow_other` the kernel admits only the user who mounted, so fuser need not check again.
         let event_loops = fuser::Session::from_fd(adapter, device()?, SessionACL::All, config()).map_err(failed)?;
         let notifier = event_loops.notifier();
-        configure_volume(&mounted);
+        configure_proxy(&mounted);
         let follow = || mounted.runtime.block_on(Follower::new(mounted.clone(), self.at.path.clone()));
         let follower = self.options.notify.then(follow);
 
@@ -125,7 +125,7 @@ impl Unserved {
 
     fn shared_state(
         &self,
-        volume: Volume,
+        proxy: Proxy,
         runtime: tokio::runtime::Handle,
         root: Arc<Root>,
         kernel: KernelCache,
@@ -135,13 +135,13 @@ impl Unserved {
         Mounted {
             options: self.options.clone(),
             device: self.device_numbers,
-            files: Files::new(&volume, &runtime, kernel.inodes().clone(), self.options.memory_bytes),
-            fencing: Fencing::new(volume.clone(), locks.clone(), kernel.inodes().clone(), &self.at.path, writes_behind),
+            files: Files::new(&proxy, &runtime, kernel.inodes().clone(), self.options.memory_bytes),
+            fencing: Fencing::new(proxy.clone(), locks.clone(), kernel.inodes().clone(), &self.at.path, writes_behind),
             outage: self.options.hard.then(|| Outage::new(&self.at.path)),
             replay: Default::default(),
-            activity: Arc::new(Activity::of(volume.clone())),
+            activity: Arc::new(Activity::of(proxy.clone())),
             warnings: Default::default(),
-            volume,
+            proxy,
             runtime,
             root,
             kernel,
@@ -160,30 +160,30 @@ impl Drop for Unserved {
     }
 }
 
-/// Turn on the volume's cache and its queue, as far as the mount options ask for them.
-fn configure_volume(mounted: &Arc<Mounted>) {
-    let Mounted { volume, options, .. } = &**mounted;
+/// Turn on the proxy's cache and its queue, as far as the mount options ask for them.
+fn configure_proxy(mounted: &Arc<Mounted>) {
+    let Mounted { proxy, options, .. } = &**mounted;
     let _context = mounted.runtime.enter();
     if options.freshness == Freshness::Linearizable {
-        volume.enable_cache(options.memory_bytes, invalidate_kernel(mounted));
+        proxy.enable_cache(options.memory_bytes, invalidate_kernel(mounted));
     }
     if let Some(names) = mounted.kernel.names().cloned() {
-        volume.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
+        proxy.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
     }
     if let Some((lifetime, losses)) = options.write_behind.zip(mounted.fencing.losses().cloned()) {
         let inodes = mounted.kernel.inodes().clone();
         let overlay = mounted.files.overlay().clone();
         // Versions tell which of the kernel's pages are current.
         let has_pages = move |ino| overlay.has_pages(ino) || inodes.with(ino, |inode| inode.has_pages()) == Some(true);
-        volume.write_behind(WriteBehind { lifetime, close_time: options.timeout, needs_versions: Box::new(has_pages) });
-        volume.tell_programs_apart(losses);
+        proxy.write_behind(WriteBehind { lifetime, close_time: options.timeout, needs_versions: Box::new(has_pages) });
+        proxy.tell_programs_apart(losses);
     }
     if options.freshness == Freshness::Nearest {
-        volume.peek_own_changes();
+        proxy.peek_own_changes();
     }
 }
 
-/// The function that invalidates in the kernel what the volume drops.
+/// The function that invalidates in the kernel what the proxy drops.
 fn invalidate_kernel(mounted: &Arc<Mounted>) -> OnDrop {
     let mounted = Arc::downgrade(mounted);
     Box::new(move |objects| {

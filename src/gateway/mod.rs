@@ -38,8 +38,8 @@ mod responses;
 
 use crate::client::Client;
 use crate::limits::{CS733_CONNECTIONS_MAX, CS733_OPERATION_SECONDS_MAX, within_open_files};
+use crate::proxy::Proxy;
 use crate::telemetry::repeated::Repeated;
-use crate::volume::Volume;
 use clients::Clients;
 use connection::Common;
 use responses::Response;
@@ -71,13 +71,13 @@ pub fn fuzz_requests<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> usize {
 }
 
 /// Serve clients until `stop`; returns when the last connection has ended.
-pub async fn serve(volume: Volume, listener: TcpListener, stop: CancellationToken) {
-    serve_at_most(within_open_files(CS733_CONNECTIONS_MAX, 2), volume, listener, stop).await;
+pub async fn serve(proxy: Proxy, listener: TcpListener, stop: CancellationToken) {
+    serve_at_most(within_open_files(CS733_CONNECTIONS_MAX, 2), proxy, listener, stop).await;
 }
 
-async fn serve_at_most(connections: usize, volume: Volume, listener: TcpListener, stop: CancellationToken) {
+async fn serve_at_most(connections: usize, proxy: Proxy, listener: TcpListener, stop: CancellationToken) {
     let common = Common {
-        client: Client::new(volume, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
+        client: Client::new(proxy, Duration::from_secs(CS733_OPERATION_SECONDS_MAX)),
         budget: Default::default(),
     };
     let (mut clients, warnings) = (Clients::at_most(connections), Repeated::default());
@@ -112,7 +112,7 @@ async fn refuse(mut socket: TcpStream) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volume::Client;
+    use crate::proxy::Client;
     use std::net::SocketAddr;
     use tokio::io::{AsyncBufReadExt, BufReader};
     use tokio::net::TcpSocket;
@@ -132,7 +132,7 @@ mod tests {
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
         let unreachable = Client::new(vec![reserved.local_addr().unwrap()], uuid::Uuid::nil()).unwrap();
-        let served = tokio::spawn(serve_at_most(3, unreachable.volume("test"), listener, stop.clone()));
+        let served = tokio::spawn(serve_at_most(3, unreachable.proxy("test"), listener, stop.clone()));
         let connect = async || BufReader::new(TcpStream::connect(address).await.unwrap());
         let mut clients = Vec::new();
         for _ in 0..3 {

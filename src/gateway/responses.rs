@@ -62,7 +62,7 @@ impl From<Error> for Response {
 mod tests {
     use super::*;
     use crate::fs::Refusal;
-    use crate::volume::Failure;
+    use crate::proxy::Failure;
 
     #[test]
     fn responses_are_the_lines_of_the_protocol() {

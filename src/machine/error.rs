@@ -2,8 +2,8 @@
 
 use crate::client::{self, ErrorKind};
 use crate::net::keys::KeysError;
+use crate::proxy::Failure;
 use crate::text::plain;
-use crate::volume::Failure;
 use std::fmt;
 
 pub use crate::node::exit::{Exit, ExitError};

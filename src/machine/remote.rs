@@ -7,9 +7,9 @@ use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::settings::local::Local;
 use crate::monitor::health::{NodeReport, gather_members};
 use crate::net::{Keys, NodeAddress, NodeId};
+use crate::proxy::{Client as ClusterClient, Failure, NodeStatus, Proxy, ask};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
 use crate::text::plain;
-use crate::volume::{Client as ClusterClient, Failure, NodeStatus, Volume, ask};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -90,8 +90,8 @@ impl Remote {
     }
 
     /// The tree, with a session for this purpose.
-    pub fn volume(&self, purpose: &str) -> Volume {
-        client::Client::with_session(self.client(), purpose, self.timeout).volume
+    pub fn proxy(&self, purpose: &str) -> Proxy {
+        client::Client::with_session(self.client(), purpose, self.timeout).proxy
     }
 
     /// The tree, for a subcommand that only reads metadata.
@@ -162,8 +162,8 @@ impl Remote {
     /// Whether a majority responds within this time. Only a query that a majority confirms shows that.
     pub async fn has_majority(&self, limit: Duration) -> bool {
         let deadline = self.deadline().min(Instant::now() + limit);
-        let confirms = async |volume: Volume| {
-            let answer = volume.confirmed_query(Query::Usage, deadline).await;
+        let confirms = async |proxy: Proxy| {
+            let answer = proxy.confirmed_query(Query::Usage, deadline).await;
             // The directory of a limited key may be missing.
             matches!(answer, Ok(_) | Err(Failure::Refused(Refusal::NoSuchName | Refusal::NotDirectory)))
         };
@@ -171,10 +171,10 @@ impl Remote {
         let through_leader = async {
             tokio::time::sleep(limit / 5).await;
             let leader = self.leader_in(&self.client().roster(deadline).await.ok()?).await?;
-            Some(confirms(leader.volume("status")).await)
+            Some(confirms(leader.proxy("status")).await)
         };
         tokio::select! {
-            is_confirmed = confirms(self.volume("status")) => is_confirmed,
+            is_confirmed = confirms(self.proxy("status")) => is_confirmed,
             Some(true) = Box::pin(through_leader) => true,
         }
     }

@@ -28,7 +28,7 @@ mod superseded;
 pub(crate) mod witness;
 
 #[doc(hidden)]
-pub use crate::volume::Dispatch;
+pub use crate::server::Dispatch;
 pub use exit::{Exit, ExitError};
 #[doc(hidden)]
 pub use expiry as upkeep;
@@ -39,8 +39,9 @@ use crate::log::{DirectoryLock, Log};
 use crate::monitor::metrics::{self, NodeMetrics};
 use crate::monitor::{self, page};
 use crate::net::{Identity, Keys, NodeAddress, Role, Start};
+use crate::proxy::{Client as ClusterClient, NodeStatus, Proxy};
 use crate::raft::{self, Replica, Rewriting, Timing, Tuning};
-use crate::volume::{Client as ClusterClient, NodeStatus, Server, Volume};
+use crate::server::Server;
 use fatal::Fatal;
 use futures_util::future::join_all;
 use members::ask_peers;
@@ -114,7 +115,7 @@ pub struct Node {
     own: Identity,
     server: Server,
     replica: Replica,
-    volumes: Vec<Volume>,
+    proxies: Vec<Proxy>,
     fatal: Fatal,
     /// Stops the front ends and expiry.
     front: CancellationToken,
@@ -194,7 +195,7 @@ impl Claim {
             own: own.clone(),
             server: server.clone(),
             replica: replica.clone(),
-            volumes: Vec::new(),
+            proxies: Vec::new(),
             fatal,
             front,
             back,
@@ -259,7 +260,7 @@ impl Node {
         let stop = self.front.clone();
         self.tasks.spawn(metrics.clone().count_leaders(stop.clone()));
         if let Some(server) = server {
-            let page = page::routes(ClusterClient::within(self.server.clone()), self.volume("status page"));
+            let page = page::routes(ClusterClient::within(self.server.clone()), self.proxy("status page"));
             let routes = metrics::route(move || metrics.text()).merge(page);
             let serving = server.serve(routes, stop.clone());
             self.spawn_essential("the metrics listener", stop, serving);
@@ -274,8 +275,8 @@ impl Node {
 
     fn start_gateway(&mut self, cs733: Option<TcpListener>) {
         if let Some(listener) = cs733 {
-            let volume = self.volume("cs733");
-            let serving = gateway::serve(volume, listener, self.front.clone());
+            let proxy = self.proxy("cs733");
+            let serving = gateway::serve(proxy, listener, self.front.clone());
             self.spawn_essential("the cs733 listener", self.front.clone(), serving);
         }
     }
@@ -290,13 +291,18 @@ impl Node {
         self.tasks.spawn(self.fatal.clone().run_until_stopped(what, stop, task));
     }
 
-    /// The tree as seen through this node. The volume has a session of its own, which ends when the node stops.
-    pub fn volume(&mut self, purpose: &str) -> Volume {
+    /// The tree as seen through this node. The proxy has a session of its own, which ends when the node stops.
+    pub fn proxy(&mut self, purpose: &str) -> Proxy {
         let NodeStatus { node, pid, .. } = self.status();
-        let volume =
-            ClusterClient::within(self.server.clone()).volume(&format!("node {node}, process {pid}, {purpose}"));
-        self.volumes.push(volume.clone());
-        volume
+        let proxy = ClusterClient::within(self.server.clone()).proxy(&format!("node {node}, process {pid}, {purpose}"));
+        self.proxies.push(proxy.clone());
+        proxy
+    }
+
+    /// A released name.
+    #[doc(hidden)]
+    pub fn volume(&mut self, purpose: &str) -> Proxy {
+        self.proxy(purpose)
     }
 
     pub fn status(&self) -> NodeStatus {
@@ -345,7 +351,7 @@ impl Node {
         // First, because the expiry task advances the time by which a holder counts as silent.
         self.server.drain_delegations(std::time::Instant::now() + STEP_TIMEOUT).await;
         self.front.cancel();
-        step("ending the sessions", join_all(self.volumes.iter().map(Volume::close))).await;
+        step("ending the sessions", join_all(self.proxies.iter().map(Proxy::close))).await;
         step("ending the leases", self.replica.leases().end_clients()).await;
         step("transferring leadership", self.transfer_leadership()).await;
         step("stopping raft", self.replica.shutdown()).await;

@@ -9,9 +9,10 @@
 
 use super::identity::DataDirectory;
 use crate::net::{Identity, Keys, NodeAddress};
+use crate::proxy::Client as ClusterClient;
 use crate::raft::Replica;
 use crate::raft::pauses::until_next;
-use crate::volume::{Client as ClusterClient, Dispatch};
+use crate::server::Dispatch;
 use futures_util::future::join_all;
 use std::net::SocketAddr;
 use std::sync::Arc;

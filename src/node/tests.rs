@@ -4,7 +4,7 @@ use super::*;
 use crate::fs::{Answer, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, Query, Refusal, Reply};
 use crate::log::disk::rot::rot;
 use crate::net::NodeId;
-use crate::volume::Failure;
+use crate::proxy::Failure;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -65,18 +65,18 @@ fn put(name: &str, expiry: ExpiryChange, body: &Bytes) -> Command {
     Command::Put { parent, name, expected, expiry, mode: 0o644, length: body.len() as u32 }
 }
 
-async fn write(volume: &Volume, name: &str, body: impl Into<Bytes>) -> Ino {
+async fn write(proxy: &Proxy, name: &str, body: impl Into<Bytes>) -> Ino {
     let body = body.into();
-    match volume.submit(Credentials::default(), put(name, ExpiryChange::Clear, &body), body, later()).await {
+    match proxy.submit(Credentials::default(), put(name, ExpiryChange::Clear, &body), body, later()).await {
         Ok(Reply::Attributes(attributes)) => attributes.ino,
         other => panic!("{other:?}"),
     }
 }
 
-async fn read(volume: &Volume, name: &str) -> Result<Bytes, Failure> {
+async fn read(proxy: &Proxy, name: &str) -> Result<Bytes, Failure> {
     let lookup = Query::Lookup { parent: Ino::ROOT, name: Name::new(name.as_bytes()).unwrap() };
-    match volume.query(lookup, later()).await? {
-        Answer::Attributes(attributes) => volume.read(attributes.ino, 0, 1 << 20, later()).await,
+    match proxy.query(lookup, later()).await? {
+        Answer::Attributes(attributes) => proxy.read(attributes.ino, 0, 1 << 20, later()).await,
         other => panic!("{other:?}"),
     }
 }
@@ -94,10 +94,10 @@ async fn each_node_reads_what_was_written_through_the_others_also_after_restarts
     for id in members.keys() {
         nodes.insert(*id, start(root.path(), *id).await);
     }
-    let volumes: BTreeMap<_, _> = nodes.iter_mut().map(|(id, node)| (*id, node.volume("test"))).collect();
-    for (id, volume) in &volumes {
-        write(volume, "shared", id.to_string()).await;
-        for reader in volumes.values() {
+    let proxies: BTreeMap<_, _> = nodes.iter_mut().map(|(id, node)| (*id, node.proxy("test"))).collect();
+    for (id, proxy) in &proxies {
+        write(proxy, "shared", id.to_string()).await;
+        for reader in proxies.values() {
             assert_eq!(read(reader, "shared").await.unwrap(), id.to_string());
         }
     }
@@ -105,22 +105,22 @@ async fn each_node_reads_what_was_written_through_the_others_also_after_restarts
     let first = leader(&nodes);
     nodes.remove(&first).unwrap().stop().await;
     let client = ClusterClient::new(members.values().copied().collect(), CLUSTER).unwrap();
-    let remote = client.volume("a client");
+    let remote = client.proxy("a client");
     write(&remote, "remote", "from outside").await;
     for id in nodes.keys() {
-        assert_eq!(read(&volumes[id], "remote").await.unwrap(), "from outside");
+        assert_eq!(read(&proxies[id], "remote").await.unwrap(), "from outside");
     }
     remote.close().await;
     // All nodes stop; all return with their data.
     join_all(nodes.values_mut().map(Node::stop)).await;
-    drop((nodes, volumes));
+    drop((nodes, proxies));
     let mut nodes = BTreeMap::new();
     for id in members.keys() {
         nodes.insert(*id, start(root.path(), *id).await);
     }
-    let volume = nodes.get_mut(&first).unwrap().volume("test");
-    assert_eq!(read(&volume, "shared").await.unwrap(), "3");
-    assert_eq!(read(&volume, "remote").await.unwrap(), "from outside");
+    let proxy = nodes.get_mut(&first).unwrap().proxy("test");
+    assert_eq!(read(&proxy, "shared").await.unwrap(), "3");
+    assert_eq!(read(&proxy, "remote").await.unwrap(), "from outside");
     assert_eq!(nodes[&first].status().incarnation, 2);
     let index = LogIndex(nodes[&first].status().replica.applied);
     let mut hashes = Vec::new();
@@ -139,7 +139,7 @@ async fn a_file_expires_in_an_idle_cluster_and_not_early() {
     let (root, members) = (tempfile::tempdir().unwrap(), members());
     init(root.path(), &members);
     let (mut one, mut two) = (start(root.path(), 1).await, start(root.path(), 2).await);
-    let (writer, reader) = (one.volume("writer"), two.volume("reader"));
+    let (writer, reader) = (one.proxy("writer"), two.proxy("reader"));
     let ttl = Duration::from_secs(2);
     let expiry = ExpiryChange::After { ns: ttl.as_nanos() as u64 };
     let body = Bytes::from_static(b"lease");
@@ -170,21 +170,21 @@ async fn files_that_expire_together_are_removed_together() {
     drop(listener);
     init(root.path(), &members);
     let mut node = start(root.path(), 1).await;
-    let volume = node.volume("test");
+    let proxy = node.proxy("test");
     let end = std::time::SystemTime::now() + Duration::from_secs(20);
     let end = end.duration_since(std::time::UNIX_EPOCH).unwrap().as_secs() as i64;
     let names: Vec<String> = (0..FILES).map(|number| number.to_string()).collect();
     for names in names.chunks(200) {
         let put = |name: &String| {
             let command = put(name, ExpiryChange::At { unix_seconds: end }, &Bytes::new());
-            volume.submit(Credentials::default(), command, Bytes::new(), later())
+            proxy.submit(Credentials::default(), command, Bytes::new(), later())
         };
         let made = join_all(names.iter().map(put)).await;
         assert!(made.iter().all(Result::is_ok));
     }
     let left = async || {
         let query = Query::ReadDirectory { ino: Ino::ROOT, after: 0, limit: u32::MAX };
-        match volume.query(query, later()).await {
+        match proxy.query(query, later()).await {
             Ok(Answer::Directory { entries, .. }) => entries.len(),
             other => panic!("{other:?}"),
         }
@@ -211,18 +211,18 @@ async fn damaged_bytes_are_served_from_a_peer_and_repaired() {
     init(root.path(), &members);
     let (mut one, mut two) = (start(root.path(), 1).await, start(root.path(), 2).await);
     let body: Bytes = (0..200_000u32).map(|i| i.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
-    write(&one.volume("writer"), "file", body.clone()).await;
+    write(&one.proxy("writer"), "file", body.clone()).await;
     // After a restart the node has the file on its disk and not in memory.
-    assert_eq!(read(&two.volume("reader"), "file").await.unwrap(), body);
+    assert_eq!(read(&two.proxy("reader"), "file").await.unwrap(), body);
     two.stop().await;
     drop(two);
     let mut two = start(root.path(), 2).await;
     rot(&root.path().join("2/log"), &body[100_000..100_064]);
-    assert_eq!(read(&two.volume("reader"), "file").await.unwrap(), body);
-    let mut alone = two.volume("alone");
+    assert_eq!(read(&two.proxy("reader"), "file").await.unwrap(), body);
+    let mut alone = two.proxy("alone");
     let head = Query::Lookup { parent: Ino::ROOT, name: Name::new(b"file").unwrap() };
     let Ok(Answer::Attributes(attributes)) = alone.peek(head, later()).await else { panic!("it is in the state") };
-    let nearest = crate::volume::Freshness::Nearest;
+    let nearest = crate::proxy::Freshness::Nearest;
     let length = body.len() as u32;
     while two.replica.read_body(attributes.version, 0, length).await.is_err() {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -232,7 +232,7 @@ async fn damaged_bytes_are_served_from_a_peer_and_repaired() {
     rot(&root.path().join("2/log"), &body[100_064..100_128]);
     let read = alone.read_as(attributes.ino, 0, 1 << 20, nearest, later()).await;
     assert!(matches!(read, Err(Failure::Damaged(_))), "without a peer it is an error, not {:?}", read.map(|_| "bytes"));
-    alone = two.volume("another range");
+    alone = two.proxy("another range");
     let (_, start) = alone.read_as(attributes.ino, 0, 10_000, nearest, later()).await.unwrap();
     assert_eq!(start, body[..10_000]);
     two.stop().await;
@@ -244,7 +244,7 @@ async fn starts_that_would_harm_the_cluster_are_refused() {
     init(root.path(), &members);
     let data = |id: NodeId| root.path().join(id.to_string());
     let (mut one, mut two) = (start(root.path(), 1).await, start(root.path(), 2).await);
-    write(&one.volume("writer"), "file", "x").await;
+    write(&one.proxy("writer"), "file", "x").await;
     let second = Node::start(options(&data(1))).await.err().unwrap();
     assert!(second.exit == Exit::InUse && second.message.contains(&std::process::id().to_string()), "{second}");
     let open = NodeOptions { listen: Some(([0, 0, 0, 0], 0).into()), ..options(&data(3)) };
@@ -268,12 +268,12 @@ async fn a_node_without_a_leader_refers_its_clients_to_others() {
     let (root, members, elsewhere) = (tempfile::tempdir().unwrap(), members(), self::members());
     init(root.path(), &members);
     let (mut one, mut two) = (start(root.path(), 1).await, start(root.path(), 2).await);
-    write(&one.volume("writer"), "file", "x").await;
+    write(&one.proxy("writer"), "file", "x").await;
     // This node and the others have wrong addresses of each other.
     let data = root.path().join("cut off");
     let cut_off = InitOptions { data, cluster: CLUSTER, node: 3, members: places(&elsewhere), joins: false };
     let mut cut_off = Node::start(options(&DataDirectory::init(cut_off).unwrap().path)).await.unwrap();
-    let client = || ClusterClient::new(vec![elsewhere[&3], members[&1]], CLUSTER).unwrap().volume("client");
+    let client = || ClusterClient::new(vec![elsewhere[&3], members[&1]], CLUSTER).unwrap().proxy("client");
     // Less than a client waits for a node that is working on its request.
     let in_time = || Instant::now() + Duration::from_secs(7);
     let lookup = Query::Lookup { parent: Ino::ROOT, name: Name::new(b"file").unwrap() };

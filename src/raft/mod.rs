@@ -16,7 +16,7 @@
 //! | 10 | `start` `recover` `stored` | the start of a replica; a new cluster from the log of a lost one; the files of a stopped node |
 //!
 //! Deliberately absent: automatic initialization, and retries of proposals. A client repeats its request
-//! (`volume::client`).
+//! (`proxy::client`).
 //!
 //! Decisions. A restarted leader does not resume its term, and pre-vote is on. The log, its tail in memory and all
 //! peers share one copy of a proposal. At most 64 MiB of proposals are in flight. A storage error, a panic in openraft,

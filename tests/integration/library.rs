@@ -175,6 +175,8 @@ fn a_node_is_judged_and_a_request_is_made_without_a_session() {
     assert_eq!(sessionless(Command::Tick).session, SessionId(0));
     assert_eq!(Judge::admit(&Doorkeeper, 1, &Start::default()), Ok(()));
     let _ = (
+        keelfs::node::Node::volume,
+        keelfs::volume::Client::volume,
         Volume::keep_answers,
         Volume::hold_answers,
         keelfs::log::Log::room,

@@ -13,7 +13,7 @@ use keelfs::fs::{
     Answer, Attributes, Command, Credentials, Expected, ExpiryChange, Ino, LogIndex, Name, NewNode, Query, Refusal,
     Reply,
 };
-use keelfs::volume::{Failure, Freshness, Volume};
+use keelfs::proxy::{Failure, Freshness, Proxy};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -30,12 +30,12 @@ pub const GRAIN_MS: u64 = 30;
 const LAST_OPERATIONS: Duration = Duration::from_secs(30);
 
 /// Start `count` programs, a watcher, and those that take locks and coordinate if this run has them.
-pub fn start(volume: &Volume, first: u64, count: u64, history: &History, rng: &Rng) {
+pub fn start(proxy: &Proxy, first: u64, count: u64, history: &History, rng: &Rng) {
     for number in first..first + count {
         history.with(|records| records.clients.insert(number));
         let client = Client {
             number,
-            volume: volume.clone(),
+            proxy: proxy.clone(),
             history: history.clone(),
             rng: Rng::new(rng.clone().any(), number),
             versions: BTreeMap::new(),
@@ -46,21 +46,21 @@ pub fn start(volume: &Volume, first: u64, count: u64, history: &History, rng: &R
         };
         tokio::spawn(client.run());
     }
-    tokio::spawn(watchers::watch(volume.clone(), first / 10, history.clone(), rng.clone()));
+    tokio::spawn(watchers::watch(proxy.clone(), first / 10, history.clone(), rng.clone()));
     if history.with(|records| records.locks) {
-        lockers::start(volume, first + count, history, rng);
+        lockers::start(proxy, first + count, history, rng);
     }
     if history.with(|records| records.writes_behind) {
-        crate::borrowers::start(volume, first, history, rng);
+        crate::borrowers::start(proxy, first, history, rng);
     }
     if history.with(|records| records.coordinates) {
-        coordinators::start(volume, first, history, rng);
+        coordinators::start(proxy, first, history, rng);
     }
 }
 
 struct Client {
     number: u64,
-    volume: Volume,
+    proxy: Proxy,
     history: History,
     rng: Rng,
     /// Versions of registers, as last seen.
@@ -140,12 +140,12 @@ impl Client {
     }
 
     async fn submit(&self, command: Command, body: Bytes, within: Duration) -> Result<Reply, Failure> {
-        self.volume.submit(Credentials::default(), command, body, Instant::now() + within).await
+        self.proxy.submit(Credentials::default(), command, body, Instant::now() + within).await
     }
 
     async fn lookup(&self, parent: Ino, file: &str, within: Duration) -> Result<Option<Attributes>, Failure> {
         let query = Query::Lookup { parent, name: name(file) };
-        match self.volume.query(query, Instant::now() + within).await {
+        match self.proxy.query(query, Instant::now() + within).await {
             Ok(Answer::Attributes(attributes)) => Ok(Some(attributes)),
             Err(Failure::Refused(Refusal::NoSuchName)) => Ok(None),
             Ok(other) => self.violation(format!("the lookup of {file} returned {other:?}")),
@@ -183,7 +183,7 @@ impl Client {
             return Ok((0, None));
         };
         let deadline = Instant::now() + within;
-        let read = self.volume.read_as(attributes.ino, 0, 1 << 20, Freshness::Linearizable, deadline).await;
+        let read = self.proxy.read_as(attributes.ino, 0, 1 << 20, Freshness::Linearizable, deadline).await;
         let (head, bytes) = match read {
             Ok(read) => read,
             Err(Failure::Refused(refusal)) => {
@@ -277,7 +277,7 @@ impl Client {
     async fn read_log(&mut self, within: Duration) -> bool {
         let Some(ino) = self.log_file(within).await else { return false };
         let begun = self.history.with(|records| records.append_reads.begin(0, self.number, ()));
-        let read = self.volume.read(ino, 0, 1 << 22, Instant::now() + within).await;
+        let read = self.proxy.read(ino, 0, 1 << 22, Instant::now() + within).await;
         let Ok(bytes) = read else {
             self.history.with(|records| records.append_reads.void(begun));
             return false;
@@ -344,7 +344,7 @@ impl Client {
         let mut change = Some(change);
         loop {
             let query = Query::ReadDirectory { ino: directory, after, limit: WALK_STEP };
-            let Ok(Answer::Directory { entries, .. }) = self.volume.query(query, Instant::now() + within).await else {
+            let Ok(Answer::Directory { entries, .. }) = self.proxy.query(query, Instant::now() + within).await else {
                 return;
             };
             let Some(last) = entries.last() else { break };

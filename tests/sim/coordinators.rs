@@ -7,16 +7,16 @@ use crate::lockers::FILES;
 use crate::os::{self, Rng};
 use keelfs::client::{Client, ErrorKind, LockOptions, Transaction, WatchOptions};
 use keelfs::fs::{LockOwner, LockRange};
-use keelfs::volume::Volume;
+use keelfs::proxy::Proxy;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 const WITHIN: Duration = Duration::from_secs(4);
 const PAIR: [&str; 2] = ["/left", "/right"];
 
-pub fn start(volume: &Volume, number: u64, history: &History, rng: &Rng) {
+pub fn start(proxy: &Proxy, number: u64, history: &History, rng: &Rng) {
     let program = |stream| {
-        let (client, rng) = (Client::new(volume.clone(), WITHIN), Rng::new(rng.clone().any(), number + stream));
+        let (client, rng) = (Client::new(proxy.clone(), WITHIN), Rng::new(rng.clone().any(), number + stream));
         Program { number, client, history: history.clone(), rng }
     };
     tokio::spawn(program(1000).hold());

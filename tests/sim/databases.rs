@@ -4,7 +4,7 @@
 use crate::os::Rng;
 use bytes::Bytes;
 use keelfs::fs::{AttributeChanges, Command, Credentials, Ino};
-use keelfs::volume::{Failure, Volume};
+use keelfs::proxy::{Failure, Proxy};
 use std::ops::Range;
 use std::time::Instant;
 
@@ -22,13 +22,13 @@ impl Database {
     }
 
     /// Make one change, rarely through the `other` client. After a failure, the content is unknown.
-    pub async fn change(&mut self, own: &Volume, other: &Volume, rng: &mut Rng, end: Instant) -> Result<(), Failure> {
+    pub async fn change(&mut self, own: &Proxy, other: &Proxy, rng: &mut Rng, end: Instant) -> Result<(), Failure> {
         let ino = self.file;
         let range = near_border(rng);
         let offset = range.start as u64;
         let length = range.len() as u32;
         let data = Bytes::from(vec![rng.any() as u8; range.len()]);
-        let (volume, command, body) = match rng.below(40) {
+        let (proxy, command, body) = match rng.below(40) {
             0 => {
                 self.content.resize(range.start, 0);
                 let changes = AttributeChanges { size: Some(offset), ..AttributeChanges::default() };
@@ -44,11 +44,11 @@ impl Database {
                 (if choice == 4 { other } else { own }, Command::Write { ino, offset, length }, data)
             }
         };
-        volume.submit(Credentials::default(), command, body, end).await.map(drop)
+        proxy.submit(Credentials::default(), command, body, end).await.map(drop)
     }
 
     /// Read once. Returns the range if its bytes are wrong.
-    pub async fn wrong_read(&self, own: &Volume, rng: &mut Rng, end: Instant) -> Option<Range<usize>> {
+    pub async fn wrong_read(&self, own: &Proxy, rng: &mut Rng, end: Instant) -> Option<Range<usize>> {
         let range = near_border(rng);
         let bytes = own.read(self.file, range.start as u64, range.len() as u32, end).await.ok()?;
         let size = self.content.len();

@@ -6,7 +6,7 @@ use crate::os::{self, Rng};
 use bytes::Bytes;
 use keelfs::client::{Client, ErrorKind, RestoreOptions, Result};
 use keelfs::fs::{Command, Credentials, SnapshotCommand, Verdict};
-use keelfs::volume::Volume;
+use keelfs::proxy::Proxy;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
@@ -14,14 +14,14 @@ const WITHIN: Duration = Duration::from_secs(4);
 const KEPT_MAX: usize = 3;
 
 struct Keeper {
-    volume: Volume,
+    proxy: Proxy,
     client: Client,
     history: History,
 }
 
 /// Each snapshot has a file with its own name, and that name as the content.
-pub async fn run(volume: Volume, number: u64, history: History, mut rng: Rng) {
-    let keeper = Keeper { client: Client::new(volume.clone(), WITHIN), volume, history: history.clone() };
+pub async fn run(proxy: Proxy, number: u64, history: History, mut rng: Rng) {
+    let keeper = Keeper { client: Client::new(proxy.clone(), WITHIN), proxy, history: history.clone() };
     let (mut kept, mut has_schedule) = (Vec::<String>::new(), false);
     history.with(|records| records.clients.insert(number));
     while !history.with(|records| records.ending) {
@@ -57,7 +57,7 @@ impl Keeper {
     /// As root, whoever runs the simulation.
     async fn run(&self, command: SnapshotCommand) -> bool {
         let deadline = Instant::now() + WITHIN;
-        self.volume.submit(Credentials::default(), Command::Snapshot(command), Bytes::new(), deadline).await.is_ok()
+        self.proxy.submit(Credentials::default(), Command::Snapshot(command), Bytes::new(), deadline).await.is_ok()
     }
 
     async fn check(&self, name: &str, restores: bool, excused: &[ErrorKind]) {

@@ -14,7 +14,7 @@ use keelfs::fs::{
     Query, Refusal, Reply, SessionId,
 };
 use keelfs::limits::SESSION_TTL_NS;
-use keelfs::volume::{Failure, Volume};
+use keelfs::proxy::{Failure, Proxy};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -38,17 +38,17 @@ pub fn file_name(file: u64) -> String {
     format!("l{file}")
 }
 
-pub fn start(volume: &Volume, number: u64, history: &History, rng: &Rng) {
+pub fn start(proxy: &Proxy, number: u64, history: &History, rng: &Rng) {
     history.with(|records| records.clients.insert(number));
     let rng = Rng::new(rng.clone().any(), number);
     let locker =
-        Locker { number, volume: volume.clone(), history: history.clone(), rng, files: BTreeMap::new(), owners: 0 };
+        Locker { number, proxy: proxy.clone(), history: history.clone(), rng, files: BTreeMap::new(), owners: 0 };
     tokio::spawn(locker.run());
 }
 
 struct Locker {
     number: u64,
-    volume: Volume,
+    proxy: Proxy,
     history: History,
     rng: Rng,
     files: BTreeMap<u64, Ino>,
@@ -139,19 +139,19 @@ impl Locker {
         }
         let (text, deadline) = (file_name(file), Instant::now() + WITHIN);
         let make = put(&text, Expected::Version(LogIndex(0)), ExpiryChange::Keep, &Bytes::new());
-        let made = self.volume.submit(Credentials::default(), make, Bytes::new(), deadline).await;
+        let made = self.proxy.submit(Credentials::default(), make, Bytes::new(), deadline).await;
         if !matches!(made, Ok(_) | Err(Failure::Refused(Refusal::NameTaken))) {
             return None;
         }
         let query = Query::Lookup { parent: Ino::ROOT, name: name(&text) };
-        let Ok(Answer::Attributes(attributes)) = self.volume.query(query, deadline).await else { return None };
+        let Ok(Answer::Attributes(attributes)) = self.proxy.query(query, deadline).await else { return None };
         self.files.insert(file, attributes.ino);
         Some(attributes.ino)
     }
 
     async fn submit(&self, session: SessionId, command: Command) -> Result<Reply, Failure> {
         let (nobody, deadline) = (Credentials::default(), Instant::now() + WITHIN);
-        self.volume.submit_within(session, nobody, command, Bytes::new(), deadline).await
+        self.proxy.submit_within(session, nobody, command, Bytes::new(), deadline).await
     }
 
     fn violation(&self, what: &str) {
@@ -161,7 +161,7 @@ impl Locker {
 
     /// Take a lock, hold it, release it. `true` if it was held.
     async fn turn(&mut self, request: LockRequest) -> bool {
-        let Ok(session) = self.volume.session(Instant::now() + WITHIN).await else { return false };
+        let Ok(session) = self.proxy.session(Instant::now() + WITHIN).await else { return false };
         self.history.with(|records| records.sessions.insert(self.number, session));
         let Some(holding) = self.take(request, session).await else { return false };
         let holding = match self.keep(request, holding).await {
@@ -242,7 +242,7 @@ impl Locker {
     async fn standing(&self, request: LockRequest, session: SessionId) -> Option<LockStatus> {
         let LockRequest { ino, owner, range, .. } = request;
         let query = Query::LockStanding { ino, session, owner, range };
-        match self.volume.query(query, Instant::now() + WITHIN).await {
+        match self.proxy.query(query, Instant::now() + WITHIN).await {
             Ok(Answer::LockStanding(standing)) => Some(standing),
             _ => None,
         }

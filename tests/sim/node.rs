@@ -1,6 +1,6 @@
 //! One simulated node: a machine with a disk and a clock, and the process that runs on it.
 //!
-//! The process consists of the same parts as a real node, connected in the same way: log, replica, volume server and
+//! The process consists of the same parts as a real node, connected in the same way: log, replica, server and
 //! expiry. Client programs run beside them. Each process has its own runtime with one thread and a paused clock. A
 //! crash drops the runtime, and with it the memory of the process.
 
@@ -12,8 +12,8 @@ use keelfs::log::simulated::{Fired, SimulatedDisk, Survival};
 use keelfs::log::{Log, Options, StorageError, Threading};
 use keelfs::net::{self, Identity, NodeId, Rejection, Server};
 use keelfs::node::{Dispatch, expiry, members, snapshots};
+use keelfs::proxy::{self, Client, NodeStatus};
 use keelfs::raft::{Ending, Replica, Rewriting, Timing, Tuning};
-use keelfs::volume::{self, Client, NodeStatus};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -477,7 +477,7 @@ impl Start {
             }
         };
         let status = status_of(self.own.clone(), self.host, replica.clone());
-        let server = volume::Server::new(replica.clone(), self.own.clone(), status);
+        let server = server::Server::new(replica.clone(), self.own.clone(), status);
         let stop = CancellationToken::new();
         let dispatch = Arc::new(Dispatch::new(replica.clone(), server.clone()));
         tokio::spawn(Server::run(self.network.listen(self.host), self.own.clone(), dispatch, stop.clone()));
@@ -497,20 +497,20 @@ impl Start {
         self.status.lock().replica = Some(replica.clone());
         // Some programs use the node of their process, as the cs733 protocol does, and the others a connection, as
         // mounts do.
-        let volume = match self.host % 2 {
-            0 => Client::within(server).volume(&format!("node {node}")),
+        let proxy = match self.host % 2 {
+            0 => Client::within(server).proxy(&format!("node {node}")),
             _ => {
                 let others =
                     known_addresses(self.seed).into_iter().filter(|address| *address != network::address(self.host));
                 let addresses = [network::address(self.host)].into_iter().chain(others).collect();
                 let client = Client::new(addresses, cluster_id()).unwrap_or_else(|e| panic!("{e}"));
-                let volume = client.volume(&format!("mount on node {node}"));
-                volume.register_mount(Default::default());
-                volume.enable_cache(MEMORY_BYTES, Box::new(|_| ()));
-                volume
+                let proxy = client.proxy(&format!("mount on node {node}"));
+                proxy.register_mount(Default::default());
+                proxy.enable_cache(MEMORY_BYTES, Box::new(|_| ()));
+                proxy
             }
         };
-        clients::start(&volume, self.host * 10, self.programs, &self.history, &self.rng);
+        clients::start(&proxy, self.host * 10, self.programs, &self.history, &self.rng);
         let why = tokio::select! {
             why = replica.failed() => why,
             rejection = replica.admission().rejected() => {

@@ -7,8 +7,8 @@
 use crate::network;
 use crate::node::{FIRST_NEWCOMER, NEWCOMERS_MAX};
 use keelfs::net::NodeId;
+use keelfs::proxy::Client;
 use keelfs::raft::{MemberChange, MemberChanged, NodeKind, Roster, TargetRole};
-use keelfs::volume::Client;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;

@@ -9,19 +9,19 @@ use crate::history::{History, WATCHED};
 use crate::network::Host;
 use crate::os::{self, Rng};
 use keelfs::fs::{Answer, Ino, Query, Refusal};
-use keelfs::volume::{Failure, Volume};
+use keelfs::proxy::{Failure, Proxy};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
 
 const PAUSE_MS: (u64, u64) = (4, 24);
 const LOOKUP_TIME: Duration = Duration::from_secs(1);
 
-pub async fn watch(volume: Volume, host: Host, history: History, mut rng: Rng) {
+pub async fn watch(proxy: Proxy, host: Host, history: History, mut rng: Rng) {
     let lookup = Query::Lookup { parent: Ino::ROOT, name: name(&format!("r{WATCHED}")) };
     while !history.with(|records| records.ending) {
         sleep(Duration::from_millis(rng.between(PAUSE_MS.0, PAUSE_MS.1))).await;
         let known = history.with(|records| records.newest_watched);
-        let version = match volume.query(lookup.clone(), Instant::now() + LOOKUP_TIME).await {
+        let version = match proxy.query(lookup.clone(), Instant::now() + LOOKUP_TIME).await {
             Ok(Answer::Attributes(attributes)) => attributes.version.0,
             Err(Failure::Refused(Refusal::NoSuchName)) => 0,
             _ => continue,

@@ -17,8 +17,8 @@ use crate::trace::Trace;
 use keelfs::log::StorageError;
 use keelfs::log::simulated::Survival;
 use keelfs::net::{NodeId, Rejection};
+use keelfs::proxy::{Client, Proxy};
 use keelfs::raft::{Replica, Timing};
-use keelfs::volume::{Client, Volume};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub struct World {
     client_machines: Vec<Machine>,
     sleeper: Option<Sleeper>,
     /// Of the client machines. They are kept until the run ends.
-    volumes: Vec<Volume>,
+    proxies: Vec<Proxy>,
     orders: Orders,
     nemesis: Nemesis,
     invariants: Invariants,
@@ -133,7 +133,7 @@ impl World {
             nodes: founders.keys().map(|id| Node::new(*id, *id, founders.clone(), seed)).collect(),
             client_machines: Vec::new(),
             sleeper: None,
-            volumes: Vec::new(),
+            proxies: Vec::new(),
             orders: Orders::with_witnesses(node::witness_hosts(seed)),
             nemesis: Nemesis::new(seed, safety_ms, hosts, long_fault),
             invariants: Invariants::default(),
@@ -166,21 +166,21 @@ impl World {
         let machine = Machine::new(host, self.environment.seed);
         let client = self.client();
         let (history, rng) = (self.environment.history.clone(), Rng::new(self.environment.seed, 500 + host));
-        let volume = machine.within(&self.environment.network, 0, || {
-            let volume = client.volume(&format!("client machine {host}"));
-            volume.register_mount(Default::default());
-            volume.enable_cache(node::MEMORY_BYTES, Box::new(|_| ()));
-            clients::start(&volume, host * 10, PROGRAMS, &history, &rng);
+        let proxy = machine.within(&self.environment.network, 0, || {
+            let proxy = client.proxy(&format!("client machine {host}"));
+            proxy.register_mount(Default::default());
+            proxy.enable_cache(node::MEMORY_BYTES, Box::new(|_| ()));
+            clients::start(&proxy, host * 10, PROGRAMS, &history, &rng);
             tokio::spawn(crate::keepers::run(
-                volume.clone(),
+                proxy.clone(),
                 host * 10 + 9,
                 history,
                 Rng::new(self.environment.seed, 6000 + host),
             ));
-            volume
+            proxy
         });
         self.client_machines.push(machine);
-        self.volumes.push(volume);
+        self.proxies.push(proxy);
     }
 
     /// It shares the host of the first client machine.

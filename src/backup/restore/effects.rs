@@ -3,7 +3,7 @@
 use crate::backup::save::join;
 use crate::client::{Client, Result, TreePath};
 use crate::fs::{Attributes, FileKind, Refusal};
-use crate::volume::Failure;
+use crate::proxy::Failure;
 use std::collections::{BTreeMap, HashMap};
 
 /// By the path from the top, which is empty for the top itself. So each directory comes before its entries.

@@ -5,7 +5,7 @@
 
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind, LogIndex};
-use crate::volume::Failure;
+use crate::proxy::Failure;
 use std::collections::HashMap;
 
 /// SQLite and DuckDB add these to the name of the database.

@@ -4,7 +4,7 @@ use super::effects::{ChangeDetector, PathMap, list, parent_of};
 use super::journals::{Journals, Names};
 use crate::client::{Client, Result, TreePath};
 use crate::fs::{Attributes, FileKind, Ino, LogIndex, Refusal};
-use crate::volume::{Failure, ask};
+use crate::proxy::{Failure, ask};
 use std::collections::HashMap;
 
 #[derive(Default)]

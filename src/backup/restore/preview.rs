@@ -7,7 +7,7 @@ use crate::archive::{Content, Item, Kind, Listed, Member, Segment};
 use crate::backup::source::PIECE_BYTES;
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind};
-use crate::volume::{Failure, ask};
+use crate::proxy::{Failure, ask};
 use std::collections::HashSet;
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3;

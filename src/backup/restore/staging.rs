@@ -10,7 +10,7 @@ use super::upload::{ABOVE_QUOTA, Headroom, SavedAttributes, TOO_MANY_NAMES, Top,
 use crate::client::{Client, Error, ErrorKind, Existing, TreePath, remove_entry};
 use crate::fs::*;
 use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
-use crate::volume::{Failure, ask};
+use crate::proxy::{Failure, ask};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -77,7 +77,7 @@ impl Plan {
                 return Err(Error::other(format!("cannot restore {path}: it exists, and is not a directory")));
             }
             Ok(found) => {
-                let keeps_quota = !is_backup || (client.volume.nodes().is_limited() && found.ino == Ino::ROOT);
+                let keeps_quota = !is_backup || (client.proxy.nodes().is_limited() && found.ino == Ino::ROOT);
                 let way = Way::Exchange { old: metadata(client, &found).await.map_err(failed)?, keeps_quota };
                 let entries = client.entries(found.ino, usize::MAX).await.map_err(failed)?;
                 (found, path.clone(), entries.into_iter().map(|entry| entry.name).collect(), way)

@@ -3,8 +3,8 @@
 use crate::client::Client;
 use crate::fs::syntax::{self, Virtual};
 use crate::fs::*;
-use crate::volume::Failure;
-use crate::volume::ask::Copied;
+use crate::proxy::Failure;
+use crate::proxy::ask::Copied;
 use bytes::Bytes;
 
 #[derive(Clone)]

@@ -1,8 +1,8 @@
 //! The tasks of a restore that are in flight. Their number and their data are bounded.
 
 use crate::client::Error;
+use crate::proxy::Failure;
 use crate::text::printable;
-use crate::volume::Failure;
 use std::collections::VecDeque;
 use tokio_util::task::AbortOnDropHandle;
 

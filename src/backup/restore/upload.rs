@@ -18,7 +18,7 @@ use crate::client::{own_credentials, remove_entry};
 use crate::fs::syntax::Virtual;
 use crate::fs::*;
 use crate::limits::{EXCHANGED_NAME_BYTES, PATH_BYTES_MAX};
-use crate::volume::{Failure, ask};
+use crate::proxy::{Failure, ask};
 use bytes::Bytes;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;

@@ -6,8 +6,8 @@ use crate::cli::output::{self, Output, columns, for_stdout};
 use crate::client::{Client, TreePath};
 use crate::fs::{Ino, QuotaUse, Refusal};
 use crate::machine::error::{ExitError, ExitResult};
+use crate::proxy::{Failure, ask};
 use crate::text::size;
-use crate::volume::{Failure, ask};
 use serde_json::{Value, json};
 
 pub async fn quota(args: QuotaArgs, output: Output) -> ExitResult {

@@ -5,7 +5,7 @@ use crate::cli::find;
 use crate::cli::output::Output;
 use crate::fs::Refusal;
 use crate::machine::error::{ExitError, ExitResult};
-use crate::volume::Failure;
+use crate::proxy::Failure;
 
 /// `keelfs metrics`
 pub async fn metrics(args: RemoteArgs, output: Output) -> ExitResult {

@@ -8,8 +8,8 @@ use crate::limits::SESSION_FILES_COUNTED_MAX;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::all_sessions;
 use crate::monitor::health::clients::{self, ChangeRates, ClientReport};
+use crate::proxy::Failure;
 use crate::text::size;
-use crate::volume::Failure;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ pub async fn sessions(args: RemoteArgs, output: Output) -> ExitResult {
     let sessions = all_sessions(&tree).await.map_err(|failure| cannot_list("sessions", &failure))?;
     let lent = tree.delegations().await.map_err(|failure| cannot_list("sessions", &failure))?;
     // Nodes of earlier releases do not tell.
-    let active = clients::clients(&tree.volume.nodes().activity(tree.deadline()).await.unwrap_or_default());
+    let active = clients::clients(&tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default());
     output.show(&sessions.iter().map(|entry| object(entry, &lent, &active)).collect::<Vec<_>>(), || {
         if sessions.is_empty() { "no client is connected".into() } else { table(&sessions, &lent, &active) }
     })

@@ -113,7 +113,7 @@ proptest! {
             let existing = |ino: &mut Ino| *ino = if ino.0 < 4 && by > 0 { Ino(2 + ino.0 % 2) } else { any(*ino) };
             let Request { mut command, credentials, .. } = entry.request;
             inodes_of(&mut command).into_iter().for_each(existing);
-            // The volume refuses a body that is too large before the shadow gets it.
+            // The proxy refuses a body that is too large before the shadow gets it.
             if by == 0 || command.body_length() > keelfs_base::limits::BODY_BYTES_MAX as u64 {
                 match fs.run(command) {
                     Err(Refusal::Delegated(_)) if turn % 3 == 0 => borrower.give_back(&mut fs),

@@ -9,7 +9,7 @@
 
 use fuser::Errno;
 use keelfs_fs::{BadName, Refusal};
-use keelfs_volume::Failure;
+use keelfs_proxy::Failure;
 
 /// The error of a change whose time has run out before the cluster got it. Unlike `ETIMEDOUT`, it tells the program
 /// that the change has no effect.

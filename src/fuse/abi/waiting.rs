@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 /// When the caller's signals are checked for the first time, and how often after that.
 const FIRST_CHECK_AFTER: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The volume should keep the deadline. If it does not, the request fails this much later.
+/// The proxy should keep the deadline. If it does not, the request fails this much later.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// Run `work` to its end. It is abandoned with `EINTR` if the caller is killed, and with `ETIMEDOUT` if it exceeds the

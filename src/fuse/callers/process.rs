@@ -21,7 +21,7 @@ pub struct Ticks(u64);
 
 impl Ticks {
     pub fn now() -> Ticks {
-        Ticks((keelfs_volume::since_boot().as_millis() / TICK.as_millis()) as u64)
+        Ticks((keelfs_proxy::since_boot().as_millis() / TICK.as_millis()) as u64)
     }
 }
 

@@ -23,7 +23,7 @@ use crate::kernel_cache::inodes::KernelInodes;
 use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::{Harm, Ino};
-use keelfs_volume::Programs;
+use keelfs_proxy::Programs;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::Path;

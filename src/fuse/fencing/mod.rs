@@ -24,7 +24,7 @@ use crate::kernel_cache::refresher::Refresher;
 use crate::locks::{LockTable, Requester};
 use holders::{Holders, LocalHolder};
 use keelfs_fs::{Harm, Ino, LockOwner, SessionId};
-use keelfs_volume::Volume;
+use keelfs_proxy::Proxy;
 use losses::Losses;
 use open_files::OpenFiles;
 use refused::RefusedProcesses;
@@ -34,7 +34,7 @@ use std::sync::Arc;
 
 /// The mutex of `holders` is taken before those of `locks` and `open_files`.
 pub struct Fencing {
-    volume: Volume,
+    proxy: Proxy,
     locks: Arc<LockTable>,
     holders: Holders,
     open_files: OpenFiles,
@@ -44,16 +44,16 @@ pub struct Fencing {
 
 impl Fencing {
     pub fn new(
-        volume: Volume,
+        proxy: Proxy,
         locks: Arc<LockTable>,
         inodes: Arc<KernelInodes>,
         mount_point: &Path,
         writes_behind: bool,
     ) -> Fencing {
-        let cluster = volume.nodes().cluster().as_u128();
+        let cluster = proxy.nodes().cluster().as_u128();
         let refused = Arc::new(RefusedProcesses::default());
         let losses = Losses::new(cluster, mount_point, writes_behind, inodes, refused.clone());
-        Fencing { volume, locks, holders: Holders::default(), open_files: OpenFiles::default(), losses, refused }
+        Fencing { proxy, locks, holders: Holders::default(), open_files: OpenFiles::default(), losses, refused }
     }
 
     /// `Some`: this mount writes behind, or an earlier one at its path has.
@@ -67,7 +67,7 @@ impl Fencing {
 
     /// This thread gets a new handle, for an `open(2)` with these flags.
     pub fn note_open(&self, ino: Ino, handle: u64, tid: u32, flags: i32) {
-        self.open_files.opened(ino, handle, tid, flags, self.volume.live_session());
+        self.open_files.opened(ino, handle, tid, flags, self.proxy.live_session());
     }
 
     /// The process `locker` has got a lock, which the lock table already has.
@@ -83,7 +83,7 @@ impl Fencing {
     pub fn remove_former_holders(&self, ino: Ino) {
         let is_done = |holder: &LocalHolder| !self.locks.holds(ino, holder.requester) && !self.locks.is_releasing(ino);
         self.holders.remove(ino, is_done, |holder| {
-            if holder.requester.session != self.volume.live_session() {
+            if holder.requester.session != self.proxy.live_session() {
                 self.open_files.fence_pages(&holder);
                 self.open_files.fence_handles(&holder);
             }
@@ -140,7 +140,7 @@ impl Fencing {
         let mappers = self.open_files.fenced_mappers();
         let mut found: Vec<Process> =
             mappers.iter().filter_map(|mapper| Process::still_running(mapper.pid, mapper.started)).collect();
-        let mut lost = self.holders.lost(self.volume.live_session());
+        let mut lost = self.holders.lost(self.proxy.live_session());
         lost.retain(|holder| self.locks.holds(holder.ino, holder.requester));
         // Heirs of a descriptor are known only once they are refused.
         found.extend(lost.iter().flat_map(LocalHolder::running));

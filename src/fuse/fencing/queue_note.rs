@@ -27,7 +27,7 @@ pub struct ForeignNote(PathBuf);
 
 impl QueueNote {
     pub fn create(cluster: u128, mount_point: &Path) -> QueueNote {
-        let start = keelfs_volume::since_boot().as_nanos();
+        let start = keelfs_proxy::since_boot().as_nanos();
         let name = format!("{}{start}{BOOT_MARK}{}", prefix(mount_point, Some(cluster)), boot_id());
         let created = PLACES.iter().find_map(|place| create_in(Path::new(place), &name).ok());
         if created.is_none() {
@@ -76,7 +76,7 @@ impl ForeignNote {
         }
         // Earlier releases name no boot. The time of the file depends on the clock, so a running mount counts more.
         let age = self.0.metadata().and_then(|file| file.modified()).ok().and_then(|time| time.elapsed().ok());
-        self.is_locked() || age.is_none_or(|age| age <= keelfs_volume::since_boot())
+        self.is_locked() || age.is_none_or(|age| age <= keelfs_proxy::since_boot())
     }
 
     /// Whether its mount still runs.

@@ -6,7 +6,7 @@
 use bytes::Bytes;
 use keelfs_base::limits::CLOSED_FILES_MAX;
 use keelfs_fs::{Command, Credentials, Ino, Refusal};
-use keelfs_volume::{Failure, Volume};
+use keelfs_proxy::{Failure, Proxy};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -38,9 +38,9 @@ struct Shared {
 }
 
 impl Closes {
-    pub fn start(volume: Volume, runtime: &tokio::runtime::Handle) -> Closes {
+    pub fn start(proxy: Proxy, runtime: &tokio::runtime::Handle) -> Closes {
         let ((closed, received), shared) = (unbounded_channel(), Arc::<Shared>::default());
-        runtime.spawn(report(volume, received, shared.clone()));
+        runtime.spawn(report(proxy, received, shared.clone()));
         Closes { closed, shared }
     }
 
@@ -60,7 +60,7 @@ impl Closes {
     }
 }
 
-async fn report(volume: Volume, mut closed: UnboundedReceiver<Ino>, shared: Arc<Shared>) {
+async fn report(proxy: Proxy, mut closed: UnboundedReceiver<Ino>, shared: Arc<Shared>) {
     let mut due = Instant::now();
     while let Some(first) = closed.recv().await {
         let pause = if shared.is_unsupported.swap(false, Relaxed) { AHEAD_MAX + UNSUPPORTED_TIME } else { INTERVAL };
@@ -72,10 +72,10 @@ async fn report(volume: Volume, mut closed: UnboundedReceiver<Ino>, shared: Arc<
         let more = std::iter::from_fn(|| closed.try_recv().ok());
         let inodes: Vec<Ino> = more.chain([first]).collect::<BTreeSet<Ino>>().into_iter().collect();
         for inodes in inodes.chunks(CLOSED_FILES_MAX).map(<[Ino]>::to_vec) {
-            let (volume, shared) = (volume.clone(), shared.clone());
+            let (proxy, shared) = (proxy.clone(), shared.clone());
             let (command, deadline) = (Command::Closed { inodes: inodes.clone() }, Instant::now() + REPORT_TIME);
             tokio::spawn(async move {
-                let reported = volume.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;
+                let reported = proxy.submit(Credentials::default(), command, Bytes::new(), deadline.into()).await;
                 shared.is_unsupported.store(reported == Err(Failure::Refused(Refusal::Unsupported)), Relaxed);
                 shared.unreported.send_modify(|all| all.retain(|ino| inodes.binary_search(ino).is_err()));
             });

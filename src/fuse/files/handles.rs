@@ -1,6 +1,6 @@
 //! What the kernel of one mount refers to: the inodes that it knows, and the open files and directories.
 //!
-//! These references need no log entries. The volume only counts them, so that its session can answer when the cluster
+//! These references need no log entries. The proxy only counts them, so that its session can answer when the cluster
 //! asks whether an inode that has lost its last name is still in use. An open must be counted before the inode is read,
 //! and a session must exist, because the cluster asks only sessions.
 //!
@@ -16,7 +16,7 @@ use super::overlay::Overlay;
 use crate::kernel_cache::inodes::KernelInodes;
 use fuser::FileHandle;
 use keelfs_fs::Ino;
-use keelfs_volume::Volume;
+use keelfs_proxy::Proxy;
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::Notify;
 
 pub struct Handles {
-    volume: Volume,
+    proxy: Proxy,
     /// Notified of the last close of an inode.
     overlay: Arc<Overlay>,
     /// Notified when the kernel has forgotten an inode.
@@ -79,15 +79,15 @@ struct Held {
     is_nameless: bool,
     /// It was changed through a handle, and no writable one was closed since.
     is_written: bool,
-    /// The volume counts it as in use.
+    /// The proxy counts it as in use.
     is_counted: bool,
     alias: Option<Alias>,
 }
 
 impl Handles {
-    pub fn new(volume: Volume, overlay: Arc<Overlay>, inodes: Arc<KernelInodes>, memory_bytes: u64) -> Arc<Handles> {
+    pub fn new(proxy: Proxy, overlay: Arc<Overlay>, inodes: Arc<KernelInodes>, memory_bytes: u64) -> Arc<Handles> {
         Arc::new(Handles {
-            volume,
+            proxy,
             overlay,
             inodes,
             next: AtomicU64::new(1),
@@ -234,8 +234,8 @@ impl Handles {
         change(&mut held);
         let is_known = held.lookups > 0 && (held.is_removed_here || self.forgets_on_request());
         match (before.is_counted, held.opens > 0 || is_known) {
-            (false, true) if !self.volume.opened(ino) => return false,
-            (true, false) => self.volume.closed(ino),
+            (false, true) if !self.proxy.opened(ino) => return false,
+            (true, false) => self.proxy.closed(ino),
             _ => {}
         }
         held.is_counted = held.opens > 0 || is_known;
@@ -272,7 +272,7 @@ impl Handles {
     /// The mount has ended. Release all inodes that the kernel did not release or forget.
     pub fn close_all(&self) {
         let held = std::mem::take(&mut *self.held.lock());
-        held.into_iter().filter(|(_, held)| held.is_counted).for_each(|(ino, _)| self.volume.closed(ino));
+        held.into_iter().filter(|(_, held)| held.is_counted).for_each(|(ino, _)| self.proxy.closed(ino));
     }
 }
 

@@ -16,14 +16,14 @@ pub mod prefetch;
 use crate::kernel_cache::inodes::KernelInodes;
 use closes::Closes;
 use handles::Handles;
-use keelfs_volume::Volume;
+use keelfs_proxy::Proxy;
 use overlay::Overlay;
 use prefetch::Prefetch;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
 
-/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a volume may have in
+/// Limit of mapped pages that are being written back at a time, in bytes. This is half of what a proxy may have in
 /// flight, so that other requests can proceed.
 const WRITE_BACK_BYTES_MAX: usize = 32 << 20;
 
@@ -36,13 +36,13 @@ pub struct Files {
 }
 
 impl Files {
-    pub fn new(volume: &Volume, runtime: &Handle, inodes: Arc<KernelInodes>, memory_bytes: u64) -> Files {
+    pub fn new(proxy: &Proxy, runtime: &Handle, inodes: Arc<KernelInodes>, memory_bytes: u64) -> Files {
         let overlay = Arc::new(Overlay::new(page_bytes()));
         Files {
-            handles: Handles::new(volume.clone(), overlay.clone(), inodes, memory_bytes),
+            handles: Handles::new(proxy.clone(), overlay.clone(), inodes, memory_bytes),
             overlay,
             write_back_bytes: Semaphore::new(WRITE_BACK_BYTES_MAX),
-            closes: Closes::start(volume.clone(), runtime),
+            closes: Closes::start(proxy.clone(), runtime),
             prefetch: Prefetch::default(),
         }
     }

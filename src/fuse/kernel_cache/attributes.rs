@@ -15,7 +15,7 @@ use super::inodes::KernelInodes;
 use super::notifier::Notifier;
 use keelfs_base::timing::{ATTRIBUTE_CACHE_TIME, ATTRIBUTE_RECORD_TIME, ATTRIBUTE_SCHEDULING_TIME};
 use keelfs_fs::{Ino, Object};
-use keelfs_volume::Validity;
+use keelfs_proxy::Validity;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -17,7 +17,7 @@ use attributes::CachedAttributes;
 use expiring::Expiring;
 use inodes::KernelInodes;
 use keelfs_fs::{Ino, Object};
-use keelfs_volume::{Freshness, Validity};
+use keelfs_proxy::{Freshness, Validity};
 use names::CachedNames;
 use notifier::Notifier;
 use parking_lot::Mutex;
@@ -90,7 +90,7 @@ impl KernelCache {
         self.attributes.grant(ino, validity)
     }
 
-    /// The volume has dropped its answers about these objects; `None`: all.
+    /// The proxy has dropped its answers about these objects; `None`: all.
     pub fn invalidate(&self, objects: Option<&[Object]>) {
         if let Some(names) = &self.names {
             names.touch(objects);

@@ -7,7 +7,7 @@
 use keelfs_base::limits::{BODY_BYTES_MAX, DELEGATION_LIFETIMES_NS};
 use keelfs_base::timing::DEFAULT_TIMEOUT;
 use keelfs_fs::{DELEGATION_LIFETIME_NS, syntax};
-use keelfs_volume::Freshness;
+use keelfs_proxy::Freshness;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The context of one request: the caller, the deadline, and the calls to the volume.
+//! The context of one request: the caller, the deadline, and the calls to the proxy.
 
 use crate::abi::errno::{Kind, of_failure};
 use crate::files::handles::Handles;
@@ -7,8 +7,8 @@ use crate::mounted::Mounted;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Answer, Attributes, Command, Credentials, FileKind, Harm, Ino, Query, Refusal, Reply, SessionId};
-use keelfs_volume::ask::{self, Ask, Within};
-use keelfs_volume::{Failure, Freshness, Volume};
+use keelfs_proxy::ask::{self, Ask, Within};
+use keelfs_proxy::{Failure, Freshness, Proxy};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -55,8 +55,8 @@ impl Call {
         Ok(at)
     }
 
-    pub fn volume(&self) -> &Volume {
-        &self.mounted.volume
+    pub fn proxy(&self) -> &Proxy {
+        &self.mounted.proxy
     }
 
     pub fn handles(&self) -> &Arc<Handles> {
@@ -85,7 +85,7 @@ impl Call {
     /// lock.
     pub async fn submit_within(&self, session: SessionId, command: Command, body: Bytes) -> Result<Reply, Errno> {
         self.check_inherited_losses().await.or(Err(Errno::EIO))?;
-        let reply = self.volume().submit_within(session, self.credentials, command, body, self.deadline).await;
+        let reply = self.proxy().submit_within(session, self.credentials, command, body, self.deadline).await;
         if reply == Err(Failure::Refused(Refusal::SessionEnded)) {
             self.note_harm(Harm::LostLock);
         }
@@ -101,11 +101,11 @@ impl Call {
     pub async fn query(&self, query: Query) -> Result<Answer, Errno> {
         match query.inode().and_then(|ino| self.handles().alias(ino)) {
             Some(alias) => Box::pin(self.query_alias(alias, query)).await,
-            None => self.query_volume(query).await,
+            None => self.query_proxy(query).await,
         }
     }
 
-    pub(super) async fn query_volume(&self, query: Query) -> Result<Answer, Errno> {
+    pub(super) async fn query_proxy(&self, query: Query) -> Result<Answer, Errno> {
         match self.cached(&query) {
             Some(answer) => answer,
             // Boxed: this future is large, and most requests do not need it.
@@ -115,22 +115,22 @@ impl Call {
 
     /// The answer, if this mount has it in memory.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Errno>> {
-        let answer = self.volume().cached(query).filter(|_| self.mounted.options.freshness != Freshness::Confirmed)?;
+        let answer = self.proxy().cached(query).filter(|_| self.mounted.options.freshness != Freshness::Confirmed)?;
         Some(answer.map_err(|refusal| of_failure(&refusal.into(), Kind::Query)))
     }
 
     async fn query_node(&self, query: Query) -> Result<Answer, Errno> {
         let answer = match self.mounted.options.freshness {
-            Freshness::Linearizable => self.volume().query(query, self.deadline).await,
-            Freshness::Nearest => self.volume().peek(query, self.deadline).await,
-            Freshness::Confirmed => self.volume().confirmed_query(query, self.deadline).await,
+            Freshness::Linearizable => self.proxy().query(query, self.deadline).await,
+            Freshness::Nearest => self.proxy().peek(query, self.deadline).await,
+            Freshness::Confirmed => self.proxy().confirmed_query(query, self.deadline).await,
         };
         answer.map_err(|failure| of_failure(&failure, Kind::Query))
     }
 
     /// Run a linearizable query that prepares a change. If there is no majority, it fails as the change would.
     pub async fn ask_for_change(&self, ask: Ask<Attributes>) -> Result<Attributes, Errno> {
-        let answer = self.volume().query(ask.query, self.deadline).await;
+        let answer = self.proxy().query(ask.query, self.deadline).await;
         typed(answer.map_err(|failure| of_failure(&failure, Kind::Change))?)
     }
 

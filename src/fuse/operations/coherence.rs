@@ -27,7 +27,7 @@ use crate::kernel_cache::times::{LATE_TIME, PROCESS_TIME};
 use crate::mounted::Mounted;
 use fuser::Errno;
 use keelfs_fs::{Attributes, FileKind, Ino};
-use keelfs_volume::Head;
+use keelfs_proxy::Head;
 use std::time::{Duration, Instant};
 use tokio::sync::OwnedMutexGuard;
 use tokio::time::{sleep, sleep_until, timeout};

@@ -19,8 +19,8 @@ use keelfs_fs::{
     AllocateMode, Answer, AttributeChanges, Attributes, Command, FileKind, HOLE_BLOCK_BYTES, Ino, Query, Refusal,
     Reply, Space, TimeChange,
 };
-use keelfs_volume::ask::{self, Ask, Copied, Within};
-use keelfs_volume::{Capacity, Failure, Freshness};
+use keelfs_proxy::ask::{self, Ask, Copied, Within};
+use keelfs_proxy::{Capacity, Failure, Freshness};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -104,15 +104,15 @@ impl Call {
             self.note_failed_handle(ino, handle, errno);
             errno
         };
-        let file = self.volume_ino(ino);
+        let file = self.cluster_ino(ino);
         let freshness = self.mounted.options.freshness;
         // Only pages need the version of the file, which any write changes.
         if page_read.is_none() && freshness == Freshness::Linearizable {
-            return self.volume().read(file, offset, length, self.deadline).await.map_err(failed);
+            return self.proxy().read(file, offset, length, self.deadline).await.map_err(failed);
         }
         let mut tries = 0;
         loop {
-            let read = self.volume().read_as(file, offset, length, freshness, self.deadline).await;
+            let read = self.proxy().read_as(file, offset, length, freshness, self.deadline).await;
             let (head, bytes) = read.map_err(failed)?;
             let Some(page_read) = &page_read else { return Ok(bytes) };
             tries += 1;
@@ -211,7 +211,7 @@ impl Call {
             written => return written.map(drop),
         }
         // With nodes of earlier releases it takes two steps, between which a truncation can still come.
-        let Attributes { size, .. } = ask::typed(self.volume().query(Query::Attributes { ino }, deadline).await?)?;
+        let Attributes { size, .. } = ask::typed(self.proxy().query(Query::Attributes { ino }, deadline).await?)?;
         let within = pages.slice(..size.saturating_sub(offset).min(pages.len() as u64) as usize);
         submit(Command::Write { ino, offset, length: within.len() as u32 }, within).await.map(drop)
     }
@@ -231,7 +231,7 @@ impl Call {
     /// Without a handle, the caller syncs a directory.
     pub async fn sync(&self, ino: Ino, handle: Option<u64>) -> Result<(), Errno> {
         let Some(losses) = self.mounted.fencing.losses() else { return Ok(()) };
-        self.volume().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
+        self.proxy().sync(self.deadline).await.map_err(|failure| of_failure(&failure, Kind::Change))?;
         if let Some(handle) = handle {
             self.check_worker(ino, handle).await?;
         }
@@ -302,7 +302,7 @@ impl Call {
         if !needs_space || length < CHECKED_ALLOCATION_BYTES {
             return Ok(());
         }
-        let capacity = self.volume().capacity(self.deadline).await;
+        let capacity = self.proxy().capacity(self.deadline).await;
         let free = capacity.map_err(|failure| of_failure(&failure, Kind::Change))?.free_bytes;
         // Space that the file already has, in this range or another, need not be free.
         if free >= length || free.saturating_add(self.attributes(ino).await?.allocated) >= length {
@@ -341,7 +341,7 @@ impl Call {
 
     /// Returns the number of copied bytes. If it is less than `length`, the caller continues with another call.
     pub async fn copy(&self, from: Position, to: Position, to_handle: u64, length: u64) -> Result<u32, Errno> {
-        let from = Position { ino: self.volume_ino(from.ino), ..from };
+        let from = Position { ino: self.cluster_ino(from.ino), ..from };
         let command = Command::CopyRange {
             from: from.ino,
             from_offset: from.offset,
@@ -373,7 +373,7 @@ impl Call {
             return Ok(None);
         }
         let read =
-            self.volume().read(from.ino, from.offset, length.min(BODY_BYTES_MAX as u64) as u32, self.deadline).await;
+            self.proxy().read(from.ino, from.offset, length.min(BODY_BYTES_MAX as u64) as u32, self.deadline).await;
         read.map(Some).map_err(|failure| of_failure(&failure, Kind::Change))
     }
 
@@ -389,15 +389,15 @@ impl Call {
             answered => answered,
         };
         let space = space.map_err(query_error)?;
-        Ok((self.volume().capacity(self.deadline).await.map_err(query_error)?, space))
+        Ok((self.proxy().capacity(self.deadline).await.map_err(query_error)?, space))
     }
 
     /// Without a majority, the answer is that of the nearest state, so that `df` still works on a cluster that has
     /// failed.
     async fn usage<T: Within<Answer>>(&self, Ask { query, .. }: Ask<T>) -> Result<T, Failure> {
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
-        ask::typed(match self.volume().query(query.clone(), soon).await {
-            Err(Failure::NoMajority) => self.volume().peek(query, self.deadline).await?,
+        ask::typed(match self.proxy().query(query.clone(), soon).await {
+            Err(Failure::NoMajority) => self.proxy().peek(query, self.deadline).await?,
             answered => answered?,
         })
     }

@@ -13,7 +13,7 @@ use crate::callers::rights::READ;
 use crate::files::handles::Cursor;
 use fuser::{Errno, INodeNo, ReplyDirectory};
 use keelfs_fs::{Answer, Attributes, DirectoryEntry, Ino};
-use keelfs_volume::ask::{self, Ask, PAGE_ENTRIES, Page};
+use keelfs_proxy::ask::{self, Ask, PAGE_ENTRIES, Page};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use tokio::sync::OwnedMutexGuard;
@@ -51,7 +51,7 @@ impl Call {
         // The kernel asks once more after the last entry, which needs no query.
         while let Some(from) = after.filter(|after| listing_end.is_none_or(|end| listed.max(*after) + 1 < end)) {
             let (page, end) = self.page(ino, from).await?;
-            self.volume().note_listed(ino, &page);
+            self.proxy().note_listed(ino, &page);
             let end = *listing_end.get_or_insert(end);
             self.handles().set_cursor(handle, Cursor { page: first, end, ahead: ahead.clone() });
             (after, last) = (fill(before(&page, end), listed, listing), from);
@@ -83,7 +83,7 @@ impl Call {
     pub async fn prefetch(&self, directory: Ino) {
         if let Some(after) = self.mounted.files.prefetch().missed(directory)
             && let Some(Answer::Directory { entries, .. }) =
-                self.volume().prefetch(page_query(directory, after).query, self.deadline).await
+                self.proxy().prefetch(page_query(directory, after).query, self.deadline).await
             && let Some(next) = next_page(&entries)
         {
             self.mounted.files.prefetch().continues(directory, next);

@@ -24,7 +24,7 @@ use crate::mounted::Mounted;
 use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::{Command, Harm, Ino, Refusal, Reply, SessionId};
-use keelfs_volume::{Caller, Failure, Programs};
+use keelfs_proxy::{Caller, Failure, Programs};
 use std::time::{Duration, Instant};
 
 /// As [`IDENTIFY_TIME`], for pages. Every `execve` waits for the pages of its process.
@@ -64,22 +64,22 @@ impl Call {
         };
         if !self.mounted.fencing.has_holders() {
             check_handle(&[])?;
-            return self.volume().submit(self.credentials, command, body, self.deadline).await;
+            return self.proxy().submit(self.credentials, command, body, self.deadline).await;
         }
         loop {
-            let session = self.volume().session(self.deadline).await?;
+            let session = self.proxy().session(self.deadline).await?;
             self.check_caller(session, None).await?;
             check_handle(&self.mounted.fencing.lost_holders(session))?;
             let submitted =
-                self.volume().submit_within(session, self.credentials, command.clone(), body.clone(), self.deadline);
+                self.proxy().submit_within(session, self.credentials, command.clone(), body.clone(), self.deadline);
             match submitted.await {
-                Err(Failure::Refused(Refusal::SessionEnded)) if self.volume().live_session() != session => {}
+                Err(Failure::Refused(Refusal::SessionEnded)) if self.proxy().live_session() != session => {}
                 outcome => return outcome,
             }
         }
     }
 
-    /// Fails if an earlier mount has lost changes of the caller. A volume that writes behind checks that itself.
+    /// Fails if an earlier mount has lost changes of the caller. A proxy that writes behind checks that itself.
     pub(super) async fn check_inherited_losses(&self) -> Result<(), Failure> {
         match self.mounted.fencing.losses() {
             Some(losses) if !self.mounted.writes_behind() && losses.has_lost(self.tid).await => Err(FENCED),
@@ -102,7 +102,7 @@ impl Call {
             return;
         }
         let opened_in = self.mounted.fencing.open_files().opening(ino, handle).map(|opening| opening.session);
-        if opened_in.is_some_and(|session| session != SessionId(0) && session != self.volume().live_session()) {
+        if opened_in.is_some_and(|session| session != SessionId(0) && session != self.proxy().live_session()) {
             self.note_harm(Harm::LostChanges);
         }
     }
@@ -146,13 +146,13 @@ impl Call {
         pages: Bytes,
         deadline: Instant,
     ) -> Result<Reply, PagesError> {
-        let session = self.volume().session(deadline).await?;
+        let session = self.proxy().session(deadline).await?;
         self.check_pages(ino, session).await?;
         // No other mount uses a claimed file, and the other programs of this mount need its pages.
         let is_claimed = self.mounted.locks.claim_session(ino) == Some(session);
         let mappers = self.mounted.fencing.open_files().mappers(ino);
         let is_lost = move || !is_claimed && mappers.iter().any(Lineage::has_lost_guard);
-        let submitted = self.volume().submit_within(session, self.credentials, command, pages, deadline);
+        let submitted = self.proxy().submit_within(session, self.credentials, command, pages, deadline);
         match Caller::until(is_lost.clone(), submitted).await {
             Err(_) if is_lost() => Err(FENCED.into()),
             Err(Failure::Refused(Refusal::SessionEnded)) => Err(PagesError::CheckOutdated),

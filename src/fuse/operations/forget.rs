@@ -43,7 +43,7 @@ fn run(mounted: &Mounted, notifier: &fuser::Notifier, ended: impl Future<Output 
     loop {
         let task = mounted.runtime.block_on(async {
             tokio::select! {
-                nameless = mounted.volume.nameless() => Some(Prune::Nameless(nameless)),
+                nameless = mounted.proxy.nameless() => Some(Prune::Nameless(nameless)),
                 () = mounted.files.handles().crowded() => Some(Prune::All),
                 _ = &mut ended => None,
             }

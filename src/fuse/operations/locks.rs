@@ -32,8 +32,8 @@ use keelfs_fs::{
     Command, Credentials, Harm, Ino, LockHolder, LockMode, LockOwner, LockRange, LockStatus, LogIndex, Refusal, Reply,
     SessionId,
 };
-use keelfs_volume::Failure;
-use keelfs_volume::ask;
+use keelfs_proxy::Failure;
+use keelfs_proxy::ask;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
@@ -85,7 +85,7 @@ impl Call {
         // Locks of files that were closed on this mount do not count.
         let released = tokio::time::timeout_at(self.deadline.into(), self.mounted.locks.wait_for_releases(ino)).await;
         released.map_err(|_| Errno::ETIMEDOUT)?;
-        let session = self.volume().session(self.deadline).await;
+        let session = self.proxy().session(self.deadline).await;
         let session = session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         let test = |owner, range, mode| self.ask(ask::test_lock(ino, session, owner, range, mode));
         let holder = if self.mounted.locks.needs_claim(ino, owner) {
@@ -137,13 +137,13 @@ impl Call {
         let grants = self.mounted.locks.grants();
         if self.mounted.locks.needs_claim(request.ino, request.owner) {
             // Without a session, no lock is left.
-            match self.mounted.under_claim(self.volume().live_session(), &request.command()) {
+            match self.mounted.under_claim(self.proxy().live_session(), &request.command()) {
                 Ok(_) | Err(Failure::Refused(Refusal::SessionEnded)) => {}
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
             }
         } else {
             // Not fenced: an unlock is how a program gives up a lost lock.
-            let unlocked = self.volume().submit(self.credentials, request.command(), Bytes::new(), self.deadline).await;
+            let unlocked = self.proxy().submit(self.credentials, request.command(), Bytes::new(), self.deadline).await;
             unlocked.map_err(|failure| of_failure(&failure, Kind::Change))?;
         }
         self.mounted.locks.unlocked(request.ino, request.owner, request.range, grants);
@@ -191,7 +191,7 @@ impl Call {
 
     async fn try_acquire(&self, request: LockRequest) -> Result<Outcome, Failure> {
         let deadline = if request.wait { Instant::now() + ATTEMPT_TIME } else { self.deadline };
-        let session = self.volume().session(deadline).await?;
+        let session = self.proxy().session(deadline).await?;
         // The new holder would share pages with the former one, and its stores would be dropped with them.
         self.check_pages(request.ino, session).await?;
         let requester = Requester { owner: request.owner, handle: request.handle, session };
@@ -237,7 +237,7 @@ impl Call {
             }
             tokio::time::sleep(QUERY_INTERVAL).await;
             if !request.is_claimed {
-                seen = self.volume().changed_since(seen, Instant::now() + SIGNAL_INTERVAL).await;
+                seen = self.proxy().changed_since(seen, Instant::now() + SIGNAL_INTERVAL).await;
             }
         }
     }
@@ -252,15 +252,15 @@ impl Call {
         if request.is_claimed {
             let standing =
                 || self.mounted.locks.with_claimed(session, |locks| Ok(locks.standing(ino, session, owner, range)));
-            return match self.volume().confirm_session(session, deadline).await.and_then(|()| Ok(standing()?)) {
+            return match self.proxy().confirm_session(session, deadline).await.and_then(|()| Ok(standing()?)) {
                 Err(Failure::Refused(_)) => Some(LockStatus::Gone),
                 standing => standing.ok(),
             };
         }
-        if let Ok(LockStatus::Waiting) = self.volume().peek(query.clone(), deadline).await.and_then(ask::typed) {
+        if let Ok(LockStatus::Waiting) = self.proxy().peek(query.clone(), deadline).await.and_then(ask::typed) {
             return Some(LockStatus::Waiting);
         }
-        match self.volume().query(query, deadline).await.and_then(ask::typed) {
+        match self.proxy().query(query, deadline).await.and_then(ask::typed) {
             Ok(standing) => Some(standing),
             // The inode was deleted, and its locks with it.
             Err(Failure::Refused(_)) => Some(LockStatus::Gone),
@@ -301,7 +301,7 @@ impl Call {
             return self.mounted.under_claim(session, &command);
         }
         let deadline = Instant::now() + SIGNAL_INTERVAL * 5;
-        let reply = self.volume().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
+        let reply = self.proxy().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
         reply.map_err(|failure| {
             if matches!(failure, Failure::NoMajority | Failure::Borrowed) { Failure::Unknown } else { failure }
         })
@@ -310,7 +310,7 @@ impl Call {
     /// The session in which locks were taken through this handle, if any. `EIO` if that session has ended.
     pub async fn lock_session(&self, ino: Ino, handle: u64) -> Result<Option<SessionId>, Errno> {
         let Some(taken_in) = self.mounted.locks.session(ino, handle) else { return Ok(None) };
-        let session = self.volume().session(self.deadline).await;
+        let session = self.proxy().session(self.deadline).await;
         match session.map_err(|failure| of_failure(&failure, Kind::Query))? {
             session if session == taken_in => Ok(Some(session)),
             _ => {
@@ -348,11 +348,11 @@ impl Attempt {
         let task = Box::pin(async move {
             if request.is_claimed {
                 shared.claim(request.ino, requester.session, deadline).await?;
-                shared.volume.confirm_session(requester.session, deadline).await?;
+                shared.proxy.confirm_session(requester.session, deadline).await?;
                 return shared.under_claim(requester.session, &request.command());
             }
             let command = request.command();
-            shared.volume.submit_within(requester.session, credentials, command, Bytes::new(), deadline).await
+            shared.proxy.submit_within(requester.session, credentials, command, Bytes::new(), deadline).await
         });
         Attempt { mounted, request, requester, task: Some(task), ended: false }
     }
@@ -427,7 +427,7 @@ impl Mounted {
             return Ok(());
         }
         let claim = Command::Lock { ino, owner: CLAIMANT, range: CLAIMED, mode: CLAIM_MODE, pid: 0, wait: false };
-        let claimed = self.volume.submit_within(session, Credentials::default(), claim, Bytes::new(), deadline).await;
+        let claimed = self.proxy.submit_within(session, Credentials::default(), claim, Bytes::new(), deadline).await;
         match claimed {
             Ok(_) => self.locks.set_claimed(ino, Some(session)),
             Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed) => {}
@@ -469,7 +469,7 @@ impl Mounted {
     async fn submit_until_done(&self, command: Command) -> Option<Reply> {
         loop {
             let deadline = Instant::now() + ATTEMPT_TIME;
-            match self.volume.submit(Credentials::default(), command.clone(), Bytes::new(), deadline).await {
+            match self.proxy.submit(Credentials::default(), command.clone(), Bytes::new(), deadline).await {
                 Ok(reply) => return Some(reply),
                 Err(Failure::Refused(_) | Failure::Stopped(_)) => return None,
                 Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown | Failure::Damaged(_)) => {

@@ -19,8 +19,8 @@ use fuser::{Errno, INodeNo};
 use keelfs_fs::{
     Answer, AttributeChanges, Attributes, Command, FileKind, Ino, Location, NewNode, Query, Refusal, RenameMode,
 };
-use keelfs_volume::ask;
-use keelfs_volume::{Failure, Freshness};
+use keelfs_proxy::ask;
+use keelfs_proxy::{Failure, Freshness};
 use std::ffi::OsStr;
 
 /// What a removal expects at the name.
@@ -107,7 +107,7 @@ impl Call {
         Ok(answer)
     }
 
-    /// Count a lookup of this inode. The volume opens the session that this needs in the background, so a lookup does
+    /// Count a lookup of this inode. The proxy opens the session that this needs in the background, so a lookup does
     /// not wait for it.
     pub async fn entry(&self, attributes: Attributes) -> Result<Entry, Errno> {
         // The inode may have been deleted since it was found. ESTALE makes the kernel look up the name again.
@@ -289,7 +289,7 @@ impl Call {
         // With stale reads allowed, files can be opened without a majority and so without a session. The cluster does
         // not ask such a mount about orphans.
         if self.mounted.options.freshness != Freshness::Nearest {
-            let session = self.volume().session(self.deadline).await;
+            let session = self.proxy().session(self.deadline).await;
             session.map_err(|failure| of_failure(&failure, Kind::Query))?;
         }
         self.handles().open(ino).ok_or(Errno::ESTALE)
@@ -308,7 +308,7 @@ impl Call {
 
     async fn find_nearest(&self, location: &Location) -> Option<Attributes> {
         let query = Query::Lookup { parent: location.parent, name: location.name.clone() };
-        let answer = self.volume().peek(query, self.deadline).await.ok()?;
+        let answer = self.proxy().peek(query, self.deadline).await.ok()?;
         typed(answer).ok()
     }
 

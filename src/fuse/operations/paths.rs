@@ -12,7 +12,7 @@ impl Call {
         if parent.kind == FileKind::Directory
             && let Some(names) = self.mounted.kernel.names()
         {
-            names.outdated_expired(parent, self.volume().has_lease()).await;
+            names.outdated_expired(parent, self.proxy().has_lease()).await;
         }
     }
 
@@ -52,7 +52,7 @@ impl Call {
     fn parent_of_cacheable(&self, parent: Ino, name: &Name, directory: Ino) -> Option<Attributes> {
         let mounted = &self.mounted;
         let is_suitable = mounted.kernel.inodes().with(directory, |inode| inode.has_busy_stable_name())?
-            && mounted.volume.has_lease()
+            && mounted.proxy.has_lease()
             && mounted.kernel.places().is_at_rest(directory)
             // Another directory can become the root without any change of this one.
             && !mounted.root.is_followed(parent);

@@ -9,7 +9,7 @@ use crate::callers::mounts;
 use crate::callers::rights::{self, EXECUTE, READ, WRITE};
 use fuser::Errno;
 use keelfs_fs::{AttributeChanges, Attributes, Command, Credentials, FileKind, Ino, Query, Step, TimeChange};
-use keelfs_volume::ask;
+use keelfs_proxy::ask;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
@@ -195,7 +195,7 @@ impl Call {
         if uid == 0 || uid == file.uid {
             return Ok(());
         }
-        let nearest = self.volume().peek(Query::Attributes { ino: directory }, self.deadline).await;
+        let nearest = self.proxy().peek(Query::Attributes { ino: directory }, self.deadline).await;
         let nearest = nearest.map_err(|failure| of_failure(&failure, Kind::Change)).and_then(typed)?;
         if !is_restricted(&nearest, file, uid) || rights::may_override_sticky(self.tid, self.credentials, file) {
             return Ok(());

@@ -17,7 +17,7 @@ use keelfs_fs::{
     Answer, AttributeChanges, Attributes, CAPABILITIES, Command, DirectoryEntry, FileKind, Ino, Name, NewNode, Query,
     SnapshotEntry,
 };
-use keelfs_volume::ask;
+use keelfs_proxy::ask;
 use std::collections::HashSet;
 
 impl Call {
@@ -34,7 +34,7 @@ impl Call {
         if snapshots.is_empty() {
             return Err(Errno::ENOENT);
         }
-        let live = self.volume_attributes(directory).await?;
+        let live = self.cluster_attributes(directory).await?;
         let is_owner_or_root = uid == live.uid || uid == 0;
         let others_may_write = live.mode & 0o022 != 0;
         // Another user may want to create the name, and has no use for the snapshots.
@@ -102,24 +102,24 @@ impl Call {
         match query.about(alias.ino) {
             query if alias.is_list() => self.query_list(alias, query).await,
             Query::Parent { ino } if ino.live() == alias.entered => {
-                Ok(Answer::Attributes(self.as_list(self.volume_attributes(alias.entered).await?)))
+                Ok(Answer::Attributes(self.as_list(self.cluster_attributes(alias.entered).await?)))
             }
             Query::Xattr { name, .. } if name == CAPABILITIES => Err(Errno::NO_XATTR),
             query @ Query::ListXattrs { .. } => {
-                let names: Bytes = typed(self.query_volume(query).await?)?;
+                let names: Bytes = typed(self.query_proxy(query).await?)?;
                 let kept = names
                     .split_inclusive(|byte| *byte == 0)
                     .filter(|name| name.strip_suffix(b"\0") != Some(CAPABILITIES));
                 Ok(Answer::Bytes(kept.flatten().copied().collect()))
             }
-            query => Ok(self.query_volume(query).await?.map_attributes(|found| shown(alias, found))),
+            query => Ok(self.query_proxy(query).await?.map_attributes(|found| shown(alias, found))),
         }
     }
 
     async fn query_list(&self, list: Alias, query: Query) -> Result<Answer, Errno> {
         Ok(match query {
-            Query::Attributes { ino } => Answer::Attributes(self.as_list(self.volume_attributes(ino).await?)),
-            Query::Parent { ino } => Answer::Attributes(self.volume_attributes(ino).await?),
+            Query::Attributes { ino } => Answer::Attributes(self.as_list(self.cluster_attributes(ino).await?)),
+            Query::Parent { ino } => Answer::Attributes(self.cluster_attributes(ino).await?),
             Query::ReadDirectory { ino, after, .. } => {
                 let entry = |snapshot: SnapshotEntry| DirectoryEntry {
                     name: snapshot.name,
@@ -146,7 +146,7 @@ impl Call {
     }
 
     /// The number in the cluster of an inode that the kernel knows.
-    pub fn volume_ino(&self, ino: Ino) -> Ino {
+    pub fn cluster_ino(&self, ino: Ino) -> Ino {
         self.handles().alias(ino).map_or(ino, |alias| alias.ino)
     }
 
@@ -174,7 +174,7 @@ impl Call {
             return Ok(None);
         }
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
-        let real: Attributes = match self.query_volume(Query::Lookup { parent: alias.ino, name }).await {
+        let real: Attributes = match self.query_proxy(Query::Lookup { parent: alias.ino, name }).await {
             Err(Errno::ENOENT) => return Ok(None),
             answer => typed(answer?)?,
         };
@@ -188,7 +188,7 @@ impl Call {
 
     /// It gets the mode and the owner that were shown: a program does not set what is right already.
     async fn make_real(&self, parent: Ino) -> Result<(), Errno> {
-        let above = self.volume_attributes(parent).await?;
+        let above = self.cluster_attributes(parent).await?;
         let name = Name::new(SNAPSHOTS).or(Err(Errno::EINVAL))?;
         self.check_access(&above, WRITE | EXECUTE).await?;
         let Attributes { mode, uid, gid, .. } = self.as_list(above);
@@ -201,7 +201,7 @@ impl Call {
             let changes = AttributeChanges { uid: Some(uid), gid: Some(gid), ..AttributeChanges::default() };
             self.submit(Command::SetAttributes { ino: real.ino, changes }).await?;
         }
-        let path: Bytes = self.query_volume(Query::Path { ino: real.ino }).await.and_then(typed).unwrap_or_default();
+        let path: Bytes = self.query_proxy(Query::Path { ino: real.ino }).await.and_then(typed).unwrap_or_default();
         tracing::warn!(
             "process {} has changed {}, which is now a real directory and hides the snapshots there on all machines; \
              remove it to see them again. To open snapshots to other users, mount with snapshots=all",
@@ -212,15 +212,15 @@ impl Call {
     }
 
     async fn snapshots(&self, directory: Ino) -> Result<Vec<SnapshotEntry>, Errno> {
-        match self.query_volume(ask::snapshots(directory, self.mounted.root.ino()).query).await {
+        match self.query_proxy(ask::snapshots(directory, self.mounted.root.ino()).query).await {
             // The node runs an earlier release.
             Err(Errno::EOPNOTSUPP) => Ok(Vec::new()),
             answer => typed(answer?),
         }
     }
 
-    async fn volume_attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
-        typed(self.query_volume(Query::Attributes { ino }).await?)
+    async fn cluster_attributes(&self, ino: Ino) -> Result<Attributes, Errno> {
+        typed(self.query_proxy(Query::Attributes { ino }).await?)
     }
 
     /// The attributes of `.snapshots` in this live directory.

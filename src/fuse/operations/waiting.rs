@@ -18,7 +18,7 @@ use crate::outage::Outage;
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, Credentials, FileKind, Ino, Space};
-use keelfs_volume::{Capacity, ask};
+use keelfs_proxy::{Capacity, ask};
 use std::ffi::OsStr;
 use std::future::pending;
 use std::os::unix::ffi::OsStrExt;
@@ -45,7 +45,7 @@ impl Mounted {
         let suspect = async {
             loop {
                 sleep(SUSPICION_TIME).await;
-                outage.suspect(&self.volume);
+                outage.suspect(&self.proxy);
             }
         };
         tokio::select! {
@@ -60,11 +60,11 @@ impl Mounted {
         let (Some(outage), root, arrived) = (self.outage.clone(), self.root.ino(), Instant::now()) else { return };
         let call =
             Call { mounted: self, credentials: Credentials::default(), tid: 0, arrived, deadline: arrived + FOREVER };
-        let attributes = call.volume().peek(ask::attributes(root).query, call.deadline).await;
+        let attributes = call.proxy().peek(ask::attributes(root).query, call.deadline).await;
         if let Ok(attributes) = attributes.and_then(ask::typed) {
             outage.note_first_root(attributes);
         }
-        let list = call.volume().peek(ask::xattr(root, ACCESS_LIST.into()).query, call.deadline).await;
+        let list = call.proxy().peek(ask::xattr(root, ACCESS_LIST.into()).query, call.deadline).await;
         outage.note_root_list(&list.map_err(|failure| of_failure(&failure, Kind::Query)).and_then(typed));
         if let Ok(capacity) = call.capacity(root).await {
             outage.note_capacity(root, capacity);

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use fuser::Errno;
 use keelfs_fs::syntax;
 use keelfs_fs::{AclKind, Command, Ino, Refusal, Reply, Transaction};
-use keelfs_volume::{Sender, ask};
+use keelfs_proxy::{Sender, ask};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Instant, UNIX_EPOCH};
@@ -61,11 +61,11 @@ impl Call {
     async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
         self.check_entries_change(directory, &transaction.steps).await?;
         let failed = |failure| of_failure(&failure, Kind::Change);
-        let session = self.volume().session(self.deadline).await.map_err(failed)?;
+        let session = self.proxy().session(self.deadline).await.map_err(failed)?;
         self.check_caller(session, None).await.map_err(failed)?;
         let timeout = self.deadline.saturating_duration_since(Instant::now());
         let (sender, checks) = (Sender { session, credentials: self.credentials, timeout }, transaction.checks.len());
-        match self.volume().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
+        match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
             Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),
             Reply::Aborted { why, .. } => Err(of_refusal(&why)),
             _ => Ok(()),

@@ -11,7 +11,7 @@ use crate::mount::table;
 use crate::mounted::Mounted;
 use bytes::Bytes;
 use keelfs_fs::{Attributes, DirectoryEntry, Event, EventKind, FileKind, Ino, LogIndex, Refusal, Site};
-use keelfs_volume::{Events, Failure};
+use keelfs_proxy::{Events, Failure};
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -115,8 +115,8 @@ impl Follower {
 
     /// `None`: no answer.
     async fn next(&mut self, within: Duration) -> Option<Vec<Event>> {
-        let volume = &self.mounted.volume;
-        match volume.nodes().events(&self.top, self.through, volume.live_session(), Instant::now() + within).await {
+        let proxy = &self.mounted.proxy;
+        match proxy.nodes().events(&self.top, self.through, proxy.live_session(), Instant::now() + within).await {
             Ok(Ok(Events { events, through })) => {
                 self.through = Some(through);
                 return Some(events);

@@ -15,7 +15,7 @@ use keelfs_fs::{
     Answer, Attributes, DirectoryEntry, Event, EventKind, FileKind, Ino, Location, Name, Query, Refusal, Site,
     path_below,
 };
-use keelfs_volume::{Failure, ask};
+use keelfs_proxy::{Failure, ask};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -93,7 +93,7 @@ impl Planner<'_> {
     /// The next entries of a directory.
     pub async fn entries(&self, ino: Ino, after: u64) -> Result<Vec<DirectoryEntry>, Failure> {
         let query = Query::ReadDirectory { ino, after, limit: u32::MAX };
-        Ok(match found(self.mounted.volume.query(query, self.deadline).await)? {
+        Ok(match found(self.mounted.proxy.query(query, self.deadline).await)? {
             Some(Answer::Directory { entries, .. }) => entries,
             _ => Vec::new(),
         })
@@ -195,12 +195,12 @@ impl Planner<'_> {
             return Ok(Some(b".".into()));
         }
         let path: Option<Bytes> =
-            found(self.mounted.volume.peek(ask::path(ino).query, self.deadline).await.and_then(ask::typed))?;
+            found(self.mounted.proxy.peek(ask::path(ino).query, self.deadline).await.and_then(ask::typed))?;
         Ok(path.and_then(|path| Some([b".", path_below(&path, self.top)?].concat())))
     }
 
     async fn find(&self, query: Query) -> Result<Option<Attributes>, Failure> {
-        found(self.mounted.volume.query(query, self.deadline).await.and_then(ask::typed))
+        found(self.mounted.proxy.query(query, self.deadline).await.and_then(ask::typed))
     }
 
     fn is_known(&self, ino: Ino) -> bool {

@@ -5,7 +5,7 @@ use super::restarts::Restarts;
 use crate::fs::{Command, Credentials, HitProgram, Refusal, SessionId};
 use crate::fuse::Fences;
 use crate::limits::{INCIDENTS_MAX, PROGRAM_NAME_BYTES_MAX, REPORTED_PROGRAMS_MAX};
-use crate::volume::{Failure, Volume};
+use crate::proxy::{Failure, Proxy};
 use bytes::Bytes;
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -17,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_TIME: Duration = Duration::from_secs(5);
 
 /// Never returns.
-pub async fn follow(fences: Fences, mut restarts: Option<Restarts>, volume: Volume) -> Infallible {
-    let mut reporter = Reporter { volume, reported: (SessionId(0), Vec::new()), restarted: Vec::new() };
+pub async fn follow(fences: Fences, mut restarts: Option<Restarts>, proxy: Proxy) -> Infallible {
+    let mut reporter = Reporter { proxy, reported: (SessionId(0), Vec::new()), restarted: Vec::new() };
     loop {
         let fences = fences.clone();
         let check = move || {
@@ -37,7 +37,7 @@ pub async fn follow(fences: Fences, mut restarts: Option<Restarts>, volume: Volu
 }
 
 struct Reporter {
-    volume: Volume,
+    proxy: Proxy,
     /// The fenced programs that the cluster knows. It forgets them with the session.
     reported: (SessionId, Vec<HitProgram>),
     /// The restarts that the cluster does not know yet.
@@ -49,7 +49,7 @@ impl Reporter {
     async fn report(&mut self, fenced: Vec<HitProgram>, restarted: Vec<HitProgram>) {
         self.restarted.extend(restarted);
         self.restarted.truncate(INCIDENTS_MAX);
-        let (session, fenced) = (self.volume.live_session(), within_limits(&fenced));
+        let (session, fenced) = (self.proxy.live_session(), within_limits(&fenced));
         let known = if self.reported.0 == session { &self.reported.1[..] } else { &[] };
         if known == fenced && self.restarted.is_empty() {
             return;
@@ -58,7 +58,7 @@ impl Reporter {
         let sent_restarts = restarted.len();
         let command = Command::ReportPrograms { fenced: fenced.clone(), restarted };
         let deadline = Instant::now() + REPORT_TIME;
-        match self.volume.submit_within(session, Credentials::default(), command, Bytes::new(), deadline).await {
+        match self.proxy.submit_within(session, Credentials::default(), command, Bytes::new(), deadline).await {
             // Until an upgrade is complete, only the log names the programs.
             Ok(_) | Err(Failure::Refused(Refusal::Unsupported)) => {
                 self.reported = (session, fenced);

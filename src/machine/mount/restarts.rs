@@ -16,8 +16,8 @@ use crate::machine::error::ExitResult;
 use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::host::{fstab, manager, units};
+use crate::proxy::{Proxy, ask, since_boot};
 use crate::timing::MAJORITY_TIMEOUT;
-use crate::volume::{Volume, ask, since_boot};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -60,23 +60,23 @@ pub struct Restarts {
 
 impl Restarts {
     /// For the mount that this process serves at `path`. `None`, with a warning: it cannot restart anything.
-    pub fn new(path: &Path, volume: &Volume, is_in_our_namespace: bool) -> Option<Restarts> {
+    pub fn new(path: &Path, proxy: &Proxy, is_in_our_namespace: bool) -> Option<Restarts> {
         let device = mounted_at(path).as_ref().and_then(MountEntry::device_numbers);
         let why = match device {
             _ if !rustix::process::geteuid().is_root() => "only root can restart containers and services",
             _ if !workloads::has_cgroups() => "cgroup v2 is not mounted",
-            Some(device) if is_in_our_namespace => return Some(Restarts::of(path, device, volume)),
+            Some(device) if is_in_our_namespace => return Some(Restarts::of(path, device, proxy)),
             _ => "the mount is not in the namespace of its process",
         };
         tracing::warn!("the option restart has no effect at {}: {why}", path.display());
         None
     }
 
-    fn of(path: &Path, device: Device, volume: &Volume) -> Restarts {
+    fn of(path: &Path, device: Device, proxy: &Proxy) -> Restarts {
         Restarts {
             path: path.to_owned(),
             device,
-            tree: Client::new(volume.clone(), MAJORITY_TIMEOUT),
+            tree: Client::new(proxy.clone(), MAJORITY_TIMEOUT),
             runtime: Handle::current(),
             mounted: Instant::now(),
             repaired: None,

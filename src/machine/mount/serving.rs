@@ -14,7 +14,7 @@ use crate::machine::remote::Remote;
 use crate::net::keys::reload_on_sighup;
 use crate::net::{Keys, depends_on_clock, has_expired};
 use crate::node::signals::Signals;
-use crate::volume::{Failure, Freshness, Volume, ask};
+use crate::proxy::{Failure, Freshness, Proxy, ask};
 use std::path::Path;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{SignalKind, signal};
@@ -71,7 +71,7 @@ pub async fn serve(
     let cluster = Cluster { request, keys, dir, freshness: options.freshness };
     let metrics = metrics::options(&options)?;
     let (restart, is_in_our_namespace) = (options.restart, namespace.is_ours());
-    let (unserved, MountedTree { volume, cluster, root }) = if request.at_once {
+    let (unserved, MountedTree { proxy, cluster, root }) = if request.at_once {
         let mounted = mount(dir, options, namespace).await;
         // The directory was open until now, because users can mount only on directories that they can write to.
         if let Some(point) = point {
@@ -92,7 +92,7 @@ pub async fn serve(
         };
         (mount(dir, options, namespace).await?, tree)
     };
-    let (mounting, runtime) = (volume.clone(), tokio::runtime::Handle::current());
+    let (mounting, runtime) = (proxy.clone(), tokio::runtime::Handle::current());
     let followed = request.export.path.clone();
     let mounted =
         tokio::task::spawn_blocking(move || unserved.serve_path(mounting, (root, followed.as_bytes()), runtime)).await;
@@ -106,8 +106,8 @@ pub async fn serve(
     if let Some(metrics) = metrics {
         tokio::spawn(metrics::serve(metrics, mounted.activity()));
     }
-    let restarts = if restart { Restarts::new(mounted.path(), &volume, is_in_our_namespace) } else { None };
-    serve_until_end(mounted, volume, restarts, signals).await
+    let restarts = if restart { Restarts::new(mounted.path(), &proxy, is_in_our_namespace) } else { None };
+    serve_until_end(mounted, proxy, restarts, signals).await
 }
 
 /// Create the mount in the kernel. Programs that use the mount wait until it is served.
@@ -126,18 +126,13 @@ async fn mount(dir: &Path, options: MountOptions, namespace: Namespace) -> ExitR
     tokio::task::spawn_blocking(mount_and_record).await.context(what)?.context(what)
 }
 
-async fn serve_until_end(
-    mounted: Mount,
-    volume: Volume,
-    restarts: Option<Restarts>,
-    mut signals: Signals,
-) -> ExitResult {
+async fn serve_until_end(mounted: Mount, proxy: Proxy, restarts: Option<Restarts>, mut signals: Signals) -> ExitResult {
     let ended = tokio::select! {
         () = signals.next() => Ok(()),
-        never = incidents::follow(mounted.fences(), restarts, volume.clone()) => match never {},
+        never = incidents::follow(mounted.fences(), restarts, proxy.clone()) => match never {},
         end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
     };
-    unmount(mounted, &volume).await?;
+    unmount(mounted, &proxy).await?;
     ended
 }
 
@@ -158,13 +153,13 @@ async fn wait_for_keys(
     }
 }
 
-async fn unmount(mounted: Mount, volume: &Volume) -> ExitResult {
+async fn unmount(mounted: Mount, proxy: &Proxy) -> ExitResult {
     let path = mounted.path().to_owned();
     let unmounted = tokio::task::spawn_blocking(move || mounted.unmount()).await;
-    volume.close().await;
+    proxy.close().await;
     let what = || format!("cannot unmount {}", path.display());
     unmounted.context(what)?.context(what)?;
-    match volume.write_behind_status().lost_changes {
+    match proxy.write_behind_status().lost_changes {
         0 => Ok(()),
         lost => Err(ExitError::failed(format!("the mount at {} has lost up to {lost} changes", path.display()))),
     }
@@ -254,7 +249,7 @@ struct Cluster<'a> {
 
 /// What a mount shows.
 struct MountedTree {
-    volume: Volume,
+    proxy: Proxy,
     cluster: Uuid,
     root: Ino,
 }
@@ -283,7 +278,7 @@ impl Cluster<'_> {
             return None;
         }
         let remote = self.look_up().await.ok()?;
-        Some(MountedTree { volume: self.volume(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
+        Some(MountedTree { proxy: self.proxy(&remote), cluster: self.request.cluster?, root: Ino::ROOT })
     }
 
     async fn look_up(&self) -> ExitResult<Remote> {
@@ -294,25 +289,25 @@ impl Cluster<'_> {
         Remote::to(found, self.request.cluster.unwrap_or_default(), self.keys.clone(), ATTEMPT_TIMEOUT)
     }
 
-    fn volume(&self, remote: &Remote) -> Volume {
-        remote.volume(&format!("mount {}", self.dir.display()))
+    fn proxy(&self, remote: &Remote) -> Proxy {
+        remote.proxy(&format!("mount {}", self.dir.display()))
     }
 
     /// One attempt. If another process waits for the mount, a majority must respond too, so that the mount is usable.
     async fn connect(&self) -> ExitResult<MountedTree> {
         let Export { nodes, path } = self.request.export;
         let remote = self.look_up().await?.pinned().await?;
-        let (volume, cluster) = (self.volume(&remote), remote.cluster().await?);
+        let (proxy, cluster) = (self.proxy(&remote), remote.cluster().await?);
         if path == "/" && !self.request.parent_waits && !self.request.at_once {
-            return Ok(MountedTree { volume, cluster, root: Ino::ROOT });
+            return Ok(MountedTree { proxy, cluster, root: Ino::ROOT });
         }
-        let (client, find) = (client::Client::new(volume.clone(), ATTEMPT_TIMEOUT), ask::resolve(path.as_bytes()));
+        let (client, find) = (client::Client::new(proxy.clone(), ATTEMPT_TIMEOUT), ask::resolve(path.as_bytes()));
         let found = match self.freshness {
             Freshness::Linearizable | Freshness::Confirmed => client.ask(find).await,
             Freshness::Nearest => client.peek(find).await,
         };
         match found {
-            Ok(found) if found.kind == FileKind::Directory => Ok(MountedTree { volume, cluster, root: found.ino }),
+            Ok(found) if found.kind == FileKind::Directory => Ok(MountedTree { proxy, cluster, root: found.ino }),
             Ok(_) => Err(ExitError::failed(format!("{path} in the tree at {nodes} is not a directory"))),
             Err(why @ Failure::Refused(_)) => {
                 Err(ExitError::call("mount", format!("{path} of the tree at {nodes}"), &why))

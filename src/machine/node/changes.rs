@@ -4,8 +4,8 @@ use crate::fs::Refusal;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::net::{NodeAddress, NodeId};
+use crate::proxy::Failure;
 use crate::raft::{Member, MemberChange, MemberChanged, Roster};
-use crate::volume::Failure;
 
 /// Change the membership, and return the id of the node concerned.
 pub async fn change_members(remote: &Remote, change: MemberChange, what: &str) -> ExitResult<NodeId> {

@@ -11,8 +11,8 @@ use crate::machine::process::runtime::block_on_one_thread;
 use crate::net::{Keys, depends_on_clock, has_expired, keys};
 use crate::node::signals::Signals;
 use crate::node::{Claim, DataDirectory, NodeOptions, notify};
+use crate::proxy::Proxy;
 use crate::raft::Rewriting;
-use crate::volume::Volume;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,7 +58,7 @@ pub fn run_node(
         }
         let mut node = claim.start().await?;
         if notify::is_wanted() {
-            tokio::spawn(announce(node.volume("readiness"), path.clone(), is_ready));
+            tokio::spawn(announce(node.proxy("readiness"), path.clone(), is_ready));
         }
         drop(until_running);
         node.run().await
@@ -132,9 +132,9 @@ fn reload_on_sighup(keys: Option<Keys>, is_ready: Arc<AtomicBool>) -> ExitResult
 }
 
 /// Tell the service manager when the tree is usable, and what is missing until then.
-async fn announce(volume: Volume, mount: Option<PathBuf>, is_ready: Arc<AtomicBool>) {
+async fn announce(proxy: Proxy, mount: Option<PathBuf>, is_ready: Arc<AtomicBool>) {
     notify::status("waiting for a majority of the nodes");
-    while volume.confirmed_query(Query::Usage, Instant::now() + USABLE_TIMEOUT).await.is_err() {
+    while proxy.confirmed_query(Query::Usage, Instant::now() + USABLE_TIMEOUT).await.is_err() {
         sleep(USABLE_INTERVAL).await;
     }
     if let Some(path) = mount {

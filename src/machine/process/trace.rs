@@ -18,13 +18,16 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 const LOG_VARIABLE: &str = "KEELFS_LOG";
 /// The released names of the program's parts, which filters and lines use, and their names in the compiler.
-const PARTS: [(&str, &str); 7] = [
+const PARTS: [(&str, &str); 10] = [
     ("keelfs::cli", "keelfs::machine"),
     ("keelfs::telemetry", "keelfs_base::telemetry"),
     ("keelfs::log", "keelfs_log"),
     ("keelfs::net", "keelfs_net"),
     ("keelfs::raft", "keelfs_raft"),
-    ("keelfs::volume", "keelfs_volume"),
+    ("keelfs::volume::server", "keelfs_server"),
+    ("keelfs::volume", "keelfs_server"),
+    ("keelfs::volume", "keelfs_protocol"),
+    ("keelfs::volume", "keelfs_proxy"),
     ("keelfs::fuse", "keelfs_fuse"),
 ];
 
@@ -57,16 +60,21 @@ pub fn start(default: &str, writer: Option<LogWriter>, must_not_wait: bool) {
     }
 }
 
+/// Repeats each directive for all crates and modules that hold the code of its part.
 fn by_crate(filter: String) -> String {
-    let translate = |directive: &str| {
-        let renamed = PARTS.iter().find_map(|(part, target)| {
-            let (before, after) = directive.split_once(part)?;
+    let mut directives = Vec::new();
+    for directive in filter.split(',') {
+        directives.push(directive.to_owned());
+        for (part, target) in PARTS {
             // `keelfs::client` is no part of `keelfs::cli`.
-            (!after.starts_with(char::is_alphanumeric)).then(|| format!("{before}{target}{after}"))
-        });
-        renamed.unwrap_or_else(|| directive.into())
-    };
-    filter.split(',').map(translate).collect::<Vec<_>>().join(",")
+            if let Some((before, after)) = directive.split_once(part)
+                && !after.starts_with(char::is_alphanumeric)
+            {
+                directives.push(format!("{before}{target}{after}"));
+            }
+        }
+    }
+    directives.join(",")
 }
 
 /// Names the source of a line as filters do, in whichever crate it is.
@@ -189,7 +197,11 @@ mod tests {
             tracing::info!(target: "keelfs_net", "shown");
         });
         assert_eq!(new_lines(), ["<7>keelfs::raft::replica: a file keelfs_raft", "<6>keelfs::net: shown"]);
-        assert_eq!(by_crate("keelfs::client,keelfs::cli=off".into()), "keelfs::client,keelfs::machine=off");
+        assert_eq!(
+            by_crate("keelfs::client,keelfs::cli=off".into()),
+            "keelfs::client,keelfs::cli=off,keelfs::machine=off"
+        );
+        assert_eq!(by_crate("keelfs::volume".into()), "keelfs::volume,keelfs_server,keelfs_protocol,keelfs_proxy");
     }
 
     /// The events have the form that tracing-log gives to those of the crate `log`.

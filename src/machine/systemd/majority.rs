@@ -7,8 +7,8 @@ use super::notice::Notice;
 use crate::client::Client;
 use crate::machine::remote::Remote;
 use crate::net::NodeId;
+use crate::proxy::{Failure, Proxy};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
-use crate::volume::{Failure, Volume};
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -22,8 +22,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Wait until no other shutdown needs this node. If the cluster continues without the node, this returns its notice:
 /// close that after the node has ended.
-pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Volume> {
-    let notice = Notice::Node(node).volume(remote);
+pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
+    let notice = Notice::Node(node).proxy(remote);
     notice.session(Instant::now() + MAJORITY_TIMEOUT_LONG).await.ok()?;
     let tree = Client::new(notice.clone(), MAJORITY_TIMEOUT_LONG);
     if matches!(does_majority_stay(remote, &tree).await, Ok(true)) {

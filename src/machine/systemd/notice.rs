@@ -4,7 +4,7 @@
 use crate::client::Client;
 use crate::machine::remote::{Remote, all_sessions};
 use crate::net::NodeId;
-use crate::volume::{Failure, Volume};
+use crate::proxy::{Failure, Proxy};
 
 // Other releases read and write these texts too.
 const OF_MOUNTS: &str = "shutdown of mounts";
@@ -20,10 +20,10 @@ pub enum Notice {
 
 impl Notice {
     /// Others see the notice while the session of the result is open.
-    pub fn volume(self, remote: &Remote) -> Volume {
+    pub fn proxy(self, remote: &Remote) -> Proxy {
         match self {
-            Notice::Mounts => remote.volume(OF_MOUNTS),
-            Notice::Node(node) => remote.volume(&format!("{OF_NODE}{node}")),
+            Notice::Mounts => remote.proxy(OF_MOUNTS),
+            Notice::Node(node) => remote.proxy(&format!("{OF_NODE}{node}")),
         }
     }
 

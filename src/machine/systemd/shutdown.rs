@@ -17,8 +17,8 @@ use crate::machine::remote::Remote;
 use crate::machine::settings::SETTINGS;
 use crate::net::NodeList;
 use crate::node::DataDirectory;
+use crate::proxy::Proxy;
 use crate::timing::MAJORITY_TIMEOUT;
-use crate::volume::Volume;
 use futures_util::future::join_all;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -46,7 +46,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
             return Err(why);
         }
     }
-    let notices: Vec<Volume> = clusters(own_keys).iter().map(|cluster| Notice::Mounts.volume(cluster)).collect();
+    let notices: Vec<Proxy> = clusters(own_keys).iter().map(|cluster| Notice::Mounts.proxy(cluster)).collect();
     let deadline = Instant::now() + MAJORITY_TIMEOUT;
     join_all(notices.iter().map(|notice| notice.session(deadline))).await;
     match timeout(SERVICES_TIMEOUT, wait_for_services()).await {
@@ -60,7 +60,7 @@ pub async fn shut_down(own_keys: fn(&NodeList) -> Option<PathBuf>) -> ExitResult
     }
     // umount(8) would not wait until the process has sent its queue.
     end_all(&Daemon::all(&Service::AnyMount), "mount");
-    join_all(notices.iter().map(Volume::close)).await;
+    join_all(notices.iter().map(Proxy::close)).await;
     stop_node().await;
     Ok(())
 }
@@ -145,7 +145,7 @@ async fn node_process() -> Option<Daemon> {
     }
 }
 
-async fn wait_until_spare() -> ExitResult<Option<Volume>> {
+async fn wait_until_spare() -> ExitResult<Option<Proxy>> {
     let node = DataDirectory::read_identity(&mounts::data_of_node())?.node;
     let remote = mounts::cluster_of_node(MAJORITY_TIMEOUT)?;
     Ok(majority::wait_until_spare(&remote, node).await)

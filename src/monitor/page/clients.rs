@@ -6,8 +6,8 @@ use super::json::{encoded, json};
 use crate::client::Client;
 use crate::fs::{Ino, LockEntry, LockMode, LockStatus, SessionId};
 use crate::monitor::health;
+use crate::proxy::ask::{self, LockedFiles};
 use crate::text::printable;
-use crate::volume::ask::{self, LockedFiles};
 use axum::extract::State;
 use axum::response::Response;
 use serde_json::{Value, json};
@@ -45,7 +45,7 @@ pub async fn clients(State(tree): State<Client>) -> Result<Response, Denied> {
         // The check of a path would wait for a holder that hangs.
         borrowed.push(json!({ "client": client(it.session), "inodes": it.inodes, "awaited": it.awaited.is_some() }));
     }
-    let active = health::clients::clients(&tree.volume.nodes().activity(tree.deadline()).await.unwrap_or_default());
+    let active = health::clients::clients(&tree.proxy.nodes().activity(tree.deadline()).await.unwrap_or_default());
     let clients = sessions.iter().map(|session| {
         let report = active.iter().find(|client| client.session == session.session.0);
         let rates = report.map(|report| report.rates).unwrap_or_default();

@@ -18,7 +18,7 @@ mod files;
 mod json;
 
 use super::health::{Overview, Watch};
-use crate::volume::{Client as ClusterClient, Volume};
+use crate::proxy::{Client as ClusterClient, Proxy};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
@@ -38,9 +38,9 @@ const OVERVIEW_TIME: Duration = Duration::from_millis(900);
 /// How long one question about the tree may take.
 const TREE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
-/// `client` asks all nodes for their state; `volume` reads the tree.
-pub fn routes(client: ClusterClient, volume: Volume) -> Router {
-    let tree = crate::client::Client::new(volume, TREE_TIMEOUT);
+/// `client` asks all nodes for their state; `proxy` reads the tree.
+pub fn routes(client: ClusterClient, proxy: Proxy) -> Router {
+    let tree = crate::client::Client::new(proxy, TREE_TIMEOUT);
     let overview = Arc::new(Mutex::new(Latest { watch: Watch::new(client), text: None }));
     Router::new()
         .route("/", get(document))

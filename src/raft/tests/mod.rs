@@ -256,7 +256,7 @@ impl Cluster {
         Request { session, sequence, first_outstanding: sequence, credentials, command }
     }
 
-    /// Submit as `volume` does: the same request until there is an outcome.
+    /// Submit as `proxy` does: the same request until there is an outcome.
     async fn propose(&mut self, command: Command, body: Bytes) -> Outcome {
         let request = self.request(command);
         loop {

@@ -8,7 +8,7 @@ use keelfs::log::disk::Disk;
 use keelfs::log::simulated::SimulatedDisk;
 use keelfs::log::{Log, Options, Threading};
 use keelfs::net::Message;
-use keelfs::{gateway, net, raft, volume};
+use keelfs::{gateway, net, protocol, raft};
 use std::io::IoSlice;
 use std::sync::Arc;
 
@@ -28,7 +28,7 @@ pub fn message(bytes: &[u8]) -> bool {
     let [kind, cut, rest @ ..] = bytes else { return false };
     let (header, body) = rest.split_at(rest.len() * usize::from(*cut) / 255);
     let message = Message { kind: *kind, header: Bytes::copy_from_slice(header), body: Bytes::copy_from_slice(body) };
-    raft::fuzz_message(&message) | volume::fuzz_message(&message)
+    raft::fuzz_message(&message) | protocol::fuzz_message(&message)
 }
 
 /// The command of a log entry.

@@ -21,7 +21,7 @@ const FOREIGN_CRATES: &[(&str, &str)] = &[
     ("webpki", "net"),
 ];
 /// The modules that must list their layers. The list of any other module is checked too.
-const LAYERED: &[&str] = &["cli", "client", "fs", "fuse", "log", "protocol", "raft", "server", "volume"];
+const LAYERED: &[&str] = &["cli", "client", "fs", "fuse", "log", "machine", "protocol", "proxy", "raft", "server"];
 /// Circles that are allowed, each with its reason.
 const ALLOWED_CIRCLES: &[(&str, &str)] = &[];
 

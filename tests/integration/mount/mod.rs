@@ -13,8 +13,8 @@ use crate::common::machine;
 use keelfs::fuse::table::mounted_at;
 use keelfs::fuse::{self, Mount, MountOptions};
 use keelfs::node::{DataDirectory, InitOptions, Node, NodeOptions};
+use keelfs::proxy::Client;
 use keelfs::raft::Timing;
-use keelfs::volume::Client;
 use rustix::fs::{FlockOperation, Timespec, Timestamps, UTIME_OMIT, XattrFlags};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
@@ -73,8 +73,8 @@ impl Mounted {
         fs::create_dir_all(&path).expect("a directory to mount at");
         // Only a client with a connection gets leases, and caches anything.
         let client = Client::new(vec![self.address], uuid::Uuid::nil()).expect("a client");
-        let volume = self.runtime.block_on(async { client.volume("test") });
-        fuse::mount(volume, self.runtime.handle().clone(), &path, options).expect("a mount")
+        let proxy = self.runtime.block_on(async { client.proxy("test") });
+        fuse::mount(proxy, self.runtime.handle().clone(), &path, options).expect("a mount")
     }
 
     /// The same name on both mounts.

@@ -1,7 +1,7 @@
 //! Acknowledged changes are never lost: the committed log holds the entry of every acknowledged change, with the bytes
 //! that the client sent.
 //!
-//! Source: Ongaro's thesis, section 3.6 (committed entries are durable) and the promise of `volume`.
+//! Source: Ongaro's thesis, section 3.6 (committed entries are durable) and the promise of `proxy`.
 
 use super::Check;
 use super::state_machine_safety::StateMachineSafety;

@@ -9,8 +9,8 @@ use crate::client::TreePath;
 use crate::fs::{LogIndex, Refusal};
 use crate::machine::console::Progress;
 use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::proxy::Failure;
 use crate::text::plain;
-use crate::volume::Failure;
 use std::io::{BufWriter, Write};
 use uuid::Uuid;
 

@@ -26,7 +26,7 @@ use crate::fs::Refusal;
 use crate::machine::console;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
-use crate::volume::{Failure, View};
+use crate::proxy::{Failure, View};
 use disk::Disk;
 use job::Saved;
 use serde_json::{Value, json};
@@ -75,7 +75,7 @@ pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved
     };
     if let Some(name) = job.snapshot {
         let snapshot = tree.snapshot(name).await?;
-        tree.volume.nodes().learn_members(tree.deadline()).await;
+        tree.proxy.nodes().learn_members(tree.deadline()).await;
         return save(snapshot.client.clone(), snapshot.index()).await;
     }
     let view = Arc::new(keep_view(&tree, job.path).await?);
@@ -87,7 +87,7 @@ pub async fn of_cluster(remote: &Remote, job: BackupJob<'_>) -> ExitResult<Saved
 }
 
 async fn keep_view(tree: &Client, path: &TreePath) -> ExitResult<View> {
-    match tree.volume.view(tree.deadline()).await {
+    match tree.proxy.view(tree.deadline()).await {
         Ok(Some(view)) => Ok(view),
         Ok(None) => Err(ExitError::failed(format!(
             "cannot back up {path}: the node serves too many backups; wait for one of them, or name another node with --node"

@@ -9,7 +9,7 @@ use crate::client::{self, DirEntry};
 use crate::fs::{AttributeChanges, Attributes, Command, FileKind, Ino, TimeChange, Timestamp};
 use crate::fuse::table::mounts;
 use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::volume::ask;
+use crate::proxy::ask;
 use rustix::fs::{AtFlags, CWD, Timespec, Timestamps, major, minor, utimensat};
 use std::fmt::Display;
 use std::fs::{DirBuilder, Metadata, Permissions};

@@ -47,7 +47,7 @@ fn word(effect: &Effect) -> &'static str {
 pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: bool) -> Option<Vec<String>> {
     let end = Instant::now() + ANSWER_TIME;
     let users = loop {
-        match tree.volume.nodes().users_of_deleted(place, tree.deadline()).await {
+        match tree.proxy.nodes().users_of_deleted(place, tree.deadline()).await {
             Ok(users) if users.is_empty() || Instant::now() >= end => break users,
             Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(_) if has_replaced => {

@@ -4,7 +4,7 @@ use super::manual::page;
 use crate::common::process::run;
 use crate::common::{Cluster, PATIENCE, rounds, wait_for};
 use keelfs::client::{Client, ConnectOptions, ErrorKind, WriteOptions};
-use keelfs::volume;
+use keelfs::proxy;
 use std::ffi::OsStr;
 use std::fs;
 use std::io::{self, Write};
@@ -197,9 +197,9 @@ async fn large_files_stream_and_a_reader_gets_one_version() {
     assert_eq!(kind(changed.copy_to(&mut tokio::io::sink()).await), ErrorKind::Changed);
 
     // A view ends where its file ends, however much is asked for.
-    let nodes = volume::Client::new(vec![cluster.address(1).parse().expect("an address")], Default::default());
-    let (volume, deadline) = (nodes.expect("a client").volume("test"), Instant::now() + PATIENCE);
-    let view = volume.view(deadline).await.expect("a view").expect("one is free");
+    let nodes = proxy::Client::new(vec![cluster.address(1).parse().expect("an address")], Default::default());
+    let (proxy, deadline) = (nodes.expect("a client").proxy("test"), Instant::now() + PATIENCE);
+    let view = proxy.view(deadline).await.expect("a view").expect("one is free");
     let ino = keelfs::fs::Ino(on_mount.ino());
     let tail = view.read(ino, 2 * MIB as u64, 16 * MIB as u32, deadline).await.expect("the rest");
     assert!(tail == [&data[2 * MIB..], b"x"].concat());

@@ -2,7 +2,7 @@
 //! others.
 
 use crate::common::Cluster;
-use keelfs::volume::Client;
+use keelfs::proxy::Client;
 use rustix::process::{Resource, getrlimit, setrlimit};
 use std::fs;
 use std::io::{Read, Write};

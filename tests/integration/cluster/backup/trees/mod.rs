@@ -12,7 +12,7 @@ use crate::common::{Cluster, PATIENCE, keelfs, rounds};
 use bytes::Bytes;
 use commands::Maker;
 use keelfs::fs::{Answer, Command, Credentials, Ino, Query, Reply};
-use keelfs::volume::{Client, Failure, Volume};
+use keelfs::proxy::{Client, Failure, Proxy};
 use keelfs_archive::{Item, Reader};
 use manifest::{Detail, Manifest};
 use std::fs::File;
@@ -35,36 +35,32 @@ const PYTHON: &str = include_str!("extract.py");
 /// The tree of a cluster, without a mount.
 pub struct Tree {
     runtime: Runtime,
-    volume: Volume,
+    proxy: Proxy,
 }
 
 impl Tree {
     fn of(cluster: &Cluster) -> Tree {
         let (runtime, address) = (Runtime::new().expect("a runtime"), cluster.address(1).parse().expect("an address"));
-        let volume = runtime
-            .block_on(async { Client::new(vec![address], Default::default()).expect("a client").volume("trees") });
-        Tree { runtime, volume }
+        let proxy = runtime
+            .block_on(async { Client::new(vec![address], Default::default()).expect("a client").proxy("trees") });
+        Tree { runtime, proxy }
     }
 
     /// `None`: it was refused.
     fn submit(&self, command: Command, body: Bytes) -> Option<Reply> {
-        match self.runtime.block_on(self.volume.submit(
-            Credentials::default(),
-            command,
-            body,
-            Instant::now() + PATIENCE,
-        )) {
+        match self.runtime.block_on(self.proxy.submit(Credentials::default(), command, body, Instant::now() + PATIENCE))
+        {
             Err(Failure::Refused(_)) => None,
             reply => Some(reply.expect("a reply")),
         }
     }
 
     fn ask(&self, query: Query) -> Answer {
-        self.runtime.block_on(self.volume.query(query, Instant::now() + PATIENCE)).expect("an answer")
+        self.runtime.block_on(self.proxy.query(query, Instant::now() + PATIENCE)).expect("an answer")
     }
 
     fn read(&self, ino: Ino, offset: u64, length: u64) -> Bytes {
-        self.runtime.block_on(self.volume.read(ino, offset, length as u32, Instant::now() + PATIENCE)).expect("data")
+        self.runtime.block_on(self.proxy.read(ino, offset, length as u32, Instant::now() + PATIENCE)).expect("data")
     }
 }
 

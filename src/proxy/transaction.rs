@@ -1,6 +1,6 @@
 //! The client's side of a transaction: it stages the pieces, and keeps them until the transaction has its reply.
 
-use super::Volume;
+use super::Proxy;
 use super::ask::typed;
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -23,20 +23,20 @@ pub struct Sender {
 
 /// Keeps an inode without a name.
 pub struct InUse {
-    volume: Volume,
+    proxy: Proxy,
     ino: Ino,
 }
 
 impl Drop for InUse {
     fn drop(&mut self) {
-        self.volume.closed(self.ino);
+        self.proxy.closed(self.ino);
     }
 }
 
-impl Volume {
-    /// [`Volume::opened`], until the result is dropped.
+impl Proxy {
+    /// [`Proxy::opened`], until the result is dropped.
     pub fn keep_open(&self, ino: Ino) -> Option<InUse> {
-        self.opened(ino).then(|| InUse { volume: self.clone(), ino })
+        self.opened(ino).then(|| InUse { proxy: self.clone(), ino })
     }
 
     /// Execute a transaction that has no pieces yet. `contents` has one item for each of its writes.

@@ -1,4 +1,4 @@
-//! Keeps a volume's session: sends signs of life, and answers the cluster's questions about orphans.
+//! Keeps a proxy's session: sends signs of life, and answers the cluster's questions about orphans.
 
 use super::current::State;
 use super::shared::Shared;
@@ -17,8 +17,8 @@ pub(crate) const TICK: Duration = Duration::from_secs(1);
 /// How long the query for orphans may take. It delays the sign of life.
 const ORPHANS_TIME: Duration = Duration::from_secs(2);
 
-/// Keep the session of this volume until the volume is closed or dropped.
-pub(crate) async fn keep(volume: Weak<Shared>) {
+/// Keep the session of this proxy until the proxy is closed or dropped.
+pub(crate) async fn keep(proxy: Weak<Shared>) {
     let mut last_sign = Instant::now();
     // The position in the list of orphans. Orphans in use stay in the list, and must not hide the later ones.
     let mut after = Ino(0);
@@ -26,7 +26,7 @@ pub(crate) async fn keep(volume: Weak<Shared>) {
         if after == Ino(0) {
             sleep(TICK).await;
         }
-        let Some(shared) = volume.upgrade() else { return };
+        let Some(shared) = proxy.upgrade() else { return };
         let open_inodes = shared.opens.lock().len();
         let session = match shared.current.state() {
             State::Closed => return,

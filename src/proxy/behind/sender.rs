@@ -25,7 +25,7 @@ use tokio::time::{sleep, timeout};
 
 /// How long changes are gathered if nobody waits for them. Without any, the node is asked so often for a recall.
 const GATHER_TIME: Duration = Duration::from_millis(20);
-/// How often an idle task checks whether its volume still exists.
+/// How often an idle task checks whether its proxy still exists.
 const IDLE_TIME: Duration = Duration::from_secs(5);
 /// The slowest link that is waited for. A try ends earlier if its node falls silent, or loses the leader.
 const BYTES_PER_SECOND_MIN: usize = 16 << 10;

@@ -1,6 +1,6 @@
 //! The interface of the cluster for all front ends: submit a command, run a query, read bytes.
 //!
-//! A [`Volume`] is a client of the cluster with a session. It promises:
+//! A [`Proxy`] stands for the replicated file system in the process of a client, and has a session. It promises:
 //!
 //! * A command is executed once, however often it had to be sent, and its caller gets the reply of that execution.
 //! * A query and a read reflect every command that completed before they began.
@@ -53,12 +53,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-/// How long closing a volume may take to end its session.
+/// How long closing a proxy may take to end its session.
 const CLOSE_TIME: Duration = Duration::from_secs(5);
 
 /// The file system, for one front end. Clones share the session.
 #[derive(Clone)]
-pub struct Volume {
+pub struct Proxy {
     shared: Arc<Shared>,
     behind: Arc<OnceLock<Arc<Behind>>>,
 }
@@ -71,17 +71,23 @@ pub fn sessionless(command: Command) -> Request {
 impl Client {
     /// The tree, with a session of its own. `label` describes the session to people. Must be called within a tokio
     /// runtime.
-    pub fn volume(&self, label: &str) -> Volume {
+    pub fn proxy(&self, label: &str) -> Proxy {
         self.follow_members();
-        Volume::new(self, label)
+        Proxy::new(self, label)
+    }
+
+    /// A released name.
+    #[doc(hidden)]
+    pub fn volume(&self, label: &str) -> Proxy {
+        self.proxy(label)
     }
 }
 
-impl Volume {
-    fn new(client: &Client, label: &str) -> Volume {
+impl Proxy {
+    fn new(client: &Client, label: &str) -> Proxy {
         let shared = Arc::new(Shared::new(client.for_session(), label));
         tokio::spawn(session::keepalive::keep(Arc::downgrade(&shared)));
-        Volume { shared, behind: Arc::default() }
+        Proxy { shared, behind: Arc::default() }
     }
 
     /// Execute a command once. If the future is dropped, the command may or may not be executed.
@@ -147,7 +153,7 @@ impl Volume {
         self.shared.submit(Some(session), Credentials::default(), sign, Bytes::new(), deadline).await.map(drop)
     }
 
-    /// Tell the cluster that this volume is a mount. Its sessions then outlast a silence of up to ten minutes, unless
+    /// Tell the cluster that this proxy is a mount. Its sessions then outlast a silence of up to ten minutes, unless
     /// another client needs what they hold. Call this before the first command.
     pub fn register_mount(&self, profile: MountProfile) {
         self.shared.current.mount.get_or_init(|| profile);
@@ -161,7 +167,7 @@ impl Volume {
     }
 
     /// After a loss of queued changes, refuse only the programs that it concerns, instead of all changes and syncs. Call
-    /// this right after [`Volume::write_behind`].
+    /// this right after [`Proxy::write_behind`].
     pub fn tell_programs_apart(&self, programs: Arc<dyn Programs>) {
         if let Some(behind) = self.behind.get() {
             behind.programs.get_or_init(|| programs);
@@ -199,24 +205,24 @@ impl Volume {
     }
 
     /// Let the changes of other clients wait for this too, after `on_drop`. It must take much less time than a lease. Call
-    /// this right after [`Volume::enable_cache`].
+    /// this right after [`Proxy::enable_cache`].
     pub fn delay_changes(&self, delay: Delay) {
         if let Some(cache) = self.shared.cache.get() {
             cache.delay.get_or_init(|| delay);
         }
     }
 
-    /// Whether `on_drop` of [`Volume::enable_cache`] has been called for all changes that are visible now.
+    /// Whether `on_drop` of [`Proxy::enable_cache`] has been called for all changes that are visible now.
     pub fn has_lease(&self) -> bool {
         self.shared.cache.get().is_some_and(|cache| cache.has_lease())
     }
 
-    /// From now on, a command returns only when [`Volume::peek`] shows it.
+    /// From now on, a command returns only when [`Proxy::peek`] shows it.
     pub fn peek_own_changes(&self) {
         self.shared.peeks_own_changes.store(true, Relaxed);
     }
 
-    /// The answer of [`Volume::query`], if it is in memory.
+    /// The answer of [`Proxy::query`], if it is in memory.
     pub fn cached(&self, query: &Query) -> Option<Result<Answer, Refusal>> {
         let kept = || self.shared.cache.get()?.answer(query);
         self.behind.get().map_or_else(kept, |behind| behind.known(query, kept))
@@ -270,7 +276,7 @@ impl Volume {
         self.shared.client.query(&query, Freshness::Confirmed, deadline).await
     }
 
-    /// Hold off `on_drop` of [`Volume::enable_cache`], to pass on answers that it will take back. `None`: no answers
+    /// Hold off `on_drop` of [`Proxy::enable_cache`], to pass on answers that it will take back. `None`: no answers
     /// are kept.
     pub fn hold_cache(&self) -> Option<Held<'_>> {
         Some(self.shared.cache.get()?.hold())
@@ -382,7 +388,7 @@ impl Volume {
         Ok(response.map(|at| View { client, node, at }))
     }
 
-    /// This volume's session. It is opened when first needed, and again after it has ended, with another id: the locks
+    /// This proxy's session. It is opened when first needed, and again after it has ended, with another id: the locks
     /// and orphans of the earlier session are lost. Call this before opening files: the cluster asks only live sessions
     /// about orphans.
     pub async fn session(&self, deadline: Instant) -> Result<SessionId, Failure> {
@@ -397,9 +403,9 @@ impl Volume {
         }
     }
 
-    /// A volume with the same connections and another session.
-    pub fn sibling(&self) -> Volume {
-        Volume::new(self.nodes(), &self.shared.current.label)
+    /// A proxy with the same connections and another session.
+    pub fn sibling(&self) -> Proxy {
+        Proxy::new(self.nodes(), &self.shared.current.label)
     }
 
     pub fn nodes(&self) -> &Client {
@@ -413,13 +419,13 @@ impl Volume {
         self.shared.opens.lock().opened(ino)
     }
 
-    /// Take back one [`Volume::opened`] that returned `true`.
+    /// Take back one [`Proxy::opened`] that returned `true`.
     pub fn closed(&self, ino: Ino) {
         self.shared.opens.lock().closed(ino);
     }
 
     /// Wait until the cluster asks about orphans that are in use here. It asks about every second, as long as there are
-    /// some. A front end that does not need one calls [`Volume::closed`].
+    /// some. A front end that does not need one calls [`Proxy::closed`].
     pub async fn nameless(&self) -> Vec<Ino> {
         loop {
             let asked = self.shared.asked.notified();
@@ -461,7 +467,7 @@ impl Volume {
 
 /// Released names.
 #[doc(hidden)]
-impl Volume {
+impl Proxy {
     pub fn keep_answers(&self, bytes_max: u64, on_drop: OnDrop) {
         self.enable_cache(bytes_max, on_drop);
     }

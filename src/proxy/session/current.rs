@@ -1,4 +1,4 @@
-//! The session that a volume has now: opened when needed, and again after its end.
+//! The session that a proxy has now: opened when needed, and again after its end.
 
 use super::Session;
 use crate::ask::typed;
@@ -16,7 +16,7 @@ use tokio::time::timeout_at;
 /// How long the registration of a mount may take.
 const REGISTRATION_TIME: Duration = Duration::from_secs(2);
 
-/// The session that a volume has now, if any.
+/// The session that a proxy has now, if any.
 pub(crate) struct CurrentSession {
     client: Client,
     /// Describes the session to people.
@@ -35,7 +35,7 @@ pub(crate) enum State {
     Never,
     Live(Arc<Session>),
     Ended,
-    /// The volume is closed.
+    /// The proxy is closed.
     Closed,
 }
 
@@ -124,5 +124,5 @@ impl CurrentSession {
 }
 
 fn closed() -> Failure {
-    Failure::Stopped("the volume is closed".into())
+    Failure::Stopped("the client is closed".into())
 }

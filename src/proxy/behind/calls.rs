@@ -1,4 +1,4 @@
-//! What the calls of a volume share while it writes behind, and how they wait for the sender.
+//! What the calls of a proxy share while it writes behind, and how they wait for the sender.
 
 use super::holder::Holder;
 use super::programs::Programs;
@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 use tokio::time::timeout_at;
 
-/// How a volume writes behind.
+/// How a proxy writes behind.
 pub struct WriteBehind {
     /// How long the cluster waits for this client if it falls silent with borrowed inodes.
     pub lifetime: Duration,
-    /// How long closing the volume waits for each request of the queue.
+    /// How long closing the proxy waits for each request of the queue.
     pub close_time: Duration,
     /// Whether changes of this file's content must return their real versions.
     pub needs_versions: Box<dyn Fn(Ino) -> bool + Send + Sync>,
@@ -29,7 +29,7 @@ pub struct WriteBehind {
 pub struct WriteBehindStatus {
     pub borrowed_inodes: usize,
     pub queued_changes: usize,
-    /// Since the volume was opened.
+    /// Since the proxy was opened.
     pub lost_changes: usize,
     pub recalls: u64,
     /// How many changes were synchronous, by the reason.

@@ -1,4 +1,4 @@
-//! The inodes in use through this volume, so that an unlinked file exists as long as a program uses it.
+//! The inodes in use through this proxy, so that an unlinked file exists as long as a program uses it.
 //!
 //! The cluster asks each session about each orphan. The answer "not in use here" is final, because the last such answer
 //! frees the file's space. So answering and opening use the same lock, and an inode cannot be opened here after that

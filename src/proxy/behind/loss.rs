@@ -58,9 +58,9 @@ impl Behind {
     }
 }
 
-/// Tell the cluster what this session had queued, as long as the volume exists.
-async fn report(volume: Weak<Shared>, session: SessionId, changes: u32) {
-    while let Some(shared) = volume.upgrade() {
+/// Tell the cluster what this session had queued, as long as the proxy exists.
+async fn report(proxy: Weak<Shared>, session: SessionId, changes: u32) {
+    while let Some(shared) = proxy.upgrade() {
         let deadline = Instant::now() + REPORT_TIME;
         let command = Command::ReportLoss { session, changes };
         match shared.submit(None, Credentials::default(), command, Bytes::new(), deadline).await {

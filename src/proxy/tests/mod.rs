@@ -1,4 +1,4 @@
-//! Volumes over real connections to nodes with the real state machine and without Raft: responses are lost, requests
+//! Proxies over real connections to nodes with the real state machine and without Raft: responses are lost, requests
 //! are delayed, and sessions end.
 
 use super::*;
@@ -176,24 +176,24 @@ fn later() -> Instant {
     Instant::now() + Duration::from_secs(30)
 }
 
-fn client(addresses: &[SocketAddr]) -> Volume {
-    Client::new(addresses.to_vec(), uuid::Uuid::nil()).unwrap().volume("test")
+fn client(addresses: &[SocketAddr]) -> Proxy {
+    Client::new(addresses.to_vec(), uuid::Uuid::nil()).unwrap().proxy("test")
 }
 
 fn name(name: &str) -> keelfs_fs::Name {
     keelfs_fs::Name::new(name.as_bytes()).unwrap()
 }
 
-async fn submit(volume: &Volume, command: Command, body: &str) -> Result<Reply, Failure> {
-    volume.submit(Credentials::default(), command, Bytes::copy_from_slice(body.as_bytes()), later()).await
+async fn submit(proxy: &Proxy, command: Command, body: &str) -> Result<Reply, Failure> {
+    proxy.submit(Credentials::default(), command, Bytes::copy_from_slice(body.as_bytes()), later()).await
 }
 
 fn make() -> Command {
     Command::Make { parent: Ino::ROOT, name: name("f"), node: NewNode::File, mode: 0o644, umask: 0 }
 }
 
-async fn make_file(volume: &Volume) -> Ino {
-    match submit(volume, make(), "").await {
+async fn make_file(proxy: &Proxy) -> Ino {
+    match submit(proxy, make(), "").await {
         Ok(Reply::Attributes(attributes)) => attributes.ino,
         other => panic!("{other:?}"),
     }
@@ -207,18 +207,18 @@ fn append(ino: Ino) -> Command {
 async fn a_command_is_executed_once_although_requests_and_responses_are_lost() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let volume = client(&[address]);
+    let proxy = client(&[address]);
     cluster.fates(&[Fate::NotProposed, Fate::Unknown, Fate::NotProposed, Fate::Unknown, Fate::Unknown]);
-    let ino = make_file(&volume).await;
+    let ino = make_file(&proxy).await;
     cluster.fates(&[Fate::Unknown, Fate::NotProposed, Fate::Unknown].repeat(20));
     let appends = (10..60).map(|i| {
-        let volume = volume.clone();
-        tokio::spawn(async move { submit(&volume, append(ino), &i.to_string()).await })
+        let proxy = proxy.clone();
+        tokio::spawn(async move { submit(&proxy, append(ino), &i.to_string()).await })
     });
     for append in appends.collect::<Vec<_>>() {
         assert!(matches!(append.await.unwrap(), Ok(Reply::Attributes(_))));
     }
-    let bytes = volume.read(ino, 0, 1 << 20, later()).await.unwrap();
+    let bytes = proxy.read(ino, 0, 1 << 20, later()).await.unwrap();
     let mut records: Vec<_> = bytes.chunks(2).map(|record| String::from_utf8_lossy(record).into_owned()).collect();
     records.sort();
     assert_eq!(records, (10..60).map(|i| i.to_string()).collect::<Vec<_>>());
@@ -228,16 +228,16 @@ async fn a_command_is_executed_once_although_requests_and_responses_are_lost() {
 async fn a_late_copy_of_a_given_up_command_changes_nothing() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let volume = client(&[address]);
-    let ino = make_file(&volume).await;
+    let proxy = client(&[address]);
+    let ino = make_file(&proxy).await;
     cluster.fates(&[Fate::Held]);
     let soon = Instant::now() + Duration::from_millis(200);
-    let outcome = volume.submit(Credentials::default(), append(ino), Bytes::from_static(b"xx"), soon).await;
+    let outcome = proxy.submit(Credentials::default(), append(ino), Bytes::from_static(b"xx"), soon).await;
     assert_eq!(outcome, Err(Failure::Unknown));
-    assert!(submit(&volume, append(ino), "ok").await.is_ok());
+    assert!(submit(&proxy, append(ino), "ok").await.is_ok());
     let (request, body) = cluster.inner.lock().held.pop().unwrap();
     assert_eq!(cluster.apply(&request, &body), Err(Refusal::GivenUp));
-    assert_eq!(volume.read(ino, 0, 100, later()).await.unwrap(), "ok");
+    assert_eq!(proxy.read(ino, 0, 100, later()).await.unwrap(), "ok");
 }
 
 /// Even if a lower sequence number is still in use.
@@ -245,31 +245,31 @@ async fn a_late_copy_of_a_given_up_command_changes_nothing() {
 async fn a_given_up_unlock_never_releases_a_lock_that_was_acquired_since() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let volume = client(&[address]);
-    let ino = make_file(&volume).await;
-    let session = volume.session(later()).await.unwrap();
+    let proxy = client(&[address]);
+    let ino = make_file(&proxy).await;
+    let session = proxy.session(later()).await.unwrap();
     let (owner, range) = (keelfs_fs::LockOwner::Flock(1), keelfs_fs::LockRange { start: 0, end: u64::MAX });
     let lock = |mode| Command::Lock { ino, owner, range, mode, pid: 1, wait: false };
     let soon = || Instant::now() + Duration::from_millis(300);
-    assert!(matches!(submit(&volume, lock(LockMode::Exclusive), "").await, Ok(Reply::Locked { .. })));
+    assert!(matches!(submit(&proxy, lock(LockMode::Exclusive), "").await, Ok(Reply::Locked { .. })));
     cluster.fates(&[Fate::Held, Fate::Held]);
     let below = tokio::spawn({
-        let volume = volume.clone();
-        async move { submit(&volume, append(ino), "xx").await }
+        let proxy = proxy.clone();
+        async move { submit(&proxy, append(ino), "xx").await }
     });
     while cluster.inner.lock().held.is_empty() {
         tokio::time::sleep(Duration::from_millis(2)).await;
     }
-    let unlock = volume.submit(Credentials::default(), lock(LockMode::Unlock), Bytes::new(), soon()).await;
+    let unlock = proxy.submit(Credentials::default(), lock(LockMode::Unlock), Bytes::new(), soon()).await;
     assert_eq!(unlock, Err(Failure::Unknown));
-    let again = volume.submit(Credentials::default(), lock(LockMode::Exclusive), Bytes::new(), soon()).await;
+    let again = proxy.submit(Credentials::default(), lock(LockMode::Exclusive), Bytes::new(), soon()).await;
     assert_eq!(again, Err(Failure::NoMajority), "the lower number is still in use");
     below.abort();
     assert!(below.await.unwrap_err().is_cancelled());
-    assert!(matches!(submit(&volume, lock(LockMode::Exclusive), "").await, Ok(Reply::Locked { .. })));
+    assert!(matches!(submit(&proxy, lock(LockMode::Exclusive), "").await, Ok(Reply::Locked { .. })));
     let (request, body) = cluster.inner.lock().held.pop().unwrap();
     assert_eq!(cluster.apply(&request, &body), Err(Refusal::GivenUp));
-    let standing = volume.query(Query::LockStanding { ino, session, owner, range }, later()).await;
+    let standing = proxy.query(Query::LockStanding { ino, session, owner, range }, later()).await;
     assert!(matches!(standing, Ok(Answer::LockStanding(keelfs_fs::LockStatus::Held { .. }))), "{standing:?}");
 }
 
@@ -277,18 +277,18 @@ async fn a_given_up_unlock_never_releases_a_lock_that_was_acquired_since() {
 async fn after_a_session_has_ended_only_commands_that_were_not_executed_are_sent_again() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let volume = client(&[address]);
-    let ino = make_file(&volume).await;
-    let first = volume.session(later()).await.unwrap();
+    let proxy = client(&[address]);
+    let ino = make_file(&proxy).await;
+    let first = proxy.session(later()).await.unwrap();
     cluster.end_sessions();
-    assert!(submit(&volume, append(ino), "ab").await.is_ok());
-    let second = volume.session(later()).await.unwrap();
+    assert!(submit(&proxy, append(ino), "ab").await.is_ok());
+    let second = proxy.session(later()).await.unwrap();
     assert_ne!(first, second);
     // The first try is applied. Its retries are lost until the session has ended.
     cluster.fates(&[&[Fate::Unknown][..], &[Fate::NotProposed; 10_000]].concat());
     let doubtful = tokio::spawn({
-        let volume = volume.clone();
-        async move { submit(&volume, append(ino), "cd").await }
+        let proxy = proxy.clone();
+        async move { submit(&proxy, append(ino), "cd").await }
     });
     while cluster.inner.lock().state.answer(&size(ino)) != Ok(Answer::Offset(Some(4))) {
         tokio::time::sleep(Duration::from_millis(2)).await;
@@ -296,11 +296,7 @@ async fn after_a_session_has_ended_only_commands_that_were_not_executed_are_sent
     cluster.end_sessions();
     cluster.fates(&[]);
     assert_eq!(doubtful.await.unwrap(), Err(Failure::Unknown));
-    assert_eq!(
-        volume.read(ino, 0, 100, later()).await.unwrap(),
-        "abcd",
-        "executed once, and never under a new session"
-    );
+    assert_eq!(proxy.read(ino, 0, 100, later()).await.unwrap(), "abcd", "executed once, and never under a new session");
 }
 
 /// The end of the file is its only hole.
@@ -312,18 +308,18 @@ fn size(ino: Ino) -> Query {
 async fn a_read_larger_than_one_response_is_complete_and_of_one_version() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let volume = client(&[address]);
-    let ino = make_file(&volume).await;
-    assert!(submit(&volume, append(ino), "ab").await.is_ok());
+    let proxy = client(&[address]);
+    let ino = make_file(&proxy).await;
+    assert!(submit(&proxy, append(ino), "ab").await.is_ok());
     let size = 2 * u64::from(READ_BYTES_MAX) + 5;
     let changes = AttributeChanges { size: Some(size), ..Default::default() };
-    assert!(submit(&volume, Command::SetAttributes { ino, changes }, "").await.is_ok());
-    assert!(submit(&volume, append(ino), "yz").await.is_ok());
-    let (head, bytes) = volume.read_as(ino, 0, u32::MAX, Freshness::Linearizable, later()).await.unwrap();
+    assert!(submit(&proxy, Command::SetAttributes { ino, changes }, "").await.is_ok());
+    assert!(submit(&proxy, append(ino), "yz").await.is_ok());
+    let (head, bytes) = proxy.read_as(ino, 0, u32::MAX, Freshness::Linearizable, later()).await.unwrap();
     assert_eq!((head.size, bytes.len() as u64), (size + 2, size + 2));
     assert!(bytes.starts_with(b"ab\0") && bytes.ends_with(b"\0yz"));
-    assert_eq!(volume.read(ino, size + 1, 100, later()).await.unwrap(), "z");
-    assert_eq!(volume.read(ino, size + 9, 100, later()).await.unwrap(), "");
+    assert_eq!(proxy.read(ino, size + 1, 100, later()).await.unwrap(), "z");
+    assert_eq!(proxy.read(ino, size + 9, 100, later()).await.unwrap(), "");
 }
 
 #[tokio::test]
@@ -354,8 +350,8 @@ async fn an_open_file_exists_until_its_last_close() {
 async fn all_orphans_are_answered_for_within_a_few_ticks() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let volume = client(&[address]);
-    let session = volume.session(later()).await.unwrap();
+    let proxy = client(&[address]);
+    let session = proxy.session(later()).await.unwrap();
     cluster.inner.lock().make_orphans(3_000);
     let (begun, ticks) = (Instant::now(), 30);
     while !cluster.inner.lock().state.orphans_of(session, Ino(0), 1).is_empty() {
@@ -368,8 +364,8 @@ async fn all_orphans_are_answered_for_within_a_few_ticks() {
 async fn a_session_is_kept_alive_although_queries_for_orphans_get_no_response() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
-    let volume = client(&[address]);
-    volume.session(later()).await.unwrap();
+    let proxy = client(&[address]);
+    proxy.session(later()).await.unwrap();
     cluster.inner.lock().orphans_hang = true;
     let opened = cluster.inner.lock().state.applied();
     let alive = async {
@@ -382,16 +378,16 @@ async fn a_session_is_kept_alive_although_queries_for_orphans_get_no_response() 
 }
 
 #[tokio::test]
-async fn closing_a_volume_ends_its_session_and_unreachable_nodes_are_skipped() {
+async fn closing_a_proxy_ends_its_session_and_unreachable_nodes_are_skipped() {
     let cluster = Cluster::new();
     let (address, _guard) = cluster.serve().await;
     let (nobody, _reserved) = nobody();
-    let volume = client(&[nobody, address]);
-    let session = volume.session(later()).await.unwrap();
+    let proxy = client(&[nobody, address]);
+    let session = proxy.session(later()).await.unwrap();
     assert!(cluster.inner.lock().state.session_exists(session));
-    volume.close().await;
+    proxy.close().await;
     assert!(!cluster.inner.lock().state.session_exists(session));
-    assert!(matches!(submit(&volume, make(), "").await, Err(Failure::Stopped(_))));
+    assert!(matches!(submit(&proxy, make(), "").await, Err(Failure::Stopped(_))));
     let lost = client(&[nobody]);
     let soon = Instant::now() + Duration::from_millis(100);
     assert_eq!(lost.query(Query::Usage, soon).await, Err(Failure::NoMajority));

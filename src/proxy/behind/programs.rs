@@ -3,9 +3,9 @@
 use futures_util::future::BoxFuture;
 use keelfs_fs::Ino;
 
-/// The programs that use a volume. `thread` is that of the [`Caller`](crate::Caller).
+/// The programs that use a proxy. `thread` is that of the [`Caller`](crate::Caller).
 ///
-/// The queue is locked during each `note_…`, so these must be quick, and must not call the volume.
+/// The queue is locked during each `note_…`, so these must be quick, and must not call the proxy.
 pub trait Programs: Send + Sync {
     /// A change of this thread was queued, and is about to complete.
     fn note_queued(&self, thread: u32);
@@ -15,7 +15,7 @@ pub trait Programs: Send + Sync {
     fn note_durable_except(&self, _latest: usize) {}
     /// The changes that are not durable may be lost. Attributes of `borrowed` inodes may become older than they have been.
     fn note_lost(&self, changed: &[Ino], borrowed: &[Ino]);
-    /// The volume is closed, and its last changes are durable.
+    /// The proxy is closed, and its last changes are durable.
     fn note_closed(&self);
     /// Whether this thread belongs to a program that may have lost changes. Then its changes and syncs fail. This is
     /// asked before each change that may be queued.

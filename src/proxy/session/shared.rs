@@ -1,4 +1,4 @@
-//! The parts of a volume, and how it submits a command in its session.
+//! The parts of a proxy, and how it submits a command in its session.
 
 use super::current::CurrentSession;
 use super::opens::Opens;
@@ -17,7 +17,7 @@ use std::time::Instant;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout_at;
 
-/// The most bytes of commands that one volume has in flight.
+/// The most bytes of commands that one proxy has in flight.
 const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// What a command counts for, in addition to its body.
 const COMMAND_BYTES: usize = 1024;
@@ -28,7 +28,7 @@ pub(crate) struct Shared {
     pub(crate) client: Client,
     pub(crate) current: CurrentSession,
     pub(crate) opens: Mutex<Opens>,
-    /// Set if this volume keeps answers.
+    /// Set if this proxy keeps answers.
     pub(crate) cache: OnceLock<Arc<Cache>>,
     /// The cluster has asked about orphans.
     pub(crate) asked: Notify,
