@@ -307,11 +307,6 @@ impl Remote {
     }
 }
 
-/// Whether a node has refused this process for its revoked key. Nodes of all releases give their reason only as text.
-pub fn is_revocation(why: &str) -> bool {
-    why.contains("the caller's key was revoked")
-}
-
 /// For `keelfs sessions`: the subcommand, and the program that `lock` runs. Other arguments may be secret.
 fn purpose() -> String {
     let mut words = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned());

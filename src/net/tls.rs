@@ -8,7 +8,7 @@
 use super::frame::{self, Direction, Frame};
 use super::keys::{Keys, Peer, Role};
 use super::message::Message;
-use super::tls_error::{NEW_KEYS, describe};
+use super::tls_error::{NEW_KEYS, REVOKED, describe};
 use super::wire::Wire;
 use rustls::Error as TlsError;
 use std::io::{Error, ErrorKind, Result};
@@ -44,9 +44,7 @@ pub(super) async fn accept(Wire { mut read, write }: Wire, keys: &Keys) -> Resul
     }
     match TlsAcceptor::from(keys.server_config()).accept(both).into_fallible().await {
         Ok(stream) => match keys.peer(stream.get_ref().1.peer_certificates()) {
-            Some(peer) if peer.is_revoked() => {
-                Err(refuse(stream, &format!("the caller's key was revoked: {NEW_KEYS}")).await)
-            }
+            Some(peer) if peer.is_revoked() => Err(refuse(stream, &format!("{REVOKED}: {NEW_KEYS}")).await),
             Some(peer) => Ok((halves(stream), peer)),
             None => Err(refuse(stream, NO_ROLE).await),
         },

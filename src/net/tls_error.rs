@@ -8,6 +8,13 @@ pub(super) const NEW_KEYS: &str = "for new keys, see --new-keys in `keelfs setup
 /// Part of each reason that a wrong clock may cause.
 const BY_THE_CLOCK: &str = "by the clock of";
 
+pub(super) const REVOKED: &str = "the caller's key was revoked";
+
+/// Whether a node has refused this process for its revoked key. Released nodes send their reason only as text.
+pub fn is_revocation(why: &str) -> bool {
+    why.contains(REVOKED)
+}
+
 /// Whether keys were refused only for their dates, here or by the other end. Then waiting may help: a machine without a
 /// clock battery boots with a wrong date, until NTP corrects it.
 pub fn depends_on_clock(why: &str) -> bool {

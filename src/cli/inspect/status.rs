@@ -5,11 +5,12 @@ use crate::cli::find;
 use crate::cli::output::{Output, columns, for_stdout};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
-use crate::machine::remote::{Remote, is_revocation};
+use crate::machine::remote::Remote;
 use crate::monitor::health::{
     NodeReport, Severity, WitnessReport, clients, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup,
     summary,
 };
+use crate::net::is_revocation;
 use crate::timing::MAJORITY_TIMEOUT;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, UNIX_EPOCH};

@@ -2,9 +2,9 @@
 
 use super::finding::{Check, Finding};
 use crate::client::Survey;
-use crate::machine::remote::{Remote, is_revocation};
+use crate::machine::remote::Remote;
 use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, setup};
-use crate::net::{NodeId, NodeList};
+use crate::net::{NodeId, NodeList, is_revocation};
 use crate::proxy::NodeStatus;
 use crate::raft::Roster;
 use futures_util::future::join_all;
