@@ -204,7 +204,7 @@ impl Behind {
         async move {
             match self.shared.client.flush(&flush, &body, Instant::now() + time + sending).await {
                 Ok(receipt) => Some(Ok(receipt)),
-                Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::Invalid))) => Some(Err(refusal)),
+                Err(Failure::Refused(refusal @ (Refusal::SessionEnded | Refusal::BROKEN_QUEUE))) => Some(Err(refusal)),
                 Err(_) if self.is_closed() => Some(Err(Refusal::SessionEnded)),
                 Err(_) => None,
             }
