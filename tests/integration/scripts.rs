@@ -31,7 +31,7 @@ impl StandIns {
 }
 
 #[test]
-fn the_readme_starts_a_cluster_and_runs_all_tests() {
+fn the_readme_starts_a_cluster_and_runs_the_tests() {
     let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).expect("README.md");
     let examples = readme.split("```sh\n").skip(1).filter_map(|rest| rest.split_once("```"));
     let script: String = examples.map(|(example, _)| example).collect();
@@ -41,15 +41,31 @@ fn the_readme_starts_a_cluster_and_runs_all_tests() {
         ("promtool", "true"),
         ("sudo", "exec \"$@\""),
         ("cargo", "echo cargo \"$@\""),
-        ("release/keelfs", "echo keelfs \"$@\""),
+        ("quick/keelfs", "echo keelfs \"$@\""),
     ]);
     let output = stand_ins.command("sh").args(["-euc", &script]).output().expect("a shell");
     let printed = String::from_utf8_lossy(&output.stdout);
-    let commands: Vec<&str> =
-        printed.lines().filter(|line| !line.starts_with("cargo build --profile release")).collect();
+    let commands: Vec<&str> = printed.lines().collect();
     assert!(output.status.success(), "{output:?}");
-    assert_eq!(commands[0], "keelfs cluster start");
-    assert!(commands.len() == 2 && commands[1].starts_with("cargo test --locked"), "{printed}");
+    assert!(commands[0].starts_with("cargo build --profile quick"), "{printed}");
+    assert_eq!(commands[1], "keelfs cluster start");
+    assert!(stand_ins.0.path().join("release/keelfs").exists(), "the manual names this program");
+    assert!(commands[2..].iter().all(|line| line.starts_with("cargo test --profile quick")), "{printed}");
+    for selection in ["--lib -p keelfs-fs ", "--lib -p keelfs ", "--test * ", "--doc "] {
+        let runs = |line: &&str| line.contains(selection) && !line.contains("--no-run");
+        assert!(commands.iter().any(runs), "{selection} is missing: {printed}");
+    }
+}
+
+/// A renamed test would otherwise return to the quick ones unnoticed.
+#[test]
+fn each_slow_test_exists() {
+    let program = std::env::current_exe().expect("this program");
+    let listed = Command::new(program).arg("--list").output().expect("the list of tests").stdout;
+    let listed = String::from_utf8_lossy(&listed);
+    for name in include_str!("slow.txt").lines().filter(|line| !line.starts_with('#')) {
+        assert!(listed.contains(name), "slow.txt: there is no test {name}");
+    }
 }
 
 #[test]
