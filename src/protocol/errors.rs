@@ -26,6 +26,10 @@ pub enum Failure {
     /// The cluster works, but a client that writes behind has not returned an inode. A command will not be executed.
     #[error("a mount that writes behind has borrowed it, and has not returned it in time: nothing was changed")]
     Borrowed,
+    /// This client writes behind, and the call has waited for its queue. A command will not be executed. No node sends
+    /// this failure.
+    #[error("the cluster has not confirmed the queue of write-behind in time: this call has changed nothing")]
+    Backlog,
 }
 
 /// The result of one try at one node: a refusal of the state machine is also an answer.

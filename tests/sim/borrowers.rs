@@ -204,7 +204,7 @@ impl Program {
                 0 => proxy.submit(Credentials::default(), append, Bytes::from_static(b"x"), soon()).await,
                 _ => make(proxy, directory, name(format!("{at}-{done}")), NewNode::Fifo).await,
             };
-            if matches!(changed, Err(Failure::NoMajority | Failure::Borrowed)) {
+            if matches!(changed, Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog)) {
                 continue;
             }
             done += changed.map(|_| 1)?;

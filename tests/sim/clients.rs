@@ -219,7 +219,7 @@ impl Client {
                 self.versions.insert(register, current.0);
                 Some(Output::Mismatch(Some(current.0)))
             }
-            Err(Failure::NoMajority | Failure::Borrowed) => {
+            Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => {
                 self.history.with(|records| records.registers.void(begun));
                 return false;
             }
@@ -266,7 +266,7 @@ impl Client {
                 self.acknowledged(attributes.version, &body);
                 self.history.with(|records| records.appends.end(begun, ()));
             }
-            Err(Failure::NoMajority | Failure::Borrowed | Failure::Refused(Refusal::NoSpace)) => {
+            Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Refused(Refusal::NoSpace)) => {
                 self.history.with(|records| records.appends.void(begun));
             }
             Ok(_) | Err(Failure::Refused(_)) => drop(self.violation::<()>(format!("an append returned {done:?}"))),
@@ -324,7 +324,9 @@ impl Client {
         let asked_only = input == NameInput::Look;
         self.history.with(|Records { names, .. }| match output {
             Ok(output) => names.end(begun, output),
-            Err(Failure::NoMajority | Failure::Borrowed | Failure::Refused(Refusal::NoSpace)) => names.void(begun),
+            Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Refused(Refusal::NoSpace)) => {
+                names.void(begun)
+            }
             Err(_) if asked_only => names.void(begun),
             Err(_) => {}
         });

@@ -184,7 +184,10 @@ impl Locker {
             Err(Failure::Refused(Refusal::LockConflict)) if !request.wait => return None,
             Err(Failure::Refused(Refusal::Deadlock)) if request.wait => return None,
             Err(
-                Failure::Refused(Refusal::SessionEnded | Refusal::NoSpace) | Failure::NoMajority | Failure::Borrowed,
+                Failure::Refused(Refusal::SessionEnded | Refusal::NoSpace)
+                | Failure::NoMajority
+                | Failure::Borrowed
+                | Failure::Backlog,
             ) => return None,
             Ok(_) | Err(Failure::Refused(_)) => {
                 self.violation("a lock request got an impossible response");

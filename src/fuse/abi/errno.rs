@@ -61,7 +61,7 @@ pub enum Kind {
 pub fn of_failure(failure: &Failure, kind: Kind) -> Errno {
     match failure {
         Failure::Refused(refusal) => of_refusal(refusal),
-        Failure::NoMajority | Failure::Borrowed => match kind {
+        Failure::NoMajority | Failure::Borrowed | Failure::Backlog => match kind {
             Kind::Change => NOT_APPLIED,
             Kind::Query => Errno::ETIMEDOUT,
         },

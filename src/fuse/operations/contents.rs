@@ -193,8 +193,9 @@ impl Call {
                 Err(PagesError::CheckOutdated) => {}
                 // The pages may have been written, but writing them again is harmless: the mapping still shows these
                 // bytes.
-                Err(PagesError::Failed(Failure::NoMajority | Failure::Borrowed | Failure::Unknown))
-                    if !self.is_past_deadline() => {}
+                Err(PagesError::Failed(
+                    Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown,
+                )) if !self.is_past_deadline() => {}
                 Err(PagesError::Failed(failure)) => return Err(of_failure(&failure, Kind::Change)),
             }
             tokio::time::sleep(WRITE_BACK_PAUSE).await;
@@ -397,7 +398,7 @@ impl Call {
     async fn usage<T: Within<Answer>>(&self, Ask { query, .. }: Ask<T>) -> Result<T, Failure> {
         let soon = self.deadline.min(Instant::now() + STATFS_TIME);
         ask::typed(match self.proxy().query(query.clone(), soon).await {
-            Err(Failure::NoMajority) => self.proxy().peek(query, self.deadline).await?,
+            Err(Failure::NoMajority | Failure::Backlog) => self.proxy().peek(query, self.deadline).await?,
             answered => answered?,
         })
     }

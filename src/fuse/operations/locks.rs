@@ -164,7 +164,7 @@ impl Call {
                 Err(Failure::Refused(Refusal::LockConflict)) if request.wait => {
                     tokio::time::sleep(SIGNAL_INTERVAL).await;
                 }
-                Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown) if request.wait => {}
+                Err(Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown) if request.wait => {}
                 Err(failure) => return Err(of_failure(&failure, Kind::Change)),
             }
             if request.wait && signals::interrupted(self.tid) {
@@ -303,7 +303,11 @@ impl Call {
         let deadline = Instant::now() + SIGNAL_INTERVAL * 5;
         let reply = self.proxy().submit_within(session, self.credentials, command, Bytes::new(), deadline).await;
         reply.map_err(|failure| {
-            if matches!(failure, Failure::NoMajority | Failure::Borrowed) { Failure::Unknown } else { failure }
+            if matches!(failure, Failure::NoMajority | Failure::Borrowed | Failure::Backlog) {
+                Failure::Unknown
+            } else {
+                failure
+            }
         })
     }
 
@@ -363,7 +367,7 @@ impl Attempt {
         let holds = match outcome {
             Ok(Outcome::Held) => true,
             Ok(Outcome::Interrupted | Outcome::Retry) => false,
-            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed) => false,
+            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => false,
             Err(_) if self.request.wait => return,
             Err(_) => true,
         };
@@ -430,7 +434,7 @@ impl Mounted {
         let claimed = self.proxy.submit_within(session, Credentials::default(), claim, Bytes::new(), deadline).await;
         match claimed {
             Ok(_) => self.locks.set_claimed(ino, Some(session)),
-            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed) => {}
+            Err(Failure::Refused(_) | Failure::NoMajority | Failure::Borrowed | Failure::Backlog) => {}
             Err(_) => self.locks.set_claimed(ino, None),
         }
         claimed.map(drop)
@@ -472,7 +476,9 @@ impl Mounted {
             match self.proxy.submit(Credentials::default(), command.clone(), Bytes::new(), deadline).await {
                 Ok(reply) => return Some(reply),
                 Err(Failure::Refused(_) | Failure::Stopped(_)) => return None,
-                Err(Failure::NoMajority | Failure::Borrowed | Failure::Unknown | Failure::Damaged(_)) => {
+                Err(
+                    Failure::NoMajority | Failure::Borrowed | Failure::Backlog | Failure::Unknown | Failure::Damaged(_),
+                ) => {
                     tokio::time::sleep(RELEASE_PAUSE).await;
                 }
             }

@@ -84,7 +84,7 @@ impl Behind {
             }
             self.urgent.notify_one();
             let begun = Instant::now();
-            timeout_at(deadline.into(), progress).await.or(Err(Failure::NoMajority))?;
+            timeout_at(deadline.into(), progress).await.or(Err(Failure::Backlog))?;
             self.note_waited(begun);
         }
     }
