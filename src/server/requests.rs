@@ -8,9 +8,7 @@ use futures_util::{FutureExt, TryFutureExt};
 use keelfs_base::limits::{BODY_BYTES_MAX, COMMAND_BYTES_MAX};
 use keelfs_base::telemetry::timings::Timings;
 use keelfs_base::timing::{LEADERLESS_TIME, RECALL_TRY_TIME};
-use keelfs_fs::{
-    self as fs, Blocked, ClusterTime, Command, NodeCommand, Object, Outcome, Refusal, Reply, SessionId, State,
-};
+use keelfs_fs::{self as fs, Blocked, ClusterTime, Command, NodeCommand, Object, Refusal, Reply, SessionId, State};
 use keelfs_net::{Identity, Message, NodeId, reaches};
 use keelfs_protocol::*;
 use keelfs_raft::{MemberError, Replica, compute};
@@ -133,115 +131,163 @@ impl Server {
     async fn execute(&self, from: Option<NodeId>, request: Request, body: Bytes) -> (Response, Bytes) {
         let (request, heard) = request.without_time();
         let (request, holder) = request.without_holder();
-        let terms = |freshness, wait_ms| Terms { freshness, holder, deadline: self.patience(deadline(wait_ms)) };
         let _timed = self.inner.requests.begin(request.position());
         let Inner { replica, reader, .. } = &*self.inner;
         let response = match request {
-            Request::Propose(Propose { request, wait_ms }) => {
-                let outcome = self.propose(from, request, body, heard, deadline(wait_ms)).await;
-                return (respond::<Propose>(outcome), self.time());
-            }
-            Request::Submit(Submit { request, wait_ms }) => {
-                return match self.submit(request, body, heard, deadline(wait_ms)).await.map(Executed::for_all_releases)
-                {
-                    Ok((executed, refusal)) if !refusal.is_empty() => (respond::<Submit>(Ok(executed)), refusal),
-                    result => (respond::<Submit>(result.map(|(executed, _)| executed)), self.time()),
-                };
-            }
-            Request::TimelySubmit(_) | Request::TimelyPropose(_) | Request::HolderRead(_) => {
-                unreachable!("it was unwrapped")
-            }
-            Request::Flush(flush) => {
-                self.inner.traffic.written.fetch_add(if from.is_none() { body.len() as u64 } else { 0 }, Relaxed);
-                respond::<Flush>(self.flush(flush, body, from.is_some()).boxed().await)
-            }
-            Request::ReadIndex(ReadIndex { wait_ms }) => {
-                respond::<ReadIndex>(within(deadline(wait_ms), replica.read_index()).await)
-            }
-            Request::RunQuery(RunQuery { query, freshness, wait_ms }) => {
-                let answer = reader.query(&query, terms(freshness, wait_ms)).map_ok(|leased| leased.answer).boxed();
-                respond::<RunQuery>(self.unless_leaderless(freshness, answer).await)
-            }
-            Request::ReadFile(ReadFile { range, freshness, wait_ms }) => {
-                let read = reader.read(range, terms(freshness, wait_ms)).boxed();
-                let read = read.map_ok(|read| read.map(|(leased, bytes)| (leased.head, bytes)));
-                return self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await);
-            }
+            // These responses have a body.
+            Request::Propose(propose) => return self.respond_to_propose(from, propose, body, heard).await,
+            Request::Submit(submit) => return self.respond_to_submit(submit, body, heard).await,
+            Request::ReadFile(read) => return self.read_file(read, holder).await,
+            Request::LeasedRead(read) => return self.leased_read(read, holder).await,
+            Request::ReadView(read) => return self.read_view(read).await,
             Request::FetchBody(fetch) => return self.fetch_body(fetch).await,
-            Request::GetCapacity(GetCapacity { wait_ms }) => {
-                respond::<GetCapacity>(Ok(reader.capacity(deadline(wait_ms)).await))
-            }
-            Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
-            Request::GetOrphans(GetOrphans { session, after }) => {
-                respond::<GetOrphans>(Ok(replica.state().orphans_of(session, after, ORPHANS_MAX)))
-            }
-            Request::AwaitChange(AwaitChange { seen, wait_ms }) => {
-                let mut applied = replica.applied();
-                // Without a change in time, this is the old index.
-                let _ = timeout_at(deadline(wait_ms).into(), applied.wait_for(|applied| *applied > seen)).await;
-                respond::<AwaitChange>(Ok(*replica.applied().borrow()))
-            }
-            Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
-            Request::GetMetrics(_) => {
-                respond::<GetMetrics>(Ok(self.inner.metrics.get().map(|metrics| metrics()).unwrap_or_default()))
-            }
-            Request::GetHash(GetHash { index, wait_ms }) => {
-                let is_applied = replica.wait_applied(index, deadline(wait_ms)).await;
-                respond::<GetHash>(Ok(is_applied.then(|| replica.hash_at(index)).flatten()))
-            }
-            Request::GetMembers(_) => respond::<GetMembers>(Ok(replica.members())),
             Request::GetRoster(_) => return self.respond_with_roster(replica.roster()).await,
-            Request::ChangeMembers(change) => self.change_members(change).await,
+
+            Request::Flush(flush) => self.respond_to_flush(from, flush, body).await,
+            Request::RunQuery(query) => self.run_query(query, holder).await,
+            Request::LeasedQuery(query) => self.leased_query(query, holder).await,
+            Request::ReadIndex(ask) => respond::<ReadIndex>(within(deadline(ask.wait_ms), replica.read_index()).await),
+            Request::ConfirmIndex(confirm) => self.confirm_index(confirm).await,
+            Request::RenewLease(renew) => self.renew_lease(renew).await,
+            Request::NameSession(name) => self.name_session(name),
+            Request::KeepView(keep) => self.keep_view(keep, "/".into()).await,
+            Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
+            Request::EndView(end) => self.end_view(end),
+            Request::AwaitChange(wait) => self.await_change(wait).await,
+            Request::AwaitEvents(wait) => respond::<AwaitEvents>(self.await_events(wait).boxed().await),
+            Request::GetCapacity(get) => respond::<GetCapacity>(Ok(reader.capacity(deadline(get.wait_ms)).await)),
+            Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
+            Request::GetOrphans(get) => self.orphans(get),
+            Request::GetUsersOfDeleted(get) => self.users_of_deleted(get).await,
+            Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
+            Request::GetMetrics(_) => self.metrics(),
+            Request::GetActivity(_) => respond::<GetActivity>(Ok(replica.activity())),
+            Request::GetClock(_) => respond::<GetClock>(Ok(wall_time_ns())),
+            Request::GetFormat(_) => respond::<GetFormat>(Ok(fs::FORMAT)),
+            Request::GetHash(get) => self.hash(get).await,
             Request::CheckState(_) => respond::<CheckState>(self.check_state().await),
             Request::StartScrub(StartScrub { repair }) => respond::<StartScrub>(Ok(replica.scrub(repair))),
-            Request::TestAddress(TestAddress { node_address, token }) => {
-                respond::<TestAddress>(Ok(reaches(&node_address, token).await))
-            }
-            Request::ConfirmIndex(ConfirmIndex { wait_ms }) => {
-                respond::<ConfirmIndex>(within(deadline(wait_ms), replica.confirmed_index()).await)
-            }
-            Request::RenewLease(_) if replica.is_witness() => respond::<RenewLease>(Err(Unavailable::Witness.into())),
-            Request::RenewLease(RenewLease { client, dropped }) => {
-                let (invalidation, lease) = replica.leases().renew_lease(client, dropped).await;
-                respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
-            }
-            Request::NameSession(NameSession { client, session, first }) => {
-                replica.leases().name_session(client, session, first);
-                respond::<NameSession>(Ok(()))
-            }
-            Request::LeasedQuery(LeasedQuery { query, wait_ms }) => {
-                let answer = reader.query(&query, terms(Freshness::Linearizable, wait_ms)).map_ok(Box::new).boxed();
-                respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)
-            }
-            Request::LeasedRead(LeasedRead { range, wait_ms }) => {
-                let read = reader.read(range, terms(Freshness::Linearizable, wait_ms)).boxed();
-                return self
-                    .respond_with_bytes::<LeasedRead, _>(self.unless_leaderless(Freshness::Linearizable, read).await);
-            }
-            Request::GetClock(_) => {
-                let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                respond::<GetClock>(Ok(now.as_nanos() as u64))
-            }
-            Request::KeepView(keep) => self.keep_view(keep, "/".into()).await,
-            Request::EndView(EndView { at }) => {
-                replica.views().end(at);
-                respond::<EndView>(Ok(Some(at)))
-            }
-            Request::AwaitEvents(request) => respond::<AwaitEvents>(self.await_events(request).boxed().await),
-            Request::GetActivity(_) => respond::<GetActivity>(Ok(replica.activity())),
-            Request::GetUsersOfDeleted(GetUsersOfDeleted { place, wait_ms }) => {
-                let users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), None);
-                let users = self.look(Freshness::Linearizable, deadline(wait_ms), |_| Vec::new(), users);
-                respond::<GetUsersOfDeleted>(users.boxed().await)
-            }
-            Request::GetFormat(_) => respond::<GetFormat>(Ok(fs::FORMAT)),
-            Request::QueryView(QueryView { at, query }) => respond::<QueryView>(reader.query_view(at, &query)),
-            Request::ReadView(ReadView { at, range, wait_ms }) => {
-                return self
-                    .respond_with_bytes::<ReadView, _>(reader.read_view(at, range, deadline(wait_ms)).boxed().await);
-            }
+            Request::GetMembers(_) => respond::<GetMembers>(Ok(replica.members())),
+            Request::ChangeMembers(change) => self.change_members(change).await,
+            Request::TestAddress(test) => respond::<TestAddress>(Ok(reaches(&test.node_address, test.token).await)),
+            Request::TimelySubmit(_) | Request::TimelyPropose(_) | Request::HolderRead(_) => unreachable!("unwrapped"),
         };
         (response, Bytes::new())
+    }
+
+    async fn respond_to_propose(
+        &self,
+        from: Option<NodeId>,
+        Propose { request, wait_ms }: Propose,
+        body: Bytes,
+        heard: Option<ClusterTime>,
+    ) -> (Response, Bytes) {
+        let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
+        let outcome = match may_be_proposed(&request, &body, heard) {
+            Err(refusal) if !is_recall && !is_own_start(from, &request) => Ok(Err(refusal)),
+            _ => within(deadline(wait_ms), self.inner.replica.propose_unless_late(request, body, heard)).await,
+        };
+        (respond::<Propose>(outcome), self.time())
+    }
+
+    async fn respond_to_submit(&self, submit: Submit, body: Bytes, heard: Option<ClusterTime>) -> (Response, Bytes) {
+        let tried = self.submit(submit.request, body, heard, deadline(submit.wait_ms)).await;
+        match tried.map(Executed::for_all_releases) {
+            Ok((executed, refusal)) if !refusal.is_empty() => (respond::<Submit>(Ok(executed)), refusal),
+            result => (respond::<Submit>(result.map(|(executed, _)| executed)), self.time()),
+        }
+    }
+
+    async fn respond_to_flush(&self, from: Option<NodeId>, flush: Flush, body: Bytes) -> Response {
+        let is_forwarded = from.is_some();
+        if !is_forwarded {
+            self.inner.traffic.written.fetch_add(body.len() as u64, Relaxed);
+        }
+        respond::<Flush>(self.flush(flush, body, is_forwarded).boxed().await)
+    }
+
+    fn terms(&self, freshness: Freshness, holder: SessionId, wait_ms: u32) -> Terms {
+        Terms { freshness, holder, deadline: self.patience(deadline(wait_ms)) }
+    }
+
+    async fn run_query(&self, RunQuery { query, freshness, wait_ms }: RunQuery, holder: SessionId) -> Response {
+        let terms = self.terms(freshness, holder, wait_ms);
+        let answer = self.inner.reader.query(&query, terms).map_ok(|leased| leased.answer).boxed();
+        respond::<RunQuery>(self.unless_leaderless(freshness, answer).await)
+    }
+
+    async fn leased_query(&self, LeasedQuery { query, wait_ms }: LeasedQuery, holder: SessionId) -> Response {
+        let terms = self.terms(Freshness::Linearizable, holder, wait_ms);
+        let answer = self.inner.reader.query(&query, terms).map_ok(Box::new).boxed();
+        respond::<LeasedQuery>(self.unless_leaderless(Freshness::Linearizable, answer).await)
+    }
+
+    async fn read_file(
+        &self,
+        ReadFile { range, freshness, wait_ms }: ReadFile,
+        holder: SessionId,
+    ) -> (Response, Bytes) {
+        let read = self.inner.reader.read(range, self.terms(freshness, holder, wait_ms)).boxed();
+        let read = read.map_ok(|read| read.map(|(leased, bytes)| (leased.head, bytes)));
+        self.respond_with_bytes::<ReadFile, _>(self.unless_leaderless(freshness, read).await)
+    }
+
+    async fn leased_read(&self, LeasedRead { range, wait_ms }: LeasedRead, holder: SessionId) -> (Response, Bytes) {
+        let read = self.inner.reader.read(range, self.terms(Freshness::Linearizable, holder, wait_ms)).boxed();
+        self.respond_with_bytes::<LeasedRead, _>(self.unless_leaderless(Freshness::Linearizable, read).await)
+    }
+
+    async fn read_view(&self, ReadView { at, range, wait_ms }: ReadView) -> (Response, Bytes) {
+        let read = self.inner.reader.read_view(at, range, deadline(wait_ms)).boxed();
+        self.respond_with_bytes::<ReadView, _>(read.await)
+    }
+
+    fn end_view(&self, EndView { at }: EndView) -> Response {
+        self.inner.replica.views().end(at);
+        respond::<EndView>(Ok(Some(at)))
+    }
+
+    async fn confirm_index(&self, ConfirmIndex { wait_ms }: ConfirmIndex) -> Response {
+        respond::<ConfirmIndex>(within(deadline(wait_ms), self.inner.replica.confirmed_index()).await)
+    }
+
+    async fn renew_lease(&self, RenewLease { client, dropped }: RenewLease) -> Response {
+        if self.inner.replica.is_witness() {
+            return respond::<RenewLease>(Err(Unavailable::Witness.into()));
+        }
+        let (invalidation, lease) = self.inner.replica.leases().renew_lease(client, dropped).await;
+        respond::<RenewLease>(Ok(Renewal { invalidation, lease_us: lease.as_micros() as u64 }))
+    }
+
+    fn name_session(&self, NameSession { client, session, first }: NameSession) -> Response {
+        self.inner.replica.leases().name_session(client, session, first);
+        respond::<NameSession>(Ok(()))
+    }
+
+    async fn await_change(&self, AwaitChange { seen, wait_ms }: AwaitChange) -> Response {
+        let mut applied = self.inner.replica.applied();
+        // Without a change in time, this is the old index.
+        let _ = timeout_at(deadline(wait_ms).into(), applied.wait_for(|applied| *applied > seen)).await;
+        respond::<AwaitChange>(Ok(*applied.borrow()))
+    }
+
+    fn orphans(&self, GetOrphans { session, after }: GetOrphans) -> Response {
+        respond::<GetOrphans>(Ok(self.inner.replica.state().orphans_of(session, after, ORPHANS_MAX)))
+    }
+
+    async fn users_of_deleted(&self, GetUsersOfDeleted { place, wait_ms }: GetUsersOfDeleted) -> Response {
+        let users = |state: &Arc<State>| (compute(|| state.users_of_deleted(&place)), None);
+        let users = self.look(Freshness::Linearizable, deadline(wait_ms), |_| Vec::new(), users);
+        respond::<GetUsersOfDeleted>(users.boxed().await)
+    }
+
+    fn metrics(&self) -> Response {
+        respond::<GetMetrics>(Ok(self.inner.metrics.get().map(|metrics| metrics()).unwrap_or_default()))
+    }
+
+    async fn hash(&self, GetHash { index, wait_ms }: GetHash) -> Response {
+        let is_applied = self.inner.replica.wait_applied(index, deadline(wait_ms)).await;
+        respond::<GetHash>(Ok(is_applied.then(|| self.inner.replica.hash_at(index)).flatten()))
     }
 
     pub(crate) async fn respond_with_roster(&self, roster: Roster) -> (Response, Bytes) {
@@ -366,21 +412,6 @@ impl Server {
         }
     }
 
-    async fn propose(
-        &self,
-        from: Option<NodeId>,
-        request: fs::Request,
-        body: Bytes,
-        heard: Option<ClusterTime>,
-        deadline: Instant,
-    ) -> Result<Outcome, TryError> {
-        let is_recall = from.is_some() && matches!(request.command, Command::Recall(_));
-        match may_be_proposed(&request, &body, heard) {
-            Err(refusal) if !is_recall && !is_own_start(from, &request) => Ok(Err(refusal)),
-            _ => within(deadline, self.inner.replica.propose_unless_late(request, body, heard)).await,
-        }
-    }
-
     pub(crate) async fn submit(
         &self,
         request: fs::Request,
@@ -453,6 +484,10 @@ impl Server {
             Err(e) => Err(TryError::Stopped { why: e.to_string() }),
         }
     }
+}
+
+fn wall_time_ns() -> u64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64
 }
 
 impl LocalNode for Server {
