@@ -1,4 +1,4 @@
 //! The metrics and the status page.
 
-mod metrics;
+pub mod metrics;
 mod page;
