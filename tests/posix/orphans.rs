@@ -1,6 +1,7 @@
 //! Files and directories that are in use after their names were removed.
 
-use crate::common::wait_for;
+use crate::common::kernel::REMOVED_INODES;
+use crate::common::{skip, wait_for};
 use crate::fixture::{Fixture, assert_same, content, pattern};
 use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
@@ -85,6 +86,10 @@ pub fn a_process_can_use_a_removed_working_directory(fixture: &Fixture) {
     let script = include_str!("removed-directory.sh");
     let mut shell = Command::new("sh");
     shell.env("SAME_MOUNT", if fixture.is_alone() { "yes" } else { "" });
+    if let Some(reason) = fixture.lacks(REMOVED_INODES).filter(|_| !fixture.is_alone()) {
+        skip(&reason);
+        shell.env("MAY_BE_STALE", "yes");
+    }
     shell.args(["-c", script]).current_dir(&there).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut shell = shell.spawn().expect("a shell");
     let mut ready = [0; 6];
@@ -92,7 +97,7 @@ pub fn a_process_can_use_a_removed_working_directory(fixture: &Fixture) {
     fs::remove_dir(&here).expect("rmdir");
     shell.stdin.as_mut().expect("its input").write_all(b"removed\n").expect("a line");
     let status = shell.wait().expect("its end");
-    assert_eq!(status.code(), Some(0), "3: it lists names; 4: a file was created; 5: it has a path");
+    assert_eq!(status.code(), Some(0), "2: ls fails; 3: it lists names; 4: a file was created; 5: it has a path");
 }
 
 /// Holds [V3].

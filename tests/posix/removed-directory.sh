@@ -5,7 +5,10 @@
 echo ready
 read -r _
 
-if [ -n "$(ls)" ]; then
+if ! names=$(ls) && [ -z "$MAY_BE_STALE" ]; then
+    exit 2
+fi
+if [ -n "$names" ]; then
     exit 3
 fi
 if (: >file) 2>/dev/null; then
