@@ -1,6 +1,6 @@
 # Functions that boot a kernel of Debian in the emulator QEMU. Sourced after needs.bash; $arch is amd64 or arm64.
 #
-# The guest sees the files of this machine, but cannot change them. It has a /tmp of its own, and on ARM also a /usr.
+# The guest sees the files of this machine, but cannot change them. It has a /tmp and a /run of its own, and on ARM also a /usr.
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # needs.bash sets root and target, and the script sets arch
 
@@ -14,7 +14,7 @@ arm_kernel=linux-image-6.12-arm64-16k
 expect_visible() {
     local path
     for path; do
-        [[ $path/ != /tmp/* ]] || die "the guest has a /tmp of its own; move $path"
+        [[ $path/ != /tmp/* && $path/ != /run/* ]] || die "the guest has a /tmp and a /run of its own; move $path"
         [[ $path/ != /usr/* || $arch = amd64 ]] || die "the guest has a /usr of its own; move $path"
     done
 }
@@ -94,7 +94,7 @@ make_guest() {
     mkdir -p "$files"/{host,modules}
     cp "$system/bin/busybox" "$files"
     for module in $(modprobe -d "$kernel" -S "$(ls "$kernel/lib/modules")" -a --show-depends virtio_pci virtio_blk virtio_net \
-        9pnet_virtio 9p crc32c_generic ext4 fuse | awk '$1 == "insmod" && !seen[$2]++ { print $2 }'); do
+        9pnet_virtio 9p crc32c_generic ext4 fuse loop overlay veth bridge | awk '$1 == "insmod" && !seen[$2]++ { print $2 }'); do
         number=$((number + 1))
         xz -dcf "$module" >"$files/modules/$number.ko"
     done
@@ -107,14 +107,23 @@ for module in /modules/*; do /busybox insmod \$module 2>/dev/null; done
 /busybox mount -t sysfs sys /host/sys
 /busybox mount -t devtmpfs dev /host/dev
 /busybox ln -s /proc/self/fd /host/dev/fd
-/busybox mkdir /host/dev/shm
+/busybox ln -s fd/0 /host/dev/stdin
+/busybox ln -s fd/1 /host/dev/stdout
+/busybox ln -s fd/2 /host/dev/stderr
+/busybox chmod 666 /host/dev/fuse
+/busybox mkdir /host/dev/shm /host/dev/pts
+/busybox mount -t devpts pts /host/dev/pts
+/busybox mount -t tmpfs -o mode=755 run /host/run
 /busybox mount -t tmpfs shm /host/dev/shm
 /busybox mount -t ext4 /host/dev/vda /host/tmp
 /busybox chmod 1777 /host/tmp
 /busybox ip link set lo up
 $(export -p | grep -E '^declare -x (PATH|HOME|CARGO_TARGET_DIR|KEELFS_[A-Z_]*)=' | sed 's/^declare -x/export/')
 [ $arch = amd64 ] || PATH=/usr/sbin:/usr/bin
-/busybox chroot /host ${command[*]@Q} </host/dev/null
+# After a mere chroot, a process could not create a user namespace, and would lose its root when it enters a mount namespace.
+cd /host
+/busybox mount -o move . /
+/busybox chroot . ${command[*]@Q} <dev/null
 /busybox poweroff -f
 INIT
     chmod +x "$files/init"
@@ -130,7 +139,8 @@ boot() {
         # The processor of the Raspberry Pi 5. It has pages of 16 KiB, and no signed pointers, which are slow to emulate.
         arm64) machine=(qemu-system-aarch64 -machine virt -cpu cortex-a76 -append "console=ttyAMA0 $flags") ;;
     esac
-    timeout --foreground 50m "${machine[@]}" -accel tcg -smp 2 -m 4G -nodefaults -no-reboot -display none -serial stdio \
+    timeout --foreground 50m "${machine[@]}" -accel tcg -smp "${KEELFS_GUEST_PROCESSORS:-2}" -m 4G \
+        -nodefaults -no-reboot -display none -serial stdio \
         -kernel "$kernel"/boot/vmlinuz-* -initrd "$1/initrd" -drive "file=$1/disk,format=raw,if=virtio,cache=unsafe" \
         -virtfs local,path=/,mount_tag=host,security_model=none,readonly=on,multidevs=remap "${@:2}" | sed -u 's/\r//'
 }
