@@ -65,7 +65,7 @@ check_archives() {
     [ "$(newest_archive)" -le $nights ] || violation "$(newest_archive) backups in $nights nights"
     await "two chains are left" has_full_backups 2
     await "the archives are intact" on keel3 keelfs verify /mnt/nas/keelfs
-    await "doctor sees the backup" prints '^backup +good' keel3 keelfs doctor
+    await "doctor sees the backup" prints '^backup +good +the newest' keel3 keelfs doctor
 }
 
 has_full_backups() {

@@ -67,6 +67,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         let none = "no data directory of a node: name it with --data";
         (check, Box::new(move || vec![data.map_or_else(|| check.skipped(none), |data| run(&data))]))
     };
+    let is_node = data.is_some();
     let for_mounts = local.clone();
     let checks: [LocalCheck; 10] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
@@ -76,7 +77,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
         (Check::Mounts, Box::new(|| volumes::check().into_iter().collect())),
-        (Check::Backup, Box::new(|| machine::backup().into_iter().collect())),
+        (Check::Backup, Box::new(move || machine::backup(is_node).into_iter().collect())),
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),
     ];

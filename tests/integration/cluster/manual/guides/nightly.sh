@@ -36,6 +36,7 @@ ssh keel1 keelfs snapshot schedule hourly --every 1h --keep 24
 
 # --- turning it on
 
+doctor_finds 'good .*makes no nightly backup'
 refused 'is off' ssh keel1 keelfs nightly run
 refused '/mnt/nas is not mounted' ssh keel1 keelfs nightly on /mnt/nas
 refused 'data directory' ssh keel1 keelfs nightly on /var/lib/keelfs
