@@ -55,6 +55,21 @@ pub fn records() -> BTreeMap<Device, PathBuf> {
     fs::read_dir(RECORDS).into_iter().flatten().flatten().filter_map(read).collect()
 }
 
+/// The mounts that still run after a lazy unmount, although another mount has taken their path.
+pub fn replaced_devices() -> BTreeSet<Device> {
+    let living = announced_devices();
+    let mut records = records();
+    records.retain(|device, path| {
+        let current = mounted_at(path).filter(MountEntry::is_ours).and_then(|mount| mount.device_numbers());
+        living.contains(device) && current.is_some_and(|current| current != *device)
+    });
+    // Every process sees the mounts of the machine, such as a bind mount of the old one.
+    for mount in workloads::mounts_of(std::process::id()) {
+        records.remove(&mount.device);
+    }
+    records.into_keys().collect()
+}
+
 /// One search through processes.
 pub struct Search {
     /// The devices to look for. `None`: those of all keelfs mounts.

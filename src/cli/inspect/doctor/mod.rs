@@ -76,7 +76,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
         with_data(Check::DiskSync, machine::disk_sync),
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),
-        (Check::Mounts, Box::new(|| volumes::check().into_iter().collect())),
+        (Check::Mounts, Box::new(volumes::check)),
         (Check::Backup, Box::new(move || machine::backup(is_node).into_iter().collect())),
         (Check::Fuse, Box::new(machine::fuse)),
         (Check::Memory, Box::new(|| vec![machine::memory()])),

@@ -1,18 +1,46 @@
-//! Finds the containers, services and other processes that still use a mount whose process has ended.
+//! Finds the containers, services and other processes that still use a dead or replaced mount.
 
 use super::finding::{Check, Finding};
 use crate::fuse::proc;
 use crate::machine::host::workloads::{self, Workload};
-use crate::machine::mount::dead_mounts::Search;
+use crate::machine::mount::dead_mounts::{Search, replaced_devices};
 use std::collections::BTreeSet;
 
 /// A finding names so many, and counts the others.
 const NAMES_MAX: usize = 20;
 
-pub fn check() -> Option<Finding> {
+pub fn check() -> Vec<Finding> {
+    on_dead_mounts().into_iter().chain(on_replaced_mounts()).collect()
+}
+
+fn on_dead_mounts() -> Option<Finding> {
     let mut search = Search::for_all();
-    let hit = proc::processes().filter(|pid| search.is_hit(*pid));
-    let names: BTreeSet<String> = hit.filter_map(name_of).collect();
+    let users = list_of(proc::processes().filter(|pid| search.is_hit(*pid)))?;
+    Some(Check::Mounts.bad(
+        format!("a mount whose process has ended is still used by {users}"),
+        "restart each of them: until then, it gets \"Transport endpoint is not connected\" there",
+    ))
+}
+
+fn on_replaced_mounts() -> Option<Finding> {
+    let devices = replaced_devices();
+    if devices.is_empty() {
+        return None;
+    }
+    let is_user = |pid: &u32| {
+        let mut uses = workloads::mounts_of(*pid).into_iter().chain(workloads::files_of(*pid));
+        uses.any(|held| devices.contains(&held.device))
+    };
+    let users = list_of(proc::processes().filter(is_user))?;
+    Some(Check::Mounts.bad(
+        format!("a mount that another one has replaced is still used by {users}"),
+        "restart each of them: the old mount keeps its options and its release, and hangs after `keelfs recover`",
+    ))
+}
+
+/// `None`: there are no such processes.
+fn list_of(processes: impl Iterator<Item = u32>) -> Option<String> {
+    let names: BTreeSet<String> = processes.filter_map(name_of).collect();
     if names.is_empty() {
         return None;
     }
@@ -20,10 +48,7 @@ pub fn check() -> Option<Finding> {
     if names.len() > NAMES_MAX {
         list += &format!(", and {} more", names.len() - NAMES_MAX);
     }
-    Some(Check::Mounts.bad(
-        format!("a mount whose process has ended is still used by {list}"),
-        "restart each of them: until then, it gets \"Transport endpoint is not connected\" there",
-    ))
+    Some(list)
 }
 
 /// `None`: the process has ended.

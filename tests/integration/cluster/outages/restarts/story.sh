@@ -165,6 +165,9 @@ sleep 2
 # It begins after the new mount, with a volume on the former mount. So every restart would meet the same.
 start late "docker/$(id_of late 64)" nsenter --mount --target "${process[lazy]}" sleep 600
 still_run lazy
+refused 'has replaced is still used by' keelfs doctor --config keelfs.toml
+has_said "container $(id_of lazy 12) (sleep)"
+no_match "$(id_of fresh 12)" said
 kill_mount "$former"
 soon has_ended lazy
 soon grep "container $(id_of late 12) (sleep) uses a dead mount" mnt.log
