@@ -94,7 +94,8 @@ pub async fn reached(remote: &Remote, probes: &[Probe], own_list: Option<NodeLis
     let reached: BTreeSet<NodeId> = responding(probes).map(|(_, status)| status.node).collect();
     let members: BTreeSet<NodeId> = addresses.into_keys().collect();
     if findings.is_empty() {
-        findings.push(check.good(format!("{} respond", nodes(&reached))));
+        let respond = if reached.len() == 1 { "responds" } else { "respond" };
+        findings.push(check.good(format!("{} {respond}", nodes(&reached))));
         let others: BTreeSet<NodeId> = members.difference(&reached).copied().collect();
         if !others.is_empty() {
             findings.push(check.skipped(format!("{}: name all nodes with --node", nodes(&others))));
