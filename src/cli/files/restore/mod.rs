@@ -42,18 +42,20 @@ async fn run(
     if args.dry_run {
         return dry_run(tree, path, entry, sources, output).await;
     }
+    let archives = sources.len();
     let mut signals = Signals::listen()?;
     let former_place = plan.former_place(first.is_some_and(|first| first.path == remote.whole_path(path)));
     let replaces = !plan.old_names.is_empty();
     let staging = Staging::create(tree, plan, Existing::of(args.replace, false), console::warn).await?;
-    let members = Box::pin(staging.complete(load(staging.upload(sources.len() == 1), sources), &mut signals)).await?;
+    let members = Box::pin(staging.complete(load(staging.upload(archives == 1), sources), &mut signals)).await?;
     let users = report::warn_of_users(tree, &former_place, replaces).await;
     if args.schedules {
         restore_schedules(tree, path, &last.map(|last| last.schedules).unwrap_or_default()).await?;
     }
     output.show(&output::with_path(path, json!({ "entry": entry, "members": members, "still_used_by": users })), || {
         let as_of = entry.map(|entry| format!(" as of entry {entry}")).unwrap_or_default();
-        format!("{} is restored{as_of}: {members} names", output::for_stdout(path.as_bytes()))
+        let in_archives = if archives > 1 { format!(" in {archives} archives") } else { String::new() };
+        format!("{} is restored{as_of}: {members} names{in_archives}", output::for_stdout(path.as_bytes()))
     })
 }
 
