@@ -33,6 +33,9 @@ pub fn script(cluster: &Cluster, text: &str) {
     bash.envs((1..=5).map(|node| (format!("NODE{node}"), cluster.address(node))));
     bash.env("SOURCES", SOURCES);
     let mut finished = run(&mut bash, None, LIMIT);
+    for why in finished.stderr.lines().filter_map(|line| line.strip_prefix("SKIPPED: ")) {
+        crate::common::skip(why);
+    }
     // The last commands show what has failed.
     let lines: Vec<&str> = finished.stderr.lines().collect();
     finished.stderr = lines[lines.len().saturating_sub(40)..].join("\n");

@@ -124,7 +124,9 @@ fn writes_through_a_mapping_wait_for_a_majority() {
 /// Holds [N4].
 #[test]
 fn changes_by_root_without_cap_fsetid_clear_the_setuid_bit() {
-    assert!(rustix::process::geteuid().is_root(), "this test needs root");
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can drop a capability");
+    }
     let cluster = Cluster::start(1, [1]);
     let path = cluster.at(1).join("program");
     fs::write(&path, "content").expect("a write");

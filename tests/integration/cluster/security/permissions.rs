@@ -23,7 +23,9 @@ const NOBODY: u32 = 65_534;
 
 #[test]
 fn rights_are_those_of_a_local_disk() {
-    assert!(rustix::process::geteuid().is_root(), "this test gives files to others, so it needs root");
+    if !rustix::process::geteuid().is_root() {
+        return crate::common::skip("only root can give files to others");
+    }
     let cluster = Cluster::start(3, 1..=2);
     for node in 1..=2 {
         fs::set_permissions(cluster.at(node), Permissions::from_mode(0o777)).expect("a chmod");
