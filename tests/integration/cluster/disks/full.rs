@@ -166,7 +166,10 @@ impl Drop for SmallDisks {
 }
 
 fn content(seed: u64) -> Vec<u8> {
-    (0..MIB as u64).map(|at| (at.wrapping_mul(seed * 2 + 7) >> 5) as u8).collect()
+    // A byte depends only on the last 13 bits of its offset.
+    const PERIOD: usize = 1 << 13;
+    let period: Vec<u8> = (0..PERIOD as u64).map(|at| (at.wrapping_mul(seed * 2 + 7) >> 5) as u8).collect();
+    period.repeat(MIB / PERIOD)
 }
 
 /// Write files of 1 MiB until one fails with ENOSPC. Returns how many succeeded.

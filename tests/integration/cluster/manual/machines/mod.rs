@@ -11,8 +11,9 @@ use serde_json::Value;
 use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tempfile::TempDir;
@@ -52,13 +53,15 @@ fn ip(line: &str) {
     run(Command::new("ip").args(line.split(' ')), None, COMMAND_LIMIT).expect_success();
 }
 
-/// Package the tested program as `keelfs.deb` in this directory.
-fn build_package(directory: &Path) {
+/// The package of the tested program. Building it takes seconds, so all tests share it.
+static PACKAGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/package"));
     command.args(["--no-install", "--program", env!("CARGO_BIN_EXE_keelfs")]);
-    command.env("CARGO_TARGET_DIR", directory).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
+    command.env("CARGO_TARGET_DIR", directory.path()).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     run(&mut command, None, COMMAND_LIMIT).expect_success();
-}
+    fs::read(directory.path().join("keelfs.deb")).expect("the package")
+});
 
 impl Machines {
     /// `None`: this user cannot create namespaces.
@@ -72,7 +75,7 @@ impl Machines {
         static STARTED: AtomicU32 = AtomicU32::new(0);
         let number = STARTED.fetch_add(1, Ordering::Relaxed);
         let mut machines = Machines { root, number, holders: Vec::new(), variables: String::new(), _share: share };
-        build_package(machines.root.path());
+        fs::write(machines.root.path().join("keelfs.deb"), &*PACKAGE).expect("a copy of the package");
         for machine in ADMIN..=count {
             machines.connect(machine);
             machines.make_files(machine);
