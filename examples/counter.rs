@@ -9,7 +9,7 @@ use anyhow::{Context, Result};
 use keelfs::client::{Client, ErrorKind};
 
 #[tokio::main]
-async fn main() -> Result<()> {
+pub async fn main() -> Result<()> {
     let path = std::env::args().nth(1).context("usage: counter PATH")?;
     let client = Client::from_env().await?;
     let count = increment(&client, &path).await;

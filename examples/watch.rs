@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use keelfs::client::{Client, Event, EventKind, WatchOptions};
 
 #[tokio::main]
-async fn main() -> Result<()> {
+pub async fn main() -> Result<()> {
     let directory = std::env::args().nth(1).context("usage: watch DIRECTORY")?;
     let client = Client::from_env().await?;
     // Listing the directory first would miss the changes between the listing and the start of the watcher.

@@ -1,5 +1,7 @@
 //! `keelfs::client` on real clusters, as docs/library.md describes it.
 
+mod examples;
+
 use super::manual::page;
 use crate::common::process::run;
 use crate::common::{Cluster, PATIENCE, rounds, wait_for};
