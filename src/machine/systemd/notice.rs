@@ -34,9 +34,11 @@ impl Notice {
 
     /// A label is `HOST, process PID, PURPOSE`. For a limited key, the node adds a fourth field.
     fn parse(label: &str) -> Option<Notice> {
-        match label.split(", ").nth(2)? {
-            OF_MOUNTS => Some(Notice::Mounts),
-            purpose => purpose.strip_prefix(OF_NODE)?.parse().ok().map(Notice::Node),
+        let fields: Vec<&str> = label.split(", ").collect();
+        match fields[..] {
+            [_, _, OF_MOUNTS, ..] => Some(Notice::Mounts),
+            [_, _, purpose] => purpose.strip_prefix(OF_NODE)?.parse().ok().map(Notice::Node),
+            _ => None,
         }
     }
 }
@@ -51,6 +53,7 @@ mod tests {
         assert_eq!(notice("shutdown of node 12"), Some(Notice::Node(12)));
         assert_eq!(notice("shutdown of mounts"), Some(Notice::Mounts));
         assert_eq!(notice("shutdown of mounts, key 00000000000000ff"), Some(Notice::Mounts));
+        assert_eq!(notice("shutdown of node 12, key 00000000000000ff"), None);
         assert_eq!(notice("mount /srv/shutdown of mounts"), None);
     }
 }
