@@ -278,7 +278,7 @@ impl Replica {
     }
 
     /// Read and verify everything that is stored here, now and at full speed. Returns the number of that pass, which
-    /// [`ScrubStatus::demand_done`] reaches when it is done. `None`: too many passes are waiting.
+    /// [`crate::ScrubStatus::demand_done`] reaches when it is done. `None`: too many passes are waiting.
     pub fn scrub(&self, repair: bool) -> Option<u64> {
         self.scrub.demand(repair)
     }
