@@ -15,8 +15,8 @@
 //! }
 //! ```
 
-// The other modules are the program. Their released names keep compiling, but they are not meant for users.
-// docs/architecture.md says what each contains and may import. To see their documentation:
+// The other modules are the program. Their released names keep compiling, but they are not meant for users, and their
+// enums gain variants. docs/architecture.md says what each contains and may import. To see their documentation:
 // `RUSTDOCFLAGS="--cfg internal_docs" cargo doc --document-private-items`.
 
 pub mod client;
