@@ -51,7 +51,7 @@ fn the_readme_starts_a_cluster_and_runs_the_tests() {
     assert_eq!(commands[1], "keelfs cluster start");
     assert!(stand_ins.0.path().join("release/keelfs").exists(), "the manual names this program");
     assert!(commands[2..].iter().all(|line| line.contains(" --profile quick ")), "{printed}");
-    for selection in ["--lib -p keelfs-fs ", "--lib -p keelfs ", "--test * ", "--doc "] {
+    for selection in ["--lib -p keelfs-fs ", "--lib -p keelfs ", "--test integration ", "--doc "] {
         let runs = |line: &&str| line.starts_with("cargo test ") && line.contains(selection);
         assert!(commands.iter().any(runs), "{selection} is missing: {printed}");
     }
