@@ -10,6 +10,8 @@ refused 'Input/output error' cmp fresh/old old
 refused /old keelfs check --repair
 start b
 soon cmp fresh/old old
+# That read may have succeeded before the damaged copy was repaired.
+soon keelfs check --repair
 
 # One data node is lost, but the other one and the witness need no recovery.
 crash b
