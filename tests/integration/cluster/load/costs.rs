@@ -21,15 +21,18 @@ fn requests(cluster: &Cluster, node: u64, kind: &str) -> f64 {
 fn a_mount_sees_its_own_changes_without_being_told() {
     let cluster = Cluster::start(3, [1]);
     let mut file = File::create_new(cluster.at(1).join("log")).expect("a file");
-    let (started, before) = (Instant::now(), requests(&cluster, 1, "renew_lease"));
+    // A mount leaves a slow node for some seconds.
+    let on_all_nodes = |kind: &str| (1..=3).map(|node| requests(&cluster, node, kind)).sum::<f64>();
+    let (started, before) = (Instant::now(), on_all_nodes("renew_lease"));
     for length in 1..=1000 {
         file.write_all(b"x").expect("a write");
         assert_eq!(fs::metadata(cluster.at(1).join("log")).expect("a stat").len(), length);
     }
     // A lease is also renewed about seven times a second.
-    let told = requests(&cluster, 1, "renew_lease") - before - 7.0 * started.elapsed().as_secs_f64();
+    let told = on_all_nodes("renew_lease") - before - 7.0 * started.elapsed().as_secs_f64();
     assert!(told < 300.0, "{told} of 1000 changes");
-    assert!(requests(&cluster, 1, "leased_query") >= 500.0, "the mount had a lease");
+    let leased = on_all_nodes("leased_query");
+    assert!(leased >= 500.0, "the mount had a lease for only {leased} queries");
 }
 
 #[tokio::test(flavor = "multi_thread")]
