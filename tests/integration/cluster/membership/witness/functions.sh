@@ -55,7 +55,14 @@ write_marked() {
 
 # stores NAME FILE: the disk of the node has the mark.
 stores() {
-    grep -rqF "mark of $2." "disk-$1/data/log"
+    local code
+    # grep ends with 2 if the node renames or removes a file during the search.
+    for _ in {1..10}; do
+        code=0
+        grep -rqF "mark of $2." "disk-$1/data/log" || code=$?
+        [ "$code" = 2 ] || break
+    done
+    return "$code"
 }
 
 # lacks NAME FILE
