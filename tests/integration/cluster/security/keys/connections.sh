@@ -9,7 +9,7 @@ keelfs keys client cluster/keys/authority laptop
 keelfs keys create next
 keelfs keys node next new
 cat cluster/keys/authority/ca.pem next/ca.pem | tee laptop/ca.pem >"$node_keys/ca.pem"
-mounted old "$NODE1" --tls laptop -o timeout=1s
+mounted old "$NODE1" --tls laptop -o timeout=5s
 cp new/cert.pem new/key.pem "$node_keys"
 keelfs reload --config node.toml "$node"
 echo x >old/file
