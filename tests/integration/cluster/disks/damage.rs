@@ -88,8 +88,10 @@ fn damaged_file_data_is_never_served_and_is_mended_by_reading_it() {
     // After a restart, none of it is in memory.
     cluster.restart(&[2]);
     flip(&cluster, 2, &content[1_500_000..1_500_100]);
-    assert!(fs::read(cluster.at(2).join("file")).expect("a read") == content, "wrong bytes were served");
     wait_for("the repair of the record", || {
+        // A mount leaves a node that has restarted or is slow. A new mount begins with node 2, and has nothing cached.
+        let mount = cluster.mount("reader", 2, "ro");
+        assert!(fs::read(mount.join("file")).expect("a read") == content, "wrong bytes were served");
         let log = fs::read_to_string(cluster.directory().join("node-2.log")).expect("the log of node 2");
         log.contains("repaired the body of entry").then_some(())
     });
