@@ -113,10 +113,12 @@ fn attributes_of_other_programs_are_kept(cluster: &Cluster) {
     fs::set_permissions(&here, Permissions::from_mode(0o666)).expect("a chmod");
     let names = ["security.NTACL", "security.ima", "security.selinux", "trusted.SGI_ACL_FILE", "user.DOSATTRIB"];
     for name in names {
-        setxattr(&here, name, name.as_bytes(), XattrFlags::CREATE).unwrap_or_else(|error| panic!("{name}: {error}"));
+        // A kernel with IMA checks the first bytes of `security.ima`. These mean: a digest, of SHA-256.
+        let written = [&[4, 4], name.as_bytes()].concat();
+        setxattr(&here, name, &written, XattrFlags::CREATE).unwrap_or_else(|error| panic!("{name}: {error}"));
         let mut value = [0; 64];
         let length = getxattr(&there, name, &mut value[..]).unwrap_or_else(|error| panic!("{name}: {error}"));
-        assert_eq!(&value[..length], name.as_bytes());
+        assert_eq!(value[..length], written);
     }
     assert_eq!(xattr::list(&there), names);
     let by_nobody = |arguments: &[&str]| {
