@@ -190,6 +190,7 @@ impl Call {
         loop {
             match self.overwrite(at, &pages).await {
                 Ok(()) => return Ok(()),
+                Err(PagesError::CheckOutdated) if self.is_past_deadline() => return Err(NOT_APPLIED),
                 Err(PagesError::CheckOutdated) => {}
                 // The pages may have been written, but writing them again is harmless: the mapping still shows these
                 // bytes.
