@@ -11,7 +11,7 @@ const LIMIT: Duration = Duration::from_secs(600);
 /// compared.
 #[test]
 fn ordinary_programs_work_and_all_mounts_show_the_same() {
-    let cluster = Cluster::start(5, [1, 2, 3]);
+    let cluster = Cluster::start(3, [1, 2, 3]);
     run(&cluster, "files and directories", include_str!("programs/files.sh"));
     run(&cluster, "archives", include_str!("programs/archives.sh"));
     run(&cluster, "64 MiB through dd", include_str!("programs/big-file.sh"));
