@@ -17,10 +17,11 @@ const WAITING_MAX: u64 = 40_000;
 /// Includes everything in a node's log directory, also segments that are kept for reuse.
 const DISK_BYTES_MAX: u64 = 1 << 30;
 
-/// `KEELFS_CHURN_FILES` sets the number of files. The mount's session has nothing open.
+/// `KEELFS_CHURN_FILES` sets the number of files: `scripts/check --long` creates enough to exceed [`WAITING_MAX`]. The
+/// mount's session has nothing open.
 #[test]
 fn deleted_files_leave_nothing() {
-    let files = rounds("KEELFS_CHURN_FILES", 40_000);
+    let files = rounds("KEELFS_CHURN_FILES", 10_000);
     let cluster = Cluster::start(3, [1]);
     print_memory(&cluster, "before");
     let (made, begun) = (AtomicU64::new(0), Instant::now());
