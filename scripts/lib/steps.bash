@@ -31,10 +31,11 @@ run_step() {
     return "$ended"
 }
 
-# finish STEP…: shows the output of each step until it has ended. False if one has failed.
+# finish STEP…: shows the output of each step until it has ended. False if one has failed. Ignores steps that have not begun.
 finish() {
     local name failed=0
     for name; do
+        [ -n "${step_groups[$name]-}" ] || continue
         echo "--- output of $name:" >&2
         tail -n +1 -s 0.2 -f --pid="${step_groups[$name]}" "$step_logs/$name" >&2
         wait "${step_groups[$name]}" || failed=1
