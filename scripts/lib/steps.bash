@@ -49,7 +49,7 @@ step() {
     finish "$1"
 }
 
-# Ends the steps that still run, and prints how long each took.
+# Ends the steps that still run, and prints how long each took, and where tests have failed.
 end_steps() {
     local name begun took ended
     printf '%-14s %8s %8s\n' STEP 'AFTER s' 'TOOK s' >&2
@@ -57,6 +57,8 @@ end_steps() {
         if read -r begun took ended 2>/dev/null <"$step_logs/$name.outcome"; then
             [ "$ended" = 0 ] && ended= || ended="  FAILED, exit code $ended"
             printf '%-14s %8s %8s%s\n' "$name" "$begun" "$took" "$ended" >&2
+            # The cause may stand thousands of lines above.
+            [ -z "$ended" ] || grep -a -m 5 -A 4 ' panicked at ' "$step_logs/$name" | cut -c 1-300 >&2 || true
         else
             printf '%-14s did not finish\n' "$name" >&2
         fi
