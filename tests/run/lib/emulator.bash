@@ -132,7 +132,8 @@ INIT
 
 # boot DIRECTORY [QEMU-ARGUMENT…]: runs that guest until its command ends. Its console is the standard input and output.
 boot() {
-    local machine flags='quiet panic=-1 mitigations=off'
+    # With fixed addresses, the emulator need not translate a program again for each process.
+    local machine flags='quiet panic=-1 mitigations=off norandmaps'
     case $arch in
         # A simple processor, and its own counter as the clock, are the fastest to emulate.
         amd64) machine=(qemu-system-x86_64 -cpu Nehalem -append "console=ttyS0 tsc=reliable $flags") ;;
