@@ -94,7 +94,7 @@ make_guest() {
     mkdir -p "$files"/{host,modules}
     cp "$system/bin/busybox" "$files"
     for module in $(modprobe -d "$kernel" -S "$(ls "$kernel/lib/modules")" -a --show-depends virtio_pci virtio_blk virtio_net \
-        9pnet_virtio 9p crc32c_generic ext4 fuse loop overlay veth bridge | awk '$1 == "insmod" && !seen[$2]++ { print $2 }'); do
+        9pnet_virtio 9p crc32c_generic ext4 fuse loop overlay veth bridge sch_tbf | awk '$1 == "insmod" && !seen[$2]++ { print $2 }'); do
         number=$((number + 1))
         xz -dcf "$module" >"$files/modules/$number.ko"
     done
@@ -118,6 +118,7 @@ for module in /modules/*; do /busybox insmod \$module 2>/dev/null; done
 /busybox mount -t ext4 /host/dev/vda /host/tmp
 /busybox chmod 1777 /host/tmp
 /busybox ip link set lo up
+/busybox hostname guest
 $(export -p | grep -E '^declare -x (PATH|HOME|CARGO_TARGET_DIR|KEELFS_[A-Z_]*)=' | sed 's/^declare -x/export/')
 [ $arch = amd64 ] || PATH=/usr/sbin:/usr/bin
 # After a mere chroot, a process could not create a user namespace, and would lose its root when it enters a mount namespace.
