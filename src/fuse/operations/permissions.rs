@@ -177,6 +177,14 @@ impl Call {
         if is_open_to_all { self.check_owner_strictly(&attributes) } else { Ok(()) }
     }
 
+    /// Linux 6.1 skips its own check of `security.*` if the security module `bpf` is active, as on Debian
+    /// (`security_inode_setxattr`). Any user could then change the access lists that Samba enforces on other machines.
+    /// Root needs no capability here, because overlayfs copies attributes for root in a container.
+    pub fn check_security_change(&self) -> Result<(), Errno> {
+        let is_allowed = self.credentials.uid == 0 || rights::is_administrator(self.tid, self.credentials);
+        if is_allowed { Ok(()) } else { Err(Errno::EPERM) }
+    }
+
     /// The state machine lets only root change a quota. As on other file systems, root in a container needs
     /// `CAP_SYS_ADMIN` too.
     pub fn check_quota_change(&self, command: &Command) -> Result<(), Errno> {

@@ -3,9 +3,9 @@
 //! `user.*`, `trusted.*` and `security.*` are stored; `user.keelfs.*` (alias `keelfs.*`) are computed. Other names are
 //! refused with `EOPNOTSUPP`, because a stored `system.*` attribute would have no effect.
 //!
-//! The kernel checks who may set `security.*` before it sends the request: this needs `CAP_SYS_ADMIN`, and
-//! `CAP_SETFCAP` for file capabilities. On a machine with a security module (SELinux, IMA), the module may refuse its
-//! own names. Elsewhere these attributes are plain data, as on a local disk.
+//! Setting `security.*` needs `CAP_SYS_ADMIN`, and `CAP_SETFCAP` for file capabilities. On a machine with a security
+//! module (SELinux, IMA), the module may refuse its own names. Elsewhere these attributes are plain data, as on a local
+//! disk.
 //!
 //! `system.posix_acl_access` and `_default` are access control lists. The kernel checks who may set them and whether
 //! they are valid, and enforces them. It keeps a list as long as it may cache the inode's attributes.
@@ -27,6 +27,8 @@ use std::time::{Instant, UNIX_EPOCH};
 const SHOWN_BYTES_MAX: usize = 60;
 const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
+/// The `security.*` attributes with rules of their own. The kernel may change them for a caller without privileges.
+const KERNEL_NAMES: [&[u8]; 4] = [b"capability", b"selinux", b"ima", b"evm"];
 
 /// Whether attributes of this name are supported. The name is not that of an access list.
 pub fn is_supported(name: &OsStr) -> bool {
@@ -111,6 +113,9 @@ impl Call {
         if self.mounted.options.read_only_attributes && syntax::virtual_name(name).is_some() {
             return Err(Errno::EPERM);
         }
+        if needs_administrator(name) {
+            return self.check_security_change();
+        }
         let is_alias = syntax::virtual_name(name).is_some() && !name.starts_with(VIRTUAL_PREFIX);
         if is_alias { self.check_alias_change(ino).await } else { Ok(()) }
     }
@@ -132,6 +137,11 @@ impl Call {
     pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {
         self.ask(ask::read_link(ino)).await
     }
+}
+
+fn needs_administrator(name: &[u8]) -> bool {
+    let Some(name) = name.strip_prefix(b"security.") else { return false };
+    !KERNEL_NAMES.contains(&name) && !name.starts_with(b"SMACK64")
 }
 
 /// A date begins at 00:00, so that of today would delete the file at once.
