@@ -130,6 +130,10 @@ impl Outage {
         self.unchecked.lock().insert((directory, tid), (), Instant::now() + UNCHECKED_TIME)
     }
 
+    pub fn is_unchecked(&self, directory: Ino, tid: u32) -> bool {
+        self.unchecked.lock().get(&(directory, tid)).is_some()
+    }
+
     pub fn take_unchecked(&self, directory: Ino, tid: u32) -> bool {
         self.unchecked.lock().remove(&(directory, tid)).is_some()
     }

@@ -103,7 +103,11 @@ impl KernelCache {
         self.rechecks.lock().insert((directory, tid, uid), (), until);
     }
 
-    pub fn take_recheck(&self, directory: Ino, tid: u32, uid: u32) -> bool {
-        self.rechecks.lock().remove(&(directory, tid, uid)).is_some()
+    pub fn is_recheck_due(&self, directory: Ino, tid: u32, uid: u32) -> bool {
+        self.rechecks.lock().get(&(directory, tid, uid)).is_some()
+    }
+
+    pub fn end_recheck(&self, directory: Ino, tid: u32, uid: u32) {
+        self.rechecks.lock().remove(&(directory, tid, uid));
     }
 }

@@ -35,12 +35,18 @@ impl Call {
         }
     }
 
+    /// A check stays due until it has passed. If the lookup of a known name fails, Linux 6.1 repeats the lookup, but
+    /// not its own check (`fuse_dentry_revalidate`).
     pub async fn check_lookup(&self, directory: Ino) -> Result<(), Errno> {
-        if self.take_unchecked(directory) {
-            return Box::pin(self.check_current_access(directory, EXECUTE)).await;
+        let (kernel, uid) = (&self.mounted.kernel, self.credentials.uid);
+        if self.mounted.outage.as_ref().is_some_and(|outage| outage.is_unchecked(directory, self.tid)) {
+            Box::pin(self.check_current_access(directory, EXECUTE)).await?;
+            self.take_unchecked(directory);
+        } else if kernel.is_recheck_due(directory, self.tid, uid) {
+            self.check_new_permissions(directory, EXECUTE).await?;
+            kernel.end_recheck(directory, self.tid, uid);
         }
-        let needs_recheck = self.mounted.kernel.take_recheck(directory, self.tid, self.credentials.uid);
-        if needs_recheck { self.check_new_permissions(directory, EXECUTE).await } else { Ok(()) }
+        Ok(())
     }
 
     /// Check the permissions again if somebody else has changed them, because the kernel may have discarded the reply
