@@ -119,6 +119,7 @@ for module in /modules/*; do /busybox insmod \$module 2>/dev/null; done
 /busybox chmod 1777 /host/tmp
 /busybox ip link set lo up
 /busybox hostname guest
+ulimit -n 524288
 $(export -p | grep -E '^declare -x (PATH|HOME|CARGO_TARGET_DIR|KEELFS_[A-Z_]*)=' | sed 's/^declare -x/export/')
 [ $arch = amd64 ] || PATH=/usr/sbin:/usr/bin
 # After a mere chroot, a process could not create a user namespace, and would lose its root when it enters a mount namespace.
