@@ -86,7 +86,7 @@ fn a_quota_holds_on_all_mounts() {
     let refused = run(user.current_dir(&there), None, LIMIT);
     assert!(refused.stderr.contains("not permitted"), "{}", refused.stderr);
 
-    kernel::with(SHARED_MAPPINGS, || lost_stores_are_logged(&cluster, &there.join("mapped")));
+    kernel::with(SHARED_MAPPINGS, || lost_stores_are_logged(&cluster, "team/mapped"));
 
     xattr::remove(&there, "quota").expect("a removal");
     fs::write(here.join("big"), vec![1; 5 << 20]).expect("no limit any more");
@@ -94,8 +94,8 @@ fn a_quota_holds_on_all_mounts() {
 }
 
 /// A hole needs no space, but a store in it does. Holds [D5].
-fn lost_stores_are_logged(cluster: &Cluster, path: &std::path::Path) {
-    let (file, length) = (fs::File::create_new(path).expect("a file"), 8 * MIB as usize);
+fn lost_stores_are_logged(cluster: &Cluster, name: &str) {
+    let (file, length) = (fs::File::create_new(cluster.at(2).join(name)).expect("a file"), 8 * MIB as usize);
     file.set_len(length as u64).expect("a hole");
     let (access, number) = (libc::PROT_READ | libc::PROT_WRITE, file.metadata().expect("its number").ino());
     // SAFETY: the whole file is mapped, used within, and unmapped.
@@ -105,8 +105,12 @@ fn lost_stores_are_logged(cluster: &Cluster, path: &std::path::Path) {
         start.cast::<u8>().write_bytes(1, length);
         assert_ne!(libc::msync(start, length, libc::MS_SYNC), 0);
         let allocated = file.metadata().expect("its attributes").blocks() as usize * 512;
-        let stored = std::slice::from_raw_parts(start.cast::<u8>(), length).iter().filter(|byte| **byte == 1).count();
-        assert_eq!(stored, allocated, "the mapping shows no lost store");
+        let shown = std::slice::from_raw_parts(start.cast::<u8>(), length).to_vec();
+        let stored = fs::read(cluster.at(1).join(name)).expect("a read on the other mount");
+        assert!(shown == stored, "the mapping differs from the file");
+        // An early write-back can allocate a page that still has zeros, and the quota can refuse the next write-back.
+        let ones = shown.iter().filter(|byte| **byte == 1).count();
+        assert!(ones <= allocated, "the mapping shows lost stores: {ones} bytes, but {allocated} are allocated");
         libc::munmap(start, length);
     }
     let expected = format!("stores through a mapping of inode {number} are lost: Disk quota exceeded");
