@@ -7,12 +7,16 @@ use crate::client::Client;
 use crate::fs::FormerPlace;
 use crate::machine::console::{self, warn};
 use crate::machine::error::ExitResult;
+use crate::machine::remote::all_sessions;
 use crate::text::printable;
+use crate::timing::KEEP_ALIVE_INTERVAL;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
 /// Within this time, a mount has answered whether it uses a deleted file.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
+/// A mount that has sent nothing for so long has missed a renewal of its session.
+const SILENT_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESTART: &str = "restart the programs that have replaced files open: they still use the old ones, and what they write there is lost";
 
@@ -57,12 +61,26 @@ pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: boo
             Err(_) => return None,
         }
     };
+    let sessions = if users.is_empty() { Vec::new() } else { all_sessions(tree).await.unwrap_or_default() };
     for user in &users {
-        warn(&format!(
-            "programs on a mount ({}) still use deleted or replaced files, and what they write there is lost: restart \
-             those programs, or their containers",
-            printable(user.as_bytes())
-        ));
+        let idle_ns = sessions.iter().filter(|session| session.label == *user).map(|session| session.idle_ns).min();
+        warn_of_user(user, Duration::from_nanos(idle_ns.unwrap_or_default()));
     }
     Some(users)
+}
+
+fn warn_of_user(label: &str, idle: Duration) {
+    let label = printable(label.as_bytes());
+    if idle < SILENT_TIME {
+        warn(&format!(
+            "programs on a mount ({label}) still use deleted or replaced files, and what they write there is lost: \
+             restart those programs, or their containers"
+        ));
+    } else {
+        warn(&format!(
+            "a mount ({label}) has not responded for {} s. If it has ended or its machine is off, nothing needs to be \
+             done. If it is only cut off, restart its programs that use the restored files",
+            idle.as_secs()
+        ));
+    }
 }

@@ -43,3 +43,8 @@ for restore in 'snapshot restore s /app/db' 'snapshot restore s /app' 'restore f
 done
 
 says '"still_used_by": []' keelfs restore full.tar /app --replace --json
+
+# The cluster does not know what a silent mount uses, so the restore does not claim to know it.
+pkill -KILL -f -- "mount .*$PWD/user"
+soon says "mount $PWD/user) has not responded" keelfs restore full.tar /app --replace
+no_match 'still use' said
