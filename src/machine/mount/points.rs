@@ -61,6 +61,8 @@ pub enum Health {
     Silent,
     /// It has lost changes that it had queued (EIO).
     Failed,
+    /// It responds, but shows a directory or a file that has no name any more.
+    Deleted,
 }
 
 /// Use a mount in a separate thread, because its process may never reply.
@@ -73,9 +75,10 @@ fn within<T: Send + 'static>(limit: Duration, path: &Path, call: fn(&Path) -> T)
 
 pub fn health(path: &Path) -> Health {
     // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
-    let stat = |path: &Path| statx(CWD, path, AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS).map(drop);
+    let stat = |path: &Path| statx(CWD, path, AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS);
     match within(RESPONSE_TIMEOUT, path, stat) {
-        Ok(Ok(())) => Health::Responds,
+        Ok(Ok(found)) if found.stx_nlink > 0 => Health::Responds,
+        Ok(Ok(_) | Err(rustix::io::Errno::STALE)) => Health::Deleted,
         Ok(Err(rustix::io::Errno::NOTCONN)) => Health::Dead,
         Ok(Err(rustix::io::Errno::IO)) => Health::Failed,
         Ok(Err(_)) | Err(_) => Health::Silent,

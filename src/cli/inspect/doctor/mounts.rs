@@ -137,6 +137,10 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
         },
         Health::Dead => CHECK.bad(format!("the process that served {shown} has ended"), remount),
         Health::Failed => CHECK.bad(format!("every call on {shown} fails"), format!("its log says why; {remount}")),
+        Health::Deleted => CHECK.bad(
+            format!("the source of the mount at {shown} was deleted"),
+            format!("restore the source if it is missing, and {renew}"),
+        ),
         Health::Silent => CHECK.bad(
             format!("{shown} does not respond"),
             format!(

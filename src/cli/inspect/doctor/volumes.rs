@@ -1,16 +1,17 @@
-//! Finds the containers, services and other processes that still use a dead or replaced mount.
+//! Finds the containers, services and other processes that still use a dead or replaced mount, or a deleted volume.
 
 use super::finding::{Check, Finding};
 use crate::fuse::proc;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::mount::dead_mounts::{Search, replaced_devices};
+use crate::machine::mount::points::{self, Health};
 use std::collections::BTreeSet;
 
 /// A finding names so many, and counts the others.
 const NAMES_MAX: usize = 20;
 
 pub fn check() -> Vec<Finding> {
-    on_dead_mounts().into_iter().chain(on_replaced_mounts()).collect()
+    [on_dead_mounts(), on_replaced_mounts(), on_deleted_volumes()].into_iter().flatten().collect()
 }
 
 fn on_dead_mounts() -> Option<Finding> {
@@ -34,7 +35,27 @@ fn on_replaced_mounts() -> Option<Finding> {
     let users = list_of(proc::processes().filter(is_user))?;
     Some(Check::Mounts.bad(
         format!("a mount that another one has replaced is still used by {users}"),
-        "restart each of them: the old mount keeps its options and its release, and hangs after `keelfs recover`",
+        "restart each of them: the old mount keeps its options and its release",
+    ))
+}
+
+/// A volume stays with its inode, even if a restore has given the path to another inode.
+fn on_deleted_volumes() -> Option<Finding> {
+    let mounts_of_machine = workloads::mounts_of(std::process::id());
+    let mut users = Vec::new();
+    'search: for pid in Workload::all().iter().filter_map(Workload::main_process) {
+        for volume in workloads::mounts_of(pid).iter().filter(|mount| !mount.mirrors(&mounts_of_machine)) {
+            match points::health(&volume.link) {
+                Health::Deleted => users.push(pid),
+                // During an outage, each further volume would take as long.
+                Health::Silent => break 'search,
+                Health::Responds | Health::Dead | Health::Failed => {}
+            }
+        }
+    }
+    Some(Check::Mounts.bad(
+        format!("a volume that was deleted or replaced is still used by {}", list_of(users.into_iter())?),
+        "restore the volume if it is missing, and restart each of them: until then, nothing is saved there",
     ))
 }
 

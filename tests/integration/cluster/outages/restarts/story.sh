@@ -114,6 +114,22 @@ start unlisted system.slice/unlisted.service env -C mnt sleep 600
 start login user.slice/session-1.scope env -C mnt sleep 600
 innocent=(foreign plain viewer idle engine unlisted login)
 
+# --- doctor names the users of deleted volumes, even if the paths exist again
+
+mkdir mnt/{here,there}
+container here mnt/here
+container there mnt/there
+mount --bind mnt/there bound
+rmdir mnt/here other/there
+mkdir other/there
+refused 'deleted or replaced is still used by' keelfs doctor --config keelfs.toml
+has_said "container $(id_of here 12) (sleep)"
+has_said "container $(id_of there 12) (sleep)"
+has_said "the source of the mount at $PWD/bound was deleted"
+no_match -E "idle|$(id_of web 12)|$(id_of viewer 12)|$(id_of foreign 12)" said
+umount -cil bound
+kill "${process[here]}" "${process[there]}"
+
 # --- without the option, only doctor tells
 
 kill_mount "$server"
