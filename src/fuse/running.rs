@@ -99,6 +99,11 @@ impl Mount {
         Ok(())
     }
 
+    /// Leave the mount in the kernel's table, where it is dead as soon as this process ends.
+    pub fn abandon(mut self) {
+        self.at.device = None;
+    }
+
     /// Unmount it, if it is still mounted there.
     fn detach(&self) -> Result<(), MountError> {
         // After the end, another mount at this path may have the same device number: the kernel assigns the lowest free

@@ -55,7 +55,7 @@ pub struct Rejection {
 
 /// How the reason begins if the cluster was replaced. Nodes of all releases decode a rejection, so it cannot have
 /// another field.
-const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
+pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl Rejection {
     /// For a node whose cluster was [replaced](super::lineage).

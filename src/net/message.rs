@@ -1,5 +1,6 @@
 //! Messages, what links are for, and why a call can fail.
 
+use super::identity::SUPERSEDED;
 use bytes::Bytes;
 use std::net::SocketAddr;
 
@@ -73,6 +74,11 @@ impl NetError {
     /// The machine is up, but no process listens at that port: the node is stopped or has another address.
     pub fn nothing_listens(&self) -> bool {
         matches!(self, NetError::Connect { why, .. } if why == NOTHING_LISTENS)
+    }
+
+    /// The node belongs to a cluster that has [replaced](super::lineage) the caller's cluster.
+    pub fn is_superseded(&self) -> bool {
+        matches!(self, NetError::Handshake { why, .. } if why.starts_with(SUPERSEDED))
     }
 
     /// `false`: the message was certainly not handled. `true`: the outcome is unknown.

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Instant;
+use tokio_util::sync::CancellationToken;
 
 /// Larger bodies use a connection of their own, so that they do not delay small requests.
 const SMALL_BYTES: usize = 32 << 10;
@@ -54,11 +55,14 @@ pub struct Links {
     refusals: Repeated,
     /// The cluster time in the last response that had one.
     pub heard: Mutex<Option<ClusterTime>>,
+    /// Cancelled when a node has said that its cluster replaces ours.
+    pub superseded: CancellationToken,
 }
 
 impl Links {
     pub fn new(own: Identity) -> Links {
-        Links { own, open: Mutex::default(), refusals: Repeated::default(), heard: Mutex::default() }
+        let (open, refusals, heard, superseded) = Default::default();
+        Links { own, open, refusals, heard, superseded }
     }
 
     pub fn link(&self, to: To) -> Link {
@@ -85,6 +89,9 @@ impl Links {
 
     async fn exchange(&self, to: To, request: Message, deadline: Instant) -> Result<(Response, Bytes), NetError> {
         let response = self.link(to).call(request, deadline).await;
+        if response.as_ref().is_err_and(NetError::is_superseded) {
+            self.superseded.cancel();
+        }
         let response = response.inspect_err(|e| tracing::debug!("a request failed: {e}"))?;
         // A response that cannot be decoded is of a later release: the request has arrived.
         let decoded = Response::from_message(&response).unwrap_or_else(|e| {

@@ -232,6 +232,15 @@ kill_mounts_of_containers() {
     await_workers
 }
 
+# The containers of the last node and of the client continue without a command of their own.
+recover_below_containers() {
+    on keel2 dd if=/usr/bin/bash of=/srv/shared/precious conv=fsync status=none
+    on keel2 keelfs check >replicas
+    lose_majority
+    await_printed keel2 worked 2
+    await_printed web worked 2
+}
+
 check_containers_end() {
     local machine
     for machine in "${machines[@]}"; do
@@ -239,5 +248,5 @@ check_containers_end() {
             violation "a container on $machine has seen an empty volume"
         fi
     done
-    on keel1 keelfs check >replicas || violation "the replicas differ"
+    on keel2 keelfs check >replicas || violation "the replicas differ"
 }

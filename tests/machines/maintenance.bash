@@ -243,9 +243,6 @@ lose_majority() {
     power_on keel3
     await "keel3 learns of the new cluster" on keel3 systemctl is-failed keelfs
     follow_doctor keel3 'the node does not run'
-    await "doctor has advice for the client" prints 'umount --lazy /srv/shared' web keelfs doctor
-    on web keelfs umount --lazy /srv/shared >>installation
-    on web mount /srv/shared
     check_cluster keel2 keel3 web
 }
 

@@ -23,7 +23,7 @@ use crate::kernel_cache::inodes::KernelInodes;
 use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::repeated::Repeated;
 use keelfs_fs::{Harm, Ino};
-use keelfs_proxy::Programs;
+use keelfs_proxy::{Client, Programs};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::path::Path;
@@ -65,21 +65,22 @@ struct Queued {
 }
 
 impl Losses {
-    /// For the mount of this cluster at this path, with the losses of earlier mounts there. `None`: no loss is possible.
+    /// For the mount of these nodes at this path, with the losses of earlier mounts there. `None`: no loss is possible.
     pub fn new(
-        cluster: u128,
+        nodes: &Client,
         path: &Path,
         writes_behind: bool,
         inodes: Arc<KernelInodes>,
         refused: Arc<RefusedProcesses>,
     ) -> Option<Arc<Losses>> {
-        let earlier = ForeignNote::all(path, Some(cluster));
+        let mut earlier = ForeignNote::all(path);
+        earlier.retain(|note| note.cluster().is_some_and(|cluster| nodes.continues(cluster)));
         if earlier.is_empty() && !writes_behind {
             return None;
         }
         let losses = Losses {
             record: Mutex::default(),
-            note: QueueNote::create(cluster, path),
+            note: QueueNote::create(nodes.cluster().as_u128(), path),
             earlier: Mutex::new(earlier),
             programs: Mutex::default(),
             queued: Mutex::default(),

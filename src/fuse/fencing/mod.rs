@@ -50,9 +50,8 @@ impl Fencing {
         mount_point: &Path,
         writes_behind: bool,
     ) -> Fencing {
-        let cluster = proxy.nodes().cluster().as_u128();
         let refused = Arc::new(RefusedProcesses::default());
-        let losses = Losses::new(cluster, mount_point, writes_behind, inodes, refused.clone());
+        let losses = Losses::new(proxy.nodes(), mount_point, writes_behind, inodes, refused.clone());
         Fencing { proxy, locks, holders: Holders::default(), open_files: OpenFiles::default(), losses, refused }
     }
 

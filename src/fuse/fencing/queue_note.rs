@@ -28,7 +28,7 @@ pub struct ForeignNote(PathBuf);
 impl QueueNote {
     pub fn create(cluster: u128, mount_point: &Path) -> QueueNote {
         let start = keelfs_proxy::since_boot().as_nanos();
-        let name = format!("{}{start}{BOOT_MARK}{}", prefix(mount_point, Some(cluster)), boot_id());
+        let name = format!("{}{cluster:032x}.{start}{BOOT_MARK}{}", prefix(mount_point), boot_id());
         let created = PLACES.iter().find_map(|place| create_in(Path::new(place), &name).ok());
         if created.is_none() {
             tracing::warn!(
@@ -58,9 +58,9 @@ impl QueueNote {
 }
 
 impl ForeignNote {
-    /// The notes of all mounts at this path. `None`: of any cluster. Notes of earlier boots are removed.
-    pub fn all(mount_point: &Path, cluster: Option<u128>) -> Vec<ForeignNote> {
-        let prefix = prefix(mount_point, cluster);
+    /// The notes of all mounts at this path. Notes of earlier boots are removed.
+    pub fn all(mount_point: &Path) -> Vec<ForeignNote> {
+        let prefix = prefix(mount_point);
         let directories = PLACES.iter().map(|place| directory_in(Path::new(place))).filter(|path| is_own(path));
         let entries = directories.flat_map(std::fs::read_dir).flatten().flatten();
         let notes = entries.filter(|entry| entry.file_name().as_bytes().starts_with(prefix.as_bytes()));
@@ -79,6 +79,12 @@ impl ForeignNote {
         self.is_locked() || age.is_none_or(|age| age <= keelfs_proxy::since_boot())
     }
 
+    /// The cluster of its mount.
+    pub fn cluster(&self) -> Option<u128> {
+        let digits = self.0.file_name()?.to_str()?.split('.').nth(1)?;
+        u128::from_str_radix(digits, 16).ok()
+    }
+
     /// Whether its mount still runs.
     pub fn is_locked(&self) -> bool {
         File::open(&self.0).is_ok_and(|file| file.try_lock_shared().is_err())
@@ -95,10 +101,8 @@ impl ForeignNote {
     }
 }
 
-fn prefix(mount_point: &Path, cluster: Option<u128>) -> String {
-    let point = xxh3_64(mount_point.as_os_str().as_bytes());
-    let cluster = cluster.map(|cluster| format!("{cluster:032x}.")).unwrap_or_default();
-    format!("{point:016x}.{cluster}")
+fn prefix(mount_point: &Path) -> String {
+    format!("{:016x}.", xxh3_64(mount_point.as_os_str().as_bytes()))
 }
 
 fn directory_in(place: &Path) -> PathBuf {

@@ -175,7 +175,7 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool) -> ExitResult {
                    or risk them with --lazy. Waiting does not help if its keys are revoked, or after `keelfs recover`";
         return Err(ExitError::new(Exit::Unavailable, format!("cannot unmount {}: {why}", dir.display())));
     }
-    let mut notes = ForeignNote::all(dir, None);
+    let mut notes = ForeignNote::all(dir);
     // A mount that is dead, or that continues after a lazy unmount, may have losses that nobody was told of.
     notes.retain(|note| !is_lazy && note.is_locked());
     release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean })?;

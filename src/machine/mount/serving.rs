@@ -131,9 +131,21 @@ async fn serve_until_end(mounted: Mount, proxy: Proxy, restarts: Option<Restarts
         () = signals.next() => Ok(()),
         never = incidents::follow(mounted.fences(), restarts, proxy.clone()) => match never {},
         end = mounted.ended() => end.context(|| format!("the mount at {} ended", mounted.path().display())),
+        () = proxy.nodes().superseded() => return Err(abandon(mounted)),
     };
     unmount(mounted, &proxy).await?;
     ended
+}
+
+/// A mount cannot move to a recovered cluster, which may lack inodes that the kernel knows. So the mount ends as if it
+/// were killed: a dead mount is mounted again, and its users are restarted. An unmount would count as a user's wish.
+fn abandon(mounted: Mount) -> ExitError {
+    let message = format!(
+        "the mount at {} has ended, because `keelfs recover` has replaced its cluster; a new mount uses the new cluster",
+        mounted.path().display()
+    );
+    mounted.abandon();
+    ExitError::new(Exit::Damaged, message)
 }
 
 /// Load the keys, as soon as they are valid by this machine's clock.

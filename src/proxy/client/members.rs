@@ -4,7 +4,7 @@ use super::{Client, Route};
 use bytes::Bytes;
 use futures_util::future::join_all;
 use keelfs_net::keys::Scope;
-use keelfs_net::{Link, NodeId, gossip};
+use keelfs_net::{Link, NodeId, gossip, lineage};
 use keelfs_protocol::links::{Lane, To};
 use keelfs_protocol::{Failure, GetRoster, Roster};
 use std::collections::BTreeMap;
@@ -35,6 +35,17 @@ impl Client {
             // The directory of the keys may be read-only. Then the next process learns the same again.
             let _ = timeout_at(deadline.into(), keys.save_ledger()).await;
         }
+    }
+
+    /// Resolves when a node has said that `keelfs recover` has replaced the cluster of this client.
+    pub async fn superseded(&self) {
+        self.inner.links.superseded.cancelled().await;
+    }
+
+    /// Whether the cluster of this client is the one with this id, or was recovered from it.
+    pub fn continues(&self, cluster: u128) -> bool {
+        let cluster = uuid::Uuid::from_u128(cluster);
+        self.cluster() == cluster || lineage::supersedes(self.cluster(), cluster)
     }
 
     /// The connection for small requests to the node at this address.

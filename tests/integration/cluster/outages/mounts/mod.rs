@@ -49,6 +49,12 @@ fn the_next_mount_refuses_the_programs_whose_changes_a_kill_has_lost() {
     run(&Cluster::start(1, []), include_str!("kill.sh"));
 }
 
+/// Holds [D8], [R1].
+#[test]
+fn a_recovery_ends_the_mounts_and_hides_no_lost_queue() {
+    run(&Cluster::start(1, []), include_str!("recovery.sh"));
+}
+
 /// Holds [D7].
 #[test]
 fn nodes_that_stop_together_first_take_what_mounts_have_queued() {
