@@ -150,6 +150,9 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> E
             missing.left_out.iter().map(|(path, why)| with_path(path, json!({ "why": why }))).collect();
         object["mixed"] = missing.is_mixed.into();
     }
+    if args.replace {
+        report::warn_of_locks(tree, &former_place).await;
+    }
     if !args.dry_run {
         let mut progress = Progress::new();
         restore.run(&mut Signals::listen()?, move |names| progress.count("restoring", names, 0)).await?;

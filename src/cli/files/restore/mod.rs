@@ -46,6 +46,9 @@ async fn run(
     let mut signals = Signals::listen()?;
     let former_place = plan.former_place(first.is_some_and(|first| first.path == remote.whole_path(path)));
     let replaces = !plan.old_names.is_empty();
+    if replaces {
+        report::warn_of_locks(tree, &former_place).await;
+    }
     let staging = Staging::create(tree, plan, Existing::of(args.replace, false), console::warn).await?;
     let members = Box::pin(staging.complete(load(staging.upload(archives == 1), sources), &mut signals)).await?;
     let users = report::warn_of_users(tree, &former_place, replaces).await;

@@ -4,10 +4,11 @@ use crate::backup::restore::{Effect, EffectKind};
 use crate::cli::files::stat::kind;
 use crate::cli::output;
 use crate::client::Client;
-use crate::fs::FormerPlace;
+use crate::fs::{FormerPlace, Ino};
 use crate::machine::console::{self, warn};
 use crate::machine::error::ExitResult;
 use crate::machine::remote::all_sessions;
+use crate::proxy::ask;
 use crate::text::printable;
 use crate::timing::KEEP_ALIVE_INTERVAL;
 use serde_json::{Value, json};
@@ -19,6 +20,8 @@ const ANSWER_TIME: Duration = Duration::from_secs(4);
 const SILENT_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESTART: &str = "restart the programs that have replaced files open: they still use the old ones, and what they write there is lost";
+const STOP_DATABASES: &str = "A database that runs during its restore can damage the restored files: stop it, restore \
+                              it again with --replace, and only then start it";
 
 pub fn objects(effects: &[Effect]) -> Value {
     let object =
@@ -46,41 +49,69 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// Warn of the mounts whose programs still use deleted files, and return them. `None`: the cluster does not tell,
+/// For the time before files are replaced. A database under `keelfs lock` ends at the restore, so it is no user of
+/// deleted files afterwards. But its shutdown has written into the restored files.
+pub async fn warn_of_locks(tree: &Client, place: &FormerPlace) {
+    let Some(target) = place.within.first() else { return };
+    let mut next = Some(Ino(0));
+    while let Some(after) = next
+        && let Ok(locked) = tree.ask(ask::locks(*target, after, 1)).await
+    {
+        if !locked.files.is_empty() {
+            return warn(&format!("programs hold locks in the target. {STOP_DATABASES}"));
+        }
+        next = locked.next;
+    }
+}
+
+/// Warn of the mounts whose programs may still use deleted files, and return them. `None`: the cluster does not tell,
 /// because the key is limited or a node is old.
 pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: bool) -> Option<Vec<String>> {
     let end = Instant::now() + ANSWER_TIME;
-    let users = loop {
+    loop {
         match tree.proxy.nodes().users_of_deleted(place, tree.deadline()).await {
-            Ok(users) if users.is_empty() || Instant::now() >= end => break users,
+            Ok(users) if users.is_empty() => return Some(users),
+            Ok(users) if Instant::now() >= end => {
+                name_users(tree, place, &users).await;
+                return Some(users);
+            }
             Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(_) if has_replaced => {
-                warn(RESTART);
+                warn(&format!("{RESTART}. {STOP_DATABASES}"));
                 return None;
             }
             Err(_) => return None,
         }
-    };
-    let sessions = if users.is_empty() { Vec::new() } else { all_sessions(tree).await.unwrap_or_default() };
-    for user in &users {
-        let idle_ns = sessions.iter().filter(|session| session.label == *user).map(|session| session.idle_ns).min();
-        warn_of_user(user, Duration::from_nanos(idle_ns.unwrap_or_default()));
     }
-    Some(users)
 }
 
-fn warn_of_user(label: &str, idle: Duration) {
-    let label = printable(label.as_bytes());
-    if idle < SILENT_TIME {
+async fn name_users(tree: &Client, place: &FormerPlace, users: &[String]) {
+    let sessions = all_sessions(tree).await.unwrap_or_default();
+    let is_silent = |user: &&String| {
+        let idle_ns = sessions.iter().filter(|session| session.label == **user).map(|session| session.idle_ns).min();
+        Duration::from_nanos(idle_ns.unwrap_or_default()) >= SILENT_TIME
+    };
+    let (silent, active): (Vec<_>, Vec<_>) = users.iter().partition(is_silent);
+    if !silent.is_empty() {
+        let labels: Vec<_> = silent.iter().map(|user| format!("({})", printable(user.as_bytes()))).collect();
         warn(&format!(
-            "programs on a mount ({label}) still use deleted or replaced files, and what they write there is lost: \
-             restart those programs, or their containers"
+            "these mounts do not respond, which matters only if their programs still run and use the target: {}",
+            labels.join(", ")
         ));
-    } else {
+    }
+    // The cluster knows the parent of a deleted directory, but not its name.
+    let target = FormerPlace { within: place.within.clone(), directories_in: None };
+    let certain = tree.proxy.nodes().users_of_deleted(&target, tree.deadline()).await.unwrap_or_default();
+    for user in &active {
+        let doubt = if certain.contains(user) { "" } else { " of the target or of a directory beside it" };
         warn(&format!(
-            "a mount ({label}) has not responded for {} s. If it has ended or its machine is off, nothing needs to be \
-             done. If it is only cut off, restart its programs that use the restored files",
-            idle.as_secs()
+            "programs on a mount ({}) still use deleted or replaced files{doubt}, and what they write there is lost",
+            printable(user.as_bytes())
+        ));
+    }
+    if !active.is_empty() {
+        warn(&format!(
+            "restart those programs, or their containers, and run `keelfs doctor` on their machines. {STOP_DATABASES}"
         ));
     }
 }

@@ -39,12 +39,31 @@ for restore in 'snapshot restore s /app/db' 'snapshot restore s /app' 'restore f
     echo new >&4
     # shellcheck disable=SC2086 # several words
     names_only user keelfs $restore --replace
+    no_match -E 'beside it|hold locks' said
     exec 4>&-
 done
 
 says '"still_used_by": []' keelfs restore full.tar /app --replace --json
 
+# A deleted directory beside the target looks like a former target.
+rm -r mnt1/{app,other}
+names_only mnt1 keelfs snapshot restore s /app
+has_said 'or of a directory beside it'
+exec 3<&-
+
+# A database that the restore ends is no user afterwards, but its lock shows it before.
+for restore in 'snapshot restore s' 'restore full.tar'; do
+    keelfs lock /app/lock -- sleep 600 &
+    pids+=($!)
+    soon says /app/lock keelfs locks
+    # shellcheck disable=SC2086 # several words
+    says 'programs hold locks in the target' keelfs $restore /app --replace
+    has_said 'restore it again'
+    wait $! || true
+done
+
 # The cluster does not know what a silent mount uses, so the restore does not claim to know it.
 pkill -KILL -f -- "mount .*$PWD/user"
-soon says "mount $PWD/user) has not responded" keelfs restore full.tar /app --replace
+soon says 'do not respond' keelfs restore full.tar /app --replace
+has_said "mount $PWD/user)"
 no_match 'still use' said
