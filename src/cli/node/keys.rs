@@ -5,13 +5,17 @@
 
 use crate::cli::args::{IssueArgs, KeysCommand, key_name};
 use crate::cli::output::Output;
-use crate::cli::paths;
+use crate::cli::{find, paths};
 use crate::client::TreePath;
 use crate::limits::KEY_PATH_BYTES_MAX;
 use crate::machine::console::warn;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::keys::authority::record;
+use crate::machine::keys::invite::announce;
 use crate::machine::keys::revoke::how_to_install;
+use crate::machine::process::runtime::block_on;
+use crate::machine::settings::AUTHORITY;
+use crate::machine::settings::local::is_same;
 use crate::net::keys::{CERTIFICATE_TIME, create_authority, issue, issue_limited, revoke};
 use crate::net::{Limit, Role};
 use serde_json::json;
@@ -48,10 +52,7 @@ fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output
         None => issue(authority, dir, role)?,
     }
     let name = name.clone().unwrap_or_else(|| name_of(dir));
-    // The keys work without the record.
-    if let Err(why) = record(authority, &name, dir) {
-        warn(&format!("{why}; only `keelfs keys revoke` can revoke them"));
-    }
+    record_keys(authority, &name, dir);
     let (shown, days) = (dir.display(), CERTIFICATE_TIME.as_secs() / 86_400);
     let then = match role {
         Role::Node => format!("keelfs serve --tls {shown} …"),
@@ -62,6 +63,20 @@ fn issue_keys(args: &IssueArgs, role: Role, limit: Option<Limit>, output: Output
             "{shown} contains the keys of a {role}, named {name} and valid for ten years. Copy it there over a secure connection, then: {then}"
         )
     })
+}
+
+/// The keys work without a record, so a failure is only a warning.
+fn record_keys(authority: &Path, name: &str, dir: &Path) {
+    let certificate = match record(authority, name, dir) {
+        Ok(certificate) => certificate,
+        Err(why) => return warn(&format!("{why}; only `keelfs keys revoke` can revoke them")),
+    };
+    // Any other authority may belong to another cluster.
+    if is_same(authority, Path::new(AUTHORITY))
+        && let Err(why) = find::node_of_package().and_then(|local| block_on(announce(&local, name, &certificate)))
+    {
+        warn(&format!("the nodes do not list these keys until you run `keelfs invite --list` on this machine: {why}"));
+    }
 }
 
 /// The last name of the directory, as far as it is a valid name of keys.

@@ -6,8 +6,11 @@ use super::registry::Registry;
 use crate::durable;
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::remote::Remote;
+use crate::machine::settings::local::Local;
 use crate::net::keys::invitation_entry;
 use crate::net::{Limit, Role};
+use crate::timing::MAJORITY_TIMEOUT;
+use std::path::Path;
 
 /// Returns the name of the keys, which is an unused one by default, and their invitation.
 pub async fn create(
@@ -33,4 +36,17 @@ pub async fn create(
         invitation.trust_as(keys);
     }
     Ok((name, invitation))
+}
+
+/// Tell the cluster of this machine about keys that were made without an invitation. So they can be revoked by their
+/// name even after this machine is lost.
+pub async fn announce(local: &Local, name: &str, certificate: &Path) -> ExitResult {
+    if local.cluster()?.is_none() {
+        return Ok(());
+    }
+    let remote = Remote::of_machine(local, None, MAJORITY_TIMEOUT)?;
+    if let Some(mut registry) = Registry::of_nodes(&remote).await? {
+        registry.record(name, invitation_entry(name, certificate, false)?).await;
+    }
+    Ok(())
 }

@@ -44,12 +44,19 @@ impl Registry {
         Ok(registry)
     }
 
+    /// What the nodes alone know. `None`: they have no keys.
+    pub async fn of_nodes(remote: &Remote) -> ExitResult<Option<Registry>> {
+        let roster = remote.roster().await?;
+        let Some(keys) = remote.keys() else { return Ok(None) };
+        let nodes = join_all(roster.nodes.values().map(|member| AskedNode::ask(remote, keys, member))).await;
+        Ok(Some(Registry { ledger: Ledger::clone(&keys.ledger()), nodes }))
+    }
+
     /// The authority may be missing.
     pub async fn of_cluster(remote: &Remote, authority: &Authority<'_>) -> ExitResult<Registry> {
-        let roster = remote.roster().await?;
-        let Some(keys) = remote.keys() else { return Registry::of_authority(authority).await };
-        let nodes = join_all(roster.nodes.values().map(|member| AskedNode::ask(remote, keys, member))).await;
-        let mut registry = Registry { ledger: Ledger::clone(&keys.ledger()), nodes };
+        let Some(mut registry) = Registry::of_nodes(remote).await? else {
+            return Registry::of_authority(authority).await;
+        };
         if authority.exists() {
             registry.import(authority).await?;
         }

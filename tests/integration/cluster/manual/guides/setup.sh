@@ -162,6 +162,10 @@ refused revoked ssh web keelfs ls /
 ssh keel1 keelfs invite --list | grep -E '^web +client +/www +revoked'
 ssh keel1 keelfs invite web --client --path /www --read-only | refused 'are revoked' join_cluster web
 
+# The nodes know the keys of a container too, so the saved authority is enough to revoke them.
+ssh keel1 keelfs keys client /etc/keelfs/authority /etc/keelfs/container --path /www
+ssh keel2 keelfs invite --list | grep -E '^container +client +/www'
+
 # The saved authority works on another machine, and keeps no private key but its own.
 tar -xf authority.tar
 says invitation-1 ssh keel2 keelfs invite --authority "$PWD/authority"
