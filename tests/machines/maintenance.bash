@@ -242,6 +242,9 @@ lose_majority() {
     follow_page recovery 'A majority is lost for good' bash
     power_on keel3
     await "keel3 learns of the new cluster" on keel3 systemctl is-failed keelfs
+    if prints 'start the node there' keel3 keelfs doctor >/dev/null; then
+        violation "doctor advises to start the nodes of the old cluster"
+    fi
     follow_doctor keel3 'the node does not run'
     check_cluster keel2 keel3 web
 }

@@ -37,9 +37,14 @@ pub async fn doctor(args: DoctorArgs, output: Output) -> ExitResult {
     let local = Arc::new(find::node(&args.local)?);
     let data = Some(local.data.clone()).filter(|data| args.local.data.is_some() || data.exists());
     let keys = client::keys_directory(local.keys(args.remote.tls.as_deref()).as_deref())?;
+    let is_superseded = local.open_node().is_ok_and(|node| node.is_superseded());
     let (machine, connections) =
         tokio::join!(check_machine(local.clone(), data, keys), check_connections(args.remote, local));
     let mut findings: Vec<Finding> = machine.into_iter().chain(connections).collect();
+    // A node of a replaced cluster can neither connect nor mount. Only the advice for its service helps.
+    if is_superseded && findings.iter().any(|finding| finding.check == Check::Service && finding.change.is_some()) {
+        findings.retain(|finding| !matches!(finding.check, Check::Nodes | Check::Mounts));
+    }
     // The files of revoked keys look good, and so does a mount whose users still have its dead predecessor.
     for check in [Check::Keys, Check::Mounts] {
         if findings.iter().any(|finding| finding.check == check && finding.change.is_some()) {

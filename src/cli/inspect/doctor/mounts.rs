@@ -139,13 +139,13 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
         Health::Failed => CHECK.bad(format!("every call on {shown} fails"), format!("its log says why; {remount}")),
         Health::Deleted => CHECK.bad(
             format!("the source of the mount at {shown} was deleted"),
-            format!("restore the source if it is missing, and {renew}"),
+            format!("restore the source if it is missing. If this finding stays, {renew}"),
         ),
         Health::Silent => CHECK.bad(
             format!("{shown} does not respond"),
             format!(
-                "programs there wait: see `keelfs status`, and the log of the mount. After `keelfs recover`, run \
-                 `keelfs umount --lazy {shown}`, and mount it again"
+                "programs there wait: see `keelfs status`, and the log of the mount. If it still waits a minute \
+                 after `keelfs recover`, run `keelfs umount --lazy {shown}`, and mount it again"
             ),
         ),
     }

@@ -82,7 +82,11 @@ pub async fn reached(remote: &Remote, probes: &[Probe], own_list: Option<NodeLis
         let Err(why) = &probe.status else { continue };
         let node = addresses.iter().find(|(_, address)| **address == probe.address);
         let name = node.and_then(|(node, _)| Some(roster?.nodes.get(node)?.member.address.clone()));
-        let advice = "start the node there, or correct its address, or open its port in the firewall";
+        let advice = if roster.is_some() && node.is_none() {
+            "no member has this address: correct the list of nodes"
+        } else {
+            "start the node there, or correct its address, or open its port in the firewall"
+        };
         findings
             .push(check.bad(format!("no connection to {}: {why}", name.unwrap_or(probe.address.to_string())), advice));
     }

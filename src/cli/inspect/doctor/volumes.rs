@@ -55,7 +55,7 @@ fn on_deleted_volumes() -> Option<Finding> {
     }
     Some(Check::Mounts.bad(
         format!("a volume that was deleted or replaced is still used by {}", list_of(users.into_iter())?),
-        "restore the volume if it is missing, and restart each of them: until then, nothing is saved there",
+        "restore the volume if it is missing. If this finding stays, restart each of them: they save nothing there",
     ))
 }
 

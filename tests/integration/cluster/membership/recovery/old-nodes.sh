@@ -48,6 +48,8 @@ soon grep 'must not serve any more' two.log
 exits_with 75 wait "$one"
 refused 'recovered already' keelfs recover --data cluster/node-1 --yes
 is new keelfs read /file --node "$NODE1,$NODE2,$NODE3"
+refused 'no member has this address' keelfs doctor --node "$NODE1,$NODE3"
+no_match 'start the node there' said
 
 # When the new cluster is gone, an old node serves only after a recovery of its own.
 kill "$three"
