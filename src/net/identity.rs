@@ -1,7 +1,7 @@
 //! Who a process is, and whether it may take part.
 
 use super::keys::{Keys, Limit};
-use super::message::{KIND_REJECTED, Message, Purpose};
+use super::message::{KIND_REJECTED, Message, Purpose, SUPERSEDED};
 use bytes::Bytes;
 use keelfs_base::codec;
 use std::net::SocketAddr;
@@ -52,10 +52,6 @@ pub struct Rejection {
     pub removed: bool,
     pub why: String,
 }
-
-/// How the reason begins if the cluster was replaced. Nodes of all releases decode a rejection, so it cannot have
-/// another field.
-pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl Rejection {
     /// For a node whose cluster was [replaced](super::lineage).

@@ -1,6 +1,5 @@
 //! Messages, what links are for, and why a call can fail.
 
-use super::identity::SUPERSEDED;
 use bytes::Bytes;
 use std::net::SocketAddr;
 
@@ -69,6 +68,10 @@ pub enum NetError {
 
 /// The reason in [`NetError::Connect`] if the machine responds but refuses the connection.
 pub(super) const NOTHING_LISTENS: &str = "no process listens there";
+
+/// How the reason begins if the cluster was replaced. Nodes of all releases decode a rejection, so it cannot have
+/// another field.
+pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl NetError {
     /// The machine is up, but no process listens at that port: the node is stopped or has another address.
