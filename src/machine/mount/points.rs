@@ -17,7 +17,7 @@ use std::time::Duration;
 
 const DEVICE: &str = "/dev/fuse";
 /// How long a mount may take to respond.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is mounted on exactly this path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,6 +6,7 @@ use crate::machine::host::workloads::{self, Workload};
 use crate::machine::mount::dead_mounts::{Search, replaced_devices};
 use crate::machine::mount::points::{self, Health};
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 /// A finding names so many, and counts the others.
 const NAMES_MAX: usize = 20;
@@ -45,11 +46,13 @@ fn on_deleted_volumes() -> Option<Finding> {
     let mut users = Vec::new();
     'search: for pid in Workload::all().iter().filter_map(Workload::main_process) {
         for volume in workloads::mounts_of(pid).iter().filter(|mount| !mount.mirrors(&mounts_of_machine)) {
-            match points::health(&volume.link) {
-                Health::Deleted => users.push(pid),
-                // During an outage, each further volume would take as long.
-                Health::Silent => break 'search,
-                Health::Responds | Health::Dead | Health::Failed => {}
+            let asked = Instant::now();
+            if points::health(&volume.link) == Health::Deleted {
+                users.push(pid);
+            }
+            // During an outage, each further volume would take as long.
+            if asked.elapsed() >= points::RESPONSE_TIMEOUT {
+                break 'search;
             }
         }
     }
