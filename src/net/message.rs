@@ -69,8 +69,8 @@ pub enum NetError {
 /// The reason in [`NetError::Connect`] if the machine responds but refuses the connection.
 pub(super) const NOTHING_LISTENS: &str = "no process listens there";
 
-/// How the reason begins if the cluster was replaced. Nodes of all releases decode a rejection, so it cannot have
-/// another field.
+/// How the reason of a refused handshake begins if the caller's cluster was replaced. All releases decode that
+/// response, so it cannot have another field.
 pub(super) const SUPERSEDED: &str = "`keelfs recover` has replaced cluster ";
 
 impl NetError {

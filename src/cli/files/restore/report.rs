@@ -49,8 +49,8 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// For the time before files are replaced. A database under `keelfs lock` ends at the restore, so it is no user of
-/// deleted files afterwards. But its shutdown has written into the restored files.
+/// Warn of locks in the target, before its files are replaced. The restore ends a database that runs under
+/// `keelfs lock`, and that shutdown can damage the restored files. Afterwards, the database may be gone already.
 pub async fn warn_of_locks(tree: &Client, place: &FormerPlace) {
     let Some(target) = place.within.first() else { return };
     let mut next = Some(Ino(0));
