@@ -7,7 +7,7 @@ use crate::cli::inspect::status::table;
 use crate::cli::output::Output;
 use crate::machine::cluster::directory::{ClusterDir, NodeConfig};
 use crate::machine::cluster::start::{
-    bring_up, check_directory, check_mount_point, create, remount, take_root_directory,
+    bring_up, check_directory, check_mount_point, create, remount, take_root_directory, with_running_nodes,
 };
 use crate::machine::cluster::status::report;
 use crate::machine::console::warn;
@@ -48,7 +48,7 @@ pub fn start(args: StartArgs, output: Output) -> ExitResult {
     bring_up(&cluster, &all, args.timeout)?;
     if !rustix::process::geteuid().is_root() {
         let remote = cluster.remote(args.timeout)?;
-        block_on(take_root_directory(&remote))?;
+        block_on(take_root_directory(&remote)).map_err(|error| with_running_nodes(&cluster, error))?;
     }
     if args.tls {
         warn(CS733_WARNING);

@@ -129,7 +129,36 @@ struct Starting {
 }
 
 /// Start those of `nodes` that are not running, wait until each knows a leader, and start their mounts.
+///
+/// After an error the nodes keep running: they are usable without a mount, and a second start continues from there.
 pub fn bring_up(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
+    start_missing(cluster, nodes, timeout).map_err(|error| with_running_nodes(cluster, error))
+}
+
+/// Add to the error of a start how many nodes keep running, and the command that stops them.
+pub fn with_running_nodes(cluster: &ClusterDir, error: ExitError) -> ExitError {
+    let running = match cluster.nodes().filter(|node| server(cluster, node).is_some()).count() {
+        0 => return error,
+        1 => "1 node keeps running".to_owned(),
+        count => format!("{count} nodes keep running"),
+    };
+    // After `scripts/cluster`, the program is not in PATH.
+    let program = std::env::args_os().next().unwrap_or_else(|| "keelfs".into());
+    let stop = format!("{} cluster stop --dir {}", shell_word(&program), shell_word(cluster.dir.as_os_str()));
+    ExitError::new(error.exit, format!("{}\n{running}; to stop the cluster, run: {stop}", error.message))
+}
+
+/// The text in quotes, if a shell needs them.
+fn shell_word(text: &OsStr) -> String {
+    let text = text.to_string_lossy();
+    if text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter)) {
+        text.into_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+fn start_missing(cluster: &ClusterDir, nodes: &[&NodeConfig], timeout: Duration) -> ExitResult {
     let dead: Vec<_> = nodes.iter().filter(|node| server(cluster, node).is_none()).collect();
     for node in &dead {
         ports::check_free(node.address, "another --base-port in a new cluster")?;
@@ -271,10 +300,7 @@ fn timed_out(starting: &[Starting], waiting_for: &[String]) -> ExitError {
         })
         .collect();
     let reasons = waiting_for.join(", ");
-    ExitError::new(
-        Exit::Unavailable,
-        format!("the cluster was not ready in time (--timeout): {reasons}; its processes keep running{quoted}"),
-    )
+    ExitError::new(Exit::Unavailable, format!("the cluster was not ready in time (--timeout): {reasons}{quoted}"))
 }
 
 /// Give the root directory of a new tree, which belongs to root, to the current user. Otherwise a user who is not root
