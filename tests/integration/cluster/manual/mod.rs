@@ -16,6 +16,7 @@ const LIMIT: Duration = Duration::from_secs(300);
 /// Printed after each command.
 const SEPARATOR: &str = "--- next command\n";
 const AS_AFTER_SETUP: &str = include_str!("cluster.sh");
+const AS_IN_A_CLONE: &str = include_str!("../../scripts/clone.sh");
 
 /// A code block of a page.
 pub struct Example {
@@ -65,14 +66,13 @@ pub fn examples(page: &str, language: &str) -> Vec<Example> {
     examples
 }
 
-/// The commands of a `console` example, each with the output that follows it.
+/// The commands of a `console` example, each with the output that follows it. A command continues after a line that
+/// ends with `&&`.
 fn commands(example: &Example) -> impl Iterator<Item = (&str, &str)> {
-    example
-        .text
-        .strip_prefix("$ ")
-        .expect("a command")
-        .split("\n$ ")
-        .map(|part| part.split_once('\n').unwrap_or((part, "")))
+    example.text.strip_prefix("$ ").expect("a command").split("\n$ ").map(|part| {
+        let end = part.match_indices('\n').map(|(at, _)| at).find(|at| !part[..*at].ends_with("&&"));
+        end.map_or((part, ""), |end| (&part[..end], &part[end + 1..]))
+    })
 }
 
 /// The words of an output, without those that differ between runs: numbers, hashes, and which node leads.
@@ -82,8 +82,8 @@ fn shape(output: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_first_five_minutes_print_what_the_readme_shows() {
-    expect_the_shown_output("README.md", "");
+fn the_first_example_prints_what_the_readme_shows() {
+    expect_the_shown_output("README.md", AS_IN_A_CLONE);
 }
 
 #[test]
@@ -127,6 +127,7 @@ fn expect_the_shown_output(name: &str, preparation: &str) {
     shell
         .env("HOME", home.path())
         .env("PATH", path)
+        .env("SOURCE", root())
         .env("LC_ALL", "C")
         .env_remove("KEELFS_NODES")
         .env_remove("KEELFS_TLS");
