@@ -1,6 +1,19 @@
 # Functions that find or install what the scripts need. Sourced by the other scripts.
 # shellcheck shell=bash
 
+say() {
+    echo "${0##*/}: $*" >&2
+}
+
+die() {
+    say "$@"
+    exit 1
+}
+
+# This comes first, because other systems lack programs that the next lines use.
+[ "$(uname -s)" = Linux ] ||
+    die "keelfs runs only on Linux, and this is $(uname -s); clone and run it in a virtual machine with Debian or Ubuntu"
+
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 # shellcheck disable=SC2034 # used by the scripts that source this
 target=${CARGO_TARGET_DIR:-$root/target}
@@ -8,10 +21,13 @@ target=${CARGO_TARGET_DIR:-$root/target}
 cargo_test=(cargo test --profile quick --locked -j"$(nproc)" --manifest-path "$root/Cargo.toml")
 may_install=yes
 packages=()
+rust_version_min=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' "$root/Cargo.toml")
+# Without the last option, AppArmor forbids mounts in a container.
+container_options="--device /dev/fuse --cap-add SYS_ADMIN --security-opt apparmor=unconfined"
 
-die() {
-    echo "${0##*/}: $*" >&2
-    exit 1
+# is_at_least VERSION MINIMUM
+is_at_least() {
+    [ "$(printf '%s\n' "$1" "$2" | sort -V | sed -n 1p)" = "$2" ]
 }
 
 # need PROGRAM PACKAGE: adds the Debian package to the list if the program is missing.
@@ -19,44 +35,106 @@ need() {
     command -v "$1" >/dev/null || packages+=("$2")
 }
 
-# Runs a command as root, with sudo if necessary.
-as_root() {
-    if [ "$(id -u)" = 0 ]; then
-        "$@"
-    elif command -v sudo >/dev/null; then
-        sudo "$@"
-    else
-        die "this needs root, and there is no sudo; as root run: $*"
+# Adds what a build needs to the list. Call it last before install_needed, so that one run names all that is missing.
+need_build_tools() {
+    # A compiler can be installed without the headers of the C library.
+    cc -E -include stdio.h - </dev/null &>/dev/null || packages+=(build-essential)
+    need_certificates
+    find_rust && return
+    command -v rustup >/dev/null || need curl curl
+    # In this case, install_needed ends the script before have_cargo can say it.
+    if [ "$may_install" = no ] && [ ${#packages[@]} -gt 0 ]; then
+        say "$(rust_advice)"
     fi
+}
+
+# curl, rustup and cargo cannot download without certificates. Debian's packages of these programs only recommend them.
+need_certificates() {
+    command -v apt-get >/dev/null || return 0
+    [ "$(dpkg-query --show --showformat '${db:Status-Status}' ca-certificates 2>/dev/null)" = installed ] || packages+=(ca-certificates)
 }
 
 # Prints and installs the packages in the list; with --no-install, only prints them.
 install_needed() {
     [ ${#packages[@]} -gt 0 ] || return 0
-    local list
-    list=$(printf '%s\n' "${packages[@]}" | sort -u | tr '\n' ' ')
-    [ "$may_install" = yes ] || die "missing packages: ${list}(Debian, Ubuntu: apt-get install ${list% })"
+    local list install advice sudo=() ended=0
+    list=$(printf '%s\n' "${packages[@]}" | LC_ALL=C sort -u | tr '\n' ' ')
+    list=${list% }
+    install="apt-get install -y --no-install-recommends $list"
+    advice="as root, run: apt-get update && $install"
     command -v apt-get >/dev/null || die "missing programs; install the equivalents of these Debian packages: $list"
-    echo "${0##*/}: installing ${list% } with apt-get" >&2
+    [ "$may_install" = yes ] || die "missing packages; $advice"
+    if [ "$(id -u)" != 0 ]; then
+        command -v sudo >/dev/null || die "missing packages, and there is no sudo to install them; $advice"
+        sudo=(sudo)
+    fi
+    say "installing $list with apt-get"
     # The lock serializes scripts that run at the same time.
-    as_root flock "$root/scripts" apt-get update -qq >&2
-    # shellcheck disable=SC2086 # the list is words
-    as_root flock "$root/scripts" env DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends $list >&2
+    "${sudo[@]}" flock "$root/scripts" sh -c "apt-get update -qq && DEBIAN_FRONTEND=noninteractive $install -qq" >&2 || ended=$?
+    if [ $ended != 0 ]; then
+        say "cannot install the missing packages (the reason is above); $advice"
+        exit $ended
+    fi
     packages=()
 }
 
-# Finds cargo in PATH or in the directory of rustup, or installs Rust with rustup.
-have_cargo() {
-    command -v cargo >/dev/null && return
+# Prints why the cargo and rustc in PATH cannot build keelfs, or nothing if they can.
+rust_problem() {
+    local program version
+    for program in cargo "${RUSTC:-rustc}"; do
+        # Otherwise this question could make rustup download a toolchain.
+        version=$(RUSTUP_AUTO_INSTALL=0 "$program" --version 2>/dev/null | sed -n '1s/^[^ ]* \([0-9][0-9.]*\).*/\1/p') || true
+        if ! command -v "$program" >/dev/null; then
+            echo "$program is missing"
+            return
+        elif [ -z "$version" ]; then
+            echo "$(command -v "$program") does not run"
+            return
+        elif ! is_at_least "$version" "$rust_version_min"; then
+            echo "$(command -v "$program") has version $version"
+            return
+        fi
+    done
+}
+
+# Puts a Rust that is new enough first in PATH, or fails. Tries PATH, the default toolchain of rustup, and the toolchain of rust_installer.
+find_rust() {
+    local cargo
+    [ -n "$(rust_problem)" ] || return 0
     export PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"
-    command -v cargo >/dev/null && return
-    local how="curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal -c clippy -c rustfmt"
-    [ "$may_install" = yes ] || die "cargo is missing; get it with: $how"
-    need curl curl
+    [ -n "$(rust_problem)" ] || return 0
+    cargo=$(RUSTUP_AUTO_INSTALL=0 rustup which --toolchain "$rust_version_min" cargo 2>/dev/null) || return
+    export PATH="${cargo%/*}:$PATH" RUSTUP_TOOLCHAIN=$rust_version_min
+    [ -z "$(rust_problem)" ]
+}
+
+# Prints the command that installs a Rust for find_rust. If the user has another Rust, that one stays the default.
+rust_installer() {
+    local parts="--profile minimal -c clippy -c rustfmt"
+    if command -v rustup >/dev/null; then
+        echo "rustup toolchain install $rust_version_min $parts"
+        return
+    fi
+    if command -v cargo >/dev/null; then
+        parts+=" --no-modify-path"
+    fi
+    echo "curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y $parts"
+}
+
+rust_advice() {
+    echo "keelfs needs Rust $rust_version_min or later, but $(rust_problem); run: $(rust_installer)"
+}
+
+# Finds a Rust that is new enough, or installs it with rustup.
+have_cargo() {
+    find_rust && return
+    [ "$may_install" = yes ] || die "$(rust_advice)"
+    need_certificates
+    command -v rustup >/dev/null || need curl curl
     install_needed
-    echo "${0##*/}: installing Rust with rustup from https://sh.rustup.rs" >&2
-    curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh -s -- -y --profile minimal -c clippy -c rustfmt >&2
-    command -v cargo >/dev/null || die "rustup has finished, but cargo is still missing"
+    say "$(rust_problem); installing Rust with: $(rust_installer)"
+    (eval "$(rust_installer)") >&2 || die "cannot install Rust (the reason is above); $(rust_advice)"
+    find_rust || die "rustup has finished, but $(rust_problem); keelfs needs Rust $rust_version_min or later"
 }
 
 # have_platform TARGET: finds Rust's standard library for this target, or installs it with rustup.
@@ -65,7 +143,7 @@ have_platform() {
     local add="rustup target add $1" missing="the standard library of Rust for $1 is missing"
     command -v rustup >/dev/null || die "$missing, and there is no rustup to get it; install Rust from https://rustup.rs, then run: $add"
     [ "$may_install" = yes ] || die "$missing; get it with: $add"
-    echo "${0##*/}: installing the standard library of Rust for $1 with rustup" >&2
+    say "installing the standard library of Rust for $1 with rustup"
     # In the directory of the source, because it can select a toolchain.
     (cd "$root" && rustup target add "$1" >&2) || die "$missing, and rustup cannot install it (the reason is above)"
     has_platform "$1" || die "$missing for $(command -v rustc), which is not that of rustup; put the directory of rustup first in PATH"
@@ -98,7 +176,35 @@ build_quick() {
     build quick --bins --examples
 }
 
-# Ends the script if the kernel does not provide FUSE.
+# Ends the script if this user cannot write to the target directory, as after a first build with sudo.
+have_target() {
+    local directory chown
+    for directory in "$target" "$target/quick"; do
+        if [ -e "$directory" ] && [ ! -w "$directory" ]; then
+            printf -v chown 'chown -R %q %q' "$(id -u)" "$(readlink -f "$target")"
+            die "cannot write to $directory; set CARGO_TARGET_DIR to another directory, or as root, run: $chown"
+        fi
+    done
+}
+
+# have_fuse [ALTERNATIVE]: ends the script if the kernel does not provide FUSE. Warns of a kernel that is too old for the promises.
+# shellcheck disable=SC2120 # the argument is optional
 have_fuse() {
-    [ -e /dev/fuse ] || die "/dev/fuse is missing: run modprobe fuse; for a container, use --device /dev/fuse --cap-add SYS_ADMIN"
+    is_at_least "$(uname -r)" 6.1 || say "warning: keelfs needs Linux 6.1 or later, and this is $(uname -r); mounts may misbehave"
+    [ -e /dev/fuse ] || die "/dev/fuse is missing; as root, run: modprobe fuse; or start the container with: $container_options${1:+; $1}"
+}
+
+# Prints why this user cannot mount although /dev/fuse exists, and the remedy. Prints nothing if no obstacle is known.
+mount_problem() {
+    # Root mounts by itself. Other users run fusermount3, which is set-user-ID, and so gets the capabilities of the bounding set.
+    local set=CapEff sys_admin_bit=21 capabilities
+    [ "$(id -u)" = 0 ] || set=CapBnd
+    capabilities=$(sed -n "s/^$set:\s*//p" /proc/self/status)
+    if (((0x$capabilities >> sys_admin_bit & 1) == 0)); then
+        echo "mounting needs the capability SYS_ADMIN; start the container with: $container_options"
+    elif [ ! -r /dev/fuse ] || [ ! -w /dev/fuse ]; then
+        echo "this user has no access to /dev/fuse; as root, run: chmod 666 /dev/fuse; or start the container with: $container_options"
+    elif ! (: <>/dev/fuse) 2>/dev/null; then
+        echo "cannot open /dev/fuse; as root, run: modprobe fuse; or start the container with: $container_options"
+    fi
 }

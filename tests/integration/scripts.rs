@@ -1,10 +1,17 @@
 //! The scripts, and installing from the source, with programs that only print their arguments in place of cargo and
 //! apt-get.
 
+use crate::common::process::run;
+use crate::common::{PATIENCE, free_ports, skip};
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+const START: &[&str] = &["scripts/cluster", "start"];
+const BOTH_COMMANDS: &[&[&str]] = &[START, &["scripts/test"]];
+/// The scripts ask cargo for its version before they use it.
+const NEW_CARGO: &str = "[ \"$1\" != --version ] || exec echo cargo 1.1000.0";
 
 /// A directory whose programs take precedence, and that is the target directory of the build.
 struct StandIns(tempfile::TempDir);
@@ -15,7 +22,8 @@ impl StandIns {
         for (name, script) in programs {
             let path = directory.path().join(name);
             fs::create_dir_all(path.parent().expect("a parent")).expect("a directory");
-            fs::write(&path, format!("#!/bin/sh\n{script}\n")).expect("a script");
+            let version = if *name == "cargo" { NEW_CARGO } else { "" };
+            fs::write(&path, format!("#!/bin/sh\n{version}\n{script}\n")).expect("a script");
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("an executable");
         }
         StandIns(directory)
@@ -55,6 +63,95 @@ fn the_readme_starts_a_cluster_and_runs_the_tests() {
         let runs = |line: &&str| line.starts_with("cargo test ") && line.contains(selection);
         assert!(commands.iter().any(runs), "{selection} is missing: {printed}");
     }
+}
+
+#[test]
+fn the_readme_names_the_version_of_rust() {
+    let readme = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("README.md")).expect("README.md");
+    assert!(readme.contains(concat!("Rust ", env!("CARGO_PKG_RUST_VERSION"))));
+}
+
+/// Runs a file of `tests/integration/scripts` in the root of the source, with an empty home directory.
+fn run_script(mut bash: Command, name: &str, arguments: &[&str]) {
+    let home = tempfile::tempdir().expect("a directory");
+    bash.arg(format!("tests/integration/scripts/{name}")).args(arguments);
+    bash.current_dir(env!("CARGO_MANIFEST_DIR")).env("HOME", home.path());
+    run(&mut bash, None, PATIENCE).expect_success();
+}
+
+/// A shell whose mounts and processes end with it.
+fn bash_in_namespaces() -> Option<Command> {
+    if !rustix::process::geteuid().is_root() {
+        skip("only root can create namespaces");
+        return None;
+    }
+    let mut bash = Command::new("unshare");
+    bash.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash"]);
+    Some(bash)
+}
+
+/// Runs a case of `first-start.sh` with each of the commands.
+fn first_start(case: &str, commands: &[&[&str]]) {
+    for command in commands {
+        run_script(Command::new("bash"), "first-start.sh", &[&[case], *command].concat());
+    }
+}
+
+fn first_start_as_root(case: &str, commands: &[&[&str]]) {
+    for command in commands {
+        let Some(bash) = bash_in_namespaces() else { return };
+        run_script(bash, "first-start.sh", &[&[case], *command].concat());
+    }
+}
+
+#[test]
+fn another_system_is_refused_and_an_old_kernel_gets_a_warning() {
+    first_start("another_system", BOTH_COMMANDS);
+    first_start("old_kernel", BOTH_COMMANDS);
+}
+
+#[test]
+fn an_old_rust_is_not_used() {
+    first_start("rust_of_debian", BOTH_COMMANDS);
+    first_start("old_toolchain", BOTH_COMMANDS);
+    first_start("no_network", BOTH_COMMANDS);
+}
+
+#[test]
+fn a_bare_image_gets_all_that_a_build_needs() {
+    first_start("bare_image", BOTH_COMMANDS);
+    first_start("compiler_without_headers", BOTH_COMMANDS);
+}
+
+#[test]
+fn a_script_that_cannot_install_prints_commands_that_work() {
+    first_start("no_installing", BOTH_COMMANDS);
+    first_start("no_sudo", BOTH_COMMANDS);
+}
+
+#[test]
+fn a_typing_error_starts_no_build() {
+    first_start("typing_error", &[START]);
+}
+
+#[test]
+fn a_machine_that_cannot_mount_is_refused_before_the_build() {
+    first_start_as_root("no_device", BOTH_COMMANDS);
+    first_start_as_root("device_of_root", BOTH_COMMANDS);
+    first_start_as_root("unprivileged_container", BOTH_COMMANDS);
+    first_start_as_root("no_mount_is_needed", &[START]);
+}
+
+#[test]
+fn a_target_directory_of_another_user_is_refused() {
+    first_start_as_root("target_of_root", BOTH_COMMANDS);
+}
+
+#[test]
+fn a_refused_mount_says_how_to_stop_the_nodes() {
+    let Some(mut bash) = bash_in_namespaces() else { return };
+    bash.env("KEELFS", env!("CARGO_BIN_EXE_keelfs")).env("PORT", free_ports().to_string());
+    run_script(bash, "refused-mount.sh", &[]);
 }
 
 /// A renamed test would otherwise return to the quick ones unnoticed.
