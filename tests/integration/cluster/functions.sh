@@ -68,6 +68,20 @@ on_one_line() {
     "$@" | xargs
 }
 
+# The sets of basic commands with which the recipes of the manual must work. `native` is that of this machine, usually GNU's.
+# shellcheck disable=SC2034 # for the scripts
+TOOLBOXES=(native uutils busybox)
+
+# with_toolbox NAME COMMAND…: runs the command or function with cp, mv, sync and so on from that toolbox. busybox also brings its sh.
+with_toolbox() {
+    local directory=$TEST_DIRECTORY/toolbox-$1
+    if [ ! -d "$directory" ]; then
+        mkdir "$directory" || return
+        "$SOURCES/toolbox.sh" "$1" "$directory" || return
+    fi
+    PATH=$directory:$PATH "${@:2}"
+}
+
 # attribute NAME PATH: prints the attribute user.keelfs.NAME.
 attribute() {
     getfattr --absolute-names --only-values -n "user.keelfs.$1" "$2"
@@ -109,6 +123,8 @@ private_network() {
 # A script adds its mount points and background processes to these lists, so that they end with the script.
 mounts=()
 pids=()
+
+TEST_DIRECTORY=$PWD
 
 end_mounts_and_processes() {
     set +ex

@@ -13,6 +13,11 @@ pub const FUNCTIONS: &str = include_str!("functions.sh");
 /// The directory of this file. Scripts find their helper programs below it.
 pub const SOURCES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/integration/cluster");
 
+/// A line of a script that sets the variable to this text.
+pub fn variable(name: &str, text: &str) -> String {
+    format!("{name}='{}'\n", text.replace('\'', r"'\''"))
+}
+
 /// Run a bash script after [`FUNCTIONS`]. The test is skipped unless root runs it.
 ///
 /// * The working directory is that of the test. It contains `cluster`, and the mounts `mnt1` and so on.

@@ -72,7 +72,7 @@ for _ in 1 2 3 4; do
     night keel1
 done
 has_archives '1-full 2-changes 3-full 4-changes'
-ssh keel1 'head -c 500K /dev/urandom >/srv/shared/medium'
+ssh keel1 'head -c 512000 /dev/urandom >/srv/shared/medium'
 night keel1
 has_archives '3-full 4-changes 5-full'
 test -e nas/keelfs/unrelated
@@ -85,7 +85,7 @@ refused 'not mounted' ssh keel1 keelfs nightly run
 is '' ssh keel1 ls $backups
 doctor_finds '.*has failed'
 ssh keel1 "mount -t tmpfs -o size=1M tmpfs /mnt/nas && cp -a $PWD/nas/keelfs /mnt/nas"
-ssh keel1 'keelfs snapshot create manual && head -c 2M /dev/urandom >/srv/shared/medium'
+ssh keel1 'keelfs snapshot create manual && head -c 2097152 /dev/urandom >/srv/shared/medium'
 refused 'no space left' ssh keel1 keelfs nightly run
 no_match snapshot said
 doctor_finds '.*no space left'
@@ -96,7 +96,7 @@ connect_nas keel1
 # Nothing is deleted for the sake of a chain whose full backup has lost its end.
 damaged=$(echo nas/keelfs/000005-*)
 cp "$damaged" intact
-truncate -s -10 "$damaged"
+head -c -10 intact >"$damaged"
 exits_with 75 ssh keel1 keelfs verify $backups
 ssh keel1 keelfs nightly on $backups --keep 1 --increments 1 --every 1s
 refused 'no old backup is deleted' ssh keel1 keelfs nightly run

@@ -179,7 +179,7 @@ invite_concurrently() {
     wait
 }
 call_on keel1 invite_concurrently >invitations
-grep -oP '"key-\d+"' invitations | sort -u | is 6 wc -l
+grep -oE '"key-[0-9]+"' invitations | sort -u | is 6 wc -l
 
 # None of several concurrent revocations is lost.
 revoke_concurrently() {

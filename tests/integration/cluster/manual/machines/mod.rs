@@ -4,6 +4,7 @@
 
 mod procedures;
 
+use crate::cluster::shell::SOURCES;
 use crate::common::machine;
 use crate::common::process::{Finished, run, wait};
 use crate::common::wait_for;
@@ -64,7 +65,7 @@ static PACKAGE: LazyLock<Vec<u8>> = LazyLock::new(|| {
 });
 
 impl Machines {
-    /// `None`: this user cannot create namespaces.
+    /// `None`: this user cannot create namespaces. `KEELFS_TOOLBOX` names a toolbox for all machines.
     pub fn start(count: u8) -> Option<Machines> {
         if !rustix::process::geteuid().is_root() {
             crate::common::skip("only root can create network namespaces");
@@ -79,12 +80,21 @@ impl Machines {
         for machine in ADMIN..=count {
             machines.connect(machine);
             machines.make_files(machine);
+            if let Ok(toolbox) = std::env::var("KEELFS_TOOLBOX") {
+                machines.use_toolbox(machine, &toolbox);
+            }
         }
         machines.write_hosts(count, |machine| machine);
         for machine in ADMIN..=count {
             machines.hold(machine);
         }
         Some(machines)
+    }
+
+    /// Gives a machine the basic commands of `uutils` or `busybox`, also for the scripts of the package.
+    pub fn use_toolbox(&self, machine: u8, toolbox: &str) {
+        let mut command = Command::new(format!("{SOURCES}/toolbox.sh"));
+        run(command.arg(toolbox).arg(self.files(machine).join("bin")), None, COMMAND_LIMIT).expect_success();
     }
 
     /// Makes the first machines a cluster, as docs/setup.md does.

@@ -12,6 +12,7 @@ const ON_A_NODE: &[&str] = &[
     "docs/mounting.md",
     "docs/files.md",
     "docs/attributes.md",
+    "docs/expiry.md",
     "docs/coordination.md",
     "docs/quotas.md",
     "docs/disks.md",
@@ -38,7 +39,24 @@ fn each_page_with_examples_has_a_test() {
 
 #[test]
 fn a_cluster_is_used_as_the_manual_says() {
+    use_a_cluster("native");
+}
+
+#[test]
+fn a_cluster_is_used_with_uutils() {
+    use_a_cluster("uutils");
+}
+
+#[test]
+fn a_cluster_is_used_with_busybox() {
+    use_a_cluster("busybox");
+}
+
+fn use_a_cluster(toolbox: &str) {
     let Some(machines) = three_nodes_and_web(4) else { return };
+    for machine in ADMIN..=4 {
+        machines.use_toolbox(machine, toolbox);
+    }
     let new_client = &examples(&page("docs/setup.md"), "bash")[0];
     machines.run(ADMIN, &new_client.text).expect_success();
     for name in ON_A_NODE {
