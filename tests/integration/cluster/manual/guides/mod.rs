@@ -3,7 +3,8 @@
 
 use crate::cluster::manual::machines::{ADMIN, GUIDES, Machines};
 use crate::cluster::manual::{examples, page};
-use crate::cluster::shell::FUNCTIONS;
+use crate::cluster::shell::{FUNCTIONS, script, variable};
+use crate::common::Cluster;
 use crate::common::process::run;
 use std::fs;
 use std::process::Command;
@@ -52,6 +53,21 @@ fn a_witness_is_set_up_and_replaced() {
 #[test]
 fn nightly_backups_survive_their_faults_and_lead_to_a_new_cluster() {
     follow("nightly", 3);
+}
+
+/// The tests below run these pages completely, but only with the commands of this machine.
+#[test]
+fn directories_get_their_owners_with_each_toolbox() {
+    let pages = page("docs/containers.md") + &page("docs/exports.md");
+    let blocks = ["sh", "bash"].map(|language| examples(&pages, language));
+    let lines = blocks.iter().flatten().flat_map(|block| block.text.lines());
+    let commands: Vec<&str> = lines
+        .map(|line| line.trim_start_matches("ssh keel1 "))
+        .filter(|line| ["install ", "mkdir ", "chown ", "chgrp ", "chmod "].iter().any(|name| line.starts_with(name)))
+        .filter(|line| line.contains(" /srv/shared/"))
+        .collect();
+    let commands = variable("COMMANDS", &commands.join("\n").replace("/srv/shared", "$MOUNT"));
+    script(&Cluster::start(1, [1]), &[&commands, include_str!("directories.sh")].concat());
 }
 
 #[test]
