@@ -3,6 +3,7 @@
 use super::*;
 use crate::cluster::manual::machines::{ADMIN, Machines, RECIPES};
 use crate::cluster::manual::{examples, page};
+use crate::cluster::shell::{script, variable};
 use std::os::unix::fs::PermissionsExt;
 
 /// The programs of the user. They report to files that all machines share.
@@ -14,8 +15,18 @@ const PROGRAMS: [(&str, &str); 4] = [
 ];
 
 #[test]
+fn the_list_of_services_stays_while_the_mount_is_missing() {
+    let discover = examples(&page(RECIPES), "sh").pop().expect("the watcher").text;
+    let discover = variable("DISCOVER", &discover.replace("/srv/shared", "link").replace("/run/", ""));
+    script(&Cluster::start(1, [1]), &[&discover, include_str!("recipes/backends.sh")].concat());
+}
+
+#[test]
 fn the_recipes_work_while_the_leader_is_killed_and_a_machine_is_cut_off() {
     let Some(mut machines) = Machines::start(5) else { return };
+    for (machine, toolbox) in [(1, "uutils"), (2, "busybox"), (4, "uutils"), (5, "busybox")] {
+        machines.use_toolbox(machine, toolbox);
+    }
     machines.set_up(5);
     for (machine, (name, script)) in (1..=5).flat_map(|machine| PROGRAMS.map(|program| (machine, program))) {
         let path = machines.files(machine).join("bin").join(name);

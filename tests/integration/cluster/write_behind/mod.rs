@@ -2,7 +2,7 @@
 
 use crate::cluster::manual::machines::RECIPES;
 use crate::cluster::manual::{examples, page};
-use crate::cluster::shell::script;
+use crate::cluster::shell::{script, variable};
 use crate::common::Cluster;
 use crate::common::kernel::{self, SHARED_MAPPINGS};
 
@@ -52,6 +52,15 @@ fn the_recipe_records_a_job_only_when_its_files_are_durable() {
     let job = recipes.iter().find(|recipe| recipe.text.contains("make-report")).expect("the cron job");
     let text = include_str!("recipe.sh");
     run(&Cluster::start(1, [1]), &format!("job() {{\n{}\n}}\n{text}", job.text.replace("/srv/shared", "$MOUNT")));
+}
+
+#[test]
+fn the_recipes_keep_the_original_when_its_copy_is_lost() {
+    let recipes = examples(&page("docs/write-behind.md"), "sh");
+    let [_, with_keelfs, with_dd] = &recipes[..] else { panic!("the page should have three examples") };
+    let with_keelfs = variable("WITH_KEELFS", &with_keelfs.text.replace("/srv/shared", "$MOUNT"));
+    let with_dd = variable("WITH_DD", &with_dd.text.replace("/srv/shared", "$MOUNT"));
+    run(&Cluster::start(1, [1]), &[&with_keelfs, &with_dd, include_str!("lost-copy.sh")].concat());
 }
 
 /// Holds [D6].
