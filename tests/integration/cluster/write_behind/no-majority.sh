@@ -12,5 +12,5 @@ keelfs cluster restart 2
 
 # The cluster has every line.
 stop_writer
-sync behind
+keelfs sync behind
 keelfs read /d/log | cmp - completed

@@ -10,7 +10,7 @@ accepted_bytes=$(grep -oP '^\d+(?= bytes)' said)
 stop_writer || true
 
 # Another mount has exactly the writes that succeeded.
-sync behind
+keelfs sync behind
 is "$accepted_bytes" stat -c %s mnt1/d/large
 cmp completed mnt1/d/log
 rm behind/d/large

@@ -24,7 +24,7 @@ soon says 'and has only' keelfs status
 has_said 'keelfs member remove 2 3'
 refused 'No space left' dd if=/dev/zero of=behind/large bs=1M count=1000
 has_said 'error writing'
-sync behind/large
+keelfs sync behind/large
 are_intact old kept
 flock mnt/old mv mnt/kept mnt/moved
 mv mnt/moved mnt/kept

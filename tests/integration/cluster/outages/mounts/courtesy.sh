@@ -24,7 +24,7 @@ sleep 3
 # The mount continues, and has lost nothing.
 kill -CONT "$mount"
 stop_writer
-sync away
+keelfs sync away
 cmp completed mnt1/d/log
 says healthy keelfs status
 second_step

@@ -9,7 +9,7 @@ mount_again() {
 
 write_and_sync() {
     echo new >away/new
-    sync away
+    keelfs sync away
 }
 
 write_until_error() {
@@ -26,13 +26,13 @@ mount=$(mount_process away)
 seq 99 | dd bs=1 of=away/synced conv=fsync
 kill -KILL "$mount"
 mount_again
-sync away
+keelfs sync away
 
 # Changes of this shell are lost. The shell is refused, but a new service is not.
 start_writer away/d
 with_queue KILL "$mount"
 mount_again
-refused Input/output sync away
+refused input/output keelfs sync away
 refused Input/output rm away/synced
 as_new_service write_and_sync
 says 'was killed' cat away.log
@@ -40,12 +40,12 @@ says 'was killed' cat away.log
 # The loss is remembered after another kill.
 kill -KILL "$mount"
 mount_again
-refused Input/output sync away
+refused input/output keelfs sync away
 
 # Neither an orderly end nor a mount without the option hides the loss.
 kill -TERM "$mount"
 mount_again rw
-refused Input/output sync away
+refused input/output keelfs sync away
 refused Input/output rm away/synced
 
 # The record ends with the boot, even if its directory is on a disk.
@@ -58,13 +58,13 @@ unshare --mount bash -ec "
     umount --lazy --no-canonicalize $PWD/away
     $(readlink -f bin/keelfs) mount $NODE1 away --background --log rebooted.log -o write-behind
     trap 'umount away' EXIT
-    sync away
+    $(readlink -f bin/keelfs) sync away
 "
 
 # `keelfs umount` ends the refusals.
 keelfs umount away
 mount_again
-sync away
+keelfs sync away
 
 # The writer runs under su, and its mount still exists when the next one begins.
 rm completed
@@ -76,10 +76,10 @@ earlier="$mount"
 with_queue STOP "$earlier"
 umount --lazy --no-canonicalize "$PWD/away"
 keelfs mount "$NODE1" away --background --log away.log -o write-behind,timeout=3s
-if sync away; then
+if keelfs sync away; then
     touch synced-too-early
 fi
 kill -KILL "$earlier"
 test ! -e synced-too-early
-soon refused Input/output sync away
+soon refused input/output keelfs sync away
 refused Input/output rm away/synced

@@ -26,7 +26,7 @@ mount=$(mount_process away)
 mkdir away/app
 attach away/app/image
 old=$device
-sync away/app
+keelfs sync away/app
 python3 - "$old" <<'END' &
 import mmap, os, sys, time
 device, block = os.open(sys.argv[1], os.O_WRONLY | os.O_DIRECT), mmap.mmap(-1, 512)

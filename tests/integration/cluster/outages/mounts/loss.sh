@@ -4,9 +4,9 @@
 save_state_later() {
     read -r _ <go
     echo saved >away/state
-    sync away/state
+    keelfs sync away/state
     for path in away/d/log away; do
-        if sync "$path"; then
+        if keelfs sync "$path"; then
             exit 1
         fi
     done
@@ -14,7 +14,7 @@ save_state_later() {
 
 append_and_sync() {
     seq 99 | dd bs=1 >>away/d/log
-    sync away
+    keelfs sync away
 }
 
 open_files() {
@@ -57,10 +57,10 @@ second_step
 is "$(wc -c <kept)" stat -c %s away/d/log
 
 # This shell has lost changes, and so has all that it starts.
-refused Input/output sync away
-refused Input/output sync away/static
+refused input/output keelfs sync away
+refused input/output keelfs sync away/static
 refused Input/output mkdir away/new
-refused Input/output su -c 'sync away'
+refused input/output su -c 'bin/keelfs sync away'
 refused Input/output python3 "$SOURCES/outages/mounts/mkdir_in_new_session.py"
 
 # The service that was running and a new service can write.
@@ -80,4 +80,4 @@ says 'changes are lost' cat away.log
 refused 'had lost' unshare --net keelfs umount away
 soon test ! -e "/proc/$mount/fd/0"
 keelfs mount "$NODE1" away --background --log away.log -o write-behind
-sync away
+keelfs sync away

@@ -2,10 +2,10 @@
 
 sync_directory_later() {
     mkdir away/other
-    sync away/other
+    keelfs sync away/other
     touch waiting
     read -r _ <go
-    sync away/other
+    keelfs sync away/other
 }
 
 mounted away "$NODE1" -o write-behind=10s,timeout=5min

@@ -2,7 +2,7 @@
 
 write_and_sync() {
     echo new >away/new
-    sync away
+    keelfs sync away
 }
 
 mkdir idle
@@ -32,6 +32,6 @@ exits_with 1 wait "$WRITER"
 # The next mount has the files, and refuses the programs whose queued changes are lost.
 keelfs mount "$NODE1" away --background --log away.log -o write-behind
 is old cat away/synced
-refused Input/output sync away
+refused input/output keelfs sync away
 refused Input/output rm away/synced
 as_new_service write_and_sync

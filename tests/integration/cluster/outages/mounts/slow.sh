@@ -13,4 +13,4 @@ mounts+=("$PWD/away")
 "${IN_NETWORK[@]}" tc qdisc add dev lo root tbf rate 512kbit burst 16k latency 100ms
 python3 "$SOURCES/outages/mounts/queue_large_write.py"
 says 1000100 "${IN_NETWORK[@]}" keelfs stat /large --timeout 2min
-sync away
+keelfs sync away
