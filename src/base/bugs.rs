@@ -85,10 +85,14 @@ pub enum Bug {
     FreedBodyCalledDead,
     /// A witness installs a Raft snapshot without the bodies above the horizon.
     InstallWithoutBodies,
+    /// The files in a directory still expire after it has left a folder for temporary files.
+    ExpiryFollowsDirectory,
+    /// A file in a folder for temporary files expires while it is locked.
+    LockedFileExpires,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 38] = [
+    pub const ALL: [Bug; 40] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -127,6 +131,8 @@ impl Bug {
         Bug::HorizonSkipsSilentNode,
         Bug::FreedBodyCalledDead,
         Bug::InstallWithoutBodies,
+        Bug::ExpiryFollowsDirectory,
+        Bug::LockedFileExpires,
     ];
 }
 

@@ -142,6 +142,11 @@ pub const TRANSACTION_BYTES_MAX: usize = 1 << 30;
 /// Highest number of its pieces: each file may end in a short one, and need a spare one.
 pub const TRANSACTION_PIECES_MAX: usize = TRANSACTION_BYTES_MAX / BODY_BYTES_MAX + 2 * TRANSACTION_STEPS_MAX;
 
+/// Largest content of one compare-and-swap on a mount, in bytes.
+pub const STAGED_CONTENT_BYTES_MAX: usize = 64 << 20;
+/// The most memory that a mount uses for all such contents, in bytes.
+pub const STAGED_BYTES_MAX: usize = 4 * STAGED_CONTENT_BYTES_MAX;
+
 /// A change of a file has an event for each of its names, up to this number. With more, watchers are told to rescan.
 pub const EVENT_NAMES_MAX: usize = 16;
 /// The same for the size of all events of one entry, in bytes.

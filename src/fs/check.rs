@@ -12,7 +12,7 @@ use keelfs_base::limits::{FILE_BYTES_MAX, SESSION_OUTSTANDING_MAX, XATTRS_BYTES_
 use std::collections::{BTreeMap, BTreeSet};
 
 impl State {
-    /// Check I1 to I14 and I16 to I22 of [`State`], and L1 to L8 of its locks. O(n).
+    /// Check I1 to I14 and I16 to I23 of [`State`], and L1 to L8 of its locks. O(n).
     pub fn check(&self) -> Result<(), Broken> {
         self.check_sums()?;
         self.check_derived()?;
@@ -24,6 +24,7 @@ impl State {
         }
         self.check_versions()?;
         self.check_tree()?;
+        self.check_folder_deadlines()?;
         self.check_owners()?;
         self.check_sessions()?;
         self.check_nodes()?;
@@ -275,6 +276,14 @@ impl State {
         ensure("I14", lives, || format!("inode {} is ephemeral, but its session has ended", ino.0))?;
         let stays = ino != Ino::ROOT || (inode.deadline().is_none() && inode.ephemeral().is_none());
         ensure("I14", stays, || "the root has a deadline or is ephemeral".into())
+    }
+
+    fn check_folder_deadlines(&self) -> Result<(), Broken> {
+        for (ino, _) in self.inodes.iter().filter(|(_, inode)| inode.expires_inside()) {
+            let is_inside = self.derived.parents_from(*ino, Ino(0)).all(|parent| self.folder_of(parent).is_some());
+            ensure("I23", is_inside, || format!("inode {} has left its folder, and still expires", ino.0))?;
+        }
+        Ok(())
     }
 
     /// Extents, attributes and orphans belong to existing inodes, holds to existing sessions.

@@ -9,6 +9,7 @@ use crate::history::History;
 use crate::network::Network;
 use crate::node::Machine;
 use crate::os::{self, Rng};
+use crate::temporaries::Temporaries;
 use bytes::Bytes;
 use keelfs::fs::{Attributes, Command, Credentials, Ino, Name, NewNode, Query, Refusal, Reply};
 use keelfs::proxy::{Caller, Client, Failure, Programs, Proxy, WriteBehind, ask};
@@ -91,15 +92,15 @@ impl Sleeper {
     }
 }
 
-fn soon() -> Instant {
+pub fn soon() -> Instant {
     Instant::now() + Duration::from_secs(4)
 }
 
-fn name(text: String) -> Name {
+pub fn name(text: String) -> Name {
     Name::new(text.as_bytes()).expect("a name")
 }
 
-async fn make(proxy: &Proxy, parent: Ino, name: Name, node: NewNode) -> Result<Reply, Failure> {
+pub async fn make(proxy: &Proxy, parent: Ino, name: Name, node: NewNode) -> Result<Reply, Failure> {
     proxy
         .submit(
             Credentials::default(),
@@ -110,11 +111,11 @@ async fn make(proxy: &Proxy, parent: Ino, name: Name, node: NewNode) -> Result<R
         .await
 }
 
-async fn find(proxy: &Proxy, parent: Ino, name: Name) -> Result<Attributes, Failure> {
+pub async fn find(proxy: &Proxy, parent: Ino, name: Name) -> Result<Attributes, Failure> {
     ask::typed(proxy.query(Query::Lookup { parent, name }, soon()).await?)
 }
 
-async fn ensure(proxy: &Proxy, parent: Ino, text: String, node: NewNode) -> Result<Ino, Failure> {
+pub async fn ensure(proxy: &Proxy, parent: Ino, text: String, node: NewNode) -> Result<Ino, Failure> {
     let _ = make(proxy, parent, name(text.clone()), node).await;
     Ok(find(proxy, parent, name(text)).await?.ino)
 }
@@ -155,6 +156,9 @@ impl Program {
     }
 
     async fn write_file(&mut self, plain: &Proxy, proxy: &Proxy, writer: &Writer) -> Result<(), Failure> {
+        if self.history.with(|records| records.has_temporaries) && self.rng.chance(20) {
+            return Temporaries { writer: proxy, reader: plain, history: &self.history }.round(&mut self.rng).await;
+        }
         let top = ensure(plain, Ino::ROOT, "lent".into(), NewNode::Directory).await?;
         let directory = ensure(plain, top, self.rng.below(30).to_string(), NewNode::Directory).await?;
         let file = ensure(plain, directory, self.rng.any().to_string(), NewNode::File).await?;

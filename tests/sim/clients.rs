@@ -53,6 +53,10 @@ pub fn start(proxy: &Proxy, first: u64, count: u64, history: &History, rng: &Rng
     if history.with(|records| records.writes_behind) {
         crate::borrowers::start(proxy, first, history, rng);
     }
+    if history.with(|records| records.has_temporaries) {
+        let rng = Rng::new(rng.clone().any(), 7000 + first);
+        tokio::spawn(crate::temporaries::run(proxy.clone(), history.clone(), rng));
+    }
     if history.with(|records| records.coordinates) {
         coordinators::start(proxy, first, history, rng);
     }

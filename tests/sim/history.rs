@@ -8,7 +8,7 @@ use crate::linearizability::register;
 use crate::network::TICK_MS;
 use crate::os;
 use crate::trace::Trace;
-use keelfs::fs::{LockOwner, LockRange, LogIndex, SessionId};
+use keelfs::fs::{Ino, LockOwner, LockRange, LogIndex, SessionId};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -198,6 +198,10 @@ pub struct Records {
     pub short_lived: Vec<ShortLived>,
     /// Whether this run creates such files.
     pub wants_short_lived: bool,
+    /// Whether this run has folders for temporary files.
+    pub has_temporaries: bool,
+    /// The files that were left in such a folder, and must expire.
+    pub temporary: Vec<Ino>,
     /// The latest session of each lock client, by its number.
     pub sessions: BTreeMap<u64, SessionId>,
     pub expiries_seen: u64,

@@ -27,6 +27,7 @@ mod operator;
 mod os;
 mod report;
 mod runner;
+mod temporaries;
 mod trace;
 mod watchers;
 mod world;

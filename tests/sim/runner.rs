@@ -113,6 +113,8 @@ fn violations(bug: Bug) -> &'static [&'static str] {
         Bug::ReadPassesWrite | Bug::WrittenBlockKept => &["database: "],
         Bug::HorizonAtMatchedIndex | Bug::HorizonSkipsSilentNode | Bug::InstallWithoutBodies => &["have no safe copy "],
         Bug::FreedBodyCalledDead => &["bodies: data node "],
+        Bug::ExpiryFollowsDirectory => &["has left its folder", "temporary files: a file has vanished after "],
+        Bug::LockedFileExpires => &["temporary files: a file has vanished while "],
         Bug::TornTransaction => &["half a transaction "],
         Bug::ReadWithoutRecall | Bug::GrantWithoutMarker | Bug::SyncWithoutWait | Bug::LossIgnored => {
             &["write-behind: "]

@@ -117,6 +117,7 @@ impl World {
         let locks = Rng::new(seed, 4).chance(LOCKS_PERCENT) || away;
         history.with(|records| (records.locks, records.wants_short_lived) = (locks, long_fault == LongFault::Blackout));
         history.with(|records| records.writes_behind = seed % 2 == 1);
+        history.with(|records| records.has_temporaries = matches!(seed % 5, 1 | 2));
         history.with(|records| records.coordinates = Rng::new(seed, 6).chance(COORDINATES_PERCENT) && !away);
         let hosts: Vec<Host> = (1..FIRST_NEWCOMER + NEWCOMERS_MAX).collect();
         let safety_ms = *rng.pick(&[14_000, 20_000, 40_000]);

@@ -131,7 +131,9 @@ pub fn is_virtual(name: &[u8], which: Virtual) -> bool {
 /// The expiry among these attributes. A backup has any Unix time there, also one that no user may set.
 pub fn expiry(xattrs: &[(Bytes, Bytes)]) -> Result<Option<ExpiryChange>, Refusal> {
     let Some((_, value)) = xattrs.iter().find(|(name, _)| is_virtual(name, Virtual::Expires)) else { return Ok(None) };
-    match std::str::from_utf8(value).ok().and_then(|text| text.parse().ok()) {
+    let inside = syntax::strip_inside(value);
+    match std::str::from_utf8(inside.unwrap_or(value)).ok().and_then(|text| text.parse().ok()) {
+        Some(unix_seconds @ 1..) if inside.is_some() => Ok(Some(ExpiryChange::InsideAt { unix_seconds })),
         Some(unix_seconds @ 1..) => Ok(Some(ExpiryChange::At { unix_seconds })),
         _ => syntax::parse_expires(value).map(Some),
     }

@@ -9,6 +9,7 @@
 use super::ranges::Quotas;
 use crate::state::events::Events;
 use crate::state::locks::TOKENS_FORMAT;
+use crate::state::scoped::Scoped;
 use crate::state::{Entry, State};
 use crate::{Command, LockHolder, NANOS_PER_SECOND, Outcome, Refusal, Reply, Request, SessionId, Stamp, Timestamp};
 use keelfs_base::bugs::{self, Bug};
@@ -156,6 +157,9 @@ impl State {
             Command::Replace { ino, expected, expiry, length } => {
                 self.replace(entry, *ino, *expected, *expiry, *length)
             }
+            Command::ReplaceStaged { ino, expected, expiry, pieces } => {
+                self.replace_staged(entry, *ino, *expected, *expiry, pieces)
+            }
             Command::Put { parent, name, expected, expiry, mode, length } => {
                 self.put(entry, (*parent, name), *expected, *expiry, (*mode, *length))
             }
@@ -170,8 +174,12 @@ impl State {
                 self.set_acl(entry, *ino, *kind, acl.as_ref(), *keep_setgid)
             }
             Command::SetReplaceIf { ino, version } => self.set_replace_if(entry, *ino, *version),
-            Command::SetExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry),
-            Command::SetDefaultTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, *ttl_ns),
+            Command::SetExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry, false),
+            Command::SetNamelessExpiry { ino, expiry } => self.set_expiry(entry, *ino, *expiry, true),
+            Command::SetDefaultTtl { ino, ttl_ns } => {
+                self.set_default_ttl(entry, *ino, ttl_ns.map_or(Scoped::Unset, Scoped::Plain))
+            }
+            Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(entry, *ino, Scoped::Inside(*ttl_ns)),
             Command::SetEphemeral { ino, ephemeral } => self.set_ephemeral(entry, *ino, *ephemeral),
             Command::SetQuota { ino, quota } => self.set_quota(entry, *ino, *quota),
             Command::Restore(step) => self.restore(entry, step),

@@ -20,12 +20,33 @@ impl State {
         expiry: ExpiryChange,
         length: u32,
     ) -> Outcome {
-        self.file(ino)?;
-        check_version(self.linked_inode(ino)?, Expected::Version(expected))?;
-        self.check_data(ino, length.into(), self.file(ino)?.allocated())?;
+        self.check_replace(ino, expected, length.into())?;
         self.replace_content(entry, ino, length);
         self.change_deadline(entry, ino, expiry);
         self.attributes_reply(ino)
+    }
+
+    /// The same for a content of any size, which has arrived before as [pieces](super::transaction).
+    pub(super) fn replace_staged(
+        &mut self,
+        entry: &Entry,
+        ino: Ino,
+        expected: LogIndex,
+        expiry: ExpiryChange,
+        pieces: &[Ino],
+    ) -> Outcome {
+        self.checked_pieces(entry, pieces.iter().copied())?;
+        self.check_replace(ino, expected, self.length_of_pieces(pieces))?;
+        self.replace_with_pieces(entry, ino, pieces);
+        self.change_deadline(entry, ino, expiry);
+        pieces.iter().for_each(|piece| self.release_hold(entry.session, *piece));
+        self.attributes_reply(ino)
+    }
+
+    fn check_replace(&self, ino: Ino, expected: LogIndex, length: u64) -> Result<(), Refusal> {
+        let file = self.file(ino)?;
+        check_version(self.linked_inode(ino)?, Expected::Version(expected))?;
+        self.check_data(ino, length, file.allocated())
     }
 
     /// Replace by name. Creates the file with `mode` if it does not exist and `expected` allows that.
@@ -81,7 +102,12 @@ impl State {
                 let file = self.file(dentry.ino)?;
                 check_version(file, expected)?;
                 self.check_data(dentry.ino, length, file.allocated())?;
+                let was_temporary = file.expires_inside();
                 self.change_deadline(entry, dentry.ino, expiry);
+                // A write that names no expiry must not make a temporary file permanent. It counts as a new file.
+                if was_temporary {
+                    self.expire_with_folder(entry, parent, dentry.ino);
+                }
                 dentry.ino
             }
             (None, Expected::Version(version)) if version != LogIndex(0) => return Err(Refusal::NoSuchName),

@@ -26,6 +26,7 @@ impl State {
 
     pub(super) fn swap_entries(&mut self, entry: &Entry, outer: Ino, name: &Name, inner: Ino) {
         let beside = self.derived.total(outer).minus(self.weight(inner));
+        let was_folder = self.is_folder(outer);
         self.without_totals(|state| {
             state.remove_name(entry, outer, name);
             let (from_outer, from_inner) = (state.take_entries(outer), state.take_entries(inner));
@@ -38,6 +39,9 @@ impl State {
         // What is below `outer` stays the same as a whole.
         if let Some(totals) = &mut self.derived.totals {
             totals.set(inner, beside);
+        }
+        if was_folder && !self.is_folder(outer) {
+            self.keep_below(entry, outer);
         }
         self.record(EventKind::Rescan, outer);
     }

@@ -12,7 +12,8 @@
 //! converted back by the same clock. The adjusted wall time is unsuitable: after a leader whose clock was ahead it
 //! may stay ahead under leaders with correct clocks, so a file could expire early.
 
-use crate::state::inode::{Inode, InodeKind};
+use crate::state::inode::Inode;
+use crate::state::scoped::Scoped;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, ExpiryChange, Ino, Outcome, Refusal, Reply, SessionId, Timestamp};
 use keelfs_base::bugs::{self, Bug};
@@ -21,25 +22,33 @@ use keelfs_base::limits::EPHEMERAL_NAMES_AT_ONCE_MAX;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
 impl State {
-    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name: the renewal of a file that has
-    /// just expired must not succeed.
-    pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) -> Outcome {
+    /// `user.keelfs.ttl` and `user.keelfs.expires`. Refused for an inode without a name, unless `nameless`: the renewal
+    /// of a file that has just expired must not succeed.
+    pub(super) fn set_expiry(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange, nameless: bool) -> Outcome {
         self.inode(ino)?;
         if ino == Ino::ROOT {
             return Err(Refusal::NotPermitted);
         }
-        self.linked_inode(ino)?;
-        self.update_metadata(entry, ino, |inode| {
-            inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry))
-        });
+        if !nameless {
+            self.linked_inode(ino)?;
+        }
+        self.change_deadline(entry, ino, expiry);
+        self.update_metadata(entry, ino, |_| {});
         Ok(Reply::Done)
     }
 
-    /// Change the deadline as part of a replacement of the content.
+    /// Change the deadline. The caller updates the change index of the inode.
     pub(super) fn change_deadline(&mut self, entry: &Entry, ino: Ino, expiry: ExpiryChange) {
-        self.update_inode(ino, |inode| {
-            inode.rare.update(|rare| rare.deadline = new_deadline(entry, rare.deadline, expiry))
-        });
+        let deadline = match expiry {
+            ExpiryChange::Keep => return,
+            ExpiryChange::After { ns } => Scoped::Plain(entry.deadline_after(ns)),
+            ExpiryChange::At { unix_seconds } => Scoped::Plain(deadline_at(entry, unix_seconds)),
+            ExpiryChange::InsideAt { unix_seconds } if self.is_in_one_folder(ino) => {
+                Scoped::Inside(deadline_at(entry, unix_seconds))
+            }
+            ExpiryChange::Clear | ExpiryChange::InsideAt { .. } => Scoped::Unset,
+        };
+        self.put_deadline(ino, deadline);
     }
 
     /// As `change_deadline`, for a new file: `Clear` keeps the deadline that it inherited from its directory.
@@ -47,17 +56,6 @@ impl State {
         if expiry != ExpiryChange::Clear {
             self.change_deadline(entry, ino, expiry);
         }
-    }
-
-    /// `user.keelfs.default-ttl`
-    pub(super) fn set_default_ttl(&mut self, entry: &Entry, ino: Ino, ttl_ns: Option<u64>) -> Outcome {
-        self.directory(ino)?;
-        self.update_metadata(entry, ino, |inode| {
-            if let InodeKind::Directory { default_ttl_ns, .. } = &mut inode.kind {
-                *default_ttl_ns = ttl_ns.filter(|ns| *ns > 0);
-            }
-        });
-        Ok(Reply::Done)
     }
 
     /// `user.keelfs.ephemeral`. An inode without a name cannot become ephemeral, for the same reason as in
@@ -77,14 +75,17 @@ impl State {
     }
 
     /// Remove an inode whose deadline has passed, as proposed by the leader. Does nothing if the deadline was changed
-    /// or has not passed, or if the inode is a directory with entries.
+    /// or has not passed, if the inode is a directory with entries, or if it waits for an unlock.
     pub(crate) fn expire(&mut self, entry: &Entry, ino: Ino, deadline: ClusterTime) -> Outcome {
         let due = |inode: &Inode| {
             (inode.effective_deadline() == Some(deadline) && deadline <= entry.now)
                 || bugs::is_enabled(Bug::ExpiryWithoutRecheck)
         };
-        if self.inodes.get(&ino).is_some_and(due) {
+        if let Some(inode) = self.inodes.get(&ino).filter(|inode| due(inode) && !self.waits_for_unlock(ino)) {
+            let deadline = inode.rare.get().deadline;
             self.remove_all_names(entry, ino);
+            // The deadline of a folder ends with the last name. Here it stays, for `check_lockable`.
+            self.put_deadline(ino, deadline);
         }
         Ok(Reply::Done)
     }
@@ -106,9 +107,9 @@ impl State {
                 Some(inode) if inode.entries() == 0 && names <= EPHEMERAL_NAMES_AT_ONCE_MAX => {
                     self.remove_all_names(entry, ino);
                 }
-                _ => {
-                    self.update_metadata(entry, ino, |inode| inode.rare.update(|rare| rare.deadline = Some(entry.now)))
-                }
+                _ => self.update_metadata(entry, ino, |inode| {
+                    inode.rare.update(|rare| rare.deadline = Scoped::Plain(entry.now))
+                }),
             }
         }
     }
@@ -124,17 +125,10 @@ impl State {
     }
 }
 
-fn new_deadline(entry: &Entry, old: Option<ClusterTime>, expiry: ExpiryChange) -> Option<ClusterTime> {
-    match expiry {
-        ExpiryChange::Keep => old,
-        ExpiryChange::Clear => None,
-        ExpiryChange::After { ns } => Some(entry.deadline_after(ns)),
-        ExpiryChange::At { unix_seconds } => {
-            let at = i128::from(unix_seconds).saturating_mul(NANOS_PER_SECOND);
-            let left = at.saturating_sub(nanos_of(entry.clock)).max(0);
-            Some(entry.deadline_after(u64::try_from(left).unwrap_or(u64::MAX)))
-        }
-    }
+fn deadline_at(entry: &Entry, unix_seconds: i64) -> ClusterTime {
+    let at = i128::from(unix_seconds).saturating_mul(NANOS_PER_SECOND);
+    let left = at.saturating_sub(nanos_of(entry.clock)).max(0);
+    entry.deadline_after(u64::try_from(left).unwrap_or(u64::MAX))
 }
 
 fn nanos_of(time: Timestamp) -> i128 {

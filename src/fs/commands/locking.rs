@@ -2,7 +2,7 @@
 
 use crate::state::locks::Locks;
 use crate::state::{Entry, State};
-use crate::{Command, LockHolder, Outcome, Refusal, Reply, SessionId};
+use crate::{Command, LockHolder, LockMode, Outcome, Refusal, Reply, SessionId};
 
 impl State {
     /// The files with locks or waiting requests. A file counts once for each session that has some.
@@ -17,8 +17,10 @@ impl State {
 
     /// Apply `Lock`, `CancelLock` or `ReleaseOwner`. The latter two succeed if the inode no longer exists.
     pub(super) fn apply_lock_command(&mut self, entry: &Entry, command: &Command) -> Outcome {
-        if let Command::Lock { ino, .. } = command {
-            self.inode(*ino)?;
+        match command {
+            Command::Lock { ino, mode: LockMode::Unlock, .. } => _ = self.inode(*ino)?,
+            Command::Lock { ino, .. } => self.check_lockable(*ino)?,
+            _ => {}
         }
         self.locks.apply(entry.session, command)
     }

@@ -30,6 +30,9 @@ impl State {
                 }
             }
         }
+        if !self.derived.temporary_folders.is_empty() {
+            merged.keep_outside_folders(entry, self, plan);
+        }
         if let Some(quota) = quota {
             merged.put_quota(plan.top.live, quota.is_limited().then_some(quota));
         }
@@ -125,6 +128,25 @@ impl State {
             });
         }
         self.record(EventKind::Attributes, live);
+    }
+
+    /// End the deadlines of all that the merge has taken out of a folder for temporary files.
+    fn keep_outside_folders(&mut self, entry: &Entry, before: &State, plan: &MergePlan) {
+        for directory in plan.changed.iter().flat_map(|pair| [pair.live, pair.restored]) {
+            if !self.is_in_one_folder(directory) {
+                self.keep(directory);
+            }
+            if before.is_folder(directory) && !self.is_folder(directory) {
+                self.keep_below(entry, directory);
+            }
+        }
+        for (pair, name) in &plan.swaps {
+            for directory in [pair.live, pair.restored] {
+                if let Some(moved) = self.dentry(directory, name).filter(|_| self.folder_of(directory).is_none()) {
+                    self.keep_tree(entry, moved.ino);
+                }
+            }
+        }
     }
 
     /// Give the live directory the quota and the lifetime of the restored one.

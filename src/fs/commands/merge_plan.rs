@@ -210,5 +210,5 @@ fn restorable(inode: &Inode) -> impl PartialEq {
         _ => inode.kind.clone(),
     };
     let Inode { mode, uid, gid, atime, mtime, .. } = *inode;
-    (kind, mode, uid, gid, atime, mtime, inode.deadline(), inode.ephemeral(), inode.replace_if())
+    (kind, mode, uid, gid, atime, mtime, inode.rare.get().deadline, inode.ephemeral(), inode.replace_if())
 }

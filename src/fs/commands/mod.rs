@@ -27,6 +27,7 @@ pub mod restore;
 pub mod rewrite;
 pub mod sessions;
 pub mod snapshots;
+mod temporary;
 pub mod transaction;
 mod witnesses;
 pub mod xattrs;

@@ -8,6 +8,7 @@
 
 use crate::state::inode::{Inode, InodeKind, MODE_BITS, RareFields, SETGID};
 use crate::state::records::Dentry;
+use crate::state::scoped::Scoped;
 use crate::state::totals::Total;
 use crate::state::{Entry, State};
 use crate::{ClusterTime, EventKind, Ino, Name, NewNode, Outcome, Refusal, Reply};
@@ -48,6 +49,7 @@ impl State {
         permissions: (u32, u32),
     ) -> Ino {
         let ino = self.create_unlinked(entry, (parent, directory), kind, permissions);
+        self.expire_with_folder(entry, parent, ino);
         self.add_name(entry, parent, name, ino);
         self.record_at(EventKind::Create, (parent, name), ino, None);
         ino
@@ -106,6 +108,7 @@ impl State {
 
     pub(crate) fn add_link(&mut self, entry: &Entry, ino: Ino, (parent, name): (Ino, &Name)) -> Outcome {
         self.remove_holders(ino);
+        self.before_link(entry, ino, parent);
         self.add_name(entry, parent, name, ino);
         self.update_metadata(entry, ino, |inode| inode.nlink = inode.nlink.saturating_add(1));
         self.record_at(EventKind::Create, (parent, name), ino, None);
@@ -206,6 +209,9 @@ impl State {
         self.update_metadata(entry, ino, |inode| {
             inode.nlink = if inode.is_directory() { 0 } else { inode.nlink.saturating_sub(1) };
         });
+        if self.linked_inode(ino).is_err() {
+            self.keep(ino);
+        }
         self.orphan_if_unlinked(parent, ino);
     }
 
@@ -275,10 +281,10 @@ pub(super) fn new_inode(entry: &Entry, directory: &Inode, kind: InodeKind, mode:
     }
 }
 
-fn inherited_deadline(entry: &Entry, directory: &Inode) -> Option<ClusterTime> {
-    match directory.kind {
-        InodeKind::Directory { default_ttl_ns: Some(ns), .. } => Some(entry.deadline_after(ns)),
-        _ => None,
+fn inherited_deadline(entry: &Entry, directory: &Inode) -> Scoped<ClusterTime> {
+    match directory.default_ttl_ns() {
+        Scoped::Plain(ns) => Scoped::Plain(entry.deadline_after(ns)),
+        Scoped::Unset | Scoped::Inside(_) => Scoped::Unset,
     }
 }
 

@@ -43,6 +43,10 @@ impl State {
             _ if !self.has_delegations() => return Vec::new(),
             Command::Node(NodeCommand::Raise { .. }) => self.delegations_below(Ino::ROOT, Cause::Upgrade),
             Command::Snapshot(SnapshotCommand::Create { .. }) => self.delegations_below(Ino::ROOT, Cause::View),
+            // The files that are queued below a folder for temporary files were created before its end.
+            Command::SetDefaultTtl { ino, .. } if self.is_folder(*ino) => {
+                self.delegations_below(*ino, Cause::Inode(*ino))
+            }
             // No quota refuses these steps, so they could use up a reserve.
             Command::Restore(_) => self.reserves_above(command),
             _ => Vec::new(),

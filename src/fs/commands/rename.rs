@@ -89,6 +89,10 @@ impl State {
         whiteout_in: Option<Inode>,
     ) {
         let (deleted, has_whiteout) = (replaced.filter(|ino| self.has_one_name(*ino)), whiteout_in.is_some());
+        // An editor saves a file by replacing it. That must not make the file temporary.
+        if replaced.is_some_and(|ino| self.inode(ino).is_ok_and(|old| !old.expires_inside())) {
+            self.keep(moved);
+        }
         match whiteout_in {
             Some(directory) => {
                 let ino = self.create_unlinked(entry, (from.parent, &directory), WHITEOUT, (0, 0));
@@ -103,6 +107,7 @@ impl State {
             }
             None => self.add_name(entry, to.parent, &to.name, moved),
         }
+        self.after_move(entry, moved, from.parent, to.parent);
         let moves = self.format >= MOVES_FORMAT;
         self.update_metadata(entry, moved, |inode| finish_move(inode, entry, replaced.is_some(), moves));
         if let Some(from) = self.site((from.parent, &from.name)) {
@@ -116,6 +121,8 @@ impl State {
     fn exchange(&mut self, entry: &Entry, (from, moved): (&Location, Ino), (to, other): (&Location, Ino)) {
         self.replace_dentry(entry, to.parent, &to.name, moved);
         self.replace_dentry(entry, from.parent, &from.name, other);
+        self.after_move(entry, moved, from.parent, to.parent);
+        self.after_move(entry, other, to.parent, from.parent);
         let version = |ino| self.inode(ino).map(|inode| inode.version).unwrap_or_default();
         let moved_is_older = version(moved) <= version(other);
         let moves = self.format >= MOVES_FORMAT;

@@ -161,7 +161,8 @@ impl State {
         let ends = idle.filter_map(|(_, id)| {
             Some(Command::EndSession { session: *id, last_seen: self.sessions.get(id)?.last_seen })
         });
-        let expiries = expired.map(|(deadline, ino)| Command::Expire { ino: *ino, deadline: *deadline });
+        let unlocked = expired.filter(|(_, ino)| !self.waits_for_unlock(*ino));
+        let expiries = unlocked.map(|(deadline, ino)| Command::Expire { ino: *ino, deadline: *deadline });
         let has_recalled = |expiry: &Command| {
             self.conflicts(expiry).iter().any(|conflict| self.is_recalled(conflict.delegation) == Some(true))
         };

@@ -29,7 +29,10 @@ impl State {
 
     pub(super) fn transact(&mut self, entry: &Entry, transaction: &Transaction) -> Outcome {
         let Transaction { checks, steps, .. } = transaction;
-        let pieces = self.checked_pieces(entry, transaction)?;
+        if checks.len().max(steps.len()) > TRANSACTION_STEPS_MAX {
+            return Err(Refusal::Invalid);
+        }
+        let pieces = self.checked_pieces(entry, transaction.pieces())?;
         let mut positions = 0..=u32::MAX;
         for (check, position) in checks.iter().zip(&mut positions) {
             if let Err(why) = self.holds(check) {
@@ -54,16 +57,18 @@ impl State {
         Ok(Reply::Committed { index: entry.index, versions: versions.collect() })
     }
 
-    /// Checks the limits too. A piece has not changed since this session created it, so it never had a name, and its
+    /// Checks their number too. A piece has not changed since this session created it, so it never had a name, and its
     /// content is the session's own: a limited key cannot read other files with it.
-    fn checked_pieces(&self, entry: &Entry, transaction: &Transaction) -> Result<BTreeSet<Ino>, Refusal> {
+    pub(super) fn checked_pieces(
+        &self,
+        entry: &Entry,
+        mut given: impl Iterator<Item = Ino>,
+    ) -> Result<BTreeSet<Ino>, Refusal> {
         let is_piece =
             |inode: &Inode| !inode.is_linked() && inode.creator == entry.session && inode.ctime == inode.btime;
         let mut pieces = BTreeSet::new();
-        let is_valid = transaction.checks.len().max(transaction.steps.len()) <= TRANSACTION_STEPS_MAX
-            && transaction.pieces().count() <= TRANSACTION_PIECES_MAX
-            && transaction.pieces().all(|ino| self.file(ino).is_ok_and(is_piece) && pieces.insert(ino));
-        if is_valid { Ok(pieces) } else { Err(Refusal::Invalid) }
+        let are_valid = given.all(|ino| self.file(ino).is_ok_and(is_piece) && pieces.insert(ino));
+        if are_valid && pieces.len() <= TRANSACTION_PIECES_MAX { Ok(pieces) } else { Err(Refusal::Invalid) }
     }
 
     fn holds(&self, check: &Check) -> Result<(), Refusal> {
@@ -101,10 +106,20 @@ impl State {
     }
 
     fn write_pieces(&mut self, entry: &Entry, at: &Location, pieces: &[Ino], mode: u32) -> Outcome {
-        let extents: Vec<_> = pieces.iter().flat_map(|ino| self.extents_of(*ino)).map(|(_, extent)| extent).collect();
-        let length = extents.iter().fold(0, |end, extent| extent.end(end));
+        let length = self.length_of_pieces(pieces);
         let ino =
             self.file_to_put(entry, (at.parent, &at.name), Expected::Anything, ExpiryChange::Clear, (mode, length))?;
+        self.replace_with_pieces(entry, ino, pieces);
+        self.record(EventKind::Close, ino);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn length_of_pieces(&self, pieces: &[Ino]) -> u64 {
+        pieces.iter().flat_map(|ino| self.extents_of(*ino)).fold(0, |end, (_, extent)| extent.end(end))
+    }
+
+    pub(super) fn replace_with_pieces(&mut self, entry: &Entry, ino: Ino, pieces: &[Ino]) {
+        let extents: Vec<_> = pieces.iter().flat_map(|ino| self.extents_of(*ino)).map(|(_, extent)| extent).collect();
         self.update_content(entry, ino, |state, _| {
             state.punch_hole(ino, 0, u64::MAX);
             extents.iter().fold(0, |start, extent| {
@@ -112,8 +127,6 @@ impl State {
                 extent.end(start)
             })
         });
-        self.record(EventKind::Close, ino);
-        Ok(Reply::Done)
     }
 
     /// The inodes that need a new version `after` the steps, each with the one that it must exceed: its own former

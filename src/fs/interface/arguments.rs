@@ -47,6 +47,11 @@ pub enum ExpiryChange {
     At {
         unix_seconds: i64,
     },
+    /// As `At`, but the deadline is that of a folder for temporary files, as a backup has saved it. Outside such a
+    /// folder, it is `Clear`. Since format 15.
+    InsideAt {
+        unix_seconds: i64,
+    },
 }
 
 /// Modes of `fallocate(2)`.

@@ -324,6 +324,25 @@ pub enum Command {
         fenced: Vec<HitProgram>,
         restarted: Vec<HitProgram>,
     },
+
+    // --- since format 15
+    /// `user.keelfs.default-ttl` in the form `1h inside`: the directory becomes a folder for temporary files.
+    SetInsideTtl {
+        ino: Ino,
+        ttl_ns: u64,
+    },
+    /// As `Replace`, with the content of these [pieces](Command::Stage).
+    ReplaceStaged {
+        ino: Ino,
+        expected: LogIndex,
+        expiry: ExpiryChange,
+        pieces: Vec<Ino>,
+    },
+    /// As `SetExpiry`, but the inode may be without a name. The proposer checks that it has never had one.
+    SetNamelessExpiry {
+        ino: Ino,
+        expiry: ExpiryChange,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! All that is known of a command without executing it. No field has a default, so that a new command compiles only when
 //! it has answered every question. Those of write-behind are in `queueing.rs`.
 
-use super::arguments::{AllocateMode, LockMode, RenameMode};
+use super::arguments::{AllocateMode, ExpiryChange, LockMode, RenameMode};
 use super::command::{Command, Queued, QueuedStep};
 use super::delegation::{Blocked, COURTESY_FORMAT, Cause, DELEGATIONS_FORMAT};
 use super::node::NodeCommand;
@@ -10,7 +10,7 @@ use super::restore::RestoreStep;
 use super::rewrite::REWRITES_FORMAT;
 use super::snapshot::{SNAPSHOTS_FORMAT, SnapshotCommand};
 use super::transaction::{Check, Step, Transaction};
-use super::types::{FORMAT_MIN, Ino, Location, Name, WITNESSES_FORMAT};
+use super::types::{FORMAT_MIN, Ino, Location, Name, TEMPORARY_FOLDERS_FORMAT, UPDATES_FORMAT, WITNESSES_FORMAT};
 use Effort::{Cheap, Costly};
 use Follows::NoEvent;
 use Increase::{Grows, GrowsByBody, NoGrowth};
@@ -72,6 +72,8 @@ pub(crate) enum Effort<'a> {
     /// The extents of a file from an offset on, for a length.
     Extents(Ino, u64, u64),
     ExtentsAt(Ino, &'a Name),
+    /// The names below a directory that leaves a folder for temporary files.
+    Move(&'a Location, &'a Location),
     Locks(Ino),
     Items(usize),
     /// The work may be large.
@@ -161,7 +163,8 @@ impl Command {
             }
             Command::Rename { from, to, mode, .. } => {
                 let growth = if *mode == RenameMode::Whiteout { Grows } else { NoGrowth };
-                since(FORMAT_MIN, Writers, Only([changed(from), changed(to)]), NoBody, growth, Cheap, NoEvent)
+                let operands = Only([changed(from), changed(to)]);
+                since(FORMAT_MIN, Writers, operands, NoBody, growth, Effort::Move(from, to), NoEvent)
             }
             Command::Write { ino, offset, length } => {
                 let effort = Effort::Extents(*ino, *offset, u64::from(*length));
@@ -170,13 +173,14 @@ impl Command {
             Command::Append { ino, length } => {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, Cheap, NoEvent)
             }
-            Command::Replace { ino, length, .. } => {
+            Command::Replace { ino, expiry, length, .. } => {
                 let effort = Effort::Extents(*ino, 0, u64::MAX);
-                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, Follows::Close)
+                since(expiry.format(), Writers, Only([Inode(*ino)]), Body(*length), GrowsByBody, effort, Follows::Close)
             }
-            Command::Put { parent, name, length, .. } => {
+            Command::Put { parent, name, expiry, length, .. } => {
+                let operands = Only([Name(*parent, name)]);
                 let effort = Effort::ExtentsAt(*parent, name);
-                since(FORMAT_MIN, Writers, Only([Name(*parent, name)]), Body(*length), Grows, effort, Follows::Close)
+                since(expiry.format(), Writers, operands, Body(*length), Grows, effort, Follows::Close)
             }
             Command::Allocate { ino, mode, .. } => {
                 let only_frees = matches!(mode, AllocateMode::PunchHole | AllocateMode::Collapse);
@@ -197,11 +201,15 @@ impl Command {
                 let growth = if acl.is_some() { Grows } else { NoGrowth };
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, growth, Cheap, Follows::Attributes(*ino))
             }
-            Command::RemoveXattr { ino, .. }
-            | Command::SetReplaceIf { ino, .. }
-            | Command::SetExpiry { ino, .. }
-            | Command::SetDefaultTtl { ino, .. } => {
+            Command::RemoveXattr { ino, .. } | Command::SetReplaceIf { ino, .. } => {
                 since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+            }
+            Command::SetExpiry { ino, expiry } => {
+                since(expiry.format(), Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
+            }
+            // It may end a folder for temporary files.
+            Command::SetDefaultTtl { ino, .. } => {
+                since(FORMAT_MIN, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Costly, Follows::Attributes(*ino))
             }
             Command::SetEphemeral { ino, .. } => {
                 let operands = Only([WithDirectories(*ino)]);
@@ -240,9 +248,9 @@ impl Command {
             }
             Command::Stage { length } => since(7, Writers, Only([]), Body(*length), GrowsByBody, Cheap, NoEvent),
             Command::Transaction(transaction) => transaction.describe(),
-            Command::PutFile { parent, source, name, .. } => {
+            Command::PutFile { parent, source, name, expiry, .. } => {
                 let operands = Only([Name(*parent, &source.0), Name(*parent, name)]);
-                since(8, Writers, operands, NoBody, NoGrowth, Costly, Follows::Close)
+                since(expiry.format().max(8), Writers, operands, NoBody, NoGrowth, Costly, Follows::Close)
             }
             Command::Barrier => since(8, Writers, Only([]), NoBody, NoGrowth, Cheap, NoEvent),
             Command::Queued(queued) => queued.describe(),
@@ -261,6 +269,17 @@ impl Command {
             Command::Snapshot(command) => {
                 let senders = command.senders();
                 since(SNAPSHOTS_FORMAT, senders, Only([Inode(Ino::SNAPSHOTS)]), NoBody, NoGrowth, Costly, NoEvent)
+            }
+            Command::SetInsideTtl { ino, .. } => {
+                let event = Follows::Attributes(*ino);
+                since(TEMPORARY_FOLDERS_FORMAT, Writers, Only([Tree(*ino)]), NoBody, NoGrowth, Cheap, event)
+            }
+            Command::ReplaceStaged { ino, pieces, .. } => {
+                let operands = Only(pieces.iter().chain([ino]).copied().map(Inode));
+                since(UPDATES_FORMAT, Writers, operands, NoBody, NoGrowth, Costly, Follows::Close)
+            }
+            Command::SetNamelessExpiry { ino, .. } => {
+                since(UPDATES_FORMAT, Writers, Only([Inode(*ino)]), NoBody, NoGrowth, Cheap, Follows::Attributes(*ino))
             }
         }
     }
@@ -289,6 +308,17 @@ impl Command {
     /// Whether no client may send it.
     pub fn is_for_nodes(&self) -> bool {
         self.describe().senders == Nodes
+    }
+}
+
+impl ExpiryChange {
+    fn format(&self) -> u32 {
+        match self {
+            ExpiryChange::Keep | ExpiryChange::Clear | ExpiryChange::After { .. } | ExpiryChange::At { .. } => {
+                FORMAT_MIN
+            }
+            ExpiryChange::InsideAt { .. } => TEMPORARY_FOLDERS_FORMAT,
+        }
     }
 }
 

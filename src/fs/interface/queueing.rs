@@ -124,6 +124,9 @@ impl Command {
             | Command::ReportPrograms { .. }
             | Command::Recall(_)
             | Command::Rewrite(_)
+            | Command::SetInsideTtl { .. }
+            | Command::ReplaceStaged { .. }
+            | Command::SetNamelessExpiry { .. }
             | Command::Snapshot(_) => return None,
         })
     }

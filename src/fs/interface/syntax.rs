@@ -16,6 +16,7 @@
 
 pub use super::values::{
     parse_date, parse_duration_ns, parse_expires, parse_quota, parse_size, parse_ttl, quota_text, seconds_rounded_up,
+    strip_inside,
 };
 
 use super::arguments::{ExpiryChange, Quota, XattrMode};
@@ -45,6 +46,8 @@ pub enum Virtual {
     Locks,
     Info,
     Txn,
+    Stage,
+    CasStaged,
 }
 
 impl Virtual {
@@ -54,6 +57,8 @@ impl Virtual {
             b"version" => Virtual::Version,
             b"change" => Virtual::Change,
             b"cas" => Virtual::Cas,
+            b"stage" => Virtual::Stage,
+            b"cas-staged" => Virtual::CasStaged,
             b"replace-if" => Virtual::ReplaceIf,
             b"ttl" => Virtual::Ttl,
             b"expires" => Virtual::Expires,
@@ -74,8 +79,11 @@ impl Virtual {
 pub fn advice(name: &[u8]) -> &'static str {
     match virtual_name(name).and_then(Virtual::named) {
         Some(Virtual::Cas) => "use a version, optionally ttl=DURATION, a newline, and the content",
+        Some(Virtual::Stage) => "use an id, the number of bytes staged so far, a newline, and the next bytes",
+        Some(Virtual::CasStaged) => "use an id, the number of bytes staged, a version, and optionally ttl=DURATION",
         Some(Virtual::ReplaceIf) => "use a version, such as 912",
-        Some(Virtual::Ttl | Virtual::DefaultTtl) => "use a duration, such as 30 (seconds), 5min, 1h30m or 7d",
+        Some(Virtual::Ttl) => "use a duration, such as 30 (seconds), 5min, 1h30m or 7d",
+        Some(Virtual::DefaultTtl) => "use a duration and the word inside, such as 1h inside, or 0 to remove it",
         Some(Virtual::Expires) => {
             "use a future date (2027-12-25), a time with its zone (2027-12-25T18:00:00+01:00), or seconds since 1970 \
              (date +%s); for a duration, use user.keelfs.ttl"
@@ -87,7 +95,8 @@ pub fn advice(name: &[u8]) -> &'static str {
         }
         Some(_) => "it can only be read",
         None => {
-            "the attributes that can be set are cas, replace-if, ttl, expires, default-ttl, ephemeral, quota and txn"
+            "the attributes that can be set are cas, stage, cas-staged, replace-if, ttl, expires, default-ttl, \
+             ephemeral, quota and txn"
         }
     }
 }
@@ -113,15 +122,18 @@ pub fn set_attribute(ino: Ino, name: &[u8], value: &[u8], mode: XattrMode) -> Re
         Virtual::ReplaceIf => Command::SetReplaceIf { ino, version: Some(parse_version(value)?) },
         Virtual::Ttl => Command::SetExpiry { ino, expiry: parse_ttl(value)? },
         Virtual::Expires => Command::SetExpiry { ino, expiry: parse_expires(value)? },
-        Virtual::DefaultTtl => {
-            Command::SetDefaultTtl { ino, ttl_ns: Some(parse_duration_ns(value)?).filter(|ns| *ns > 0) }
-        }
+        Virtual::DefaultTtl => match strip_inside(value) {
+            Some(duration) => Command::SetInsideTtl { ino, ttl_ns: parse_duration_ns(duration)? },
+            None => Command::SetDefaultTtl { ino, ttl_ns: Some(parse_duration_ns(value)?).filter(|ns| *ns > 0) },
+        },
         Virtual::Ephemeral if value.trim_ascii().eq_ignore_ascii_case(b"session") => {
             Command::SetEphemeral { ino, ephemeral: true }
         }
         Virtual::Ephemeral => return Err(Refusal::Invalid),
         Virtual::Quota => Command::SetQuota { ino, quota: parse_quota(value)? },
         Virtual::Txn => Command::Transaction(Box::new(transaction(ino, value)?)),
+        // These two need the memory of a mount: see `Part` and `StagedCas`.
+        Virtual::Stage | Virtual::CasStaged => return Err(Refusal::NotPermitted),
         Virtual::Version | Virtual::Change | Virtual::Owner | Virtual::LockGen | Virtual::Locks | Virtual::Info => {
             return Err(Refusal::NotPermitted);
         }
@@ -144,6 +156,8 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
         Virtual::Version
         | Virtual::Change
         | Virtual::Cas
+        | Virtual::Stage
+        | Virtual::CasStaged
         | Virtual::Txn
         | Virtual::Owner
         | Virtual::LockGen
@@ -154,17 +168,66 @@ pub fn remove_attribute(ino: Ino, name: &[u8]) -> Result<Command, Refusal> {
 
 /// Parse `VERSION [ttl=DURATION]`, a newline, and the new content.
 fn compare_and_swap(ino: Ino, value: &[u8]) -> Result<(Command, Bytes), Refusal> {
-    let newline = value.iter().position(|b| *b == b'\n').ok_or(Refusal::Invalid)?;
-    let (line, rest) = value.split_at(newline);
-    let content = rest.get(1..).unwrap_or_default();
-    let (version, option) = split_where(line.trim_ascii(), |b| b.is_ascii_whitespace());
+    let (line, content) = first_line(value)?;
+    let (expected, expiry) = parse_condition(line)?;
+    let length = u32::try_from(content.len()).map_err(|_| Refusal::XattrTooLarge)?;
+    Ok((Command::Replace { ino, expected, expiry, length }, Bytes::copy_from_slice(content)))
+}
+
+/// The value of `stage`: `ID OFFSET`, a newline, and the next bytes of a content.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Part<'a> {
+    pub id: &'a [u8],
+    pub offset: u64,
+    pub bytes: &'a [u8],
+}
+
+impl Part<'_> {
+    pub fn parse(value: &[u8]) -> Result<Part<'_>, Refusal> {
+        let (line, bytes) = first_line(value)?;
+        let (id, offset) = first_word(line);
+        Ok(Part { id, offset: parse_decimal(offset)?, bytes })
+    }
+}
+
+/// The value of `cas-staged`: `ID LENGTH VERSION [ttl=DURATION]`.
+#[derive(Debug, PartialEq, Eq)]
+pub struct StagedCas<'a> {
+    pub id: &'a [u8],
+    pub length: u64,
+    pub expected: LogIndex,
+    pub expiry: ExpiryChange,
+}
+
+impl StagedCas<'_> {
+    pub fn parse(value: &[u8]) -> Result<StagedCas<'_>, Refusal> {
+        let (id, rest) = first_word(value);
+        let (length, condition) = first_word(rest);
+        let (expected, expiry) = parse_condition(condition)?;
+        Ok(StagedCas { id, length: parse_decimal(length)?, expected, expiry })
+    }
+}
+
+/// Parse `VERSION [ttl=DURATION]`.
+fn parse_condition(text: &[u8]) -> Result<(LogIndex, ExpiryChange), Refusal> {
+    let (version, option) = first_word(text);
     let expiry = match option {
         b"" => ExpiryChange::Keep,
         _ => parse_ttl(value_of(b"ttl", option).ok_or(Refusal::Invalid)?)?,
     };
-    let expected = parse_version(version)?;
-    let length = u32::try_from(content.len()).map_err(|_| Refusal::XattrTooLarge)?;
-    Ok((Command::Replace { ino, expected, expiry, length }, Bytes::copy_from_slice(content)))
+    Ok((parse_version(version)?, expiry))
+}
+
+/// The first line, which must end in a newline, and the rest.
+fn first_line(value: &[u8]) -> Result<(&[u8], &[u8]), Refusal> {
+    let (line, rest) = split_where(value, |b| b == b'\n');
+    Ok((line, rest.get(1..).ok_or(Refusal::Invalid)?))
+}
+
+/// The first word and the rest, both without white space around them.
+fn first_word(text: &[u8]) -> (&[u8], &[u8]) {
+    let (word, rest) = split_where(text.trim_ascii(), |b| b.is_ascii_whitespace());
+    (word, rest.trim_ascii_start())
 }
 
 /// One item in the value of `txn`.
@@ -235,6 +298,7 @@ mod tests {
             ("expires", "2026-11-22 14:14:12 +0100", at(1_795_353_252)),
             ("expires", "2026-11-22T14:14:11,5+01", at(1_795_353_252)),
             ("expires", "1795353252", at(1_795_353_252)),
+            ("expires", "1795353252 inside", ExpiryChange::InsideAt { unix_seconds: 1_795_353_252 }),
             ("expires", "253402300799", at(253_402_300_799)),
             ("expires", "2026-11-22T13:14:12Z", at(1_795_353_252)),
             ("expires", "2026-11-22T13:14:12.000000001Z", at(1_795_353_253)),
@@ -292,6 +356,20 @@ mod tests {
     }
 
     #[test]
+    fn a_staged_content_has_an_id_and_a_length() {
+        assert_eq!(Part::parse(b"a 7\n b\n\0"), Ok(Part { id: b"a", offset: 7, bytes: b" b\n\0" }));
+        for value in ["", "a 7", "a\n", "7\n", "a 7 8\n", "a -7\n"] {
+            assert_eq!(Part::parse(value.as_bytes()), Err(BAD), "{value:?}");
+        }
+        let cas = |expiry| Ok(StagedCas { id: b"a", length: 7, expected: LogIndex(5), expiry });
+        assert_eq!(StagedCas::parse(b"a 7 5\n"), cas(ExpiryChange::Keep));
+        assert_eq!(StagedCas::parse(b" a  7 5 ttl=0"), cas(ExpiryChange::Clear));
+        for value in ["", "a 7", "a 7 5 8", "a b 5", "a 7 5\ncontent"] {
+            assert_eq!(StagedCas::parse(value.as_bytes()), Err(BAD), "{value:?}");
+        }
+    }
+
+    #[test]
     fn the_other_attributes_accept_only_valid_values() {
         let version = Some(LogIndex(12));
         assert_eq!(command("replace-if", "12"), Ok(Command::SetReplaceIf { ino: INO, version }));
@@ -300,6 +378,13 @@ mod tests {
         let ttl_ns = Some(300 * SECOND_NS);
         assert_eq!(command("default-ttl", "5m"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns }));
         assert_eq!(command("default-ttl", "0"), Ok(Command::SetDefaultTtl { ino: INO, ttl_ns: None }));
+        for value in ["5m inside", " 300  INSIDE\n", "5 min inside"] {
+            assert_eq!(command("default-ttl", value), Ok(Command::SetInsideTtl { ino: INO, ttl_ns: 300 * SECOND_NS }));
+        }
+        for value in ["inside", " inside", "5minside", "5m inside inside", "5m outside"] {
+            assert_eq!(command("default-ttl", value), Err(BAD), "{value:?}");
+        }
+        assert_eq!(command("ttl", "5m inside"), Err(BAD));
         assert_eq!(command("ephemeral", "Session\n"), Ok(Command::SetEphemeral { ino: INO, ephemeral: true }));
         for value in ["", "1", "sessions"] {
             assert_eq!(command("ephemeral", value), Err(BAD), "{value:?}");

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 /// The newest state format that this build supports. The format determines the items of an export and the rules by
 /// which entries are applied.
-pub const FORMAT: u32 = 14;
+pub const FORMAT: u32 = 15;
 /// The format of a new state, and the oldest that this build supports.
 pub(crate) const FORMAT_MIN: u32 = 2;
 
@@ -17,6 +17,10 @@ pub(crate) const FORMAT_MIN: u32 = 2;
 pub(crate) const CORRECTED_CLOCK_FORMAT: u32 = 13;
 /// From this format on, a cluster can have witnesses.
 pub const WITNESSES_FORMAT: u32 = 14;
+/// From this format on, a directory can be a folder for temporary files.
+pub(crate) const TEMPORARY_FOLDERS_FORMAT: u32 = 15;
+/// The first format with the commands that `keelfs update` needs for large contents and new files.
+pub(crate) const UPDATES_FORMAT: u32 = 15;
 
 pub(crate) const NANOS_PER_SECOND: u32 = 1_000_000_000;
 

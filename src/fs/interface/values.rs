@@ -105,16 +105,26 @@ pub fn parse_ttl(text: &[u8]) -> Result<ExpiryChange, Refusal> {
 }
 
 /// Parse the value of `user.keelfs.expires`: Unix seconds, a date (it begins at 00:00 UTC), or a date and a time with
-/// its zone. Fractions of a second are rounded up, so that nothing expires early.
+/// its zone. Fractions of a second are rounded up, so that nothing expires early. A backup adds `inside` to the expiry
+/// that a file has from its folder.
 pub fn parse_expires(text: &[u8]) -> Result<ExpiryChange, Refusal> {
-    let text = text.trim_ascii();
+    let inside = strip_inside(text);
+    let text = inside.unwrap_or(text).trim_ascii();
     let unix_seconds = match parse_decimal(text.strip_prefix(b"@").unwrap_or(text)) {
         Ok(0) => return Ok(ExpiryChange::Clear),
         Ok(seconds) if UNIX_TIMES.contains(&seconds) || seconds == UNIX_TIME_LAST => i64::try_from(seconds).ok(),
         Ok(_) => None,
         Err(_) => parse_date(text).or_else(|| parse_time(text)),
     };
-    Ok(ExpiryChange::At { unix_seconds: unix_seconds.ok_or(Refusal::Invalid)? })
+    let unix_seconds = unix_seconds.ok_or(Refusal::Invalid)?;
+    Ok(if inside.is_some() { ExpiryChange::InsideAt { unix_seconds } } else { ExpiryChange::At { unix_seconds } })
+}
+
+/// The value before the word `inside`. `None`: that is not the last word.
+pub fn strip_inside(text: &[u8]) -> Option<&[u8]> {
+    let text = text.trim_ascii();
+    let (value, word) = text.split_at_checked(text.iter().rposition(u8::is_ascii_whitespace)?)?;
+    word.trim_ascii().eq_ignore_ascii_case(b"inside").then(|| value.trim_ascii())
 }
 
 /// Parse `SIZE`, `files=COUNT`, or both.

@@ -2,7 +2,7 @@
 
 use crate::interface::description::Effort;
 use crate::state::State;
-use crate::{Command, Ino, Queued, QueuedStep};
+use crate::{Command, Ino, Location, Queued, QueuedStep};
 
 /// The most extents or locks that a cheap command visits.
 const ITEMS_MAX: usize = 64;
@@ -25,6 +25,12 @@ impl State {
             Effort::Extents(ino, from, length) => self.has_many_extents(ino, from, length),
             Effort::ExtentsAt(parent, name) => {
                 self.dentry(parent, name).is_some_and(|old| self.has_many_extents(old.ino, 0, u64::MAX))
+            }
+            Effort::Move(from, to) => {
+                let is_directory = |at: &Location| {
+                    self.dentry(at.parent, &at.name).is_some_and(|moved| self.directory(moved.ino).is_ok())
+                };
+                self.is_folder_boundary(from.parent, to.parent) && (is_directory(from) || is_directory(to))
             }
             Effort::Locks(ino) => self.locks.held(ino).chain(self.locks.waiting(ino)).nth(ITEMS_MAX).is_some(),
             Effort::Items(count) => count > ITEMS_MAX,

@@ -398,9 +398,10 @@ fn needs_the_whole_tree(command: &Command) -> bool {
     match command {
         Command::Snapshot(_) => true,
         // The client must neither delete its own directory nor change that directory's quota.
-        Command::SetExpiry { ino, .. } | Command::SetEphemeral { ino, .. } | Command::SetQuota { ino, .. } => {
-            *ino == Ino::ROOT
-        }
+        Command::SetExpiry { ino, .. }
+        | Command::SetNamelessExpiry { ino, .. }
+        | Command::SetEphemeral { ino, .. }
+        | Command::SetQuota { ino, .. } => *ino == Ino::ROOT,
         Command::Restore(step) => match step {
             RestoreStep::Exchange { directory, quota, .. } | RestoreStep::Merge { directory, quota, .. } => {
                 *directory == Ino::ROOT && quota.is_some()
@@ -427,6 +428,7 @@ fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::Overwrite { .. }
         | Command::Append { .. }
         | Command::Replace { .. }
+        | Command::ReplaceStaged { .. }
         | Command::Allocate { .. }
         | Command::CopyRange { .. }
         | Command::SetAttributes { .. }
@@ -435,6 +437,7 @@ fn needs_the_whole_tree(command: &Command) -> bool {
         | Command::SetAcl { .. }
         | Command::SetReplaceIf { .. }
         | Command::SetDefaultTtl { .. }
+        | Command::SetInsideTtl { .. }
         | Command::Lock { .. }
         | Command::CancelLock { .. }
         | Command::ReleaseOwner { .. }
@@ -505,7 +508,9 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         | Command::SetAcl { ino, .. }
         | Command::SetReplaceIf { ino, .. }
         | Command::SetExpiry { ino, .. }
+        | Command::SetNamelessExpiry { ino, .. }
         | Command::SetDefaultTtl { ino, .. }
+        | Command::SetInsideTtl { ino, .. }
         | Command::SetEphemeral { ino, .. }
         | Command::SetQuota { ino, .. }
         | Command::Lock { ino, .. }
@@ -518,6 +523,7 @@ pub(crate) fn inodes_of(command: &mut Command) -> Vec<&mut Ino> {
         Command::Closed { inodes } => inodes.iter_mut().collect(),
         // The state machine accepts only pieces of the same session.
         Command::Transaction(transaction) => transaction.directories_mut(),
+        Command::ReplaceStaged { ino, .. } => vec![ino],
         // No client may send these.
         Command::EndSession { .. } | Command::Expire { .. } | Command::Tick | Command::Node(_) => Vec::new(),
         Command::Recall(_) | Command::Rewrite(_) | Command::ReportLoss { .. } => Vec::new(),
@@ -534,6 +540,8 @@ fn names_sessions(name: &[u8]) -> bool {
             Virtual::Version
             | Virtual::Change
             | Virtual::Cas
+            | Virtual::Stage
+            | Virtual::CasStaged
             | Virtual::ReplaceIf
             | Virtual::Ttl
             | Virtual::Expires

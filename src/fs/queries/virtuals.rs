@@ -5,7 +5,7 @@
 
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
-use crate::state::inode::{Inode, InodeKind};
+use crate::state::inode::Inode;
 use crate::syntax::{self, Virtual};
 use crate::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
 use bytes::Bytes;
@@ -23,11 +23,13 @@ impl State {
         let text = match Virtual::named(part).ok_or(Refusal::Invalid)? {
             Virtual::Version => Some(inode.version.0.to_string()),
             Virtual::Change => Some(inode.change.0.to_string()),
-            Virtual::Cas | Virtual::Txn => None,
+            Virtual::Cas | Virtual::Stage | Virtual::CasStaged | Virtual::Txn => None,
             Virtual::ReplaceIf => inode.replace_if().map(|version| version.0.to_string()),
             Virtual::Ttl => self.seconds_left(inode).map(|seconds| seconds.to_string()),
             Virtual::Expires => self.expires(inode).map(|seconds| seconds.to_string()),
-            Virtual::DefaultTtl => default_ttl(inode).map(|seconds| seconds.to_string()),
+            Virtual::DefaultTtl => {
+                default_ttl(inode).map(|seconds| format!("{seconds}{}", scope(inode.is_temporary_folder())))
+            }
             Virtual::Ephemeral => inode.ephemeral().map(|_| "session".to_string()),
             Virtual::Quota => self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
             Virtual::Owner => self.owner(ino, inode),
@@ -44,13 +46,11 @@ impl State {
         let stored = self.xattrs_of(ino).map(|(name, value)| (name.clone(), value.clone()));
         // A copy belongs to no session, so that of an ephemeral inode has expired. 0 would mean that it never does.
         let expires = inode.ephemeral().map(|_| 1).or(self.expires(inode));
-        let expires = expires.map(|seconds| ("user.keelfs.expires", seconds.max(1).to_string()));
-        let default_ttl = match inode.kind {
-            InodeKind::Directory { default_ttl_ns: Some(ns), .. } => {
-                Some(("user.keelfs.default-ttl", format!("{ns}ns")))
-            }
-            _ => None,
-        };
+        let expiry_scope = scope(inode.expires_inside() && inode.ephemeral().is_none());
+        let expires = expires.map(|seconds| ("user.keelfs.expires", format!("{}{expiry_scope}", seconds.max(1))));
+        let default_scope = scope(inode.is_temporary_folder());
+        let default_ttl =
+            inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{default_scope}")));
         let quota = self.quotas.get(&ino).map(|quota| ("user.keelfs.quota", syntax::quota_text(*quota)));
         let settable = expires
             .into_iter()
@@ -62,8 +62,8 @@ impl State {
         Ok(Details { xattrs: stored.chain(settable).collect(), moved })
     }
 
-    /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending or
-    /// the inode is a directory with entries.
+    /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending, or
+    /// waits until a directory is empty or a file is unlocked.
     fn seconds_left(&self, inode: &Inode) -> Option<u64> {
         Some(syntax::seconds_rounded_up(inode.deadline()?.0.saturating_sub(self.cluster.0)).max(1))
     }
@@ -128,7 +128,9 @@ impl State {
             "replace-if": inode.replace_if().map(|version| version.0),
             "ttl": self.seconds_left(inode),
             "expires": self.expires(inode).and_then(|seconds| i64::try_from(seconds).ok()),
+            "expires-inside": inode.expires_inside(),
             "default-ttl": default_ttl(inode),
+            "default-ttl-inside": inode.is_temporary_folder(),
             "ephemeral": inode.ephemeral().map(|_| "session"),
             "quota": self.quotas.get(&ino).map(|quota| syntax::quota_text(*quota)),
             "owner": self.owner(ino, inode),
@@ -139,8 +141,10 @@ impl State {
 }
 
 fn default_ttl(inode: &Inode) -> Option<u64> {
-    match inode.kind {
-        InodeKind::Directory { default_ttl_ns: Some(ns), .. } => Some(syntax::seconds_rounded_up(ns)),
-        _ => None,
-    }
+    inode.default_ttl_ns().get().map(syntax::seconds_rounded_up)
+}
+
+/// What follows a value that holds only inside a folder for temporary files.
+fn scope(is_inside: bool) -> &'static str {
+    if is_inside { " inside" } else { "" }
 }

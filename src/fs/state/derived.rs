@@ -31,6 +31,8 @@ pub(crate) struct Derived {
     /// Inodes with an effective deadline.
     pub(crate) deadlines: OrdSet<(ClusterTime, Ino)>,
     pub(crate) ephemerals: OrdSet<(SessionId, Ino)>,
+    /// Without folders for temporary files, no command needs to search for one.
+    pub(crate) temporary_folders: OrdSet<Ino>,
     pub(crate) session_deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// Bytes covered by all extents.
     pub(crate) allocated: u64,
@@ -79,6 +81,9 @@ impl Derived {
         if let Some(session) = inode.ephemeral() {
             self.ephemerals.insert((session, ino));
         }
+        if inode.is_temporary_folder() {
+            self.temporary_folders.insert(ino);
+        }
     }
 
     pub(super) fn drop_inode(&mut self, ino: Ino, inode: &Inode) {
@@ -87,6 +92,9 @@ impl Derived {
         }
         if let Some(session) = inode.ephemeral() {
             self.ephemerals.remove(&(session, ino));
+        }
+        if inode.is_temporary_folder() {
+            self.temporary_folders.remove(&ino);
         }
     }
 
@@ -210,6 +218,6 @@ impl Branch<'_> {
     }
 }
 
-fn indexed_fields(inode: &Inode) -> (Option<ClusterTime>, Option<SessionId>) {
-    (inode.effective_deadline(), inode.ephemeral())
+fn indexed_fields(inode: &Inode) -> (Option<ClusterTime>, Option<SessionId>, bool) {
+    (inode.effective_deadline(), inode.ephemeral(), inode.is_temporary_folder())
 }

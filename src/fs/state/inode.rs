@@ -3,6 +3,7 @@
 //! An inode is small and of fixed size (except for the target of a symlink), because every change hashes it, and
 //! copies it together with its neighbours in the map.
 
+use super::scoped::Scoped;
 use crate::{Attributes, ClusterTime, Credentials, FileKind, Ino, LogIndex, SessionId, Timestamp};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -44,7 +45,7 @@ pub struct Inode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RareFields {
     /// When the inode expires.
-    pub(crate) deadline: Option<ClusterTime>,
+    pub(crate) deadline: Scoped<ClusterTime>,
     /// The inode is removed when this session ends.
     pub(crate) ephemeral: Option<SessionId>,
     /// Of a directory: the last entry that moved it, see [`Inode::moved`]. Of all others, the precondition of the next
@@ -94,7 +95,7 @@ pub enum InodeKind {
         entries: u64,
         /// Cookie of the next new entry; all existing entries have lower ones.
         cookie_next: u64,
-        default_ttl_ns: Option<u64>,
+        default_ttl_ns: Scoped<u64>,
     },
     Symlink {
         target: Bytes,
@@ -112,7 +113,7 @@ pub enum InodeKind {
 impl InodeKind {
     pub(crate) const EMPTY_FILE: InodeKind = InodeKind::File { size: 0, allocated: 0 };
     pub(crate) const EMPTY_DIRECTORY: InodeKind =
-        InodeKind::Directory { entries: 0, cookie_next: COOKIE_FIRST, default_ttl_ns: None };
+        InodeKind::Directory { entries: 0, cookie_next: COOKIE_FIRST, default_ttl_ns: Scoped::Unset };
 }
 
 impl Inode {
@@ -133,7 +134,23 @@ impl Inode {
     }
 
     pub(crate) fn deadline(&self) -> Option<ClusterTime> {
-        self.rare.get().deadline
+        self.rare.get().deadline.get()
+    }
+
+    /// Whether its deadline is that of a folder for temporary files.
+    pub(crate) fn expires_inside(&self) -> bool {
+        self.rare.get().deadline.inside().is_some()
+    }
+
+    pub(crate) fn default_ttl_ns(&self) -> Scoped<u64> {
+        match self.kind {
+            InodeKind::Directory { default_ttl_ns, .. } => default_ttl_ns,
+            _ => Scoped::Unset,
+        }
+    }
+
+    pub(crate) fn is_temporary_folder(&self) -> bool {
+        self.default_ttl_ns().inside().is_some()
     }
 
     pub(crate) fn ephemeral(&self) -> Option<SessionId> {

@@ -21,6 +21,7 @@ pub mod older;
 pub mod outages;
 pub mod packed_map;
 pub mod records;
+pub mod scoped;
 pub mod snapshots;
 mod times;
 pub mod totals;
@@ -83,6 +84,7 @@ use witnesses::Witnesses;
 ///     one session holds an inode.
 /// I22 Snapshots have different names and numbers. The tree of each has the hash that it had when it was taken, and
 ///     satisfies I1 to I6, I12 and I16.
+/// I23 If an inode has the deadline of a folder for temporary files, each of its names is below such a folder.
 #[derive(Clone)]
 pub struct State {
     /// Raised once all nodes support a newer format ([`NodeCommand::Raise`](super::NodeCommand::Raise)). Rules that

@@ -51,6 +51,7 @@ fn expiry() -> impl Strategy<Value = ExpiryChange> {
         Just(ExpiryChange::Clear),
         number().prop_map(|ns| ExpiryChange::After { ns }),
         any::<i64>().prop_map(|unix_seconds| ExpiryChange::At { unix_seconds }),
+        any::<i64>().prop_map(|unix_seconds| ExpiryChange::InsideAt { unix_seconds }),
     ]
 }
 
@@ -204,6 +205,7 @@ fn attributes_and_locks() -> Vec<BoxedStrategy<Command>> {
         (ino(), proptest::option::of(number()))
             .prop_map(|(ino, ttl_ns)| Command::SetDefaultTtl { ino, ttl_ns })
             .boxed(),
+        (ino(), expiry()).prop_map(|(ino, expiry)| Command::SetNamelessExpiry { ino, expiry }).boxed(),
         (ino(), any::<bool>()).prop_map(|(ino, ephemeral)| Command::SetEphemeral { ino, ephemeral }).boxed(),
         (ino(), proptest::option::of(number()), proptest::option::of(0..9_u64))
             .prop_map(|(ino, bytes, files)| Command::SetQuota { ino, quota: Quota { bytes, files } })
@@ -312,6 +314,10 @@ pub fn entry() -> impl Strategy<Value = Entry> {
             Command::PutFile { parent, source, name, expected: Expected::Anything, expiry: ExpiryChange::Clear, mode: 0 }
         }),
         1 => (0..12_u32).prop_map(|length| Command::Stage { length }),
+        1 => (ino(), 0..40_u64, expiry(), proptest::collection::vec(ino(), 0..3)).prop_map(|(ino, version, expiry, pieces)| {
+            Command::ReplaceStaged { ino, expected: LogIndex(version), expiry, pieces }
+        }),
+        2 => (ino(), number()).prop_map(|(ino, ttl_ns)| Command::SetInsideTtl { ino, ttl_ns }),
         1 => Just(Command::Node(NodeCommand::Raise { format: FORMAT })),
     ];
     let session = prop_oneof![1 => Just(0_u64), 12 => 1..4_u64, 1 => number()];

@@ -21,6 +21,8 @@ const ITEMS_11: &str = include_str!("items-11.hex");
 const ITEMS_12: &str = include_str!("items-12.hex");
 const ITEMS_13: &str = include_str!("items-13.hex");
 const ITEMS_14: &str = include_str!("items-14.hex");
+const ITEMS_15: &str = include_str!("items-15.hex");
+const STATE_HASH_15: &str = "a1a02bb613d0c08dd3bce89d829254ed";
 const STATE_HASH_14: &str = "7f7a99a415fa86dfdda33a496828bfbd";
 const STATE_HASH_13: &str = "d18223f5ee8fc8a60010a1a1eddedb1f";
 const STATE_HASH_12: &str = "c57d98b31e293c30ecf953185d14a8aa";
@@ -258,6 +260,15 @@ fn since_format_14() -> Vec<Command> {
     vec![Command::Node(NodeCommand::AllocateWitness), Command::Node(NodeCommand::Cover(coverage))]
 }
 
+fn since_format_15() -> Vec<Command> {
+    let (ino, expiry) = (Ino(2), ExpiryChange::InsideAt { unix_seconds: 9 });
+    vec![
+        Command::SetInsideTtl { ino: Ino::ROOT, ttl_ns: SECOND },
+        Command::SetNamelessExpiry { ino, expiry },
+        Command::ReplaceStaged { ino, expected: LogIndex(7), expiry: ExpiryChange::Keep, pieces: vec![Ino(3), Ino(4)] },
+    ]
+}
+
 #[test]
 fn requests_in_old_logs_can_be_read() {
     let groups = [
@@ -278,6 +289,7 @@ fn requests_in_old_logs_can_be_read() {
         vec![rewrite(Ino(2), LogIndex(300))],
         since_format_13(),
         since_format_14(),
+        since_format_15(),
     ];
     let requests: Vec<Request> =
         groups.concat().into_iter().map(|command| request(SessionId(1), 2, 1, USER, command)).collect();
@@ -395,7 +407,12 @@ fn a_snapshot_has_the_current_format_of_the_cluster() {
     apply(raise(14));
     let states: Vec<_> = since_format_14().into_iter().map(|command| apply(Request::sessionless(command))).collect();
     compare_state(&states[1], ITEMS_14, STATE_HASH_14);
-    assert_eq!(apply(raise(2)).format(), 14, "the format never falls");
+    apply(raise(15));
+    apply(as_root(114, since_format_15().remove(0)));
+    let temporary = apply(as_root(115, since_format_15().remove(1)));
+    assert!(temporary.inode(Ino(2)).unwrap().expires_inside());
+    compare_state(&temporary, ITEMS_15, STATE_HASH_15);
+    assert_eq!(apply(raise(2)).format(), 15, "the format never falls");
     let newer = apply(raise(FORMAT + 1));
     let refused = Importer::new().add(newer.export().next().unwrap()).unwrap_err();
     assert!(refused.what.contains(&format!("state format {}", FORMAT + 1)), "{refused}");

@@ -26,6 +26,7 @@ mod samples;
 mod scale;
 mod snapshots;
 mod subtree;
+mod temporary;
 mod tokens;
 mod transactions;
 mod tree;

@@ -155,3 +155,30 @@ fn a_published_file_ends_with_its_session_after_the_chosen_lifetime() {
     fs.expire_until(end);
     assert!(fs.at("leader").is_err() && fs.at("other").is_ok() && !fs.state.session_exists(fs.session));
 }
+
+/// Holds [A6].
+#[test]
+fn a_staged_content_replaces_a_file_only_at_the_expected_version() {
+    let mut fs = TestFs::with_newest_format();
+    let ino = fs.file("file");
+    let stale = fs.stat(ino).version;
+    let current = fs.write(ino, 0, 2).version;
+    fs.run(Command::SetExpiry { ino, expiry: ExpiryChange::After { ns: SECOND } }).unwrap();
+    let pieces = [5, 7].map(|length| attributes(fs.run(Command::Stage { length })).ino);
+    let swap = |expected, pieces: &[Ino]| Command::ReplaceStaged {
+        ino,
+        expected,
+        expiry: ExpiryChange::Keep,
+        pieces: pieces.into(),
+    };
+    assert_eq!(fs.run(swap(stale, &pieces)), Err(Refusal::VersionMismatch { current }));
+    assert_eq!(fs.run(swap(current, &[ino])), Err(Refusal::Invalid), "only pieces are a source");
+    let quota = |bytes| Command::SetQuota { ino: Ino::ROOT, quota: Quota { bytes: Some(bytes), files: None } };
+    fs.run(quota(11)).unwrap();
+    assert_eq!(fs.run(swap(current, &pieces)), Err(Refusal::QuotaExceeded));
+    fs.run(quota(12)).unwrap();
+    let swapped = attributes(fs.run(swap(current, &pieces)));
+    assert_eq!((swapped.ino, swapped.size, swapped.version), (ino, 12, fs.state.applied()));
+    assert_eq!(fs.xattr(ino, "user.keelfs.ttl").unwrap(), "1");
+    assert_eq!(pieces.map(|piece| fs.state.inode(piece).is_ok()), [false; 2]);
+}

@@ -252,7 +252,9 @@ async fn free_later(state: State) -> io::Result<()> {
 fn raised_by(entry: &Entry) -> SessionId {
     let EntryPayload::Normal(proposal) = &entry.payload else { return SessionId(0) };
     match &proposal.stamped.request {
-        Request { command: Command::Replace { .. } | Command::Transaction(_), .. } => SessionId(0),
+        Request {
+            command: Command::Replace { .. } | Command::ReplaceStaged { .. } | Command::Transaction(_), ..
+        } => SessionId(0),
         request => request.session,
     }
 }

@@ -95,6 +95,7 @@ fn expiry() -> impl Strategy<Value = ExpiryChange> {
         Just(ExpiryChange::Clear),
         (1..15u64).prop_map(|seconds| ExpiryChange::After { ns: seconds * SECOND_NS }),
         (-5..60i64).prop_map(|seconds| ExpiryChange::At { unix_seconds: super::world::WALL_START + seconds }),
+        (-5..60i64).prop_map(|seconds| ExpiryChange::InsideAt { unix_seconds: super::world::WALL_START + seconds }),
     ]
 }
 
@@ -213,6 +214,8 @@ fn attribute_command() -> BoxedStrategy<Command> {
         6 => (prop_oneof![file(), ino()], expiry()).prop_map(|(ino, expiry)| Command::SetExpiry { ino, expiry }),
         1 => (parent(), prop::option::of(0..20u64))
             .prop_map(|(ino, s)| Command::SetDefaultTtl { ino, ttl_ns: s.map(|s| s * SECOND_NS) }),
+        5 => (parent(), 0..40u64).prop_map(|(ino, s)| Command::SetInsideTtl { ino, ttl_ns: s * SECOND_NS }),
+        1 => (file(), expiry()).prop_map(|(ino, expiry)| Command::SetNamelessExpiry { ino, expiry }),
         2 => (ino(), prop::bool::weighted(0.8)).prop_map(|(ino, ephemeral)| Command::SetEphemeral { ino, ephemeral }),
         3 => (parent(), prop::option::of(0..90u64), prop::option::of(1..9u64))
             .prop_map(|(ino, bytes, files)| Command::SetQuota { ino, quota: Quota { bytes, files } }),
@@ -244,6 +247,20 @@ fn act() -> BoxedStrategy<Act> {
         1 => Just(Act::Reimport),
     ]
     .boxed()
+}
+
+fn act_on_folders() -> BoxedStrategy<Act> {
+    let make = (place(), node()).prop_map(|(p, node)| Command::Make {
+        parent: p.parent,
+        name: p.name,
+        node,
+        mode: 0o755,
+        umask: 0,
+    });
+    let folder = (parent(), 0..9u64).prop_map(|(ino, s)| Command::SetInsideTtl { ino, ttl_ns: s * SECOND_NS });
+    let command = prop_oneof![4 => make, 9 => name_command(), 2 => folder, 1 => attribute_command()];
+    let submit = command.prop_map(|command| Act::Submit { client: 0, who: Credentials::default(), command });
+    prop_oneof![20 => submit, 1 => Just(Act::Compare), 1 => act()].boxed()
 }
 
 // --- state machine and model side by side
@@ -398,6 +415,15 @@ fn assert_replays(live: &State, log: &[Entry], middle: usize) {
 
 proptest! {
     #![proptest_config(cases(4000))]
+
+    /// The same for histories that mostly move names between folders for temporary files. Holds [E3].
+    #[test]
+    fn temporary_files_agree_with_the_model(acts in prop::collection::vec(act_on_folders(), 1..80)) {
+        let mut pair = Pair::new();
+        acts.iter().for_each(|act| pair.run(act));
+        pair.naive.compare(&pair.world);
+        assert_eq!(pair.world.state.check(), Ok(()));
+    }
 
     /// State machine and model agree after every command, and replicas agree with each other.
     #[test]

@@ -50,7 +50,13 @@ pub fn is_in_time(history: &History, node: NodeId, replica: &Replica, all_up_sin
 pub fn late(history: &History, replicas: &[(NodeId, Replica)]) -> Option<String> {
     let mut due = history.with(|records| records.expiring.clone());
     due.retain(|_, earliest| *earliest <= os::now_ms());
+    let temporary = history.with(|records| records.temporary.clone());
     replicas.iter().find_map(|(node, replica)| {
+        if let Some(Ino(number)) =
+            temporary.iter().find(|ino| replica.state().answer(&Query::Path { ino: **ino }).is_ok())
+        {
+            return Some(format!("the temporary file with inode {number} still exists on node {node}"));
+        }
         let query = Query::ReadDirectory { ino: Ino::ROOT, after: 0, limit: u32::MAX };
         let Ok(Answer::Directory { entries, .. }) = replica.state().answer(&query) else { return None };
         let late = entries.iter().find(|entry| due.contains_key(&entry.name.to_string()))?;

@@ -48,11 +48,12 @@ impl Naive {
         let names: Vec<u8> = node.xattrs.keys().flat_map(|name| name.iter().copied().chain([0])).collect();
         assert_eq!(world.ask(Query::ListXattrs { ino }), Ok(Answer::Bytes(names.into())), "attributes of {ino:?}");
         let stored = node.xattrs.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
+        let scope = if node.is_folder { " inside" } else { "" };
         let computed = [
             ("version", Some(node.version.0.to_string())),
             ("change", Some(node.change.0.to_string())),
             ("ttl", node.deadline.map(|d| d.saturating_sub(self.now).div_ceil(SECOND_NS).max(1).to_string())),
-            ("default-ttl", node.default_ttl.map(|ttl| (ttl / SECOND_NS).to_string())),
+            ("default-ttl", node.default_ttl.map(|ttl| format!("{}{scope}", ttl / SECOND_NS))),
             ("replace-if", node.replace_if.map(|v| v.0.to_string())),
             ("ephemeral", node.ephemeral.map(|_| "session".to_owned())),
         ];

@@ -37,7 +37,11 @@ impl Naive {
                 if let Expected::Version(version) = expected {
                     self.expect_version(ino, version)?;
                 }
+                let was_temporary = self.nodes[&ino].is_temporary;
                 self.set_deadline(ino, expiry);
+                if was_temporary {
+                    self.make_temporary(ino, parent);
+                }
                 ino
             }
             (None, Expected::Version(version)) if version.0 > 0 => return Err(Refusal::NoSuchName),

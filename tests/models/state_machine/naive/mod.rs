@@ -5,6 +5,7 @@ mod compare;
 mod contents;
 pub mod pick;
 mod quotas;
+mod temporary;
 
 use crate::state_machine::world::{SECOND_NS, WALL_START};
 use bytes::Bytes;
@@ -30,7 +31,11 @@ struct Node {
     ctime: Timestamp,
     btime: Timestamp,
     deadline: Option<u64>,
+    /// The deadline comes from a folder for temporary files.
+    is_temporary: bool,
     default_ttl: Option<u64>,
+    /// The default has the form `inside`.
+    is_folder: bool,
     ephemeral: Option<SessionId>,
     replace_if: Option<LogIndex>,
     quota: Option<Quota>,
@@ -127,7 +132,11 @@ impl Naive {
             Command::Tick | Command::Node(_) | Command::Rewrite(_) => {}
             Command::Expire { ino, deadline } => {
                 if self.due_at(*ino) == Some(deadline.0) && deadline.0 <= self.now {
+                    let Node { deadline, is_temporary, .. } = self.nodes[ino];
                     self.unname(*ino);
+                    self.nodes
+                        .entry(*ino)
+                        .and_modify(|node| (node.deadline, node.is_temporary) = (deadline, is_temporary));
                 }
             }
             Command::EndSession { session, last_seen } => {
@@ -182,6 +191,7 @@ impl Naive {
                 }
                 self.free_name(parent, &name)?;
                 self.node(ino)?.holders.clear();
+                self.note_link(ino, parent);
                 self.enter(parent, name, ino);
                 self.touch(ino);
                 self.shown(ino)
@@ -257,10 +267,13 @@ impl Naive {
                 self.set_deadline(ino, expiry);
                 self.done(ino)
             }
-            Command::SetDefaultTtl { ino, ttl_ns } => {
-                self.directory(ino)?.default_ttl = ttl_ns.filter(|ns| *ns > 0);
+            Command::SetNamelessExpiry { ino, expiry } => {
+                self.deletable(ino)?;
+                self.set_deadline(ino, expiry);
                 self.done(ino)
             }
+            Command::SetDefaultTtl { ino, ttl_ns } => self.set_default_ttl(ino, ttl_ns.unwrap_or(0), false),
+            Command::SetInsideTtl { ino, ttl_ns } => self.set_default_ttl(ino, ttl_ns, true),
             Command::SetQuota { ino, quota } => self.set_quota(ino, quota),
             Command::SetEphemeral { ino, ephemeral } => {
                 self.deletable(ino)?;
@@ -375,15 +388,15 @@ impl Naive {
     }
 
     fn set_deadline(&mut self, ino: Ino, expiry: ExpiryChange) {
-        let (now, clock) = (self.now, self.clock);
+        let (now, clock, is_in_folder) = (self.now, self.clock, self.is_in_one_folder(ino));
+        let at = |unix_seconds| Some(now + (i128::from(unix_seconds) * 1_000_000_000 - clock).max(0) as u64);
         let Some(node) = self.nodes.get_mut(&ino) else { return };
-        node.deadline = match expiry {
-            ExpiryChange::Keep => node.deadline,
-            ExpiryChange::Clear => None,
-            ExpiryChange::After { ns } => Some(now + ns),
-            ExpiryChange::At { unix_seconds } => {
-                Some(now + (i128::from(unix_seconds) * 1_000_000_000 - clock).max(0) as u64)
-            }
+        (node.deadline, node.is_temporary) = match expiry {
+            ExpiryChange::Keep => return,
+            ExpiryChange::After { ns } => (Some(now + ns), false),
+            ExpiryChange::At { unix_seconds } => (at(unix_seconds), false),
+            ExpiryChange::InsideAt { unix_seconds } if is_in_folder => (at(unix_seconds), true),
+            ExpiryChange::Clear | ExpiryChange::InsideAt { .. } => (None, false),
         };
     }
 
@@ -406,7 +419,9 @@ impl Naive {
             ctime: self.wall,
             btime: self.wall,
             deadline: None,
+            is_temporary: false,
             default_ttl: None,
+            is_folder: false,
             ephemeral: None,
             replace_if: None,
             quota: None,
@@ -416,6 +431,7 @@ impl Naive {
 
     fn create(&mut self, parent: Ino, name: Name, kind: FileKind, permissions: (u32, u32)) -> Ino {
         let ino = self.create_nameless(parent, kind, permissions);
+        self.make_temporary(ino, parent);
         self.enter(parent, name, ino);
         ino
     }
@@ -430,7 +446,7 @@ impl Naive {
             node.gid = directory.gid;
             node.mode |= if kind == FileKind::Directory { 0o2000 } else { 0 };
         }
-        node.deadline = directory.default_ttl.map(|ttl| self.now + ttl);
+        node.deadline = directory.default_ttl.filter(|_| !directory.is_folder).map(|ttl| self.now + ttl);
         self.nodes.insert(ino, node);
         ino
     }
@@ -456,6 +472,7 @@ impl Naive {
         if !self.names(ino).is_empty() {
             return;
         }
+        self.keep(ino);
         let alive: BTreeSet<_> = self.sessions.keys().copied().collect();
         match self.nodes.get_mut(&ino) {
             Some(node) if !alive.is_empty() => node.holders = alive,
@@ -524,7 +541,12 @@ impl Naive {
         }
         let whiteout =
             (mode == RenameMode::Whiteout).then(|| self.create_nameless(from.parent, FileKind::CharDevice, (0, 0)));
+        if !exchange && target.is_some_and(|target| !self.nodes[&target].is_temporary) {
+            self.keep(source);
+        }
+        let folders = self.folders_by_name();
         self.move_names(&from, &to, source, target, exchange, whiteout);
+        self.keep_what_has_left(&folders);
         self.shown(source)
     }
 
@@ -598,7 +620,7 @@ impl Naive {
             if node.entries.is_empty() {
                 self.unname(ino);
             } else {
-                node.deadline = Some(now);
+                (node.deadline, node.is_temporary) = (Some(now), false);
                 self.touch(ino);
             }
         }

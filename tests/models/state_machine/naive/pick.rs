@@ -72,7 +72,9 @@ impl Naive {
             | Command::RemoveXattr { ino, .. }
             | Command::SetAcl { ino, .. }
             | Command::SetExpiry { ino, .. }
+            | Command::SetNamelessExpiry { ino, .. }
             | Command::SetDefaultTtl { ino, .. }
+            | Command::SetInsideTtl { ino, .. }
             | Command::SetEphemeral { ino, .. }
             | Command::SetQuota { ino, .. } => self.resolve_ino(ino),
             _ => {}

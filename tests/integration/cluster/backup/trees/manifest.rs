@@ -156,7 +156,9 @@ fn of_inode(tree: &Tree, inode: &Attributes) -> [String; 4] {
     let (mut own, stored): (BTreeMap<_, _>, BTreeMap<_, _>) =
         xattrs.partition(|(name, _)| name.starts_with("user.keelfs."));
     // It is rounded to a second, by a clock that may be adjusted.
-    own.entry("user.keelfs.expires".into()).and_modify(|seconds| seconds.truncate(8));
+    if let Some(last_digits) = own.get_mut("user.keelfs.expires").and_then(|seconds| seconds.get_mut(8..10)) {
+        last_digits.fill(b'0');
+    }
     let owners = owners(kind | mode, (uid, gid), (mtime.seconds, mtime.nanos.into()));
     [
         format!("{kind:o} {content}"),

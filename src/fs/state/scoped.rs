@@ -1,0 +1,40 @@
+//! A deadline or a default time to live, in one of its two forms.
+
+use serde::{Deserialize, Serialize, Serializer};
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
+pub enum Scoped<T> {
+    #[default]
+    Unset,
+    /// A deadline that stays with its inode, or a default for the entries of one directory.
+    Plain(T),
+    /// A deadline that holds only inside a folder for temporary files, or the default of such a folder. Since format 15.
+    Inside(T),
+}
+
+impl<T> Scoped<T> {
+    pub(crate) fn get(self) -> Option<T> {
+        match self {
+            Scoped::Unset => None,
+            Scoped::Plain(value) | Scoped::Inside(value) => Some(value),
+        }
+    }
+
+    pub(crate) fn inside(self) -> Option<T> {
+        match self {
+            Scoped::Inside(value) => Some(value),
+            Scoped::Unset | Scoped::Plain(_) => None,
+        }
+    }
+}
+
+/// Earlier formats have an `Option` here. With a tag of one byte, the first two variants keep its encoding and its hash.
+impl<T: Serialize> Serialize for Scoped<T> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self {
+            Scoped::Unset => 0_u8.serialize(serializer),
+            Scoped::Plain(value) => (1_u8, value).serialize(serializer),
+            Scoped::Inside(value) => (2_u8, value).serialize(serializer),
+        }
+    }
+}

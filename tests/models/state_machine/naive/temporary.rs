@@ -1,0 +1,78 @@
+//! Folders for temporary files. The state machine follows what moves; the model compares the whole tree before and after.
+
+use super::Naive;
+use keelfs_fs::*;
+use std::collections::BTreeMap;
+
+/// For each inode, the folder of each of its names, sorted.
+type Folders = BTreeMap<Ino, Vec<Option<Ino>>>;
+
+impl Naive {
+    pub(super) fn set_default_ttl(&mut self, ino: Ino, ttl_ns: u64, is_inside: bool) -> Outcome {
+        let folders = self.folders_by_name();
+        let directory = self.directory(ino)?;
+        directory.default_ttl = Some(ttl_ns).filter(|ns| *ns > 0);
+        directory.is_folder = is_inside && ttl_ns > 0;
+        // A new folder adopts the temporary files below it.
+        if !directory.is_folder {
+            self.keep_what_has_left(&folders);
+        }
+        self.done(ino)
+    }
+
+    fn folder_of(&self, directory: Ino) -> Option<Ino> {
+        if self.nodes[&directory].is_folder {
+            return Some(directory);
+        }
+        self.folder_of(self.names(directory).first()?.0)
+    }
+
+    fn folders(&self, ino: Ino) -> Vec<Option<Ino>> {
+        let mut folders: Vec<_> = self.names(ino).iter().map(|(parent, _)| self.folder_of(*parent)).collect();
+        folders.sort();
+        folders
+    }
+
+    pub(super) fn folders_by_name(&self) -> Folders {
+        self.nodes.iter().filter(|(_, node)| node.is_temporary).map(|(ino, _)| (*ino, self.folders(*ino))).collect()
+    }
+
+    /// Keep each inode that has more names in some folder, or outside, than before.
+    pub(super) fn keep_what_has_left(&mut self, before: &Folders) {
+        for (ino, now) in self.folders_by_name() {
+            let count = |folders: &[Option<Ino>], folder| folders.iter().filter(|it| *it == folder).count();
+            if now.iter().any(|folder| count(&now, folder) > count(&before[&ino], folder)) {
+                self.keep(ino);
+            }
+        }
+    }
+
+    pub(super) fn is_in_one_folder(&self, ino: Ino) -> bool {
+        let folders = self.folders(ino);
+        folders.first().is_some_and(|first| first.is_some() && folders.last() == Some(first))
+    }
+
+    pub(super) fn note_link(&mut self, ino: Ino, parent: Ino) {
+        let folders = self.folders(ino);
+        if folders.is_empty() {
+            self.keep(ino);
+            self.make_temporary(ino, parent);
+        } else if folders.iter().any(|folder| *folder != self.folder_of(parent)) {
+            self.keep(ino);
+        }
+    }
+
+    pub(super) fn make_temporary(&mut self, ino: Ino, parent: Ino) {
+        let deadline =
+            self.folder_of(parent).and_then(|folder| self.nodes[&folder].default_ttl).map(|ttl| self.now + ttl);
+        if let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.deadline.is_none()) {
+            (node.deadline, node.is_temporary) = (deadline, deadline.is_some());
+        }
+    }
+
+    pub(super) fn keep(&mut self, ino: Ino) {
+        if let Some(node) = self.nodes.get_mut(&ino).filter(|node| node.is_temporary) {
+            (node.deadline, node.is_temporary) = (None, false);
+        }
+    }
+}
