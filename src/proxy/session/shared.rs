@@ -105,9 +105,13 @@ impl Shared {
             }
             // This comes before the log, and says nothing about an earlier try.
             Ok(Executed { outcome: Err(Refusal::NoSpace), uncertain: true }) => Err(Failure::Unknown),
-            // So does this refusal for a limited key, if an earlier try has removed a directory of the transaction.
+            // So does this refusal for a limited key, if an earlier try has removed a directory of the transaction, or
+            // if the file has left the key's directory since. The caller of a compare-and-swap would repeat its update.
             Ok(Executed { outcome: Err(Refusal::NoSuchInode), uncertain: true })
-                if matches!(command, Command::Transaction(_)) =>
+                if matches!(
+                    command,
+                    Command::Transaction(_) | Command::Replace { .. } | Command::ReplaceStaged { .. }
+                ) =>
             {
                 Err(Failure::Unknown)
             }
