@@ -3,6 +3,7 @@
 use super::Proxy;
 use super::ask::typed;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_fs::{Attributes, Command, Credentials, Ino, Refusal, Reply, SessionId, Step, Transaction};
@@ -27,6 +28,12 @@ pub struct InUse {
     ino: Ino,
 }
 
+impl InUse {
+    pub fn ino(&self) -> Ino {
+        self.ino
+    }
+}
+
 impl Drop for InUse {
     fn drop(&mut self) {
         self.proxy.closed(self.ino);
@@ -46,7 +53,6 @@ impl Proxy {
         mut transaction: Transaction,
         contents: Vec<Bytes>,
     ) -> Result<Reply, Failure> {
-        let split = |content: &Bytes| content.chunks(BODY_BYTES_MAX).map(|part| content.slice_ref(part)).collect();
         let parts: Vec<Vec<Bytes>> = contents.iter().map(split).collect();
         // One file gets the index of the transaction as its version, and each other one that of a piece.
         let versions = transaction.steps.iter().filter_map(Step::target).count().saturating_sub(1);
@@ -73,6 +79,12 @@ impl Proxy {
         }
     }
 
+    /// Send a content as pieces. They stay until the result is dropped.
+    #[inline(never)]
+    pub fn stage_content(&self, sender: Sender, content: &Bytes) -> BoxFuture<'_, Result<Vec<InUse>, Failure>> {
+        Box::pin(self.stage_all(sender, split(content)))
+    }
+
     async fn stage_all(&self, sender: Sender, bodies: Vec<Bytes>) -> Result<Vec<InUse>, Failure> {
         stream::iter(bodies).map(|body| self.stage(sender, body)).buffered(AT_ONCE).try_collect().await
     }
@@ -92,4 +104,8 @@ impl Proxy {
             }
         }
     }
+}
+
+fn split(content: &Bytes) -> Vec<Bytes> {
+    content.chunks(BODY_BYTES_MAX).map(|part| content.slice_ref(part)).collect()
 }

@@ -1,6 +1,6 @@
 //! Which programs may have lost changes that this mount had queued.
 //!
-//! A rule by descriptors is not enough: in `cp a b && sync DIR && rm a`, `sync` begins after the loss, and opens nothing
+//! A rule by descriptors is not enough: in `cp a b && keelfs sync DIR && rm a`, `sync` begins after the loss, and opens nothing
 //! that has changed. So the rules are about [programs](crate::callers::program), which include the shell:
 //!
 //! | the caller | fails with `EIO` |

@@ -6,12 +6,14 @@
 //! | `overlay` | the order between writes and mapped pages |
 //! | `closes` | the reports of files that were closed after a change |
 //! | `prefetch` | when a directory is read ahead |
+//! | `staged` | the contents that programs pass in parts, for a compare-and-swap |
 
 pub mod alias;
 mod closes;
 pub mod handles;
 pub mod overlay;
 pub mod prefetch;
+pub mod staged;
 
 use crate::kernel_cache::inodes::KernelInodes;
 use closes::Closes;
@@ -19,6 +21,7 @@ use handles::Handles;
 use keelfs_proxy::Proxy;
 use overlay::Overlay;
 use prefetch::Prefetch;
+use staged::Staged;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::{AcquireError, Semaphore, SemaphorePermit};
@@ -33,6 +36,7 @@ pub struct Files {
     write_back_bytes: Semaphore,
     closes: Closes,
     prefetch: Prefetch,
+    staged: Arc<Staged>,
 }
 
 impl Files {
@@ -44,6 +48,7 @@ impl Files {
             write_back_bytes: Semaphore::new(WRITE_BACK_BYTES_MAX),
             closes: Closes::start(proxy.clone(), runtime),
             prefetch: Prefetch::default(),
+            staged: Staged::start(runtime),
         }
     }
 
@@ -61,6 +66,10 @@ impl Files {
 
     pub fn prefetch(&self) -> &Prefetch {
         &self.prefetch
+    }
+
+    pub fn staged(&self) -> &Staged {
+        &self.staged
     }
 
     /// Wait until so many more bytes of mapped pages may be written back.

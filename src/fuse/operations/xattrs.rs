@@ -14,11 +14,13 @@ use super::call::Call;
 use crate::abi::errno::{Kind, of_failure, of_refusal};
 use crate::abi::translate;
 use crate::callers::rights;
+use crate::files::staged::ContentKey;
 use bytes::Bytes;
 use fuser::Errno;
-use keelfs_fs::syntax;
+use keelfs_base::limits::BODY_BYTES_MAX;
+use keelfs_fs::syntax::{self, Part, StagedCas, Virtual};
 use keelfs_fs::{AclKind, Command, Ino, Refusal, Reply, Transaction};
-use keelfs_proxy::{Sender, ask};
+use keelfs_proxy::{InUse, Sender, ask};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::time::{Instant, UNIX_EPOCH};
@@ -43,30 +45,85 @@ impl Call {
             return self.set_acl(ino, kind, value).await;
         }
         let mode = translate::xattr_mode(flags)?;
-        let set = match syntax::set_attribute(ino, name.as_bytes(), &value, mode) {
-            Ok((Command::SetExpiry { .. }, _)) if is_past_date(&value) => Err(Refusal::Invalid),
-            set => set,
+        let refused = |refusal: Refusal| {
+            if refusal == Refusal::Invalid {
+                self.log_invalid(name, &value);
+            }
+            of_refusal(&refusal)
         };
-        if set == Err(Refusal::Invalid) {
-            self.log_invalid(name, &value);
+        match syntax::virtual_name(name.as_bytes()).and_then(Virtual::named) {
+            Some(Virtual::Stage) => {
+                let Part { id, offset, bytes } = Part::parse(&value).map_err(refused)?;
+                self.check_xattr_change(ino, name).await?;
+                self.mounted.files.staged().add(self.content_key(ino, id), offset, bytes)
+            }
+            Some(Virtual::CasStaged) => {
+                let cas = StagedCas::parse(&value).map_err(refused)?;
+                self.check_xattr_change(ino, name).await?;
+                Box::pin(self.swap_staged(ino, cas)).await
+            }
+            Some(Virtual::Expires) if is_past_date(&value) => Err(refused(Refusal::Invalid)),
+            _ => {
+                let (command, body) = syntax::set_attribute(ino, name.as_bytes(), &value, mode).map_err(refused)?;
+                self.check_quota_change(&command)?;
+                self.check_xattr_change(ino, name).await?;
+                self.submit_attribute(ino, command, body).await
+            }
         }
-        let (command, body) = set.map_err(|refusal| of_refusal(&refusal))?;
-        self.check_quota_change(&command)?;
-        self.check_xattr_change(ino, name).await?;
+    }
+
+    async fn submit_attribute(&self, ino: Ino, command: Command, body: Bytes) -> Result<(), Errno> {
         match command {
             Command::Transaction(transaction) => self.transact(ino, *transaction).await,
+            // A file of `O_TMPFILE` can so appear together with its expiry.
+            Command::SetExpiry { ino, expiry } if self.handles().is_nameless(ino) => {
+                self.submit(Command::SetNamelessExpiry { ino, expiry }).await.map(drop)
+            }
             command => self.submit_with(command, body).await.map(drop),
         }
+    }
+
+    fn content_key(&self, ino: Ino, id: &[u8]) -> ContentKey {
+        ContentKey { ino, uid: self.credentials.uid, id: id.into() }
+    }
+
+    /// `user.keelfs.cas-staged`
+    async fn swap_staged(&self, ino: Ino, cas: StagedCas<'_>) -> Result<(), Errno> {
+        let StagedCas { id, length, expected, expiry } = cas;
+        let content = self.mounted.files.staged().take(&self.content_key(ino, id), length)?;
+        // This saves the upload of a content that is already outdated.
+        if self.ask_for_change(ask::attributes(ino)).await?.version != expected {
+            return Err(Errno::EBUSY);
+        }
+        if content.len() <= BODY_BYTES_MAX {
+            let replace = Command::Replace { ino, expected, expiry, length: content.len() as u32 };
+            return self.submit_with(replace, content).await.map(drop);
+        }
+        let sender = self.sender().await?;
+        let staged = self.proxy().stage_content(sender, &content).await;
+        let staged = staged.map_err(|failure| of_failure(&failure, Kind::Change))?;
+        let pieces = staged.iter().map(InUse::ino).collect();
+        match self.submit(Command::ReplaceStaged { ino, expected, expiry, pieces }).await {
+            // The pieces have ended with the session that staged them.
+            Err(Errno::EINVAL) if self.proxy().live_session() != sender.session => Err(Errno::EBUSY),
+            swapped => swapped.map(drop),
+        }
+    }
+
+    /// The sender of a change that takes several commands. Fails if the caller has lost a lock.
+    async fn sender(&self) -> Result<Sender, Errno> {
+        let failed = |failure| of_failure(&failure, Kind::Change);
+        let session = self.proxy().session(self.deadline).await.map_err(failed)?;
+        self.check_caller(session, None).await.map_err(failed)?;
+        let timeout = self.deadline.saturating_duration_since(Instant::now());
+        Ok(Sender { session, credentials: self.credentials, timeout })
     }
 
     /// `user.keelfs.txn`: a failed check is `EBUSY`, as with `cas`.
     async fn transact(&self, directory: Ino, transaction: Transaction) -> Result<(), Errno> {
         self.check_entries_change(directory, &transaction.steps).await?;
         let failed = |failure| of_failure(&failure, Kind::Change);
-        let session = self.proxy().session(self.deadline).await.map_err(failed)?;
-        self.check_caller(session, None).await.map_err(failed)?;
-        let timeout = self.deadline.saturating_duration_since(Instant::now());
-        let (sender, checks) = (Sender { session, credentials: self.credentials, timeout }, transaction.checks.len());
+        let (sender, checks) = (self.sender().await?, transaction.checks.len());
         match self.proxy().transact(sender, transaction, Vec::new()).await.map_err(failed)? {
             Reply::Aborted { position, .. } if (position as usize) < checks => Err(Errno::EBUSY),
             Reply::Aborted { why, .. } => Err(of_refusal(&why)),
@@ -147,7 +204,8 @@ fn needs_administrator(name: &[u8]) -> bool {
 /// A date begins at 00:00, so that of today would delete the file at once.
 fn is_past_date(value: &[u8]) -> bool {
     let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-    syntax::parse_date(value).is_some_and(|begins| begins.unsigned_abs() <= now)
+    let date = syntax::strip_inside(value).unwrap_or(value);
+    syntax::parse_date(date).is_some_and(|begins| begins.unsigned_abs() <= now)
 }
 
 /// The stored form of a name: an alias `keelfs.*` becomes `user.keelfs.*`, other names stay.
