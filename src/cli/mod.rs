@@ -36,7 +36,7 @@ use crate::raft::LOG_FILTER;
 use args::{CommandLine, Subcommand};
 use clap::{CommandFactory, FromArgMatches};
 use coordinate::{lock, txn, watch};
-use files::{backup, contents, cp, names, nightly, quota, restore, snapshot, stat, verify};
+use files::{backup, contents, cp, names, nightly, quota, restore, snapshot, stat, ttl, verify};
 use inspect::{bench, check, doctor, locks, metrics, sessions, status, top};
 use node::{generate, invite, join, keys, log, member, recover, reload, serve, setup, systemd};
 use output::Output;
@@ -100,6 +100,8 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Read(args) => block_on(contents::read(args, output)),
         Subcommand::Write(args) => block_on(contents::write(args, output)),
         Subcommand::Cas(args) => block_on(contents::cas(args, output)),
+        Subcommand::Update(args) => mount::files::update(args, output),
+        Subcommand::Sync(args) => mount::files::sync(args, output),
         Subcommand::Rm(args) => block_on(names::rm(args, output)),
         Subcommand::Ls(args) => block_on(names::ls(args, output)),
         Subcommand::Mkdir(args) => block_on(names::mkdir(args, output)),
@@ -112,7 +114,7 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Nightly(subcommand) => block_on(nightly::run(subcommand, output)),
         Subcommand::Snapshot(subcommand) => block_on(snapshot::run(subcommand, output)),
         Subcommand::History(args) => block_on(snapshot::history(args, output)),
-        Subcommand::Ttl(args) => block_on(stat::ttl(args, output)),
+        Subcommand::Ttl(args) => block_on(ttl::ttl(args, output)),
         Subcommand::Quota(args) => block_on(quota::quota(args, output)),
         Subcommand::Lock(args) => lock::lock(args),
         Subcommand::Guard { command } => guard::guard(&command),

@@ -1,13 +1,28 @@
 //! Files that expire.
 
-use super::calls::Client;
+use super::calls::{Client, Pages};
 use super::error::{Error, ErrorKind, Result};
 use super::path::TreePath;
-use crate::fs::{Command, ExpiryChange, Ino};
-use crate::proxy::Failure;
+use crate::fs::{Attributes, Command, ExpiryChange, FileKind, Ino, Refusal, syntax};
+use crate::proxy::{Failure, ask};
 use bytes::Bytes;
+use futures_util::{StreamExt, TryStreamExt, stream};
 use std::path::Path;
 use std::time::Duration;
+
+/// Files whose expiry is read at the same time.
+const FILES_AT_ONCE: usize = 64;
+
+/// A name whose file will expire.
+pub(crate) struct Expiring {
+    pub path: TreePath,
+    pub kind: FileKind,
+    pub seconds_left: u64,
+    pub unix_seconds: u64,
+    /// It has the expiry from a folder for temporary files.
+    pub is_inside: bool,
+    pub waits_until_empty: bool,
+}
 
 impl Client {
     /// The time until a file expires, rounded up to seconds. `None`: it does not expire.
@@ -25,10 +40,56 @@ impl Client {
         TreePath::with(path.as_ref(), "set the expiry of", set).await
     }
 
+    /// All that will expire at or below a path, sorted by path.
+    pub(crate) async fn expiring_below(&self, top: &TreePath) -> Result<Vec<Expiring>> {
+        let mut all = self.walk_expiring(top).await.map_err(|why| Error::call("list the expiries of", top, &why))?;
+        all.sort_by(|one, other| one.path.as_bytes().cmp(other.path.as_bytes()));
+        Ok(all)
+    }
+
+    async fn walk_expiring(&self, top: &TreePath) -> Result<Vec<Expiring>, Failure> {
+        let mut all = Vec::new();
+        let mut directories = Vec::new();
+        let mut names = vec![(top.clone(), self.resolve(top).await?)];
+        loop {
+            directories.extend(names.iter().filter(|(_, file)| file.kind == FileKind::Directory).cloned());
+            let reads = stream::iter(names).map(async |(path, file)| unless_deleted(self.expiring(path, file).await));
+            let found: Vec<_> = reads.buffer_unordered(FILES_AT_ONCE).try_collect().await?;
+            all.extend(found.into_iter().flatten());
+            let Some((path, directory)) = directories.pop() else { return Ok(all) };
+            let entries = unless_deleted(self.entries(directory.ino, usize::MAX).await)?;
+            names = entries.into_iter().map(|entry| (path.join(entry.name.as_bytes()), entry.attributes)).collect();
+        }
+    }
+
+    async fn expiring(&self, path: TreePath, file: Attributes) -> Result<Option<Expiring>, Failure> {
+        let Some(seconds_left) = self.seconds_left(file.ino).await? else { return Ok(None) };
+        // Only a backup's form of the attribute says where the expiry comes from.
+        let xattrs = self.ask(ask::details(file.ino)).await?.xattrs;
+        let Some((_, expires)) = xattrs.iter().find(|(name, _)| name == "user.keelfs.expires") else { return Ok(None) };
+        let is_inside = syntax::strip_inside(expires).is_some();
+        let Some(unix_seconds) = self.number(file.ino, "user.keelfs.expires").await? else { return Ok(None) };
+        let waits_until_empty =
+            file.kind == FileKind::Directory && self.next_page(&mut Pages::of(file.ino)).await?.is_some();
+        Ok(Some(Expiring { path, kind: file.kind, seconds_left, unix_seconds, is_inside, waits_until_empty }))
+    }
+
     pub(crate) async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
-        let Some(digits) = self.xattr(ino, Bytes::from_static(b"user.keelfs.ttl")).await? else { return Ok(None) };
-        let seconds = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
-        seconds.map(Some).ok_or_else(|| Failure::Stopped("the cluster's response is no time to live".into()))
+        self.number(ino, "user.keelfs.ttl").await
+    }
+
+    async fn number(&self, ino: Ino, attribute: &'static str) -> Result<Option<u64>, Failure> {
+        let Some(digits) = self.xattr(ino, Bytes::from(attribute)).await? else { return Ok(None) };
+        let number = std::str::from_utf8(&digits).ok().and_then(|digits| digits.parse().ok());
+        number.map(Some).ok_or_else(|| Failure::Stopped(format!("the cluster's value of {attribute} is no number")))
+    }
+}
+
+/// Files expire during a walk. Those count as empty.
+fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
+    match result {
+        Err(Failure::Refused(Refusal::NoSuchInode)) => Ok(T::default()),
+        result => result,
     }
 }
 

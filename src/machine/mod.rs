@@ -10,7 +10,7 @@
 //! | 1 | `error` `console` | errors with an exit code; warnings and progress |
 //! | 2 | `process` `settings` | this process, its log and its children; the files that describe the machine's node |
 //! | 3 | `remote` `lock` | the connection to a cluster; the command that `keelfs lock` supervises |
-//! | 4 | `host` | fstab, units, containers, and the processes that use a mount |
+//! | 4 | `host` `files` | fstab, units, containers, and the processes that use a mount; updating and syncing files through a mount |
 //! | 5 | `mount` `keys` | mount points, and the process of a mount; the authority and its invitations |
 //! | 6 | `node` `cluster` | how the machine's node joins and runs; a whole cluster on this machine |
 //! | 7 | `setup` `remount` `systemd` | procedures that compose the others; what the units of the package run |
@@ -18,6 +18,7 @@
 pub mod cluster;
 pub mod console;
 pub mod error;
+pub mod files;
 pub mod host;
 pub mod keys;
 pub mod lock;

@@ -90,4 +90,7 @@ pub struct TtlArgs {
     pub at: PathArgs,
     /// 30 (seconds), 5m, 1h30m, 7d, 2w; 0: the file does not expire
     pub duration: Option<Ttl>,
+    /// List all that will expire at or below the path, and when
+    #[arg(long, conflicts_with = "duration")]
+    pub recursive: bool,
 }

@@ -3,8 +3,9 @@
 use clap::Command;
 use std::fmt::Write;
 
-const GROUPS: [(&str, &str); 7] = [
+const GROUPS: [(&str, &str); 8] = [
     ("Get started", "setup invite mount umount remount cluster"),
+    ("Use files on a mount", "update sync"),
     ("Use files without a mount", "ls read write cas cp mv rm mkdir stat ttl quota"),
     ("Coordinate machines", "lock watch txn"),
     ("Undo and back up", "snapshot history backup nightly verify restore"),

@@ -13,6 +13,7 @@ pub mod groups;
 mod keys;
 mod member;
 mod mount;
+mod mounted;
 mod nightly;
 mod quota;
 mod remote;
@@ -33,6 +34,7 @@ pub use files::*;
 pub use keys::*;
 pub use member::*;
 pub use mount::*;
+pub use mounted::*;
 pub use nightly::*;
 pub use quota::*;
 pub use remote::*;
@@ -209,6 +211,22 @@ pub enum Subcommand {
         echo goodbye | keelfs cas /greeting \"$v\" || echo someone was faster"
     )]
     Cas(CasArgs),
+    /// Pass a file on a mount through a command, without losing a concurrent update
+    #[command(
+        after_help = "The command gets the content on its standard input. Its output replaces the content in one step, unless the \
+        file has changed meanwhile. In that case the command runs again. The file keeps its owner, permissions, links and \
+        expiry.\n\nThe exit code is 3 if others have changed the file until --timeout. After exit code 5, the update may \
+        have been made. After any other failure, the file is unchanged.\n\n\
+        Examples:\n  keelfs update /srv/shared/config.json -- jq '.replicas += 1'\n  \
+        keelfs update /srv/shared/counter --create -- awk '{ n = $1 } END { print n + 1 }'"
+    )]
+    Update(UpdateArgs),
+    /// Wait until the changes on a mount are durable; fails if they are lost
+    #[command(
+        after_help = "Only a mount with write-behind has changes to wait for. A path outside keelfs is an error.\n\n\
+        Example:\n  cp report.pdf /srv/shared/ && keelfs sync /srv/shared && rm report.pdf"
+    )]
+    Sync(SyncArgs),
     /// Remove a file, or an empty directory with --directory
     #[command(after_help = "Example:\n  keelfs rm /greeting")]
     Rm(RmArgs),
@@ -236,7 +254,8 @@ pub enum Subcommand {
     /// Show or set the time until a file expires
     #[command(
         after_help = "Examples:\n  keelfs ttl /token        # seconds left, or none\n  keelfs ttl /token 5m     \
-        # five minutes from now\n  keelfs ttl /token 0      # does not expire"
+        # five minutes from now\n  keelfs ttl /token 0      # does not expire\n  \
+        keelfs ttl --recursive /uploads"
     )]
     Ttl(TtlArgs),
     /// Run a command while holding a lock that excludes all other machines; ends with the command's exit code
@@ -277,7 +296,7 @@ pub enum Subcommand {
     },
     /// List the quotas in a part of the tree, and how much of them is used
     #[command(
-        after_help = "Root sets a quota on a mount: setfattr -n user.keelfs.quota -v '10G files=100000' DIRECTORY\n\n\
+        after_help = "Root sets a quota on a mount: setfattr -n keelfs.quota -v '10G files=100000' DIRECTORY\n\n\
         Examples:\n  keelfs quota\n  keelfs quota /team-a --json"
     )]
     Quota(QuotaArgs),

@@ -14,4 +14,5 @@ pub mod restore;
 mod series;
 pub mod snapshot;
 pub mod stat;
+pub mod ttl;
 pub mod verify;

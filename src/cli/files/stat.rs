@@ -1,14 +1,13 @@
-//! `keelfs stat` and `keelfs ttl`.
+//! `keelfs stat`
 
 use super::contents::show_version;
-use crate::cli::args::{StatArgs, TtlArgs};
+use crate::cli::args::StatArgs;
 use crate::cli::output::{self, Output, with_path};
 use crate::cli::{find, paths};
-use crate::client::{Client, TreePath};
+use crate::client::TreePath;
 use crate::fs::{Attributes, FileKind, Timestamp};
 use crate::machine::error::{ExitError, ExitResult};
 use serde_json::json;
-use std::time::Duration;
 
 /// `keelfs stat`
 pub async fn stat(args: StatArgs, output: Output) -> ExitResult {
@@ -74,20 +73,6 @@ pub fn rfc3339(time: Timestamp) -> String {
         Some(at) if time.seconds < 253_402_300_800 => humantime::format_rfc3339_millis(at).to_string(),
         _ => format!("{} s since 1970", time.seconds),
     }
-}
-
-/// `keelfs ttl`
-pub async fn ttl(args: TtlArgs, output: Output) -> ExitResult {
-    let path = &args.at.path;
-    let set_and_read = async |client: &Client| {
-        if let Some(ttl) = args.duration {
-            client.set_ttl(path, Some(Duration::from_nanos(ttl.ns))).await?;
-        }
-        Ok(client.ttl(path).await?.map(|left| left.as_secs()))
-    };
-    let seconds = find::cluster(&args.at.remote)?.with_tree(set_and_read).await?;
-    let text = || seconds.map_or("none".into(), |seconds| seconds.to_string());
-    output.show(&with_path(path, json!({ "ttl_seconds": seconds })), text)
 }
 
 #[cfg(test)]

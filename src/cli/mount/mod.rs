@@ -1,6 +1,7 @@
 //! `keelfs mount`, `keelfs umount` and `keelfs remount`.
 
 mod background;
+pub mod files;
 pub mod helper;
 
 use crate::cli::args::{MountArgs, UmountArgs};

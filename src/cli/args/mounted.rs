@@ -1,0 +1,32 @@
+//! The arguments of the subcommands that take paths on a mount.
+
+use super::values::{Ttl, duration};
+use clap::Args;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::time::Duration;
+
+#[derive(Debug, Args)]
+pub struct UpdateArgs {
+    /// A file on a mount, of up to 64 MiB
+    pub file: PathBuf,
+    /// Treat a missing file as empty, and create it
+    #[arg(long)]
+    pub create: bool,
+    /// Remove the file after this time: 30 (seconds), 5m, 7d; 0: remove its expiry [default: keep its expiry]
+    #[arg(long, value_name = "DURATION")]
+    pub ttl: Option<Ttl>,
+    /// Begin no new try after this time; 0: try once
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
+    pub timeout: Duration,
+    /// The program and its arguments; no shell reads them
+    #[arg(last = true, required = true)]
+    pub command: Vec<OsString>,
+}
+
+#[derive(Debug, Args)]
+pub struct SyncArgs {
+    /// A file or a directory on a mount
+    #[arg(required = true, value_name = "PATH")]
+    pub paths: Vec<PathBuf>,
+}

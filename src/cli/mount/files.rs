@@ -1,0 +1,32 @@
+//! `keelfs update` and `keelfs sync`.
+
+use crate::cli::args::{SyncArgs, UpdateArgs};
+use crate::cli::output::{Output, with_bytes};
+use crate::machine::error::ExitResult;
+use crate::machine::files::{self, update::Update};
+use serde_json::{Value, json};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+
+pub fn update(args: UpdateArgs, output: Output) -> ExitResult {
+    let UpdateArgs { file, create, ttl, timeout, command } = args;
+    let update = Update { path: file, command, ttl_ns: ttl.map(|ttl| ttl.ns), may_create: create, timeout };
+    let tries = update.run()?;
+    if output.json {
+        // The update is made. A failure would tell the caller to repeat it.
+        _ = output.show(&with_file(&update.path, json!({ "tries": tries })), String::new);
+    }
+    Ok(())
+}
+
+pub fn sync(SyncArgs { paths }: SyncArgs, output: Output) -> ExitResult {
+    paths.iter().map(PathBuf::as_path).try_for_each(files::sync::sync)?;
+    if output.json {
+        output.show(&Vec::from_iter(paths.iter().map(|path| with_file(path, json!({})))), String::new)?;
+    }
+    Ok(())
+}
+
+fn with_file(path: &Path, object: Value) -> Value {
+    with_bytes("path", path.as_os_str().as_bytes(), object)
+}

@@ -1,0 +1,53 @@
+//! Runs a command as a filter, from the old content of a file to the new one.
+
+use crate::limits::STAGED_CONTENT_BYTES_MAX;
+use crate::text::{plain, printable, size};
+use rustix::fs::{MemfdFlags, memfd_create};
+use rustix::process::{Signal, set_parent_process_death_signal};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::FileExt;
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::process::{Child, Command, Stdio};
+
+/// Returns the output of the command, if the command has succeeded.
+pub fn run(words: &[OsString], input: &[u8]) -> io::Result<Vec<u8>> {
+    let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
+    let failed = |what: String| io::Error::other(format!("`{}` {what}", printable(program.as_bytes())));
+    let mut child = start(Command::new(program).args(arguments), input)
+        .map_err(|why| failed(format!("cannot be started: {}", plain(&why))))?;
+    let output = read_content(child.stdout.take().ok_or(io::ErrorKind::BrokenPipe)?);
+    if output.is_err() {
+        child.kill()?;
+    }
+    let status = child.wait()?;
+    let output = output?;
+    match (status.code(), status.signal()) {
+        (Some(0), _) => Ok(output),
+        (Some(code), _) => Err(failed(format!("has failed with exit code {code}"))),
+        (None, signal) => Err(failed(format!("was killed by signal {}", signal.unwrap_or_default()))),
+    }
+}
+
+/// Read to the end, unless there is more than a mount can swap in.
+pub fn read_content(source: impl Read) -> io::Result<Vec<u8>> {
+    let limit = STAGED_CONTENT_BYTES_MAX as u64;
+    let mut content = Vec::new();
+    if source.take(limit + 1).read_to_end(&mut content)? as u64 > limit {
+        let why = format!("its content is limited to {}; for a larger file, use the attribute replace-if", size(limit));
+        return Err(io::Error::other(why));
+    }
+    Ok(content)
+}
+
+/// The input is a file in memory. A pipe would need a second thread, and a command that reads all of it.
+fn start(command: &mut Command, input: &[u8]) -> io::Result<Child> {
+    let file = File::from(memfd_create("input", MemfdFlags::CLOEXEC)?);
+    file.write_all_at(input, 0)?;
+    let end_with_parent = || Ok(set_parent_process_death_signal(Some(Signal::TERM))?);
+    // SAFETY: the closure only makes a system call.
+    unsafe { command.pre_exec(end_with_parent) };
+    command.stdin(file).stdout(Stdio::piped()).spawn()
+}

@@ -1,0 +1,75 @@
+//! The two halves of a compare-and-swap: preparing it changes nothing, and one last step makes it.
+
+use crate::fs::LogIndex;
+use crate::limits::XATTR_VALUE_BYTES_MAX;
+use rustix::fs::{AtFlags, CWD, XattrFlags, fsetxattr, linkat, setxattr};
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+/// The content in one attribute, in bytes. The rest is for its first line.
+const PART_BYTES: usize = XATTR_VALUE_BYTES_MAX - 128;
+
+/// The last step of a swap.
+pub enum Swap {
+    /// Set this attribute. The step goes by path, so it fails if another file has taken the name.
+    Attribute { name: &'static str, value: Vec<u8> },
+    /// Give this file its first name.
+    Link(File),
+}
+
+impl Swap {
+    /// Prepare the replacement of an existing file. `ttl_ns`: `None` keeps the expiry.
+    pub fn of_existing(file: &File, version: LogIndex, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Swap> {
+        let condition = match ttl_ns {
+            Some(ns) => format!("{} ttl={ns}ns", version.0),
+            None => version.0.to_string(),
+        };
+        if content.len() <= PART_BYTES {
+            return Ok(Swap::Attribute { name: "keelfs.cas", value: with_line(&condition, content) });
+        }
+        let id = uuid::Uuid::new_v4().simple();
+        for (number, part) in content.chunks(PART_BYTES).enumerate() {
+            let value = with_line(&format!("{id} {}", number * PART_BYTES), part);
+            fsetxattr(file, "keelfs.stage", &value, XattrFlags::empty()).map_err(of_older_mount)?;
+        }
+        let value = format!("{id} {} {condition}", content.len()).into_bytes();
+        Ok(Swap::Attribute { name: "keelfs.cas-staged", value })
+    }
+
+    /// Prepare a new file, which has no name yet.
+    pub fn of_new(mut file: File, ttl_ns: Option<u64>, content: &[u8]) -> io::Result<Swap> {
+        if let Some(ns) = ttl_ns.filter(|ns| *ns > 0) {
+            let value = format!("{ns}ns");
+            fsetxattr(&file, "keelfs.ttl", value.as_bytes(), XattrFlags::empty()).map_err(of_older_mount)?;
+        }
+        file.write_all(content)?;
+        // With write-behind, a lost write is then reported while the outcome is still certain.
+        file.sync_all()?;
+        Ok(Swap::Link(file))
+    }
+
+    pub fn make(&self, path: &Path) -> io::Result<()> {
+        match self {
+            Swap::Attribute { name, value } => Ok(setxattr(path, *name, value, XattrFlags::empty())?),
+            Swap::Link(file) => {
+                linkat(CWD, format!("/proc/self/fd/{}", file.as_raw_fd()), CWD, path, AtFlags::SYMLINK_FOLLOW)?;
+                // The link may be made, so no error of the sync must pass for a refusal.
+                file.sync_all().map_err(io::Error::other)
+            }
+        }
+    }
+}
+
+fn with_line(line: &str, bytes: &[u8]) -> Vec<u8> {
+    [line.as_bytes(), b"\n", bytes].concat()
+}
+
+/// A mount of an earlier release knows neither `stage`, nor an expiry of a file without a name.
+fn of_older_mount(errno: rustix::io::Errno) -> io::Error {
+    match errno.raw_os_error() {
+        libc::EINVAL | libc::ESTALE => io::Error::from_raw_os_error(libc::EOPNOTSUPP),
+        _ => errno.into(),
+    }
+}

@@ -1,0 +1,176 @@
+//! Updates a file with a filter: read, run the command, compare and swap, and repeat after a conflict.
+//!
+//! Only the last step of a try changes anything, and signals are blocked during that step. So a signal that ends this
+//! process has left the file unchanged.
+
+use super::swap::Swap;
+use super::{NOT_ON_KEELFS, filter, open, version};
+use crate::fs::LogIndex;
+use crate::machine::error::{Exit, ExitError, ExitResult};
+use crate::machine::lock::guard::mask_signals;
+use crate::text::{plain, printable};
+use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, accessat};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, ErrorKind};
+use std::os::unix::ffi::OsStrExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The longest pause is so many times the duration of a try, and at most [`PAUSE_MAX`].
+const PAUSE_TRIES_MAX: u32 = 8;
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+/// Before the umask, as for a shell's `>`.
+const NEW_MODE: u32 = 0o666;
+
+pub struct Update {
+    pub path: PathBuf,
+    pub command: Vec<OsString>,
+    /// `None` keeps the expiry, and 0 removes it.
+    pub ttl_ns: Option<u64>,
+    /// A missing file counts as empty.
+    pub may_create: bool,
+    /// No try begins after this time.
+    pub timeout: Duration,
+}
+
+/// Why a try has not succeeded.
+enum Miss {
+    Conflict,
+    Unchanged(io::Error),
+    Unknown(io::Error),
+}
+
+impl From<io::Error> for Miss {
+    fn from(why: io::Error) -> Miss {
+        match why.raw_os_error() {
+            Some(libc::EBUSY | libc::ESTALE) => Miss::Conflict,
+            _ => Miss::Unchanged(why),
+        }
+    }
+}
+
+impl Update {
+    /// Returns the number of tries. Signals stay blocked, unless the file is certainly unchanged.
+    pub fn run(&self) -> ExitResult<u32> {
+        let began = Instant::now();
+        let mut tries = 0_u32;
+        loop {
+            let try_began = Instant::now();
+            tries = tries.saturating_add(1);
+            match self.prepare().and_then(|swap| self.swap(&swap)) {
+                Ok(()) => return Ok(tries),
+                Err(Miss::Conflict) => {}
+                Err(Miss::Unchanged(why)) => return Err(self.unchanged(&why)),
+                Err(Miss::Unknown(why)) => return Err(self.unknown(&why)),
+            }
+            let left = self.timeout.saturating_sub(began.elapsed());
+            if left.is_zero() {
+                let why = format!("others have changed it during each of {tries} tries; try again, or raise --timeout");
+                return Err(self.error(Exit::VersionMismatch, &why));
+            }
+            std::thread::sleep(random_pause(try_began.elapsed(), tries).min(left));
+        }
+    }
+
+    fn prepare(&self) -> Result<Swap, Miss> {
+        let file = match open(&self.path, File::options().read(true)) {
+            Err(why) if why.kind() == ErrorKind::NotFound && self.may_create => return self.prepare_new(),
+            opened => opened?,
+        };
+        if !file.metadata()?.is_file() {
+            return Err(refused("it is not a regular file"));
+        }
+        let read_version = || version(&file)?.ok_or_else(|| refused(NOT_ON_KEELFS));
+        let expected = read_version()?;
+        // The command should not run in vain. A file that has just been removed is noticed by the swap.
+        match accessat(CWD, &self.path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from) {
+            Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => return Err(refused("it is read-only")),
+            Err(why) if why.kind() == ErrorKind::PermissionDenied => return Err(why.into()),
+            _ => {}
+        }
+        let old = filter::read_content(&file)?;
+        // The command must not fail on parts of two versions.
+        if read_version()? != expected {
+            return Err(Miss::Conflict);
+        }
+        let new = filter::run(&self.command, &old)?;
+        Ok(Swap::of_existing(&file, LogIndex(expected), self.ttl_ns, &new)?)
+    }
+
+    fn prepare_new(&self) -> Result<Swap, Miss> {
+        if self.path.is_symlink() && !self.path.exists() {
+            return Err(refused("it is a symbolic link to a missing file; name that file"));
+        }
+        if self.path.file_name().is_none_or(|name| !self.path.as_os_str().as_bytes().ends_with(name.as_bytes())) {
+            return Err(refused("the path does not end in the name of a file"));
+        }
+        let directory = self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+        let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
+        let file = match rustix::fs::open(directory, flags, Mode::from(NEW_MODE)).map_err(io::Error::from) {
+            Err(why) if why.kind() == ErrorKind::Unsupported => return Err(refused(NOT_ON_KEELFS)),
+            opened => File::from(opened?),
+        };
+        version(&file)?.ok_or_else(|| refused(NOT_ON_KEELFS))?;
+        let new = filter::run(&self.command, b"")?;
+        Ok(Swap::of_new(file, self.ttl_ns, &new)?)
+    }
+
+    fn swap(&self, swap: &Swap) -> Result<(), Miss> {
+        mask_signals(libc::SIG_BLOCK)?;
+        let Err(why) = swap.make(&self.path) else {
+            // For an attribute, the kernel tells the watchers on this mount only `IN_ATTRIB`. This adds `IN_CLOSE_WRITE`.
+            if matches!(swap, Swap::Attribute { .. }) {
+                _ = open(&self.path, File::options().write(true));
+            }
+            return Ok(());
+        };
+        let miss = match why.raw_os_error() {
+            // Without /proc, no link can be made.
+            Some(libc::ENOENT) if matches!(swap, Swap::Link(_)) => Miss::Unchanged(why),
+            Some(libc::EBUSY | libc::ESTALE | libc::ENOENT | libc::EEXIST) => Miss::Conflict,
+            Some(libc::EACCES | libc::EPERM | libc::EROFS | libc::ENOSPC | libc::EDQUOT | libc::EOPNOTSUPP) => {
+                Miss::Unchanged(why)
+            }
+            _ => return Err(Miss::Unknown(why)),
+        };
+        mask_signals(libc::SIG_UNBLOCK)?;
+        Err(miss)
+    }
+
+    fn unchanged(&self, why: &io::Error) -> ExitError {
+        let (exit, why) = match why.raw_os_error() {
+            Some(libc::ENOENT) if self.may_create => (Exit::NotFound, "its directory does not exist".into()),
+            Some(libc::ENOENT) => (Exit::NotFound, "it does not exist; to create it, add --create".into()),
+            Some(libc::EROFS | libc::ETIMEDOUT) => {
+                (Exit::Unavailable, "the mount is read-only, or reaches no majority; see `keelfs status`".into())
+            }
+            Some(libc::EOPNOTSUPP) => (
+                Exit::Failed,
+                "a large content, and --ttl for a new file, need release 0.8.0 on the nodes and this mount".into(),
+            ),
+            _ => (Exit::Failed, plain(why)),
+        };
+        self.error(exit, &format!("{why}; nothing was changed"))
+    }
+
+    fn unknown(&self, why: &io::Error) -> ExitError {
+        let advice = "it is unknown whether the update was made, so read the file before you repeat it";
+        self.error(Exit::Unavailable, &format!("{}; {advice}", plain(why)))
+    }
+
+    fn error(&self, exit: Exit, why: &str) -> ExitError {
+        ExitError::new(exit, format!("cannot update {}: {why}", printable(self.path.as_os_str().as_bytes())))
+    }
+}
+
+fn refused(why: &str) -> Miss {
+    Miss::Unchanged(io::Error::other(why))
+}
+
+/// Rivals that paused equally long would collide again. They need about as long for a try as this process.
+fn random_pause(try_time: Duration, tries: u32) -> Duration {
+    let longest = try_time.saturating_mul(tries.min(PAUSE_TRIES_MAX)).min(PAUSE_MAX);
+    let random = uuid::Uuid::new_v4().as_fields().0;
+    longest.mul_f64(f64::from(random) / f64::from(u32::MAX))
+}
