@@ -31,7 +31,7 @@ data:
     mkdir -p "$VOL_DIR"
     chmod a=rwx "$VOL_DIR"
     # This waits for the cluster also with write-behind, so no sync follows.
-    setfattr -n user.keelfs.quota -v "$VOL_SIZE_BYTES" "$VOL_DIR"
+    setfattr -n keelfs.quota -v "$VOL_SIZE_BYTES" "$VOL_DIR"
   teardown: |
     set -eu
     claims=${VOL_DIR%/*}

@@ -7,4 +7,6 @@ pub mod inodes;
 pub mod locks;
 pub mod programs;
 pub mod quotas;
+pub mod temporary;
 pub mod two_clusters;
+pub mod update;

@@ -102,6 +102,11 @@ fn snapshots_work_as_their_page_shows() {
 }
 
 #[test]
+fn expiries_are_listed_as_their_page_shows() {
+    expect_the_shown_output("docs/expiry.md", AS_AFTER_SETUP);
+}
+
+#[test]
 fn locks_events_and_transactions_work_as_their_page_shows() {
     expect_the_shown_output("docs/coordination.md", AS_AFTER_SETUP);
 }
@@ -151,7 +156,8 @@ fn commands_in_the_text_are_valid() {
         for command in page(&name).split('`').skip(1).step_by(2).filter(|code| !code.contains('\n')) {
             let words: Vec<&str> = command.split(' ').collect();
             if words[0] == "keelfs" {
-                run(keelfs().args(&words[1..]).arg("--help"), None, LIMIT).expect_success();
+                let own_words = words[1..].iter().take_while(|word| **word != "--");
+                run(keelfs().args(own_words).arg("--help"), None, LIMIT).expect_success();
             } else if (words[0].starts_with("scripts/") || words[0].starts_with("tests/run/")) && words.len() > 1 {
                 let script = page(words[0]);
                 let unknown: Vec<_> =

@@ -1,0 +1,41 @@
+# expiries PATH: prints each expiring name below the path, after the origin of its expiry.
+expiries() {
+    keelfs ttl --recursive "$1" --json |
+        python3 -c 'import json, sys; print(*["own folder".split()[f["inside"]] + ":" + f["path"][len(sys.argv[1]):] for f in json.load(sys.stdin)])' "$1"
+}
+
+mkdir -p mnt1/app/tmp
+set_attribute default-ttl '1h inside' mnt1/app/tmp
+mkdir mnt1/app/tmp/{dir,leaves}
+touch mnt1/app/tmp/{dir/file,leaves/file,own,permanent}
+set_attribute ttl 2h mnt1/app/tmp/own
+set_attribute ttl 0 mnt1/app/tmp/permanent
+keelfs backup /app --to full.tar
+keelfs backup /app/tmp/dir --to dir.tar
+mv mnt1/app/tmp/leaves mnt1/app/
+keelfs backup /app --since full.tar --to moved.tar
+keelfs snapshot create moved
+saved='folder:/tmp/dir folder:/tmp/dir/file own:/tmp/own'
+is "$saved" expiries /app
+
+keelfs restore full.tar /copy --then moved.tar
+is "$saved" expiries /copy
+is '3600 inside' attribute default-ttl mnt1/copy/tmp
+keelfs restore full.tar /app --then moved.tar --replace
+is "$saved" expiries /app
+
+# Without their folder, the files are kept. No restored file gets a new expiry from the place of the restore.
+keelfs restore dir.tar /rescued
+is '' expiries /rescued
+keelfs restore dir.tar /app/tmp/again
+is 'folder: folder:/file' expiries /app/tmp/again
+keelfs snapshot restore moved /app/leaves --to /app/tmp/back
+is '' expiries /app/tmp/back
+test -e mnt1/app/tmp/back/file
+
+# An incremental backup notices the end of the folder.
+keelfs backup /copy --to before.tar
+setfattr -x keelfs.default-ttl mnt1/copy/tmp
+keelfs backup /copy --since before.tar --to ended.tar
+keelfs restore before.tar /ended --then ended.tar
+is own:/tmp/own expiries /ended
