@@ -11,7 +11,6 @@ pub mod names;
 pub mod nightly;
 pub mod quota;
 pub mod restore;
-mod series;
 pub mod snapshot;
 pub mod stat;
 pub mod ttl;

@@ -1,11 +1,10 @@
 //! The checks that an increment will restore, before it is written.
 
-use crate::archive::{Reader, Start};
+use crate::archive::Start;
+use crate::backup::series::start_of;
 use crate::cli::args::Since;
 use crate::machine::error::{ExitError, ExitResult};
 use crate::net::lineage;
-use crate::text::plain;
-use std::fs::File;
 use std::path::Path;
 
 /// The entry since which to save. `new`: the start of a complete backup that is made now.
@@ -62,9 +61,4 @@ pub fn check_replaced(file: &Path, since: &Since, new: &Start) -> ExitResult {
     } else {
         Ok(())
     }
-}
-
-pub fn start_of(archive: &Path) -> Result<Start, String> {
-    let file = File::open(archive).map_err(|why| plain(&why))?;
-    Reader::open(Box::new(file))?.start.ok_or_else(|| "`keelfs backup` has not written it".into())
 }

@@ -12,7 +12,6 @@ mod increment;
 mod job;
 
 pub use destination::ArchiveTarget;
-pub use increment::start_of;
 pub use job::BackupJob;
 
 use crate::archive::{Compression, Start};

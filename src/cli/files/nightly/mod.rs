@@ -1,4 +1,4 @@
-//! `keelfs nightly`: a backup of the whole tree into a [directory](super::series), started by a timer of systemd.
+//! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of systemd.
 //!
 //! Decision: the directory is the only record of which backups exist. The cluster gives only a lock. So machines with
 //! the same directory share the work, and a full cluster is still backed up.
@@ -8,7 +8,8 @@ mod settings;
 
 pub use settings::{NightlyHealth, health};
 
-use super::series::Series;
+use crate::backup::nightly::{self, Plan};
+use crate::backup::series::Series;
 use crate::cli::args::{NightlyArgs, NightlyCommand};
 use crate::cli::output::Output;
 use crate::cli::{find, paths};
@@ -17,7 +18,6 @@ use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::host::manager;
 use crate::machine::remote::Remote;
 use serde_json::json;
-use settings::NightlySettings;
 use std::time::Duration;
 
 const TIMER: &str = "keelfs-nightly.timer";
@@ -54,8 +54,8 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     // The service has no arguments, so this is the cluster that it will find.
     let cluster = Remote::of_machine(&local, None, ANSWER_TIME)?.cluster().await?;
     Series::create(&directory)?;
-    round::check_cluster(&Series::open(&directory)?, cluster)?;
-    NightlySettings { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) }.save()?;
+    nightly::check_cluster(&Series::open(&directory)?, cluster)?;
+    settings::save(&Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) })?;
     let has_timer = manager::has_systemd();
     if has_timer {
         manager::enable(TIMER)?;
@@ -76,6 +76,6 @@ fn turn_off(output: Output) -> ExitResult {
     if manager::has_systemd() {
         manager::disable(TIMER)?;
     }
-    NightlySettings::remove()?;
+    settings::remove()?;
     output.show(&json!({ "directory": null }), || "this machine makes no nightly backups".into())
 }

@@ -1,23 +1,22 @@
 //! One run of the nightly backup: save, verify, and only then delete.
 
-use super::settings::{LastRun, NightlySettings};
-use crate::archive::{Compression, Start};
+use super::settings::{self, LastRun};
+use crate::archive::Compression;
+use crate::backup::nightly::{Plan, Subject, check_cluster, check_intact};
+use crate::backup::series::{Archive, Series, remove};
+use crate::backup::verify;
 use crate::cli::args::{NightlyRunArgs, Since};
-use crate::cli::files::backup::{self, ArchiveTarget, BackupJob, start_of};
-use crate::cli::files::series::{Archive, Series, misplaced};
-use crate::cli::files::verify::{self, Verdict};
+use crate::cli::files::backup::{self, ArchiveTarget, BackupJob};
+use crate::cli::files::verify::progress;
 use crate::cli::find;
 use crate::cli::output::Output;
 use crate::client::{Lock, TreePath};
 use crate::machine::console::warn;
-use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
-use crate::net::lineage;
 use serde_json::json;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
-use uuid::Uuid;
 
 /// How long another machine may take for its backup. Its service ends earlier.
 const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
@@ -31,7 +30,7 @@ struct RoundOutcome {
 }
 
 pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
-    let Some(settings) = NightlySettings::load()? else {
+    let Some(settings) = settings::load()? else {
         return Err(ExitError::failed("the nightly backup is off on this machine: see `keelfs nightly on --help`"));
     };
     let mut last_run = LastRun::load();
@@ -49,11 +48,7 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     })
 }
 
-async fn with_lock(
-    args: &NightlyRunArgs,
-    settings: &NightlySettings,
-    last_run: &mut LastRun,
-) -> ExitResult<RoundOutcome> {
+async fn with_lock(args: &NightlyRunArgs, settings: &Plan, last_run: &mut LastRun) -> ExitResult<RoundOutcome> {
     // A machine whose directory hangs must not keep the others waiting.
     Series::open(&settings.directory)?;
     let remote = find::cluster(&args.remote)?;
@@ -69,7 +64,7 @@ async fn with_lock(
 
 struct Round<'a> {
     remote: &'a Remote,
-    settings: &'a NightlySettings,
+    settings: &'a Plan,
     lock: &'a Lock,
 }
 
@@ -81,38 +76,18 @@ impl Round<'_> {
         if let Some(newest) = series.archives.last()
             && if_due
             && last_run.archive.as_ref() != Some(&newest.path)
-            && self.is_recent(newest)
+            && self.settings.is_recent(newest, SystemTime::now())
         {
             return Ok(RoundOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
         }
         series.unfinished.iter().try_for_each(|file| remove(file))?;
-        let base = self.base(&series, cluster);
+        let subject = Subject { cluster, path: self.remote.whole_path(&TreePath::root()) };
+        let base = self.settings.base(&series, &subject);
         let new = series.next_archive(SystemTime::now(), base.is_none());
         self.save(&new, base.map(Since::Archive)).await?;
         last_run.archive = Some(new.path.clone());
         series.archives.push(new.clone());
         Ok(RoundOutcome { newest: new.path, is_own: true, deleted: self.prune(&series)? })
-    }
-
-    /// The margin is for timers that fire a little earlier than the night before.
-    fn is_recent(&self, archive: &Archive) -> bool {
-        let age = archive.time.elapsed().unwrap_or_else(|ahead| ahead.duration());
-        age < self.settings.every() / 6 * 5
-    }
-
-    /// The archive that the next one continues. `None`: a full backup is due.
-    fn base(&self, series: &Series, cluster: Uuid) -> Option<PathBuf> {
-        let chain = series.chains().pop().filter(|chain| chain.len() <= self.settings.increments as usize)?;
-        let mut last: Option<Start> = None;
-        for archive in chain {
-            let start = start_of(&archive.path).ok()?;
-            if misplaced(last.as_ref().map(Some), Some(&start)).is_some() {
-                return None;
-            }
-            last = Some(start);
-        }
-        last.filter(|last| last.cluster == cluster && last.path == self.remote.whole_path(&TreePath::root()))?;
-        chain.last().map(|archive| archive.path.clone())
     }
 
     async fn save(&self, archive: &Archive, since: Option<Since>) -> ExitResult {
@@ -121,22 +96,14 @@ impl Round<'_> {
         let job = BackupJob { path, snapshot: None, since, destination: &destination, compression: Compression::Zstd };
         backup::of_cluster(self.remote, job).await?;
         destination.keep_if(|written| {
-            check_intact(&verify::of_file(written)?)?;
+            check_intact(&verify::of_file(written, &mut progress())?)?;
             self.check_lock()
         })
     }
 
     /// Delete the chains that are too many. Returns the number of their archives.
     fn prune(&self, series: &Series) -> ExitResult<usize> {
-        let chains = series.chains();
-        let old = chains[..chains.len().saturating_sub(self.settings.keep as usize)].concat();
-        // A single archive was verified when it was written.
-        if let Some(newest) = chains.last().filter(|newest| newest.len() > 1 && !old.is_empty())
-            && let Err(why) = verify::of_chain(newest)?.iter().try_for_each(check_intact)
-        {
-            warn("no old backup is deleted");
-            return Err(why);
-        }
+        let old = self.settings.surplus(series, &mut progress()).inspect_err(|_| warn("no old backup is deleted"))?;
         self.check_lock()?;
         // From the end, so that an interruption leaves whole chains.
         old.iter().rev().try_for_each(|archive| remove(&archive.path))?;
@@ -152,25 +119,4 @@ impl Round<'_> {
         }
         Ok(())
     }
-}
-
-/// After a disaster, the backups of an empty new cluster must not push out the only copies of the files.
-pub fn check_cluster(series: &Series, cluster: Uuid) -> ExitResult {
-    let saved =
-        series.archives.iter().rev().find_map(|archive| start_of(&archive.path).ok()).map(|start| start.cluster);
-    match saved.filter(|saved| *saved != cluster && !lineage::supersedes(cluster, *saved)) {
-        Some(other) => Err(ExitError::failed(format!(
-            "{} has the backups of another cluster, {other}: keep them, and name a new directory with `keelfs nightly on`",
-            series.directory.display()
-        ))),
-        None => Ok(()),
-    }
-}
-
-fn check_intact(Verdict { archive, error, .. }: &Verdict) -> ExitResult {
-    error.as_ref().map_or(Ok(()), |why| Err(ExitError::new(Exit::Damaged, format!("cannot verify {archive}: {why}"))))
-}
-
-fn remove(file: &Path) -> ExitResult {
-    fs::remove_file(file).context(|| format!("cannot remove {}", file.display()))
 }

@@ -1,7 +1,7 @@
 //! What this machine knows of its nightly backup: the settings, the last run, and whether both are well.
 
-use crate::cli::files::backup::start_of;
-use crate::cli::files::series::Series;
+use crate::backup::nightly::Plan;
+use crate::backup::series::{Series, start_of};
 use crate::durable;
 use crate::fuse::table;
 use crate::machine::error::{Context, ExitResult};
@@ -17,15 +17,6 @@ const LAST_RUN: &str = "/var/lib/keelfs-nightly.json";
 /// The clocks of two machines may differ by so much.
 const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
 
-/// The flags of `keelfs nightly on`.
-#[derive(Serialize, Deserialize)]
-pub struct NightlySettings {
-    pub directory: PathBuf,
-    pub keep: u32,
-    pub increments: u32,
-    pub every_seconds: u64,
-}
-
 #[derive(Default, Serialize, Deserialize)]
 pub struct LastRun {
     /// The newest archive that this machine has made.
@@ -39,35 +30,29 @@ pub enum NightlyHealth {
     Bad(String),
 }
 
-impl NightlySettings {
-    /// `None`: the nightly backup is off.
-    pub fn load() -> ExitResult<Option<NightlySettings>> {
-        let what = || format!("cannot use {SETTINGS}");
-        match fs::read_to_string(SETTINGS) {
-            Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
-            text => toml::from_str(&text.context(what)?).context(what),
+/// `None`: the nightly backup is off.
+pub fn load() -> ExitResult<Option<Plan>> {
+    let what = || format!("cannot use {SETTINGS}");
+    match fs::read_to_string(SETTINGS) {
+        Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
+        text => toml::from_str(&text.context(what)?).context(what),
+    }
+}
+
+pub fn save(plan: &Plan) -> ExitResult {
+    let what = || format!("cannot write {SETTINGS}");
+    let text = format!("# Written by `keelfs nightly on`.\n{}", toml::to_string(plan).context(what)?);
+    durable::replace(Path::new(SETTINGS), text.as_bytes(), 0o644).context(what)
+}
+
+pub fn remove() -> ExitResult {
+    for file in [SETTINGS, LAST_RUN] {
+        match fs::remove_file(file) {
+            Err(why) if why.kind() == ErrorKind::NotFound => {}
+            removed => removed.context(|| format!("cannot remove {file}"))?,
         }
     }
-
-    pub fn save(&self) -> ExitResult {
-        let what = || format!("cannot write {SETTINGS}");
-        let text = format!("# Written by `keelfs nightly on`.\n{}", toml::to_string(self).context(what)?);
-        durable::replace(Path::new(SETTINGS), text.as_bytes(), 0o644).context(what)
-    }
-
-    pub fn remove() -> ExitResult {
-        for file in [SETTINGS, LAST_RUN] {
-            match fs::remove_file(file) {
-                Err(why) if why.kind() == ErrorKind::NotFound => {}
-                removed => removed.context(|| format!("cannot remove {file}"))?,
-            }
-        }
-        Ok(())
-    }
-
-    pub fn every(&self) -> Duration {
-        Duration::from_secs(self.every_seconds)
-    }
+    Ok(())
 }
 
 impl LastRun {
@@ -92,7 +77,7 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
 
 /// Blocks while the directory does not respond. `None`: the nightly backup is off.
 pub fn health() -> ExitResult<Option<NightlyHealth>> {
-    let Some(settings) = NightlySettings::load()? else { return Ok(None) };
+    let Some(settings) = load()? else { return Ok(None) };
     if let Some(failure) = LastRun::load().failure {
         return Ok(Some(NightlyHealth::Bad(format!("the last nightly backup has failed: {failure}"))));
     }

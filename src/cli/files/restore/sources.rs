@@ -1,9 +1,9 @@
 //! The archives of a restore. A thread reads each, so that a slow or silent pipe delays nothing else.
 
 use crate::archive::{Item, Kind, Member, Reader, Start};
+use crate::backup::series;
 use crate::cli::args::RestoreArgs;
 use crate::cli::files::input::Input;
-use crate::cli::files::series;
 use crate::client::{Error, own_credentials};
 use crate::fs::AclKind;
 use crate::fs::syntax::{Virtual, virtual_name};

@@ -8,11 +8,12 @@
 //!
 //! The numbers give the order, because a clock may be wrong. Files with other names are never touched.
 
-use crate::archive::Start;
+use crate::archive::{Reader, Start};
+use crate::client::{Error, Result};
 use crate::durable;
-use crate::machine::error::{Context, ExitError, ExitResult};
-use std::fs;
-use std::io::ErrorKind;
+use crate::text::plain;
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -42,28 +43,27 @@ pub struct Archive {
 
 impl Series {
     /// Mark an existing directory, unless it is marked.
-    pub fn create(directory: &Path) -> ExitResult {
+    pub fn create(directory: &Path) -> Result {
         let marker = directory.join(MARKER);
         if marker.exists() {
             return Ok(());
         }
-        durable::replace(&marker, MARKER_TEXT.as_bytes(), 0o644)
-            .context(|| format!("cannot write to {}", directory.display()))
+        durable::replace(&marker, MARKER_TEXT.as_bytes(), 0o644).map_err(|why| failed("write to", directory, &why))
     }
 
-    pub fn open(directory: &Path) -> ExitResult<Series> {
-        let what = || format!("cannot use {}", directory.display());
+    pub fn open(directory: &Path) -> Result<Series> {
+        let unusable = |why: io::Error| failed("use", directory, &why);
         match directory.join(MARKER).metadata() {
             Err(why) if why.kind() == ErrorKind::NotFound => {
                 let why =
                     format!("it lacks the file {MARKER}, so it is not mounted, or no directory of nightly backups");
-                return Err(ExitError::failed(format!("{}: {why}", what())));
+                return Err(failed("use", directory, &why));
             }
-            marker => marker.context(what)?,
+            marker => marker.map_err(unusable)?,
         };
         let mut series = Series { directory: directory.into(), archives: Vec::new(), unfinished: Vec::new() };
-        for entry in fs::read_dir(directory).context(what)? {
-            let path = entry.context(what)?.path();
+        for entry in fs::read_dir(directory).map_err(unusable)? {
+            let path = entry.map_err(unusable)?.path();
             if path.extension().is_some_and(|end| end == "part") && Archive::parse(path.with_extension("")).is_some() {
                 series.unfinished.push(path);
             } else {
@@ -100,7 +100,7 @@ impl Archive {
 
 /// The archives that lead to the newest backup in a directory, or to this increment of it. `None`: the path is another
 /// file.
-pub fn chain_to(path: &Path) -> ExitResult<Option<Vec<PathBuf>>> {
+pub fn chain_to(path: &Path) -> Result<Option<Vec<PathBuf>>> {
     let (mut series, last) = match Archive::parse(path.into()) {
         _ if path.is_dir() => (Series::open(path)?, u32::MAX),
         Some(last) if !last.is_full && path.exists() && path.with_file_name(MARKER).exists() => {
@@ -109,8 +109,7 @@ pub fn chain_to(path: &Path) -> ExitResult<Option<Vec<PathBuf>>> {
         _ => return Ok(None),
     };
     series.archives.retain(|archive| archive.number <= last);
-    let chain =
-        series.chains().pop().ok_or_else(|| ExitError::failed(format!("{} has no backup yet", path.display())))?;
+    let chain = series.chains().pop().ok_or_else(|| Error::other(format!("{} has no backup yet", path.display())))?;
     Ok(Some(chain.iter().map(|archive| archive.path.clone()).collect()))
 }
 
@@ -135,4 +134,17 @@ pub fn misplaced(last: Option<Option<&Start>>, next: Option<&Start>) -> Option<S
         )),
         _ => None,
     }
+}
+
+pub fn start_of(archive: &Path) -> Result<Start, String> {
+    let file = File::open(archive).map_err(|why| plain(&why))?;
+    Reader::open(Box::new(file))?.start.ok_or_else(|| "`keelfs backup` has not written it".into())
+}
+
+pub fn remove(file: &Path) -> Result {
+    fs::remove_file(file).map_err(|why| failed("remove", file, &why))
+}
+
+pub(super) fn failed(action: &str, path: &Path, why: &dyn std::fmt::Display) -> Error {
+    Error::other(format!("cannot {action} {}: {}", path.display(), plain(why)))
 }
