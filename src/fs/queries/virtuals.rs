@@ -5,7 +5,7 @@
 
 use crate::commands::rename::MOVES_FORMAT;
 use crate::state::State;
-use crate::state::inode::Inode;
+use crate::state::inode::{Inode, InodeKind};
 use crate::syntax::{self, Virtual};
 use crate::{Details, Ino, LockHolder, LockMode, LockOwner, Refusal, SessionId};
 use bytes::Bytes;
@@ -47,7 +47,9 @@ impl State {
         // A copy belongs to no session, so that of an ephemeral inode has expired. 0 would mean that it never does.
         let expires = inode.ephemeral().map(|_| 1).or(self.expires(inode));
         let expiry_scope = scope(inode.expires_inside() && inode.ephemeral().is_none());
-        let expires = expires.map(|seconds| ("user.keelfs.expires", format!("{}{expiry_scope}", seconds.max(1))));
+        let expires = expires.map(|seconds| format!("{}{expiry_scope}", seconds.max(1)));
+        let expires = expires.or_else(|| self.is_kept_in_folder(ino, inode).then(|| "0".into()));
+        let expires = expires.map(|value| ("user.keelfs.expires", value));
         let default_scope = scope(inode.is_temporary_folder());
         let default_ttl =
             inode.default_ttl_ns().get().map(|ns| ("user.keelfs.default-ttl", format!("{ns}ns{default_scope}")));
@@ -60,6 +62,13 @@ impl State {
         // Before that format nobody knows what was moved, so everything may have been.
         let moved = if self.format < MOVES_FORMAT { self.applied } else { inode.moved() };
         Ok(Details { xattrs: stored.chain(settable).collect(), moved })
+    }
+
+    /// Whether a copy that tar or rsync makes of a permanent inode would get the expiry of a folder. They can set
+    /// attributes only on files and directories.
+    fn is_kept_in_folder(&self, ino: Ino, inode: &Inode) -> bool {
+        let has_attributes = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
+        has_attributes && self.derived.parents_from(ino, Ino(0)).any(|parent| self.folder_of(parent).is_some())
     }
 
     /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending, or

@@ -155,6 +155,8 @@ fn of_inode(tree: &Tree, inode: &Attributes) -> [String; 4] {
         details.xattrs.into_iter().map(|(name, value)| (String::from_utf8_lossy(&name).into_owned(), value.to_vec()));
     let (mut own, stored): (BTreeMap<_, _>, BTreeMap<_, _>) =
         xattrs.partition(|(name, _)| name.starts_with("user.keelfs."));
+    // A copy outside a folder for temporary files need not say that it is permanent.
+    own.retain(|name, value| name != "user.keelfs.expires" || value != b"0");
     // It is rounded to a second, by a clock that may be adjusted.
     if let Some(last_digits) = own.get_mut("user.keelfs.expires").and_then(|seconds| seconds.get_mut(8..10)) {
         last_digits.fill(b'0');

@@ -39,3 +39,14 @@ setfattr -x keelfs.default-ttl mnt1/copy/tmp
 keelfs backup /copy --since before.tar --to ended.tar
 keelfs restore before.tar /ended --then ended.tar
 is own:/tmp/own expiries /ended
+
+# tar creates the files of an increment in the folder, where they would get its expiry.
+keelfs backup /app --to first.tar
+echo more >>mnt1/app/tmp/permanent
+keelfs backup /app --since first.tar --to second.tar
+mkdir mnt1/extracted
+for archive in first.tar second.tar; do
+    tar -xf $archive -C mnt1/extracted --listed-incremental=/dev/null --xattrs --xattrs-include='*'
+done
+is more cat mnt1/extracted/tmp/permanent
+refused 'No such attribute' attribute ttl mnt1/extracted/tmp/permanent
