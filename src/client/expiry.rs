@@ -22,6 +22,7 @@ pub(crate) struct Expiring {
     /// It has the expiry from a folder for temporary files.
     pub is_inside: bool,
     pub waits_until_empty: bool,
+    pub waits_until_unlocked: bool,
 }
 
 impl Client {
@@ -71,7 +72,18 @@ impl Client {
         let Some(unix_seconds) = self.number(file.ino, "user.keelfs.expires").await? else { return Ok(None) };
         let waits_until_empty =
             file.kind == FileKind::Directory && self.next_page(&mut Pages::of(file.ino)).await?.is_some();
-        Ok(Some(Expiring { path, kind: file.kind, seconds_left, unix_seconds, is_inside, waits_until_empty }))
+        let locks = if is_inside { self.xattr(file.ino, Bytes::from("user.keelfs.locks")).await? } else { None };
+        let waits_until_unlocked = locks.is_some_and(|locks| !locks.is_empty());
+        let kind = file.kind;
+        Ok(Some(Expiring {
+            path,
+            kind,
+            seconds_left,
+            unix_seconds,
+            is_inside,
+            waits_until_empty,
+            waits_until_unlocked,
+        }))
     }
 
     pub(crate) async fn seconds_left(&self, ino: Ino) -> Result<Option<u64>, Failure> {
@@ -85,8 +97,8 @@ impl Client {
     }
 }
 
-/// Files expire during a walk. Those count as empty.
-fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
+/// A file that has expired or was deleted in the meantime counts as empty.
+pub(super) fn unless_deleted<T: Default>(result: Result<T, Failure>) -> Result<T, Failure> {
     match result {
         Err(Failure::Refused(Refusal::NoSuchInode)) => Ok(T::default()),
         result => result,

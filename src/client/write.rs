@@ -8,7 +8,7 @@
 
 use super::calls::Client;
 use super::error::{Error, ErrorKind, Result};
-use super::expiry::expiry;
+use super::expiry::{expiry, unless_deleted};
 use super::metadata::Metadata;
 use super::path::TreePath;
 use super::read::{ATTEMPTS, check_is_file};
@@ -52,7 +52,7 @@ impl WriteOptions {
         WriteOptions { version: Some(version), ..self }
     }
 
-    /// Let the file expire after this time. With zero, it does not expire.
+    /// Let the file expire after this time. With zero, it does not expire, whatever the `default-ttl` of its directory.
     pub fn ttl(self, ttl: Duration) -> WriteOptions {
         WriteOptions { ttl: Some(ttl), ..self }
     }
@@ -208,8 +208,21 @@ impl Client {
                 let current = self.find(path).await?.map_or(LogIndex(0), |file| file.version);
                 Err(Failure::from(Refusal::VersionMismatch { current }).into())
             }
+            Ok(file) if options.ttl == Some(Duration::ZERO) => Ok(Metadata(self.end_inherited_expiry(file).await?)),
             written => written.map(Metadata),
         }
+    }
+
+    /// A write cannot refuse the expiry that a directory gives.
+    async fn end_inherited_expiry(&self, file: Attributes) -> Result<Attributes, Failure> {
+        let end = async {
+            match self.seconds_left(file.ino).await? {
+                Some(_) => self.run(Command::SetExpiry { ino: file.ino, expiry: ExpiryChange::Clear }).await,
+                None => Ok(()),
+            }
+        };
+        // Another client may have removed the file since.
+        unless_deleted(end.await).map(|()| file)
     }
 
     async fn put_at_once(&self, to: WriteTarget, content: Bytes) -> Result<Attributes, Failure> {

@@ -38,7 +38,8 @@ pub async fn write(
     expiry_ns: Option<u64>,
     content: Bytes,
 ) -> Response {
-    let options = WriteOptions::new().ttl(Duration::from_nanos(expiry_ns.unwrap_or(0)));
+    let (options, ttl) = (WriteOptions::new(), expiry_ns.filter(|ns| *ns > 0).map(Duration::from_nanos));
+    let options = ttl.map_or(options, |ttl| options.ttl(ttl));
     let options = version.map_or(options, |version| options.if_version(version.0));
     match client.write_small(&path(&name), content, options).await.map_err(Response::from) {
         Ok(file) => Response::Written { version: LogIndex(file.version()) },

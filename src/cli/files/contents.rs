@@ -56,7 +56,8 @@ pub async fn cas(args: CasArgs, output: Output) -> ExitResult {
 
 async fn put(path: &TreePath, args: &ContentArgs, version: Option<u64>, output: Output) -> ExitResult {
     let (remote, input) = (find::cluster(&args.remote)?, Input::open(&args.file)?);
-    let options = WriteOptions::new().ttl(Duration::from_nanos(args.ttl.map_or(0, |ttl| ttl.ns)));
+    let options = WriteOptions::new();
+    let options = args.ttl.map_or(options, |ttl| options.ttl(Duration::from_nanos(ttl.ns)));
     let options = version.map_or(options, |version| options.if_version(version));
     let mode = async |client: &Client| client.new_mode(path, modes::of_source(&args.file)).await;
     let write = async |client: &Client| match client.write_from(path, input, options.mode(mode(client).await?)).await {

@@ -30,6 +30,7 @@ fn expiring_json(file: &Expiring) -> Value {
     let object = json!({
         "kind": kind(file.kind), "ttl_seconds": file.seconds_left, "expires": time_of(file),
         "inside": file.is_inside, "waits_until_empty": file.waits_until_empty,
+        "waits_until_unlocked": file.waits_until_unlocked,
     });
     with_path(&file.path, object)
 }
@@ -43,11 +44,19 @@ fn expiring_table(all: &[Expiring]) -> String {
             time_of(file),
             file.seconds_left.to_string(),
             if file.is_inside { "folder" } else { "own" }.into(),
-            if file.waits_until_empty { "until empty" } else { "-" }.into(),
+            waits(file).into(),
             output::for_stdout(file.path.as_bytes()),
         ]
     };
     output::columns(["EXPIRES", "SECONDS", "EXPIRY", "WAITS", "PATH"], all.iter().map(row).collect())
+}
+
+fn waits(file: &Expiring) -> &'static str {
+    match file {
+        Expiring { waits_until_empty: true, .. } => "until empty",
+        Expiring { waits_until_unlocked: true, .. } => "until unlocked",
+        _ => "-",
+    }
 }
 
 /// A time to live ends within 584 years, which `humantime` can print.

@@ -2,7 +2,8 @@
 
 use crate::fs::LogIndex;
 use crate::limits::XATTR_VALUE_BYTES_MAX;
-use rustix::fs::{AtFlags, CWD, XattrFlags, fsetxattr, linkat, setxattr};
+use rustix::fs::{AtFlags, CWD, XattrFlags, fgetxattr, fsetxattr, linkat, setxattr};
+use rustix::io::Errno;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
@@ -15,8 +16,8 @@ const PART_BYTES: usize = XATTR_VALUE_BYTES_MAX - 128;
 pub enum Swap {
     /// Set this attribute. The step goes by path, so it fails if another file has taken the name.
     Attribute { name: &'static str, value: Vec<u8> },
-    /// Give this file its first name.
-    Link(File),
+    /// Give this file its first name. With the name, it may get the expiry of its directory.
+    Link { file: File, is_permanent: bool },
 }
 
 impl Swap {
@@ -47,15 +48,18 @@ impl Swap {
         file.write_all(content)?;
         // With write-behind, a lost write is then reported while the outcome is still certain.
         file.sync_all()?;
-        Ok(Swap::Link(file))
+        Ok(Swap::Link { file, is_permanent: ttl_ns == Some(0) })
     }
 
     pub fn make(&self, path: &Path) -> io::Result<()> {
         match self {
             Swap::Attribute { name, value } => Ok(setxattr(path, *name, value, XattrFlags::empty())?),
-            Swap::Link(file) => {
+            Swap::Link { file, is_permanent } => {
                 linkat(CWD, format!("/proc/self/fd/{}", file.as_raw_fd()), CWD, path, AtFlags::SYMLINK_FOLLOW)?;
-                // The link may be made, so no error of the sync must pass for a refusal.
+                // The link may be made, so no later error must pass for a refusal.
+                if *is_permanent && fgetxattr(file, "keelfs.ttl", &mut [0_u8; 0]).err() != Some(Errno::NODATA) {
+                    fsetxattr(file, "keelfs.ttl", b"0", XattrFlags::empty()).map_err(io::Error::other)?;
+                }
                 file.sync_all().map_err(io::Error::other)
             }
         }
@@ -67,7 +71,7 @@ fn with_line(line: &str, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// A mount of an earlier release knows neither `stage`, nor an expiry of a file without a name.
-fn of_older_mount(errno: rustix::io::Errno) -> io::Error {
+fn of_older_mount(errno: Errno) -> io::Error {
     match errno.raw_os_error() {
         libc::EINVAL | libc::ESTALE => io::Error::from_raw_os_error(libc::EOPNOTSUPP),
         _ => errno.into(),

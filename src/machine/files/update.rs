@@ -9,7 +9,7 @@ use crate::fs::LogIndex;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::lock::guard::mask_signals;
 use crate::text::{plain, printable};
-use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, accessat};
+use rustix::fs::{Access, AtFlags, CWD, Mode, OFlags, StatVfsMountFlags, accessat, statvfs};
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -85,8 +85,9 @@ impl Update {
         let expected = read_version()?;
         // The command should not run in vain. A file that has just been removed is noticed by the swap.
         match accessat(CWD, &self.path, Access::WRITE_OK, AtFlags::EACCESS).map_err(io::Error::from) {
-            Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => return Err(refused("it is read-only")),
-            Err(why) if why.kind() == ErrorKind::PermissionDenied => return Err(why.into()),
+            Err(why) if matches!(why.kind(), ErrorKind::ReadOnlyFilesystem | ErrorKind::PermissionDenied) => {
+                return Err(why.into());
+            }
             _ => {}
         }
         let old = filter::read_content(&file)?;
@@ -105,9 +106,8 @@ impl Update {
         if self.path.file_name().is_none_or(|name| !self.path.as_os_str().as_bytes().ends_with(name.as_bytes())) {
             return Err(refused("the path does not end in the name of a file"));
         }
-        let directory = self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
         let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
-        let file = match rustix::fs::open(directory, flags, Mode::from(NEW_MODE)).map_err(io::Error::from) {
+        let file = match rustix::fs::open(self.directory(), flags, Mode::from(NEW_MODE)).map_err(io::Error::from) {
             Err(why) if why.kind() == ErrorKind::Unsupported => return Err(refused(NOT_ON_KEELFS)),
             opened => File::from(opened?),
         };
@@ -119,15 +119,13 @@ impl Update {
     fn swap(&self, swap: &Swap) -> Result<(), Miss> {
         mask_signals(libc::SIG_BLOCK)?;
         let Err(why) = swap.make(&self.path) else {
-            // For an attribute, the kernel tells the watchers on this mount only `IN_ATTRIB`. This adds `IN_CLOSE_WRITE`.
-            if matches!(swap, Swap::Attribute { .. }) {
-                _ = open(&self.path, File::options().write(true));
-            }
+            // The kernel has told the watchers on this mount only `IN_ATTRIB` or `IN_CREATE`. This adds `IN_CLOSE_WRITE`.
+            _ = open(&self.path, File::options().write(true));
             return Ok(());
         };
         let miss = match why.raw_os_error() {
             // Without /proc, no link can be made.
-            Some(libc::ENOENT) if matches!(swap, Swap::Link(_)) => Miss::Unchanged(why),
+            Some(libc::ENOENT) if matches!(swap, Swap::Link { .. }) => Miss::Unchanged(why),
             Some(libc::EBUSY | libc::ESTALE | libc::ENOENT | libc::EEXIST) => Miss::Conflict,
             Some(libc::EACCES | libc::EPERM | libc::EROFS | libc::ENOSPC | libc::EDQUOT | libc::EOPNOTSUPP) => {
                 Miss::Unchanged(why)
@@ -142,9 +140,13 @@ impl Update {
         let (exit, why) = match why.raw_os_error() {
             Some(libc::ENOENT) if self.may_create => (Exit::NotFound, "its directory does not exist".into()),
             Some(libc::ENOENT) => (Exit::NotFound, "it does not exist; to create it, add --create".into()),
-            Some(libc::EROFS | libc::ETIMEDOUT) => {
-                (Exit::Unavailable, "the mount is read-only, or reaches no majority; see `keelfs status`".into())
-            }
+            Some(libc::EROFS) if self.is_read_only() => (Exit::Failed, "it is read-only".into()),
+            // A mount without a majority refuses changes with `EROFS` too.
+            Some(libc::EROFS | libc::ETIMEDOUT) => (
+                Exit::Unavailable,
+                "the mount reaches no majority, or its key is read-only; see `keelfs status`".into(),
+            ),
+            Some(libc::EPERM) => (Exit::Failed, "it is not permitted, as with the mount option ro_attributes".into()),
             Some(libc::EOPNOTSUPP) => (
                 Exit::Failed,
                 "a large content, and --ttl for a new file, need release 0.8.0 on the nodes and this mount".into(),
@@ -152,6 +154,18 @@ impl Update {
             _ => (Exit::Failed, plain(why)),
         };
         self.error(exit, &format!("{why}; nothing was changed"))
+    }
+
+    /// Whether the file is on a read-only mount, or in a snapshot.
+    fn is_read_only(&self) -> bool {
+        let directory = self.directory();
+        let is_in_snapshot = |path: PathBuf| path.iter().any(|name| name == ".snapshots");
+        statvfs(directory).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY))
+            || self.path.canonicalize().or_else(|_| directory.canonicalize()).is_ok_and(is_in_snapshot)
+    }
+
+    fn directory(&self) -> &Path {
+        self.path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
     fn unknown(&self, why: &io::Error) -> ExitError {

@@ -28,6 +28,14 @@ for mount in mnt1 behind; do
     grep "own  .* /$mount/keep/own$" listed
     is 34 grep -c '' listed
 
+    keelfs update "$mount/$mount/tmp/updated" --create --ttl 0 -- echo precious
+    echo precious | keelfs write "/$mount/tmp/written" --ttl 0
+    echo temporary | keelfs write "/$mount/tmp/unnamed"
+    has_no_expiry "mnt1/$mount/tmp/updated"
+    has_no_expiry "mnt1/$mount/tmp/written"
+    attribute ttl "mnt1/$mount/tmp/unnamed"
+    rm "mnt1/$mount/tmp/"{updated,written,unnamed}
+
     set_attribute default-ttl 0 "$mount/$mount/tmp"
     is none keelfs ttl --recursive "/$mount/tmp"
 
@@ -39,6 +47,7 @@ for mount in mnt1 behind; do
     touch "$mount/$mount/tmp/new/deep/later"
     soon test ! -e "mnt1/$mount/tmp/new/deep"
     exits_with 1 flock -n "mnt1/$mount/tmp/new/lock" true
+    keelfs ttl --recursive "/$mount/tmp" | grep "until unlocked  *.*/lock$"
     flock -u 8
     soon test ! -e "mnt1/$mount/tmp/new"
     refused 'Stale file handle' flock 8

@@ -36,6 +36,7 @@ fails 1 'not on a keelfs mount' local -- touch ran
 fails 1 'not on a keelfs mount' missing --create -- touch ran
 mounted read-only "$NODE1" -o ro
 fails 1 'read-only' read-only/d/file -- touch ran
+fails 1 'read-only' read-only/d/new --create -- touch ran
 chmod 777 .
 cp "$(readlink -f bin/keelfs)" bin/for-users
 UPDATE=(setpriv --reuid 1000 --regid 1000 --clear-groups bin/for-users update)
