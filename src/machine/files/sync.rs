@@ -1,24 +1,38 @@
 //! `fsync` for scripts. Not every sync(1) calls it, and sync(2) does not reach a FUSE file system.
 
 use super::{NOT_ON_KEELFS, open, version};
-use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::text::{plain, printable};
 use std::fs::File;
+use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 /// Make all earlier changes of the path's mount durable.
 pub fn sync(path: &Path) -> ExitResult {
     let action = format!("cannot sync {}", printable(path.as_os_str().as_bytes()));
+    let failed = |why: io::Error| {
+        let (exit, advice) = advice(&why);
+        ExitError::new(exit, format!("{action}: {}; {advice}", plain(&why)))
+    };
     let opened = open(path, File::options().read(true));
-    let file = opened.or_else(|why| open(path, File::options().write(true)).or(Err(why))).context(|| action.clone())?;
-    file.sync_all().map_err(|why| {
-        let advice = "its changes may be lost, so keep their originals, and see `keelfs status`";
-        ExitError::failed(format!("{action}: {}; {advice}", plain(&why)))
-    })?;
+    let file = opened.or_else(|why| open(path, File::options().write(true)).or(Err(why))).map_err(failed)?;
+    file.sync_all().map_err(failed)?;
     // If nothing is mounted, the caller's files have gone to the local disk. Only keelfs has other errors here.
     match version(&file) {
         Ok(None) => Err(ExitError::failed(format!("{action}: {NOT_ON_KEELFS}"))),
         Ok(Some(_)) | Err(_) => Ok(()),
+    }
+}
+
+fn advice(why: &io::Error) -> (Exit, &'static str) {
+    let may_be_lost = "changes may be lost, so keep their originals, and see `keelfs status`";
+    match why.raw_os_error() {
+        Some(libc::EACCES | libc::EINVAL | libc::ENXIO) => {
+            (Exit::Failed, "name a regular file or a directory on the same mount that you may read")
+        }
+        Some(libc::ENOENT) => (Exit::Failed, "if you have created it, changes were lost, so keep their originals"),
+        Some(libc::ETIMEDOUT | libc::ENOTCONN) => (Exit::Unavailable, may_be_lost),
+        _ => (Exit::Failed, may_be_lost),
     }
 }
