@@ -52,6 +52,15 @@ check() {
     fi
     is . find "mnt1/$2" -type f -printf .
 
+    # The expiry of a folder for temporary files still ends when the file leaves.
+    set_attribute default-ttl '1h inside' "mnt1/$2"
+    rm -- "$file"
+    cp awkward "$file"
+    "$1"
+    attribute ttl "$file"
+    mv -- "$file" "mnt1/$2-kept"
+    refused 'No such attribute' attribute ttl "mnt1/$2-kept"
+
     file=$PWD/local-$2/$name
     cp awkward "$file"
     refused 'not supported' "$1"
