@@ -3,7 +3,7 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Flip a bit of these bytes wherever they occur in the segments of a log.
 pub fn rot(log: &Path, bytes: &[u8]) {
@@ -20,7 +20,9 @@ pub fn damage_header(log: &Path, bytes: &[u8]) {
 /// Flip a bit in the middle of the newest snapshot.
 pub fn damage_snapshot(log: &Path) {
     let names = fs::read_dir(log).unwrap().map(|entry| entry.unwrap().path());
-    let newest = names.filter(|path| path.to_string_lossy().contains("snapshot-")).max().unwrap();
+    // A running node may be writing the next one, under a temporary name.
+    let is_complete = |path: &PathBuf| path.extension().is_none_or(|extension| extension != "tmp");
+    let newest = names.filter(|path| path.to_string_lossy().contains("snapshot-")).filter(is_complete).max().unwrap();
     let content = fs::read(&newest).unwrap();
     flip(&newest, &content, content.len() / 2);
 }
