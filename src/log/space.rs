@@ -130,9 +130,10 @@ impl Shared {
         }
     }
 
-    /// Does not count any space twice: a segment that changes from free space to a file in the meantime may be missing.
+    /// Counts the space of a spare once, also while it is being allocated.
     fn unused(&self) -> Unused {
-        let count = |memory: &Memory| memory.spares.len() as u64 + memory.segments_in_progress;
+        let count =
+            |memory: &Memory| (memory.spares.len() as u64 + memory.segments_in_progress, memory.free_before_spare);
         let mut before = count(&self.memory.lock());
         loop {
             let disk_bytes = self.disk.free_bytes().unwrap_or_else(|error| {
@@ -141,7 +142,10 @@ impl Shared {
             });
             let memory = self.memory.lock();
             match count(&memory) {
-                segments if segments == before => {
+                (segments, free_before) if (segments, free_before) == before => {
+                    // The new spare has taken an unknown part of a segment so far.
+                    let with_spare = |free: u64| free.min(disk_bytes + self.options.segment_bytes);
+                    let disk_bytes = free_before.map_or(disk_bytes, with_spare);
                     return Unused { disk_bytes, segments, active_bytes: memory.active_free_bytes };
                 }
                 changed => before = changed,
@@ -175,7 +179,7 @@ impl Shared {
         while let Some(step) = self.next_reserve_step() {
             let done = match step {
                 ReserveStep::CreateSlack => self.create_slack(),
-                ReserveStep::CreateSpare => self.create_spare(),
+                ReserveStep::CreateSpare => self.add_spare(|| self.create_spare().map(Some)),
                 ReserveStep::DeleteSpare => {
                     self.delete_spare();
                     continue;
@@ -239,30 +243,32 @@ impl Shared {
         }
     }
 
-    fn create_spare(&self) -> Result<(), StorageError> {
+    /// Turn free space into a spare. `make` allocates the file, and returns its name if it has become a spare.
+    pub fn add_spare<E>(&self, make: impl FnOnce() -> Result<Option<String>, E>) -> Result<(), E> {
         let _one_at_a_time = self.creating.lock();
+        let free = self.disk.free_bytes().ok();
+        self.memory.lock().free_before_spare = free;
+        let made = make();
+        let mut memory = self.memory.lock();
+        memory.free_before_spare = None;
+        memory.spares.extend(made?);
+        Ok(())
+    }
+
+    fn create_spare(&self) -> Result<String, StorageError> {
         let name = self.unused_spare_name()?;
         let temporary = format!("{name}.tmp");
         let file = self.disk.create(&temporary).map_err(|e| self.disk.io_error("create", &temporary, e))?;
-        let allocated =
-            file.preallocate(self.options.segment_bytes).map_err(|e| self.disk.io_error("allocate", &temporary, e));
-        // From here on its bytes are not free, and `unused` must count them as a segment.
-        let is_allocated = u64::from(allocated.is_ok());
-        self.memory.lock().segments_in_progress += is_allocated;
-        let created = allocated
+        let created = file
+            .preallocate(self.options.segment_bytes)
+            .map_err(|e| self.disk.io_error("allocate", &temporary, e))
             .and_then(|()| file.sync_data().map_err(|e| self.disk.io_error("sync", &temporary, e)))
             .and_then(|()| self.disk.rename(&temporary, &name).map_err(|e| self.disk.io_error("rename", &temporary, e)))
             .and_then(|()| self.disk.sync_dir().map_err(|e| self.disk.io_error("sync the directory of", &name, e)));
-        let mut memory = self.memory.lock();
-        memory.segments_in_progress -= is_allocated;
-        match created {
-            Ok(()) => memory.spares.push(name),
-            Err(_) => {
-                drop(memory);
-                // A partial spare must not occupy space. If this fails, the next start removes it.
-                let _ = self.disk.remove(&temporary).or_else(|_| self.disk.remove(&name));
-            }
+        if created.is_err() {
+            // A partial spare must not occupy space. If this fails, the next start removes it.
+            let _ = self.disk.remove(&temporary).or_else(|_| self.disk.remove(&name));
         }
-        created
+        created.map(|()| name)
     }
 }

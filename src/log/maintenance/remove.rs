@@ -66,25 +66,27 @@ impl Shared {
         let is_reusable = Arc::strong_count(segment) == 1
             && segment.header.bytes == self.options.segment_bytes
             && self.memory.lock().spares.len() < self.spares_wanted();
+        if is_reusable { self.add_spare(|| self.recycle(segment, name)) } else { self.disk.remove(name) }
+    }
+
+    /// Returns the name of the spare. `None`: the file was removed instead.
+    fn recycle(&self, segment: &Segment, name: &str) -> std::io::Result<Option<String>> {
         let spare = spare_name(segment.header.sequence);
         // All blocks of a spare are allocated, so its holes are filled. The slack is not used for the rename, because
         // removing the file frees space too.
-        let is_renamed = is_reusable
-            && allocate(&*segment.file, segment.header.bytes).is_ok()
-            && self.disk.rename(name, &spare).is_ok();
+        let is_renamed =
+            allocate(&*segment.file, segment.header.bytes).is_ok() && self.disk.rename(name, &spare).is_ok();
         if !is_renamed {
-            return self.disk.remove(name);
+            return self.disk.remove(name).map(|()| None);
         }
         // Before the file is overwritten. Otherwise a crash could bring the old name back with the new content.
-        match self.disk.sync_dir() {
-            Ok(()) => self.memory.lock().spares.push(spare),
-            Err(error) => {
-                tracing::error!("cannot keep {} as a spare: {error}", segment.path);
-                // The old name may come back in a crash, which is harmless as long as the content is unchanged. If the
-                // removal fails, the next start finds the spare.
-                let _ = self.disk.remove(&spare);
-            }
+        if let Err(error) = self.disk.sync_dir() {
+            tracing::error!("cannot keep {} as a spare: {error}", segment.path);
+            // The old name may come back in a crash, which is harmless as long as the content is unchanged. If the
+            // removal fails, the next start finds the spare.
+            let _ = self.disk.remove(&spare);
+            return Ok(None);
         }
-        Ok(())
+        Ok(Some(spare))
     }
 }

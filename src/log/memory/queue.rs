@@ -105,8 +105,10 @@ pub struct Memory {
     pub batch_segment: u32,
     /// Free bytes of the active segment.
     pub active_free_bytes: u64,
-    /// Segments and spares that are being created. Their bytes are no longer free, and they are not in use yet.
+    /// Spares that are becoming segments.
     pub segments_in_progress: u64,
+    /// While a spare is being allocated: the free bytes of the disk before that.
+    pub free_before_spare: Option<u64>,
     /// Names of the spare segment files, which are the reserve.
     pub spares: Vec<String>,
     pub vote: Option<Bytes>,
@@ -136,6 +138,7 @@ impl Memory {
             batch_segment: active,
             active_free_bytes: 0,
             segments_in_progress: 0,
+            free_before_spare: None,
             spares: Vec::new(),
             vote: None,
             committed: None,

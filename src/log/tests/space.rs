@@ -443,12 +443,13 @@ fn few_copies_of_torn_writes_are_kept_and_none_on_a_full_disk() {
 }
 
 /// A disk that stops the log between the two halves of a batch: after a sync of the directory for a new segment, the
-/// next sync of a file waits.
+/// next sync of a file waits. It can also stop twice after an allocation.
 #[derive(Clone)]
 struct HalfwayDisk {
     disk: SimulatedDisk,
     armed: Arc<AtomicBool>,
     rolled: Arc<AtomicBool>,
+    stops_allocation: Arc<AtomicBool>,
     halfway: Arc<Barrier>,
 }
 
@@ -493,7 +494,12 @@ impl Disk for HalfwayDisk {
 
 impl DiskFile for HalfwayFile {
     fn preallocate(&self, bytes: u64) -> io::Result<()> {
-        self.file.preallocate(bytes)
+        let allocated = self.file.preallocate(bytes);
+        if self.disk.stops_allocation.swap(false, Ordering::SeqCst) {
+            self.disk.halfway.wait();
+            self.disk.halfway.wait();
+        }
+        allocated
     }
     fn write_at(&self, offset: u64, slices: &mut [IoSlice<'_>]) -> io::Result<()> {
         self.file.write_at(offset, slices)
@@ -523,7 +529,7 @@ impl DiskFile for HalfwayFile {
 
 fn open_halfway(disk: &SimulatedDisk) -> (HalfwayDisk, Log) {
     let (armed, rolled, halfway) = (Arc::default(), Arc::default(), Arc::new(Barrier::new(2)));
-    let disk = HalfwayDisk { disk: disk.clone(), armed, rolled, halfway };
+    let disk = HalfwayDisk { disk: disk.clone(), armed, rolled, stops_allocation: Arc::default(), halfway };
     let options = Options { segment_bytes: SEGMENT_BYTES, cache_bytes: 0, seed: 1, threading: Threading::Own };
     (disk.clone(), Log::open_on(Arc::new(disk), options).unwrap())
 }
@@ -550,6 +556,25 @@ fn a_new_segment_waits_for_a_spare_in_progress() {
     halfway.halfway.wait();
     wait(|done| log.append(vec![entry(1, 4, 10, 60_000)], done));
     making.join().unwrap().unwrap();
+}
+
+#[test]
+fn the_space_of_a_spare_counts_while_it_is_allocated() {
+    let disk = SimulatedDisk::new();
+    let (halfway, log) = open_halfway(&disk);
+    disk.set_capacity(Some(10 * SEGMENT_BYTES));
+    log.replenish().unwrap();
+    wait(|done| log.append((0..6).map(|i| entry(1, i, 10, 60_000)).collect(), done));
+    let before = log.free_space();
+    halfway.stops_allocation.store(true, Ordering::SeqCst);
+    std::thread::scope(|scope| {
+        scope.spawn(|| log.replenish().unwrap());
+        halfway.halfway.wait();
+        let during = log.free_space();
+        halfway.halfway.wait();
+        assert_eq!(during, before);
+    });
+    assert_eq!(log.free_space(), before);
 }
 
 /// The log is empty, as after the install of a snapshot, and the next batch crosses the end of a segment. Its first
