@@ -89,10 +89,12 @@ pub enum Bug {
     ExpiryFollowsDirectory,
     /// A file in a folder for temporary files expires while it is locked.
     LockedFileExpires,
+    /// A node that is too full to catch up keeps the data of files that were deleted in the meantime.
+    FullNodeKeepsDeadBodies,
 }
 
 impl Bug {
-    pub const ALL: [Bug; 40] = [
+    pub const ALL: [Bug; 41] = [
         Bug::NoDedup,
         Bug::LocalRead,
         Bug::AcknowledgeBeforeSync,
@@ -133,6 +135,7 @@ impl Bug {
         Bug::InstallWithoutBodies,
         Bug::ExpiryFollowsDirectory,
         Bug::LockedFileExpires,
+        Bug::FullNodeKeepsDeadBodies,
     ];
 }
 

@@ -16,7 +16,7 @@ use super::parts::Parts;
 use super::peers::Peers;
 use super::repair::install::Installer;
 use super::repair::state::{self, Exports};
-use super::repair::{compare, scrub};
+use super::repair::{compare, dead_bodies, scrub};
 use super::replica::proposals::PROPOSED_BYTES_MAX;
 use super::replica::{Inner, Replica, succession};
 use super::storage::housekeeping::Housekeeping;
@@ -122,6 +122,7 @@ impl Replica {
         let last = Arc::clone(&compared);
         spawn(&raft, &parts, move |raft, parts| Housekeeping { raft, parts, tuning }.run());
         spawn(&raft, &parts, move |raft, parts| compare::run(raft, parts, last));
+        spawn(&raft, &parts, |_, parts| dead_bodies::run(parts));
         spawn(&raft, &parts, |raft, parts| async move {
             let Parts { own, peers, admission, .. } = &*parts;
             // Once this process is admitted, it takes part in elections.

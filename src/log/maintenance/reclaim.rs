@@ -51,6 +51,29 @@ impl Log {
         self.shared.remove_segments(unused_below)?;
         Ok(more)
     }
+
+    /// The indexes of at most `count` bodies from `from` on, which are purged or imported.
+    pub fn stored_bodies(&self, from: u64, count: usize) -> Vec<u64> {
+        let bodies = self.shared.memory.lock().index.bodies(from, u64::MAX, count);
+        bodies.into_iter().map(|(index, _)| index).collect()
+    }
+
+    /// Remove these bodies, also imported ones beyond the end of the log. The next [`Log::reclaim`] frees their space.
+    /// Bodies of the log's entries stay. Returns the number of removed bytes. The removal is not durable.
+    pub fn discard_bodies(&self, indexes: &[u64]) -> u64 {
+        let mut bytes = 0;
+        for step in indexes.chunks(STEP_BODIES) {
+            let mut memory = self.shared.memory.lock();
+            for &index in step {
+                let body = memory.index.body(index).filter(|body| body.position.is_written());
+                if let Some(body) = body.filter(|_| memory.index.slot(index).is_none()) {
+                    memory.index.drop_body(index);
+                    bytes += u64::from(body.position.body);
+                }
+            }
+        }
+        bytes
+    }
 }
 
 impl Cutoff {

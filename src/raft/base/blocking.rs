@@ -16,6 +16,12 @@ pub fn io_error(error: impl std::error::Error + Send + Sync + 'static) -> io::Er
     io::Error::other(error)
 }
 
+/// There is no space for this data of a peer.
+pub fn disk_full(what: &str) -> io::Error {
+    let source = io::Error::new(io::ErrorKind::StorageFull, "this node's disk is full: free space on it");
+    io_error(StorageError::Io { operation: "import", file: what.into(), source })
+}
+
 /// Whether the disk is full.
 pub fn is_full(error: &io::Error) -> bool {
     storage_error(error).is_some_and(StorageError::is_full)

@@ -15,7 +15,7 @@
 //! deletions, so that a full cluster can be emptied. If a leader's reserve is used up too, it proposes nothing until
 //! there is space or another node leads. A follower without space accepts entries until only the last segment of its
 //! reserve is left. Then it reports this instead of accepting them. It continues to vote, and catches up when it has
-//! space again.
+//! space again, or has freed the data of the files that were deleted in the meantime.
 //!
 //! While a witness is full, a node that is far behind counts as full too. Otherwise entries would use up the reserve of
 //! the witness, and nothing could be committed until that node has caught up.
@@ -37,6 +37,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
+use tokio::sync::Notify;
 
 /// A disk with less space than the largest body counts as full.
 const FULL_BYTES: u64 = BODY_BYTES_MAX as u64;
@@ -78,6 +79,7 @@ pub struct Disks {
     /// Bytes of entries that were accepted from a leader and may not be written yet.
     accepted: AtomicU64,
     known: Mutex<KnownSpace>,
+    shortage: Notify,
 }
 
 #[derive(Default)]
@@ -94,7 +96,8 @@ struct KnownSpace {
 
 impl Disks {
     pub fn new(own: NodeId, log: Log) -> Disks {
-        Disks { own, log, measured: Mutex::default(), accepted: AtomicU64::new(0), known: Mutex::default() }
+        let (measured, known) = (Mutex::default(), Mutex::default());
+        Disks { own, log, measured, accepted: AtomicU64::new(0), known, shortage: Notify::new() }
     }
 
     /// The space on this node's disk.
@@ -152,7 +155,20 @@ impl Disks {
         let space = if with_bodies { space.with_reserve } else { space.all.saturating_sub(VOTES_BYTES) };
         let fits = before + bytes <= space;
         self.known.lock().refused = (!fits).then(Instant::now);
+        if !fits {
+            self.note_shortage();
+        }
         fits.then_some(accepted)
+    }
+
+    /// This node had no space for entries or a snapshot of the leader.
+    pub fn note_shortage(&self) {
+        self.shortage.notify_one();
+    }
+
+    /// Wait for a shortage, unless there was one since the last call.
+    pub async fn shortage(&self) {
+        self.shortage.notified().await;
     }
 
     /// Whether this node lags behind, because it cannot accept entries or has recently refused some.

@@ -52,6 +52,8 @@ pub const LEASE: u8 = 16;
 pub const COVERED: u8 = 17;
 /// To a witness: a committed horizon. The response is empty.
 pub const HORIZON: u8 = 18;
+/// The indexes of entries. The response has those that are applied, and to whose bodies no file refers.
+pub const DEAD_BODIES: u8 = 19;
 
 /// A message with this header.
 pub fn message<T: Serialize>(kind: u8, header: &T, body: Bytes) -> Result<Message, CodecError> {
@@ -356,6 +358,7 @@ pub fn is_sound(message: &Message) -> bool {
         SNAPSHOT_ITEMS => is::<SnapshotItems>(message) && items(message.body.clone()).is_ok(),
         SNAPSHOT_END | SNAPSHOT_PROGRESS | COVERED | HORIZON => is::<u64>(message),
         FETCH_BODIES => is::<Vec<u64>>(message) || is::<Vec<FetchedBody>>(message),
+        DEAD_BODIES => is::<Vec<u64>>(message),
         FETCH_ENTRIES => {
             let entries = header(message).and_then(|packed| unpack(packed, message.body.clone()));
             is::<Range<u64>>(message) || entries.is_ok()

@@ -1,11 +1,11 @@
 //! Bodies of entries, from one node to another.
 //!
 //! A body is identified by the index of its entry, which is the same on all nodes, so any node that has the body can
-//! send it. The checksums of the sender's log have been verified. A sender that no longer has a body says whether it is
+//! send it. The checksums of the sender's log have been verified. A sender does not send a body that is
 //! *dead at index X*: no file refers to it in the committed state at X. A receiver that applies up to X before it
 //! answers linearizable reads does not need it. A live body that a witness has freed is unreadable there, not dead.
 
-use crate::base::blocking::{blocking, compute, durable, io_error, is_full};
+use crate::base::blocking::{blocking, compute, disk_full, durable, io_error, is_full};
 use crate::base::published::Published;
 use crate::members::retention::Retention;
 use crate::parts::Parts;
@@ -31,6 +31,8 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 const ASKED_MAX: usize = 256;
 /// How long one response may take.
 const FETCH_TIME: Duration = Duration::from_secs(30);
+/// After so many requests with a body that no node sends, the fetching of the others is given up too.
+const FAILED_REQUESTS_MAX: usize = 16;
 /// The most bodies that are being repaired, or wait for another try.
 const REPAIRING_MAX: usize = 1024;
 /// The pause after a failed repair of a body.
@@ -69,15 +71,11 @@ fn find(log: &Log, published: &Published, index: u64) -> Result<Result<Bytes, Lo
         Some(length) => log.read_body(index, 0, length),
         None => Err(StorageError::NoBody { index }),
     };
-    match read {
-        Ok(body) => Ok(Ok(body)),
-        Err(e) => {
-            // The state is read after the failure: the body may have been reclaimed meanwhile.
-            let state = published.root();
-            let is_dead = !state.refers_to(LogIndex(index)) || bugs::is_enabled(Bug::FreedBodyCalledDead);
-            if state.applied().0 >= index && is_dead { Ok(Err(state.applied())) } else { Err(e) }
-        }
-    }
+    // The state is read afterwards: the body may have been reclaimed meanwhile.
+    let state = published.root();
+    let is_dead = !state.refers_to(LogIndex(index)) || (read.is_err() && bugs::is_enabled(Bug::FreedBodyCalledDead));
+    // The receiver may have no space for a dead body.
+    if is_dead { Ok(Err(state.applied())) } else { read.map(Ok) }
 }
 
 /// The next missing bodies to which `state` refers, at most [`ASKED_MAX`]. At `uncertain` indexes, only those of peers
@@ -107,7 +105,8 @@ impl Fetcher {
     /// Fetch every missing body that this node needs for `state`. At the `uncertain` indexes, which are all
     /// above the purge point, the log's own bodies do not count: these entries may never have been committed. Peers
     /// send only bodies of entries that they have applied ([`serve`]). `progress` gets the bytes of files that are
-    /// still missing. Returns the dead bodies.
+    /// still missing. Returns the dead bodies. If no node sends some body, the others are fetched before this fails, so
+    /// that one damaged file does not cost the other files a copy.
     pub async fn fetch_missing(
         &mut self,
         state: &State,
@@ -119,6 +118,7 @@ impl Fetcher {
         let mut from = LogIndex(0);
         let bytes = |index| state.used_bytes(LogIndex(index));
         let mut remaining: u64 = 0;
+        let mut failures = Vec::new();
         loop {
             // The horizon may overtake a witness on a slow link.
             let first = retention.first_needed(state);
@@ -135,17 +135,25 @@ impl Fetcher {
                     wanted_bytes += bytes(index);
                 }
             }
-            let Some(last) = wanted.last() else { return Ok(dead) };
+            let Some(last) = wanted.last() else { break };
             from = LogIndex(last + 1);
-            dead.extend(self.fetch(wanted).await?);
+            match self.fetch(wanted).await {
+                Ok(more) => dead.extend(more),
+                Err(e) if e.kind() == io::ErrorKind::NotFound && failures.len() < FAILED_REQUESTS_MAX => {
+                    failures.push(e)
+                }
+                Err(e) => return Err(e),
+            }
             remaining = remaining.saturating_sub(wanted_bytes);
         }
+        failures.into_iter().next().map_or(Ok(dead), Err)
     }
 
-    /// Fetch these bodies from any node that has them. Returns the dead ones.
+    /// Fetch these bodies from any node that has them. Returns the dead ones. Fails with `NotFound` if a node has
+    /// responded, but cannot read some.
     pub async fn fetch(&mut self, mut wanted: Vec<u64>) -> io::Result<Vec<u64>> {
         let mut dead = Vec::new();
-        let mut why = "there is no other node".to_string();
+        let (mut kind, mut why) = (io::ErrorKind::Other, "there is no other node".to_string());
         for (position, node) in self.sources.clone().into_iter().enumerate() {
             match self.fetch_from(node, &mut wanted, &mut dead).await {
                 Ok(()) if wanted.is_empty() => {
@@ -153,14 +161,14 @@ impl Fetcher {
                     self.sources[..=position].rotate_right(1);
                     return Ok(dead);
                 }
-                Ok(()) => why = format!("node {} cannot read it", node.0),
+                Ok(()) => (kind, why) = (io::ErrorKind::NotFound, format!("node {} cannot read it", node.0)),
                 // This disk is full, whichever node sends the body.
                 Err(e) if is_full(&e) => return Err(e),
                 Err(e) => why = format!("node {}: {e}", node.0),
             }
         }
         let first = wanted.first().copied().unwrap_or_default();
-        Err(io::Error::other(format!("cannot fetch the body of entry {first}: {why}")))
+        Err(io::Error::new(kind, format!("cannot fetch the body of entry {first}: {why}")))
     }
 
     /// Ask one node until it has responded for all. Bodies that are not stored here afterwards remain in `wanted`.
@@ -195,8 +203,7 @@ impl Fetcher {
         dead: &mut Vec<u64>,
     ) -> io::Result<BTreeSet<u64>> {
         if self.log.free_space().with_reserve < body.len() as u64 {
-            let source = io::Error::new(io::ErrorKind::StorageFull, "this node's disk is full: free space on it");
-            return Err(io_error(StorageError::Io { operation: "import", file: "a peer's bodies".into(), source }));
+            return Err(disk_full("a peer's bodies"));
         }
         let (mut imports, mut done) = (Vec::new(), BTreeSet::new());
         for (&index, found) in asked.iter().zip(found) {
@@ -270,7 +277,7 @@ mod tests {
 
     /// A former leader's last entries may differ from the committed ones.
     #[test]
-    fn bodies_of_entries_that_are_not_applied_are_not_sent() {
+    fn bodies_that_are_dead_or_not_applied_are_not_sent() {
         let directory = tempfile::tempdir().unwrap();
         let log = Log::open(directory.path()).unwrap();
         let entry = |index| Entry {
@@ -283,6 +290,6 @@ mod tests {
         assert!(matches!(find(&log, &Published::new(state.clone()), 1), Err(StorageError::NoBody { index: 1 })));
         // The entry is applied and no file refers to its body, which is still there.
         state.skip(LogIndex(1));
-        assert_eq!(find(&log, &Published::new(state), 1).unwrap(), Ok(Bytes::from_static(b"data")));
+        assert_eq!(find(&log, &Published::new(state), 1).unwrap(), Err(LogIndex(1)));
     }
 }

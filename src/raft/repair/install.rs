@@ -11,11 +11,14 @@
 //! file that the next start removes, and some bodies without references, which are reclaimed. After the rename,
 //! everything to which the new state refers is durable.
 //!
+//! If the disk cannot hold the old and the new bodies together, the transfer fails. The node then frees
+//! [dead bodies](super::dead_bodies), and the next transfer gets further.
+//!
 //! There is one transfer at a time: a new one ends the former one. Deliberately absent: resuming. An interrupted
 //! transfer starts again, but most of the bodies have arrived by then.
 
 use super::bodies::Fetcher;
-use crate::base::blocking::{blocking, io_error};
+use crate::base::blocking::{blocking, disk_full, io_error, is_full};
 use crate::base::types::*;
 use crate::parts::Parts;
 use crate::peers::messages::{self, Progress, SnapshotBegin, SnapshotItems};
@@ -97,7 +100,11 @@ impl Installer {
         *self.current.lock().await = Some(transfer);
         let (raft, parts) = (raft.clone(), parts.clone());
         tokio::spawn(stop.run_until_cancelled_owned(async move {
-            let done = match install(&raft, &parts, from, begin, queue).await {
+            let installed = install(&raft, &parts, from, begin, queue).await;
+            if installed.as_ref().is_err_and(is_full) {
+                parts.disks.note_shortage();
+            }
+            let done = match installed {
                 Ok(vote) => Progress::Installed { vote: vote.into() },
                 Err(e) => Progress::Failed { why: e.to_string() },
             };
@@ -174,7 +181,7 @@ async fn install(
     let (free, needed) = log.space_for_snapshot();
     // The own snapshot may be small. The file of this one is about as long as its items.
     if free < needed.max(bytes + bytes / 8) {
-        return Err(io::Error::other("this node's disk is full: there is no space for a snapshot; free space on it"));
+        return Err(disk_full("a peer's snapshot"));
     }
     // The lock on the space is moved along, so that the next transfer waits until this has ended.
     let staged = blocking(move || {

@@ -3,6 +3,7 @@
 pub mod bodies;
 pub mod bookmark;
 pub mod compare;
+pub mod dead_bodies;
 pub mod install;
 pub mod scrub;
 pub mod state;

@@ -7,7 +7,7 @@ use crate::base::types::{Vote, entry_id, log_id};
 use crate::members::admission::NOT_ADMITTED;
 use crate::parts::Parts;
 use crate::peers::messages::{self, AppendAnswer, Transfer, Transferred, VoteAnswer, VoteRequest, answer, appended};
-use crate::repair::bodies;
+use crate::repair::{bodies, dead_bodies};
 use crate::storage::entries;
 use crate::transport::lane::Lane;
 use anyhow::anyhow;
@@ -91,6 +91,10 @@ impl Replica {
             messages::FETCH_BODIES => {
                 let (indexes, log, published) = (messages::header(&message)?, log.clone(), published.clone());
                 blocking(move || bodies::serve(&log, &published, indexes)).await?
+            }
+            messages::DEAD_BODIES => {
+                let (indexes, state) = (messages::header(&message)?, published.root());
+                answer(kind, &blocking(move || Ok(dead_bodies::among(&state, indexes))).await?)
             }
             messages::FETCH_ENTRIES => {
                 let (range, log, published) = (messages::header(&message)?, log.clone(), published.clone());

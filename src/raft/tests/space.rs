@@ -191,3 +191,57 @@ async fn a_leader_without_any_reserve_waits_for_space() {
     cluster.disk(1).set_capacity(None);
     cluster.unlink("file").await.unwrap();
 }
+
+impl super::Cluster {
+    /// Three nodes, of which the last one has space for 10 MiB of files, but not for 20.
+    async fn with_small_disk() -> Cluster {
+        let disks: Vec<_> = (0..3).map(|_| SimulatedDisk::new()).collect();
+        disks[2].set_capacity(Some(18 * MIB));
+        Cluster::start_on(disks, SEGMENT_BYTES).await
+    }
+
+    /// Write 10 MiB.
+    async fn write_files(&mut self, prefix: &str, seed: u8, length: usize) -> Vec<Ino> {
+        let mut files = Vec::new();
+        for number in 0..(10 << 20) / length {
+            files.push(self.put(&format!("{prefix}{number}"), body(seed, length)).await.ino);
+        }
+        files
+    }
+
+    async fn small_disk_has(&self, files: &[Ino], content: Bytes) {
+        self.agree().await;
+        for file in files {
+            assert!(read(&self.replica(3), *file).await == content);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_full_node_catches_up_after_files_were_deleted() {
+    let mut cluster = Cluster::with_small_disk().await;
+    let deleted = cluster.write_files("deleted", 1, 256 << 10).await;
+    let kept = cluster.write_files("kept", 2, 256 << 10).await;
+    let full = cluster.replica(3);
+    until("the node reports a full disk", || full.status().storage_full).await;
+    assert!(full.state().applied() < cluster.leader().await.state().applied());
+    for number in 0..deleted.len() {
+        cluster.unlink(format!("deleted{number}")).await.unwrap();
+    }
+    cluster.close_orphans().await;
+    cluster.small_disk_has(&kept, body(2, 256 << 10)).await;
+}
+
+/// Large bodies are freed by holes, small ones by compaction.
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_node_catches_up_without_space_for_the_old_and_the_new_contents() {
+    for length in [256 << 10, 32 << 10] {
+        let mut cluster = Cluster::with_small_disk().await;
+        cluster.write_files("file", 1, length).await;
+        cluster.agree().await;
+        cluster.stop(3).await;
+        let files = cluster.write_files("file", 2, length).await;
+        cluster.boot(3).await;
+        cluster.small_disk_has(&files, body(2, length)).await;
+    }
+}
