@@ -16,7 +16,7 @@
 //! | `program` `lineage` | to whom a process belongs |
 //! | `rights` | its groups and capabilities |
 //! | `signals` | whether it is killed or interrupted |
-//! | `threads` | whether it has run since |
+//! | `threads` | whether it has left a section of the kernel |
 //! | `intent` | which name it is creating |
 //! | `mounts` | what it has mounted |
 //! | `replay` | whether it is the mount's own replay process, and what that process is shown |

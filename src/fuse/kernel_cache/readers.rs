@@ -2,7 +2,11 @@
 //!
 //! A reader finds a page first, and looks at the size of the file next. It keeps a page that is dropped in between. If
 //! the size has risen by then, it returns the zeros after the former end. No lock keeps it out, and it sends no request
-//! afterwards. But it does not sleep in between. So a thread that has slept or run since has no dropped page.
+//! afterwards. But it does not sleep in between. So a thread that has slept or left the kernel since has no dropped
+//! page.
+//!
+//! Cost: a thread that only computes cannot prove that if its process has other threads. It delays one reply for as long
+//! as it computes, up to [`LATE_TIME`].
 
 use super::times::{LATE_TIME, PROCESS_TIME};
 use crate::callers::threads::Awake;
@@ -44,12 +48,9 @@ impl Readers {
         if self.unknown.is_some() {
             std::thread::sleep(PROCESS_TIME);
         }
-        while !awake.is_empty() {
+        while !awake.is_empty() && begun.elapsed() < LATE_TIME {
             std::thread::sleep(POLL_PAUSE);
-            awake.retain(|thread| {
-                let limit = if thread.run_time.is_zero() { PROCESS_TIME } else { LATE_TIME };
-                begun.elapsed() < limit && thread.is_stalled()
-            });
+            awake.retain(Awake::may_be_stalled);
         }
     }
 }

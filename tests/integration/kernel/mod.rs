@@ -26,6 +26,7 @@ mod mounts;
 mod moves;
 mod observe;
 mod paths;
+mod pauses;
 mod races;
 mod sequences;
 mod tracepoint;

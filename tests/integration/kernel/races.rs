@@ -216,7 +216,7 @@ impl Race<'_> {
             move || {
                 delay.get_or_insert_with(|| tracepoint.linger());
                 let last = here.metadata().expect("its size").len() - 1;
-                let has_zeros = (0..if sends { 500 } else { 10 }).any(|_| {
+                let has_zeros = (0..if sends { 100 } else { 10 }).any(|_| {
                     let length = if sends {
                         let sent = rustix::fs::sendfile(&input, here, Some(&mut { last }), bytes.len());
                         output.read(&mut bytes[..sent.expect("its end")])

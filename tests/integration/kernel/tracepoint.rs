@@ -8,7 +8,7 @@ use std::io::ErrorKind;
 use std::os::fd::{FromRawFd, OwnedFd};
 
 pub struct Tracepoint {
-    id: u64,
+    pub id: u64,
     /// The kernel patches its own code when the first perf event opens, and when the last one closes. In QEMU 7.2, a
     /// busy guest can panic at that moment. These events delay nobody, because their thread has ended.
     _keeps_the_patch: Vec<OwnedFd>,

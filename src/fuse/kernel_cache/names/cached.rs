@@ -2,7 +2,8 @@
 
 use super::grants::{NameGrants, Stage};
 use crate::callers::proc;
-use crate::callers::threads::Progress;
+use crate::callers::threads::{Awake, Progress};
+use crate::kernel_cache::times::LATE_TIME;
 use keelfs_base::timing::STALLED_THREAD_TIME;
 use keelfs_fs::{Attributes, Ino, Name, Object};
 use parking_lot::{Mutex, MutexGuard};
@@ -124,11 +125,13 @@ impl CachedNames {
     }
 
     async fn expired(&self, number: u64) {
+        let mut awake = None;
         while let Some(stage) = self.stage(number) {
-            if let Stage::Sent { caller } = stage
-                && caller.has_processed_reply()
-            {
-                self.0.lock().grants.note_processed(number, now());
+            if let Stage::Sent { caller } = stage {
+                awake = awake.or_else(|| Awake::of(caller.tid));
+                if !awake.as_ref().is_some_and(Awake::may_be_stalled) || caller.has_processed_reply(LATE_TIME) {
+                    self.0.lock().grants.note_processed(number, now());
+                }
             }
             sleep(POLL_PAUSE).await;
         }
@@ -147,7 +150,7 @@ impl CachedNames {
         let unprocessed = state.grants.unprocessed();
         drop(state);
         for (number, caller) in unprocessed {
-            if caller.has_processed_reply() {
+            if caller.has_processed_reply(LATE_TIME) {
                 self.0.lock().grants.note_processed(number, now());
             }
         }
