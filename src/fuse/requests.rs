@@ -22,7 +22,7 @@ use fuser::{
     ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLock, ReplyLseek, ReplyOpen,
     ReplyPoll, ReplyStatfs, ReplyStatx, ReplyWrite, ReplyXattr, Request, StatxMask, TimeOrNow, WriteFlags,
 };
-use keelfs_fs::{AttributeChanges, LockMode, LockOwner, NewNode};
+use keelfs_fs::{AttributeChanges, CAPABILITIES, LockMode, LockOwner, NewNode};
 use std::ffi::OsStr;
 use std::future::ready;
 use std::os::unix::ffi::OsStrExt;
@@ -441,8 +441,8 @@ impl Filesystem for Adapter {
         // The kernel always sets the flag for a change of owner. There the state machine decides which bits to clear.
         let keeps_setuid = !kill_suid_gid || uid.is_some() || gid.is_some();
         self.run_change(request, 0, reply, move |call| async move {
-            let (ino, call) = (call.changed(inode).await?, call.into_writer(keeps_setuid));
-            Ok(Reported { attributes: call.set_attributes(ino, handle, changes).await?, caller: call.caller() })
+            let (ino, caller) = (call.changed(inode).await?, call.caller());
+            Ok(Reported { attributes: call.set_attributes(ino, handle, changes, keeps_setuid).await?, caller })
         });
     }
 
@@ -465,7 +465,8 @@ impl Filesystem for Adapter {
         }
         let (name, value) = (name.to_owned(), Bytes::copy_from_slice(value));
         self.run_change(request, value.len(), reply, move |call| async move {
-            call.set_xattr(call.changed(inode).await?, &name, value, flags).await
+            let ino = call.changed(inode).await?;
+            call.set_xattr(ino, &name, value, flags).await.inspect(|()| call.note_xattr_set(ino, &name))
         });
     }
 
@@ -478,6 +479,11 @@ impl Filesystem for Adapter {
         if self.is_replay(request) {
             let ino = self.mounted.ino(inode);
             return self.run_replayed(request, reply, move |past| async move { past.xattr(ino, &name).await });
+        }
+        // This marks a real `chown` or `truncate` (see `privileges`). Not in the task, which may fail to start: the
+        // kernel ignores the error.
+        if name.as_bytes() == CAPABILITIES {
+            self.mounted.files.handles().replace_giver(self.mounted.ino(inode), None);
         }
         self.run(request, size as usize, reply, move |call| async move { call.get_xattr(inode, &name).await });
     }

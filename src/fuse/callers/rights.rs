@@ -65,9 +65,12 @@ pub fn may_override_sticky(tid: u32, credentials: Credentials, file: &Attributes
     has(tid, CAP_FOWNER, credentials, |namespace| namespace.maps(file))
 }
 
-/// Whether a capability lets the caller modify files without clearing their setuid and setgid bits.
-pub fn may_keep_setuid(tid: u32) -> bool {
-    ThreadRights::read(tid).is_some_and(|thread| thread.capabilities & CAP_FSETID != 0)
+/// Whether a capability lets the thread itself modify files without clearing their setuid and setgid bits. The rights
+/// that overlayfs lends do not count, and neither does a user namespace without this machine's root.
+pub fn may_keep_setuid(tid: u32, credentials: Credentials) -> bool {
+    let has_root = |namespace: &UserNamespace| namespace.uids.inside(0).is_some();
+    ThreadRights::with_credentials(tid, credentials)
+        .is_some_and(|thread| thread.has(CAP_FSETID, credentials, || UserNamespace::of(tid), has_root))
 }
 
 /// Whether a capability lets the caller change the owner and group of this file.

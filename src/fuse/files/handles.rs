@@ -82,6 +82,14 @@ struct Held {
     /// The proxy counts it as in use.
     is_counted: bool,
     alias: Option<Alias>,
+    giver: Option<Giver>,
+}
+
+/// The caller that has just given an inode a mode or capabilities, perhaps in a [copy-up](crate::operations::privileges).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Giver {
+    pub tid: u32,
+    pub uid: u32,
 }
 
 impl Handles {
@@ -158,6 +166,12 @@ impl Handles {
 
     pub fn set_named(&self, ino: Ino) {
         self.change(ino, |held| held.is_nameless = false);
+        self.replace_giver(ino, None);
+    }
+
+    /// Returns the previous one.
+    pub fn replace_giver(&self, ino: Ino, giver: Option<Giver>) -> Option<Giver> {
+        std::mem::replace(&mut self.held.lock().get_mut(&ino)?.giver, giver)
     }
 
     /// Count a reply that returns this inode to the kernel. Dropping the guard takes the count back, unless the reply

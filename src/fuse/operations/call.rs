@@ -129,7 +129,7 @@ impl Call {
     }
 
     /// Run a linearizable query that prepares a change. If there is no majority, it fails as the change would.
-    pub async fn ask_for_change(&self, ask: Ask<Attributes>) -> Result<Attributes, Errno> {
+    pub async fn ask_for_change<T: Within<Answer>>(&self, ask: Ask<T>) -> Result<T, Errno> {
         let answer = self.proxy().query(ask.query, self.deadline).await;
         typed(answer.map_err(|failure| of_failure(&failure, Kind::Change))?)
     }

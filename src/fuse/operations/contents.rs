@@ -244,14 +244,13 @@ impl Call {
         if handle & SYNCS == 0 { Ok(()) } else { self.sync(ino, Some(handle)).await }
     }
 
-    /// Change any attributes, including the size.
-    pub async fn set_attributes(
+    /// The part of [`Call::set_attributes`] that submits the changes, and prepares the kernel for the reply.
+    pub(super) async fn change_attributes(
         &self,
         ino: Ino,
         handle: Option<u64>,
         changes: AttributeChanges,
     ) -> Result<Attributes, Errno> {
-        self.check_set_attributes(ino, &changes).await?;
         let size = changes.size;
         // Pages that are written back later would set the modification time again.
         if size.is_none() && matches!(changes.mtime, Some(TimeChange::To(_))) {

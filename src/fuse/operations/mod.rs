@@ -11,6 +11,7 @@ pub mod locks;
 pub mod names;
 pub mod paths;
 pub mod permissions;
+pub mod privileges;
 pub mod snapshots;
 pub mod waiting;
 pub mod xattrs;

@@ -279,7 +279,7 @@ impl Call {
             0 => self.attributes(ino).await?,
             _ => {
                 let changes = AttributeChanges { size: Some(0), ..AttributeChanges::default() };
-                self.set_attributes(ino, None, changes).await?
+                self.change_attributes(ino, None, changes).await?
             }
         };
         Ok(Opened { attributes, flags, open, tid: self.tid, is_unchecked: false })

@@ -128,22 +128,6 @@ impl Call {
         }
     }
 
-    /// Let the write clear setuid and setgid bits, or keep them. The kernel decides this by the capability
-    /// `CAP_FSETID`; the state machine lets root alone keep the bits. So a root without the capability writes as
-    /// [`NOBODY`].
-    pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
-        if !keeps_setuid && self.credentials.uid == 0 {
-            self.credentials.uid = NOBODY;
-        }
-        self
-    }
-
-    /// As [`Call::into_writer`], for requests in which the kernel does not send its decision.
-    pub fn into_checked_writer(self) -> Call {
-        let keeps_setuid = self.credentials.uid != 0 || rights::may_keep_setuid(self.tid);
-        self.into_writer(keeps_setuid)
-    }
-
     /// Check a change of mode, owner or times. For an open descriptor, the kernel compares the caller with the owner
     /// that the file had when its attributes were last read. Without this check, a former owner could still open the
     /// file to others.

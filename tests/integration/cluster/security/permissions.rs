@@ -32,6 +32,7 @@ fn rights_are_those_of_a_local_disk() {
     }
     root_of_a_container_controls_its_users(&cluster);
     an_overlay_shows_a_layer_that_another_mount_has_closed(&cluster);
+    an_overlay_keeps_privileges_until_a_user_writes(&cluster);
     attributes_of_other_programs_are_kept(&cluster);
     commands_accept_any_file_name(&cluster);
     locks_on_a_directory_are_local_to_its_mount(&cluster);
@@ -47,6 +48,18 @@ fn an_overlay_shows_a_layer_that_another_mount_has_closed(cluster: &Cluster) {
     command.args(["--mount", "sh", "-c", script]).env("HERE", cluster.at(1)).env("THERE", cluster.at(2));
     let read = run(&mut command, None, SHORT).expect_success();
     assert!(read.stdout.ends_with(&"content\n".repeat(3)), "{}", read.stdout);
+}
+
+/// Holds [N4].
+fn an_overlay_keeps_privileges_until_a_user_writes(cluster: &Cluster) {
+    for (name, options) in [("synced", "allow_suid"), ("behind", "allow_suid,write-behind")] {
+        let mount = cluster.mount(name, 1, options);
+        let directory = mount.join(name);
+        fs::create_dir(&directory).expect("a directory");
+        let mut command = Command::new("unshare");
+        command.args(["--mount", "sh", "-c", include_str!("permissions/copy-up.sh")]);
+        run(command.current_dir(directory), None, SHORT).expect_success();
+    }
 }
 
 /// A user namespace in which the users and groups from [`Container::FIRST`] on are 0 and up.

@@ -1,0 +1,106 @@
+//! When a file loses its *privileges*: the setuid bit, the setgid bit and its capabilities.
+//!
+//! The state machine drops them with each change of the owner or the content, but lets root keep the bits in a write.
+//! overlayfs needs two corrections of that rule, for which FUSE sends no flag (docs/kernel.md has the sources):
+//!
+//! * A copy-up sets the capabilities, the size, the mode and the owner, in this order, and must lose nothing. Before a
+//!   real `truncate` or `chown`, the kernel asks for the capabilities under the inode's lock. A copy-up does not.
+//! * A write through an overlay comes with the credentials of root, who has mounted it. So the thread's own rights count.
+
+use super::call::Call;
+use super::permissions::NOBODY;
+use crate::callers::rights;
+use crate::files::handles::Giver;
+use bytes::Bytes;
+use fuser::Errno;
+use keelfs_fs::{AllocateMode, AttributeChanges, Attributes, CAPABILITIES, Command, FileKind, Ino, XattrMode};
+use keelfs_proxy::ask;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+impl Call {
+    /// Let the write clear setuid and setgid bits, or keep them. The kernel decides this by the capability
+    /// `CAP_FSETID`; the state machine lets root alone keep the bits. So a root without the capability writes as
+    /// [`NOBODY`].
+    pub fn into_writer(mut self, keeps_setuid: bool) -> Call {
+        if !keeps_setuid && self.credentials.uid == 0 {
+            self.credentials.uid = NOBODY;
+        }
+        self
+    }
+
+    /// As [`Call::into_writer`], for requests in which the kernel does not send its decision about the thread.
+    pub fn into_checked_writer(self) -> Call {
+        let keeps_setuid = self.credentials.uid != 0 || rights::may_keep_setuid(self.tid, self.credentials);
+        self.into_writer(keeps_setuid)
+    }
+
+    /// The caller has set this extended attribute.
+    pub fn note_xattr_set(&self, ino: Ino, name: &OsStr) {
+        if name.as_bytes() == CAPABILITIES && self.handles().is_nameless(ino) {
+            self.handles().replace_giver(ino, Some(self.giver()));
+        }
+    }
+
+    fn giver(&self) -> Giver {
+        Giver { tid: self.tid, uid: self.credentials.uid }
+    }
+
+    /// Change any attributes, including the size. `keeps_setuid`: the kernel's decision for a truncation.
+    pub async fn set_attributes(
+        self,
+        ino: Ino,
+        handle: Option<u64>,
+        mut changes: AttributeChanges,
+        keeps_setuid: bool,
+    ) -> Result<Attributes, Errno> {
+        self.check_set_attributes(ino, &changes).await?;
+        let (giver, sets_mode) = (self.giver(), changes.mode.is_some());
+        let is_copy_up = self.handles().replace_giver(ino, None) == Some(giver);
+        let capabilities = if is_copy_up { self.keep_privileges(ino, &mut changes).await? } else { None };
+
+        // A request without changes is all that FUSE sends of the kernel's demand to drop privileges before a write.
+        let precedes_write = changes == AttributeChanges::default();
+        let call = self.into_writer(keeps_setuid);
+        let call = if precedes_write || changes.size.is_some() { call.into_checked_writer() } else { call };
+        if precedes_write && call.credentials.uid == NOBODY {
+            call.drop_set_id_bits(ino).await?;
+        }
+        let changed = call.change_attributes(ino, handle, changes).await?;
+
+        if let Some(value) = capabilities {
+            let name = Bytes::from_static(CAPABILITIES);
+            call.submit(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
+        }
+        // overlayfs copies a regular file without a name, so no other mount can change the file between these steps.
+        // Special files have a name, but their privileges have no effect.
+        let is_special = !matches!(changed.kind, FileKind::File | FileKind::Directory);
+        if sets_mode && (is_special || call.handles().is_nameless(ino)) {
+            call.handles().replace_giver(ino, Some(giver));
+        }
+        Ok(changed)
+    }
+
+    /// Make a change of owner keep the mode. Returns the capabilities that the changes will drop.
+    async fn keep_privileges(&self, ino: Ino, changes: &mut AttributeChanges) -> Result<Option<Bytes>, Errno> {
+        if changes.uid.or(changes.gid).is_some() {
+            let file = self.ask_for_change(ask::attributes(ino)).await?;
+            changes.mode.get_or_insert(file.mode);
+        } else if changes.size.is_none() {
+            return Ok(None);
+        }
+        match self.ask_for_change(ask::xattr(ino, Bytes::from_static(CAPABILITIES))).await {
+            Err(Errno::NO_XATTR) => Ok(None),
+            value => value.map(Some),
+        }
+    }
+
+    /// An allocation drops the bits and changes nothing else. Setting the mode could undo a `chmod` by another mount.
+    async fn drop_set_id_bits(&self, ino: Ino) -> Result<(), Errno> {
+        let file = self.ask_for_change(ask::attributes(ino)).await?;
+        if file.kind == FileKind::File && file.mode & (libc::S_ISUID | libc::S_ISGID) != 0 {
+            self.submit(Command::Allocate { ino, mode: AllocateMode::KeepSize, offset: 0, length: 1 }).await?;
+        }
+        Ok(())
+    }
+}
