@@ -86,7 +86,7 @@ fn run(subcommand: Subcommand, output: Output) -> ExitResult {
         Subcommand::Member(subcommand) => member::run(subcommand, output),
         Subcommand::Mount(args) => mount::mount(args, output),
         Subcommand::Umount(args) => mount::umount(args, output),
-        Subcommand::Remount => block_on(mount::remount(output)),
+        Subcommand::Remount { force } => block_on(mount::remount(force, output)),
         Subcommand::Keys(subcommand) => keys::run(subcommand, output),
         Subcommand::Status(args) => block_on(status::status(args, output)),
         Subcommand::Sessions(args) => block_on(sessions::sessions(args, output)),

@@ -5,7 +5,7 @@ use crate::fs::{LogIndex, Query, Refusal, SessionEntry, SessionId};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::settings::local::Local;
-use crate::monitor::health::{NodeReport, gather_members};
+use crate::monitor::health::{NodeReport, Readiness, gather_members};
 use crate::net::{Keys, NodeAddress, NodeId};
 use crate::proxy::{Client as ClusterClient, Failure, NodeStatus, Proxy, ask};
 use crate::raft::{MemberChange, MemberChanged, MemberError, Roster};
@@ -223,8 +223,15 @@ impl Remote {
 
     /// What each of these members says about itself.
     pub async fn reports(&self, roster: &Roster) -> Vec<NodeReport> {
-        let addresses = self.client().addresses(roster, self.deadline()).await;
+        // Earlier steps may have used up the time of the command.
+        let deadline = self.deadline().max(Instant::now() + LEADER_TIMEOUT);
+        let addresses = self.client().addresses(roster, deadline).await;
         Box::pin(gather_members(self.client(), roster, addresses)).await.0
+    }
+
+    /// Which of these members the majority can rely on.
+    pub async fn readiness(&self, roster: &Roster) -> Readiness {
+        Readiness::of(&self.reports(roster).await, roster)
     }
 
     /// The members whose names resolve, according to the first node that responds.
@@ -297,7 +304,8 @@ impl Remote {
 
     /// Start a scrub of the node, and return its number.
     pub async fn scrub(&self, address: SocketAddr, repair: bool) -> Result<u64, String> {
-        let started = self.only(address)?.scrub(repair, self.deadline()).await;
+        // The wait for a node that is behind may have used up the time of the command.
+        let started = self.only(address)?.scrub(repair, Instant::now() + self.timeout).await;
         started.map_err(|why| plain(&why))?.ok_or_else(|| "too many scrubs are waiting there".into())
     }
 

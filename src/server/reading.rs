@@ -288,6 +288,7 @@ impl Reader {
                 _ => {}
             }
         }
+        self.replica.examine_body(part.index).await;
         Err(TryError::Unreadable { why: damage.to_string() })
     }
 

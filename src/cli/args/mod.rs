@@ -109,8 +109,10 @@ pub enum Subcommand {
     )]
     Join(JoinArgs),
     /// Remove this machine's node from its cluster; its process ends by itself
-    #[command(after_help = "Refused if the remaining voters would not include a responding majority.\n\n\
-        Example:\n  keelfs leave --data /var/lib/keelfs")]
+    #[command(
+        after_help = "Refused if the remaining voters would not include a majority that responds and can store changes.\n\n\
+        Example:\n  keelfs leave --data /var/lib/keelfs"
+    )]
     Leave(LeaveArgs),
     /// Create a new cluster from the data of one node, when a majority of the old one is lost for good
     #[command(
@@ -134,7 +136,11 @@ pub enum Subcommand {
         mounts again, and starts them again. Changes nothing if another program uses a mount.\n\n\
         Example:\n  keelfs remount"
     )]
-    Remount,
+    Remount {
+        /// Restart the node even if the majority needs it, which pauses all machines
+        #[arg(long)]
+        force: bool,
+    },
     /// Create keys, which authenticate nodes and clients and encrypt their connections
     #[command(subcommand)]
     Keys(KeysCommand),

@@ -15,7 +15,7 @@ use crate::fs::LogIndex;
 use crate::machine::console::Progress;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
-use crate::monitor::health::NodeReport;
+use crate::monitor::health::{NodeReport, in_files};
 use crate::net::NodeId;
 use crate::raft::{Finding, ScrubStatus};
 use crate::text::size;
@@ -44,6 +44,10 @@ struct NodeResult {
     broken: Option<String>,
     /// The result of the scrub, if one was requested.
     scrub: Option<ScrubStatus>,
+    #[serde(skip)]
+    is_down: bool,
+    #[serde(skip)]
+    is_witness: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -72,7 +76,7 @@ pub async fn check(args: CheckArgs, output: Output) -> ExitResult {
         comparison.agree = all_agree(&comparison.nodes);
     }
     output.show(&comparison, || summary(&comparison))?;
-    conclusion(&comparison)
+    conclusion(&comparison, args.repair)
 }
 
 async fn compare(remote: &Remote, reports: &[NodeReport], index: u64) -> CheckReport {
@@ -93,6 +97,8 @@ async fn check_node(remote: &Remote, report: &NodeReport, index: u64) -> NodeRes
         error: report.error.clone(),
         broken: None,
         scrub: None,
+        is_down: !report.responds(),
+        is_witness: report.witness.is_some(),
     };
     if result.error.is_none() {
         match hash_at(remote, report, index).await {
@@ -176,13 +182,15 @@ async fn hash_at(remote: &Remote, report: &NodeReport, index: u64) -> Result<Str
     }
     let deadline = remote.deadline();
     loop {
-        if let Some(hash) = remote.hash_at(report.address, LogIndex(index), deadline).await? {
-            return Ok(hash);
+        let hash = remote.hash_at(report.address, LogIndex(index), deadline).await;
+        let is_late = Instant::now() + POLL_INTERVAL >= deadline;
+        match hash {
+            Ok(Some(hash)) => return Ok(hash),
+            // The error of a request that timed out would blame the majority.
+            _ if is_late => return Err(format!("it has not reported index {index} in time")),
+            Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(why) => return Err(why),
         }
-        if Instant::now() + POLL_INTERVAL >= deadline {
-            return Err(format!("it has not applied index {index} in time"));
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -230,37 +238,60 @@ fn finding(finding: &Finding) -> String {
 fn line(node: &NodeResult) -> String {
     let hash = node.state_hash.as_deref().unwrap_or("-");
     let problem = node.broken.as_ref().or(node.error.as_ref());
-    format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or("ok", String::as_str))
+    let verdict = if unrepaired(node) > 0 { "damaged" } else { "ok" };
+    format!("node {}  {}  {hash}  {}", node.id, node.host, problem.map_or(verdict, String::as_str))
 }
 
-fn conclusion(comparison: &CheckReport) -> ExitResult {
+fn conclusion(comparison: &CheckReport, was_repaired: bool) -> ExitResult {
     let exit = if comparison.nodes.iter().any(|node| unrepaired(node) > 0) { Exit::Damaged } else { Exit::Failed };
-    if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison))) }
+    if comparison.agree { Ok(()) } else { Err(ExitError::new(exit, problems(comparison, was_repaired))) }
 }
 
-fn problems(comparison: &CheckReport) -> String {
+/// Files are given up only when no node is left that could have an intact copy.
+fn cure_of_damage(nodes: &[NodeResult], was_repaired: bool) -> &'static str {
+    let mut data_nodes = nodes.iter().filter(|node| !node.is_witness);
+    if !was_repaired {
+        "Run `keelfs check --repair`"
+    } else if data_nodes.clone().any(|node| node.scrub.is_some() && unrepaired(node) == 0) {
+        "Another node is intact, so repeat this command. If the damage stays, free space on the damaged node's disk, or \
+         replace that node (docs/membership.md)"
+    } else if data_nodes.any(|node| node.is_down) {
+        "A node that is down may have an intact copy: start it, and repeat this command. If that node is lost, restore \
+         these files from a backup, or delete them, and repeat this command"
+    } else {
+        "No node has sent an intact copy: restore these files from a backup, or delete them, and repeat this command"
+    }
+}
+
+fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     let list = |ids: Vec<NodeId>| ids.iter().map(|id| id.to_string()).collect::<Vec<_>>().join(", ");
     let broken: Vec<_> = comparison.nodes.iter().filter(|n| n.broken.is_some()).map(|n| n.id).collect();
-    let missing: Vec<_> = comparison.nodes.iter().filter(|n| n.error.is_some()).map(|n| n.id).collect();
+    let down: Vec<_> = comparison.nodes.iter().filter(|n| n.is_down).map(|n| n.id).collect();
+    let late: Vec<_> = comparison.nodes.iter().filter(|n| n.error.is_some() && !n.is_down).map(|n| n.id).collect();
     let damaged: Vec<_> = comparison.nodes.iter().filter(|n| unrepaired(n) > 0).map(|n| n.id).collect();
     let diverging = diverging(&comparison.nodes);
     let mut parts = Vec::new();
     if !damaged.is_empty() {
-        parts.push(format!(
-            "with damaged data: node {}. Run `keelfs check --repair` while the other nodes are up; a file that is damaged on all \
-             of them must be restored from a backup",
-            list(damaged)
-        ));
+        let files = in_files(comparison.nodes.iter().flat_map(|node| &node.scrub));
+        let cure = cure_of_damage(&comparison.nodes, was_repaired);
+        parts.push(format!("with damaged data: node {}{files}. {cure}", list(damaged)));
+        if files.contains("/.snapshots/") {
+            parts.push("a file in a snapshot is deleted with `keelfs snapshot delete`".into());
+        }
     }
     if !diverging.is_empty() {
-        parts
-            .push(format!("diverging: node {}. Stop it, and keep its data directory for an analysis", list(diverging)));
+        let advice = "Stop it, replace it (docs/membership.md), and keep its data directory for an analysis";
+        parts.push(format!("diverging: node {}. {advice}", list(diverging)));
     }
     if !broken.is_empty() {
-        parts.push(format!("with a broken invariant: node {}", list(broken)));
+        parts.push(format!("with a broken invariant: node {}. Make a backup, and report this defect", list(broken)));
     }
-    if !missing.is_empty() {
-        parts.push(format!("not compared: node {}. Start it, or give it more time with --timeout", list(missing)));
+    if !down.is_empty() {
+        parts.push(format!("not compared: node {}, which is down. Start it, or replace it", list(down)));
+    }
+    if !late.is_empty() {
+        let advice = "If `keelfs status` shows no fault, give it more time with --timeout";
+        parts.push(format!("not compared: node {}, which runs. {advice}", list(late)));
     }
     format!("the replicas are not all valid and equal at index {}; {}", comparison.index, parts.join("; "))
 }
@@ -295,11 +326,13 @@ mod tests {
             error,
             broken: None,
             scrub: None,
+            is_down: hash.is_none(),
+            is_witness: false,
         }
     }
 
     fn of(nodes: Vec<NodeResult>) -> ExitResult {
-        conclusion(&CheckReport { index: 7, agree: all_agree(&nodes), nodes })
+        conclusion(&CheckReport { index: 7, agree: all_agree(&nodes), nodes }, true)
     }
 
     #[test]
@@ -334,7 +367,12 @@ mod tests {
         assert_eq!(lines[3], "  damaged: x is damaged at offset 7, bytes of /a b");
         let error = of(vec![node(1, Some("a")), bad.clone()]).unwrap_err();
         assert_eq!(error.exit, Exit::Damaged);
-        assert!(error.message.contains("with damaged data: node 2"), "{error}");
+        assert!(error.message.contains("with damaged data: node 2, in /a b. No node has sent"), "{error}");
+        let intact = NodeResult { scrub: Some(ScrubStatus::default()), ..node(1, Some("a")) };
+        let cure = |other| cure_of_damage(&[other, bad.clone()], true);
+        assert!(cure(NodeResult { is_witness: true, ..intact.clone() }).contains("delete them"));
+        assert!(!cure(intact).contains("delete"));
+        assert!(cure(node(1, None)).contains("start it"));
         bad.scrub = Some(ScrubStatus { mended: 2, ..scrub });
         of(vec![node(1, Some("a")), bad]).unwrap();
     }

@@ -80,8 +80,9 @@ pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
     }
     output.show(&reports, || table(&reports))?;
     let mut problems = of_nodes(&reports, &roster);
-    // The table shows the notices, and without a majority no member can be removed.
-    problems.retain(|problem| majority && problem.severity != Severity::Notice);
+    // The table shows the notices. Without a majority no member can be removed, but a full node may be the cause.
+    let responds = |node| reports.iter().any(|report| Some(report.id) == node && report.responds());
+    problems.retain(|problem| problem.severity != Severity::Notice && (majority || responds(problem.node)));
     problems.extend(reports.iter().flat_map(damage));
     problems.extend([setup(&reports), of_snapshots(&reports), of_losses(&reports), of_clocks(&reports)].concat());
     if let Some(leader) = reports.iter().find(|report| Some(report.id) == leader(&reports)) {
@@ -129,7 +130,7 @@ fn no_majority(reports: &[NodeReport]) -> ExitError {
         Exit::Unavailable,
         format!(
             "no majority ({up} of {all} nodes respond): files can be read and changed only while more than half of the nodes \
-             run and reach one another; if a majority is lost for good, see `keelfs recover --help`"
+             run, reach one another, and have caught up; if a majority is lost for good, see `keelfs recover --help`"
         ),
     )
 }

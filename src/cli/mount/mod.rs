@@ -117,12 +117,12 @@ fn take(options: &mut MountOptions, args: &MountArgs) -> ExitResult {
 }
 
 /// `keelfs remount`
-pub async fn remount(output: Output) -> ExitResult {
+pub async fn remount(force: bool, output: Output) -> ExitResult {
     if !rustix::process::geteuid().is_root() {
         return Err(ExitError::failed("only root can remount: use sudo"));
     }
     // The terminal may be gone.
     let show_step = |step: &str| _ = output.print_text(step);
-    let Remounted { points, restarted } = remount::run(&find::node_of_package()?, &show_step).await?;
+    let Remounted { points, restarted } = remount::run(&find::node_of_package()?, force, &show_step).await?;
     output.show(&json!({ "remounted": points, "restarted": restarted }), || format!("remounted {}", points.join(", ")))
 }

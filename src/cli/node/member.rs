@@ -19,8 +19,9 @@ use crate::machine::node::join::{NewRole, add_member, check_address, check_new_a
 use crate::machine::process::runtime::block_on;
 use crate::machine::remote::Remote;
 use crate::machine::settings::local::members;
+use crate::monitor::health::Readiness;
 use crate::net::{NodeAddress, NodeId};
-use crate::raft::{FailureTolerance, MemberChange, NodeKind, Roster, RosterEntry, TargetRole};
+use crate::raft::{MemberChange, NodeKind, Roster, RosterEntry, TargetRole};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -162,31 +163,31 @@ async fn remove(args: RemoveArgs, output: Output) -> ExitResult {
 
 /// How many failures the cluster tolerates after a removal. A new leader needs some time until it knows which members
 /// respond.
-async fn remaining(remote: &Remote) -> Option<FailureTolerance> {
+async fn remaining(remote: &Remote) -> Option<Readiness> {
     let deadline = Instant::now() + ROSTER_TIMEOUT;
     loop {
-        let tolerance = remote.roster().await.ok()?.failure_tolerance();
+        let roster = remote.roster().await.ok()?;
+        let tolerance = roster.failure_tolerance();
         let all_respond = tolerance.as_ref().is_some_and(|tolerance| tolerance.silent.is_empty());
         if all_respond || Instant::now() >= deadline {
-            return tolerance;
+            return tolerance.and(Some(remote.readiness(&roster).await));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Show the removal, and how many more nodes may fail.
-fn show_removal(output: Output, mut json: Value, text: &str, remaining: Option<&FailureTolerance>) -> ExitResult {
-    if let Some(FailureTolerance { voters, may_fail, .. }) = remaining {
-        json["voters"] = (*voters).into();
-        json["may_fail"] = (*may_fail).into();
+fn show_removal(output: Output, mut json: Value, text: &str, remaining: Option<&Readiness>) -> ExitResult {
+    if let Some(remaining) = remaining {
+        json["voters"] = remaining.voters().into();
+        json["may_fail"] = remaining.may_fail().into();
     }
     output.show(&json, || format!("{text}{}", remaining.map(tolerance_text).unwrap_or_default()))
 }
 
-fn tolerance_text(FailureTolerance { voters, may_fail, silent }: &FailureTolerance) -> String {
-    let more = if *may_fail == 0 { "none".into() } else { may_fail.to_string() };
-    let silent = silent.iter().map(|node| format!("; node {node} does not respond: start or replace it"));
-    format!("\nvoters left: {voters}, of which {more} may fail{}", silent.collect::<String>())
+fn tolerance_text(remaining: &Readiness) -> String {
+    let more = if remaining.may_fail() == 0 { "none".into() } else { remaining.may_fail().to_string() };
+    format!("\nvoters left: {}, of which {more} may fail{}", remaining.voters(), remaining.faults())
 }
 
 /// A response may be lost, for example with a leader. The retry is then refused, because the node is no longer a

@@ -100,8 +100,10 @@ async fn check_others(directory: &DataDirectory, log_end: &LogEnd, keys: Option<
             check_survivor(survivor, log_end)?;
         } else if have_majority {
             return Err(ExitError::failed(format!(
-                "the witness at {address} is running, and has a majority with this node, so nothing is lost: start this \
-                 node again"
+                "the witness at {address} is running, and has a majority with this node: start this node again. If the \
+                 node cannot start, because its data is old or damaged, stop the witness and repeat this command. That \
+                 gives up all changes after entry {}",
+                log_end.last.index
             )));
         }
     }
@@ -116,7 +118,7 @@ async fn check_lost(directory: &DataDirectory, remote: Remote) -> ExitResult {
     }
     if remote.has_majority(MAJORITY_TIMEOUT).await {
         Err(ExitError::failed(format!(
-            "a majority of cluster {} responds, so nothing is lost: start this node again, or replace it \
+            "a majority of cluster {} responds, so it needs no recovery: start this node again, or replace it \
              (docs/membership.md)",
             directory.cluster
         )))

@@ -9,7 +9,7 @@ use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::net::gossip::{self, GossipError};
 use crate::net::keys::{Entry, Ledger, Scope, Serial, invitation_entry, ledger_of};
-use crate::net::{Keys, Link, NodeAddress};
+use crate::net::{Keys, Link, NodeAddress, NodeId};
 use crate::raft::RosterEntry;
 use futures_util::future::join_all;
 use std::time::{Duration, Instant};
@@ -24,6 +24,7 @@ pub struct Registry {
 }
 
 pub struct AskedNode {
+    pub id: NodeId,
     pub name: String,
     pub is_voter: bool,
     /// `Err`: the first request to the node that has failed. It gets no further one.
@@ -48,7 +49,7 @@ impl Registry {
     pub async fn of_nodes(remote: &Remote) -> ExitResult<Option<Registry>> {
         let roster = remote.roster().await?;
         let Some(keys) = remote.keys() else { return Ok(None) };
-        let nodes = join_all(roster.nodes.values().map(|member| AskedNode::ask(remote, keys, member))).await;
+        let nodes = join_all(roster.nodes.iter().map(|(id, member)| AskedNode::ask(remote, keys, *id, member))).await;
         Ok(Some(Registry { ledger: Ledger::clone(&keys.ledger()), nodes }))
     }
 
@@ -108,7 +109,7 @@ impl Registry {
 }
 
 impl AskedNode {
-    async fn ask(remote: &Remote, keys: &Keys, entry: &RosterEntry) -> AskedNode {
+    async fn ask(remote: &Remote, keys: &Keys, id: NodeId, entry: &RosterEntry) -> AskedNode {
         let address: Result<NodeAddress, _> = entry.member.address.parse();
         let name = address.as_ref().map_or(entry.member.address.clone(), NodeAddress::short);
         let contact = async {
@@ -117,7 +118,7 @@ impl AskedNode {
             let serial = gossip::learn(&link, keys, Scope::All, Instant::now() + ANSWER_TIME).await?;
             Ok(Contact { link, serial })
         };
-        AskedNode { name, is_voter: entry.voter, contact: contact.await }
+        AskedNode { id, name, is_voter: entry.voter, contact: contact.await }
     }
 
     async fn tell(&mut self, entry: Entry) {

@@ -5,6 +5,7 @@ use super::registry::{AskedNode, Registry};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
+use crate::monitor::health::Readiness;
 use crate::net::NodeAddress;
 use crate::net::gossip::GossipError;
 use crate::net::keys::{Ledger, Serial, revoke_serials};
@@ -23,9 +24,12 @@ pub struct Revocation {
 
 /// If no cluster was found, the keys are still revoked in the authority.
 pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Remote>) -> ExitResult<Revocation> {
-    let of_cluster = match &remote {
-        Ok(remote) => Registry::of_cluster(remote, authority).await,
-        Err(error) => Err(error.clone()),
+    let (readiness, of_cluster) = match &remote {
+        Ok(remote) => {
+            let readiness = async { Some(remote.readiness(&remote.roster().await.ok()?).await) };
+            tokio::join!(readiness, Registry::of_cluster(remote, authority))
+        }
+        Err(error) => (None, Err(error.clone())),
     };
     let (mut registry, unreached) = match of_cluster {
         Ok(registry) if registry.nodes.is_empty() => {
@@ -43,7 +47,8 @@ pub async fn revoke(authority: &Authority<'_>, name: &str, remote: ExitResult<Re
     }
     let serials = keys_named(&registry.ledger, name);
     let own = remote.as_ref().ok().and_then(Remote::keys).map(|keys| keys.serial());
-    check(&registry, &serials, own).map_err(|why| ExitError::failed(format!("cannot revoke {name}: {why}")))?;
+    let checked = check(&registry, &readiness.unwrap_or_default(), &serials, own);
+    checked.map_err(|why| ExitError::failed(format!("cannot revoke {name}: {why}")))?;
     let (list, count) = revoke_serials(authority.0, &serials, &registry.ledger)?;
     let undelivered = || {
         let why =
@@ -74,14 +79,18 @@ fn keys_named(ledger: &Ledger, name: &str) -> Vec<Serial> {
 }
 
 /// Nothing undoes a revocation, so it must not lock the administrator out.
-fn check(registry: &Registry, serials: &[Serial], own: Option<Serial>) -> Result<(), &'static str> {
+fn check(registry: &Registry, readiness: &Readiness, serials: &[Serial], own: Option<Serial>) -> Result<(), String> {
     let stays = |node: &AskedNode| runs(node) && !runs_with(node, serials);
+    let is_revoked = |id| registry.nodes.iter().any(|node| node.id == id && runs_with(node, serials));
+    let stops_reads = registry.is_majority(runs) && !registry.is_majority(stays);
+    let stops_changes = readiness.has_majority() && !readiness.has_majority_without(is_revoked);
     if serials.is_empty() {
-        Err("no keys have this name; see `keelfs invite --list`, and for older nodes `keelfs member list`")
+        Err("no keys have this name; see `keelfs invite --list`, and for older nodes `keelfs member list`".into())
     } else if own.is_some_and(|own| serials.contains(&own)) {
-        Err("this command uses those keys. Replace them first: see --new-keys in `keelfs setup --help`")
-    } else if registry.is_majority(runs) && !registry.is_majority(stays) {
-        Err("the majority depends on a node with those keys. Start the other nodes, or remove that node first")
+        Err("this command uses those keys. Replace them first: see --new-keys in `keelfs setup --help`".into())
+    } else if stops_reads || stops_changes {
+        let advice = if readiness.unready.is_empty() { ". Remove that node first".into() } else { readiness.faults() };
+        Err(format!("the majority depends on a node with those keys{advice}"))
     } else {
         Ok(())
     }

@@ -11,16 +11,23 @@ mod users;
 
 use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::machine::host;
 use crate::machine::settings::local::Local;
+use crate::node::DataDirectory;
+use crate::timing::MAJORITY_TIMEOUT_LONG;
 use futures_util::FutureExt;
 use mounts::Mounts;
 use rustix::fs::{FlockOperation, flock};
 use std::fs::OpenOptions;
 use std::os::unix::fs::OpenOptionsExt;
+use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use users::Stopped;
 
 const LOCK: &str = "/run/keelfs-remount.lock";
+/// In a loop over the machines, the previous node may need a moment to catch up.
+const SPARE_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub struct Remounted {
     pub points: Vec<String>,
@@ -28,15 +35,17 @@ pub struct Remounted {
     pub restarted: Vec<String>,
 }
 
-/// Only for root. `show_step` gets a line before each stop and start.
-pub async fn run(local: &Local, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
+/// Only for root. `force`: also restart a node that the majority needs. `show_step` gets a line before each stop and start.
+pub async fn run(local: &Local, force: bool, show_step: &dyn Fn(&str)) -> ExitResult<Remounted> {
     std::env::set_current_dir("/").context(|| "cannot leave the working directory".into())?;
     let lock = OpenOptions::new().create(true).append(true).mode(0o600).open(LOCK);
     let lock = lock.context(|| format!("cannot open {LOCK}"))?;
     flock(&lock, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| ExitError::failed("another `keelfs remount` runs: wait for its end"))?;
     let mounts = Mounts::wanted()?;
-    check(&mounts, local).await.map_err(|why| ExitError::new(why.exit, format!("{why}. Nothing was changed")))?;
+    check(&mounts, local, force)
+        .await
+        .map_err(|why| ExitError::new(why.exit, format!("{why}. Nothing was changed")))?;
 
     let mut interruption = Interruption::listen()?;
     let mut stopped = Stopped::new(show_step);
@@ -49,11 +58,37 @@ pub async fn run(local: &Local, show_step: &dyn Fn(&str)) -> ExitResult<Remounte
     outcome(failures, &mounts, &stopped)
 }
 
-async fn check(mounts: &Mounts, local: &Local) -> ExitResult {
+async fn check(mounts: &Mounts, local: &Local, force: bool) -> ExitResult {
     mounts.check(local).await?;
     users::check(mounts)?;
+    if mounts.has_node() {
+        check_node_is_spare(force).await?;
+    }
     // A mount may be unable to reach the majority that this process has reached.
     mounts.sync()
+}
+
+async fn check_node_is_spare(force: bool) -> ExitResult {
+    let own = DataDirectory::read_identity(&host::mounts::data_of_node())?.node;
+    let deadline = Instant::now() + SPARE_TIMEOUT;
+    loop {
+        let remote = host::mounts::cluster_of_node(MAJORITY_TIMEOUT_LONG)?;
+        let readiness = remote.readiness(&remote.roster().await?).await;
+        let is_voter = readiness.ready.contains(&own) || readiness.unready.contains_key(&own);
+        if !is_voter || readiness.has_majority_without(|node| node == own) {
+            return Ok(());
+        }
+        let risk = format!("the majority needs node {own}, so its restart pauses all machines{}", readiness.faults());
+        // One or two nodes never have a spare.
+        if force || readiness.voters() <= 2 {
+            warn(&risk);
+            return Ok(());
+        }
+        if Instant::now() >= deadline {
+            return Err(ExitError::failed(format!("{risk}. To accept the pause, use --force")));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 fn outcome(failures: Vec<ExitError>, mounts: &Mounts, stopped: &Stopped) -> ExitResult<Remounted> {

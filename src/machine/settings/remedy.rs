@@ -12,6 +12,8 @@ use std::path::Path;
 pub const WITH_INVITATION: &str = "run `keelfs setup --rejoin --invitation -`, and paste an invitation from the machine \
                                    with the authority";
 
+const NEEDS_MAJORITY: &str = "If no majority is left without this node, see docs/recovery.md. ";
+
 /// Add the command to an error of `keelfs serve`, if the error needs it.
 pub fn explain(error: ExitError, config: Option<&Path>, data: &Path, keys: Option<&Path>) -> ExitError {
     let is_of_package = config == Some(Path::new(SETTINGS)) && keys.is_some();
@@ -27,7 +29,9 @@ fn with_remedy(error: ExitError, data: &Path, remedy: String) -> ExitError {
     if error.exit != Exit::Damaged && !DataDirectory::is_removed(data) {
         return error;
     }
-    ExitError::new(error.exit, format!("{}. For a new node on this machine, {remedy}", error.message))
+    let has_cluster = DataDirectory::read_identity(data).is_ok_and(|own| own.removed || own.is_superseded());
+    let condition = if has_cluster { "" } else { NEEDS_MAJORITY };
+    ExitError::new(error.exit, format!("{}. {condition}For a new node on this machine, {remedy}", error.message))
 }
 
 pub fn of_package(data: &Path) -> String {

@@ -116,7 +116,8 @@ async fn await_usable(machine: &Machine, node: Option<NodeId>, deadline: Instant
             && !roster.changing
             && let Some(tolerance) = roster.failure_tolerance()
         {
-            break tolerance;
+            let may_fail = remote.readiness(&roster).await.may_fail();
+            break FailureTolerance { may_fail, ..tolerance };
         }
         if Instant::now() + start::POLL_INTERVAL >= deadline {
             let why = "the node still copies the data, or waits for a majority: see `keelfs status`, and repeat `keelfs setup`";

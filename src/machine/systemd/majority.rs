@@ -9,14 +9,13 @@ use crate::machine::remote::Remote;
 use crate::net::NodeId;
 use crate::proxy::{Failure, Proxy};
 use crate::timing::MAJORITY_TIMEOUT_LONG;
-use futures_util::future::join_all;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
 
 /// How long a needed node stays at least, because the order to shut down reaches some machines later.
 const STAY_TIME_MIN: Duration = Duration::from_secs(5);
 const STAY_TIME_MAX: Duration = Duration::from_secs(5 * 60);
-/// How long another node may take to respond, or to close its notice.
+/// How long another node may take to close its notice.
 const NODE_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -40,19 +39,12 @@ pub async fn wait_until_spare(remote: &Remote, node: NodeId) -> Option<Proxy> {
     None
 }
 
-/// Whether a majority of the voters responds, and is not about to stop.
+/// Whether a majority of the voters is ready, and is not about to stop.
 async fn does_majority_stay(remote: &Remote, tree: &Client) -> Result<bool, Failure> {
     // The notices come first: a node that has closed its notice by now does not respond afterwards.
     let notices = Notice::all(tree).await?;
-    let deadline = Instant::now() + MAJORITY_TIMEOUT_LONG;
-    let mut voters = remote.client().roster(deadline).await?.nodes;
-    voters.retain(|_, entry| entry.voter);
-    let is_stopping = |node| notices.contains(&Notice::Node(node));
-    let mut staying = remote.client().members(deadline).await?;
-    staying.retain(|node, _| voters.contains_key(node) && !is_stopping(*node));
-    let deadline = Instant::now() + NODE_TIMEOUT;
-    let responses = join_all(staying.values().map(|address| remote.status_of(*address, deadline))).await;
-    Ok(responses.iter().flatten().count() > voters.len() / 2)
+    let roster = remote.client().roster(Instant::now() + MAJORITY_TIMEOUT_LONG).await?;
+    Ok(remote.readiness(&roster).await.has_majority_without(|node| notices.contains(&Notice::Node(node))))
 }
 
 /// Wait until no such notice is left, or the majority is lost.

@@ -4,6 +4,7 @@
 //! | file | contents |
 //! |---|---|
 //! | `report` | what each node says about itself |
+//! | `readiness` | which voters the majority can rely on |
 //! | `problem`, `problems` | what needs attention, and what to do about it |
 //! | `setup` | nodes that accept other keys than the rest, have keys that expire, or hold the format back |
 //! | `clock_offset`, `clocks` | nodes with a wrong clock |
@@ -27,6 +28,7 @@ mod incidents;
 mod losses;
 mod problem;
 mod problems;
+mod readiness;
 mod report;
 mod setup;
 mod snapshots;
@@ -41,7 +43,8 @@ pub use clocks::{CLOCK_ADVICE, of_clocks};
 pub use incidents::IncidentReport;
 pub use losses::LossReport;
 pub use problem::{Problem, Severity};
-pub use problems::{damage, of_losses, of_nodes, of_snapshots, problems, summary};
+pub use problems::{damage, in_files, of_losses, of_nodes, of_snapshots, problems, summary};
+pub use readiness::Readiness;
 pub use report::{KeysReport, NodeReport, gather, gather_members, leader, with_lags};
 pub use setup::setup;
 pub use snapshots::SnapshotsReport;

@@ -1,20 +1,19 @@
 //! What needs attention, and what to do about it. `docs/recovery.md` says more about each case.
 //!
-//! A problem that the cluster solves by itself, or that can wait, is a notice: with notices alone the cluster is
-//! healthy.
+//! A problem that can wait, and leaves every voter [ready](super::readiness), is a notice: with notices alone the
+//! cluster is healthy.
 
 use super::clocks::of_clocks;
 use super::incidents;
 use super::problem::{Problem, Severity};
+use super::readiness::Readiness;
 use super::report::{NodeReport, leader, tree_snapshots};
 use super::setup::{format, setup};
-use crate::raft::{FailureTolerance, Roster};
+use crate::raft::{Roster, RosterEntry, ScrubStatus, TargetRole};
 use crate::text::size;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-/// A node that lacks fewer entries than this may only be a moment behind.
-const LAG_ENTRIES: u64 = 5000;
 /// A node with less space than this will soon be full.
 const LOW_BYTES: u64 = 1 << 30;
 /// With less than this, writes may already be refused, because those in flight count too.
@@ -56,9 +55,17 @@ pub fn damage(report: &NodeReport) -> Vec<Problem> {
     let scrub = report.scrub.iter().filter(|scrub| scrub.damaged > scrub.mended);
     let damaged = scrub.map(|scrub| {
         let left = scrub.damaged - scrub.mended;
-        warning(format!("{left} damaged records were found and not repaired"), "see `keelfs check --repair`")
+        let what = format!("damaged records that are not repaired: {left}{}", in_files([scrub]));
+        warning(what, "run `keelfs check --repair`, which repairs them, or says which files to restore")
     });
     differ.chain(damaged).collect()
+}
+
+/// `, in /a, /b`: the files with damage that is not repaired. Empty if the scrubs name none.
+pub fn in_files<'a>(scrubs: impl IntoIterator<Item = &'a ScrubStatus>) -> String {
+    let findings = scrubs.into_iter().flat_map(|scrub| &scrub.findings).filter(|finding| !finding.mended);
+    let files: BTreeSet<&str> = findings.flat_map(|finding| &finding.files).map(String::as_str).collect();
+    if files.is_empty() { String::new() } else { format!(", in {}", Vec::from_iter(files).join(", ")) }
 }
 
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
@@ -77,14 +84,9 @@ pub fn of_losses(reports: &[NodeReport]) -> Vec<Problem> {
 }
 
 /// How many more nodes may fail. `None`: no leader responds.
-///
-/// The leader takes a moment to notice that a node is silent, so the reports count too.
-pub fn tolerance(reports: &[NodeReport], roster: &Roster) -> Option<FailureTolerance> {
-    let mut roster = roster.clone();
-    for report in reports.iter().filter(|report| !report.responds()) {
-        roster.nodes.entry(report.id).and_modify(|entry| entry.answers = Some(false));
-    }
-    leader(reports).and(roster.failure_tolerance())
+pub fn may_fail(reports: &[NodeReport], roster: &Roster) -> Option<usize> {
+    leader(reports).and(roster.failure_tolerance())?;
+    Some(Readiness::of(reports, roster).may_fail())
 }
 
 /// How many bytes can be stored: a change needs space on a majority.
@@ -98,7 +100,8 @@ pub fn free_bytes(reports: &[NodeReport], roster: &Roster) -> Option<u64> {
 pub fn summary(reports: &[NodeReport], roster: &Roster) -> String {
     let healthy = is_healthy(&problems(reports, roster));
     let mut parts = vec![if healthy { "healthy".to_string() } else { "needs attention".to_string() }];
-    parts.extend(tolerance(reports, roster).map(|tolerance| match tolerance.may_fail {
+    parts.extend(may_fail(reports, roster).map(|may_fail| match may_fail {
+        0 if !Readiness::of(reports, roster).has_majority() => "no majority can store new data".into(),
         0 => "the next failure of a node stops the cluster".into(),
         1 => "1 more node may fail".into(),
         more => format!("{more} more nodes may fail"),
@@ -146,8 +149,8 @@ fn of_cluster(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
             "start the other nodes, or repair the network; if a majority is lost for good, see `keelfs recover --help`",
         );
     }
-    let reached = tolerance(reports, roster).map(|tolerance| tolerance.voters - tolerance.silent.len());
-    if reached.is_none_or(|reached| reached < majority) {
+    let is_reached = |report: &&NodeReport| report.responds() && roster.nodes[&report.id].answers == Some(true);
+    if leader(reports).is_none() || voters(reports, roster).filter(is_reached).count() < majority {
         return critical(
             "no leader reaches a majority of the nodes, so reads and changes wait".into(),
             "an election takes about two seconds; if this lasts, check the network between the nodes",
@@ -165,6 +168,10 @@ fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Opti
     let problem =
         |severity, what: String, advice: String| Some(Problem { severity, node: Some(report.id), what, advice });
     if let Some(why) = &report.error {
+        let is_successor = |entry: &RosterEntry| !entry.voter && entry.member.becomes == TargetRole::Instead(report.id);
+        if let Some((new, _)) = roster.nodes.iter().find(|(_, entry)| is_successor(entry)) {
+            return problem(Severity::Warning, why.clone(), format!("node {new} replaces it, once that has caught up"));
+        }
         // While a node is replaced, its successor has the same name.
         let namesakes = roster.nodes.values().filter(|entry| entry.member.address == report.host).count();
         let name = report.name().filter(|_| namesakes == 1).unwrap_or(report.id.to_string());
@@ -173,7 +180,7 @@ fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Opti
                 .to_string();
         // Such a node cannot be removed alone.
         let is_missed = reports.iter().flat_map(|other| &other.witness).any(|it| it.kept_for.contains(&report.id));
-        if !is_missed {
+        if !is_missed && Readiness::of(reports, roster).has_majority() {
             advice += &format!(", or run `keelfs member remove {name}`");
         }
         return problem(Severity::Warning, why.clone(), advice);
@@ -192,13 +199,17 @@ fn of_node(report: &NodeReport, reports: &[NodeReport], roster: &Roster) -> Opti
     if report.storage_full == Some(true) {
         return problem(Severity::Warning, "its disk is full, so it stores no new data".into(), advice);
     }
-    if let Some(free) = report.free_bytes.filter(|free| *free < LOW_BYTES) {
-        return problem(Severity::Notice, format!("it has only {} free", size(free)), advice);
+    if report.is_behind() {
+        // Administrators wait for "healthy" before they stop the next node.
+        let is_voter = roster.nodes.get(&report.id).is_some_and(|entry| entry.voter);
+        let severity = if is_voter { Severity::Warning } else { Severity::Notice };
+        let what = report.progress().unwrap_or("it is behind the leader".into());
+        let advice = "wait until it has caught up. If it makes no progress, run `keelfs doctor` on its machine, and \
+                      `keelfs check --repair`";
+        return problem(severity, what, advice.into());
     }
-    let lag = report.lag.filter(|lag| *lag >= LAG_ENTRIES);
-    let what = report.progress().or(lag.map(|lag| format!("it lacks {lag} entries of the leader's log")))?;
-    let advice = "it catches up by itself; if this lasts, check its disk and its network".into();
-    problem(Severity::Notice, what, advice)
+    let free = report.free_bytes.filter(|free| *free < LOW_BYTES)?;
+    problem(Severity::Notice, format!("it has only {} free", size(free)), advice)
 }
 
 /// A witness that keeps data for an absent node. This becomes a warning at half of its space.
@@ -228,8 +239,8 @@ fn full(reports: &[NodeReport], roster: &Roster) -> Option<Problem> {
     (full > 0 && with_space < majority(roster)).then(|| Problem {
         severity: Severity::Warning,
         node: None,
-        what: "too many disks are full: files can be deleted, but not extended".into(),
-        advice: "delete files, or free space on the disks".into(),
+        what: "too many disks are full, so files cannot grow".into(),
+        advice: "delete files, or free space on the disks. If deletions wait too, start the nodes that are down".into(),
     })
 }
 

@@ -21,6 +21,8 @@ pub type KeysReport = crate::net::keys::Summary;
 
 /// How long a node may take to report its status.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A node that lacks fewer entries than this may only be a moment behind.
+const LAG_ENTRIES: u64 = 5000;
 /// A running node counts as cut off if the leader has not heard it for so long.
 const CUT_OFF_SECONDS: u64 = 5;
 
@@ -44,6 +46,8 @@ pub struct NodeReport {
     pub applied: Option<u64>,
     /// Number of entries in the leader's log that this node does not have.
     pub lag: Option<u64>,
+    /// Whether the leader counts on the node for the next change. `None`: no leader tells.
+    pub ready: Option<bool>,
     /// While it lacks much data.
     pub catch_up: Option<CatchUp>,
     /// Number of the node's last start.
@@ -138,6 +142,7 @@ impl NodeReport {
             applied: stored.map(|r| r.applied),
             witness: None,
             lag: None,
+            ready: None,
             file_bytes: None,
             extents: None,
             catch_up: None,
@@ -201,6 +206,11 @@ impl NodeReport {
         self.catch_up.as_ref().map(catching_up::describe)
     }
 
+    /// Whether the node must catch up before it can store new changes.
+    pub fn is_behind(&self) -> bool {
+        self.ready == Some(false) || self.catch_up.is_some() || self.lag >= Some(LAG_ENTRIES)
+    }
+
     pub fn responds(&self) -> bool {
         self.error.is_none()
     }
@@ -244,7 +254,7 @@ fn missed_data_nodes(reports: &[NodeReport], roster: &Roster, leaders_metrics: &
     let keeps_up = |report: &&NodeReport| {
         let is_heard = silent_seconds(leaders_metrics, report.id).is_some_and(|seconds| seconds < CUT_OFF_SECONDS);
         let is_reached = is_heard || report.role == "leader" || leaders_metrics.is_empty();
-        is_reached && report.storage_full == Some(false) && report.catch_up.is_none()
+        is_reached && report.storage_full == Some(false) && !report.is_behind()
     };
     let (present, away): (Vec<_>, Vec<_>) = voters().filter(|report| report.witness.is_none()).partition(keeps_up);
     if present.len() > voters().count() / 2 { Vec::new() } else { away.iter().map(|report| report.id).collect() }
@@ -287,6 +297,10 @@ async fn gather_with_metrics(
     }
     for report in reports.iter_mut().filter(|report| report.catch_up.is_none()) {
         report.catch_up = of_leader.and_then(|metrics| catching_up::parse(metrics, report.id));
+    }
+    for report in &mut reports {
+        let series = format!("keelfs_member_ready{{member=\"{}\"}}", report.id);
+        report.ready = of_leader.and_then(|metrics| value(metrics, &series)).map(|ready| ready > 0.0);
     }
     (with_lags(reports), metrics)
 }

@@ -92,6 +92,21 @@ fn the_summary_counts_the_voters_that_may_fail() {
 }
 
 #[test]
+fn a_voter_that_is_full_or_behind_is_no_spare() {
+    let faults: [fn(&mut NodeReport); 3] =
+        [|node| node.storage_full = Some(true), |node| node.ready = Some(false), |node| node.lag = Some(5000)];
+    for fault in faults {
+        let mut reports = reports();
+        fault(&mut reports[2]);
+        let (summary, readiness) = (summary(&reports, &roster(1..=3)), Readiness::of(&reports, &roster(1..=3)));
+        assert!(summary.starts_with("needs attention; the next failure"), "{summary}");
+        assert_eq!([2, 3].map(|stopped| readiness.has_majority_without(|node| node == stopped)), [false, true]);
+        reports[1] = down(2);
+        assert!(super::summary(&reports, &roster(1..=3)).contains("; no majority can store new data"));
+    }
+}
+
+#[test]
 fn without_a_majority_that_is_the_first_problem() {
     let mut reports = reports();
     assert_eq!(whats(&reports, &roster(1..=5)), []);

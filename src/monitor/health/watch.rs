@@ -2,7 +2,7 @@
 
 use super::clients::{self, ClientReport, PathReport};
 use super::problem::{Problem, Severity};
-use super::problems::{free_bytes, problems, summary, tolerance};
+use super::problems::{free_bytes, may_fail, problems, summary};
 use super::report::{NodeReport, gather_members, leader, tree_snapshots};
 use super::snapshots::SnapshotsReport;
 use super::work::{Rates, Work, value};
@@ -212,9 +212,7 @@ fn overview(
         summary: summary(&reports, roster),
         leader,
         voters: roster.nodes.values().filter(|entry| entry.voter).count(),
-        may_fail: tolerance(&reports, roster)
-            .map(|tolerance| tolerance.may_fail)
-            .filter(|_| state != State::Unavailable),
+        may_fail: may_fail(&reports, roster).filter(|_| state != State::Unavailable),
         problems,
         storage,
         tree_snapshots: tree_snapshots(&reports).cloned(),

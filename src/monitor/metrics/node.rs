@@ -6,7 +6,7 @@ use crate::fs::{Answer, FORMAT, Query, State, Usage};
 use crate::net::Keys;
 use crate::net::keys::Summary;
 use crate::proxy::NodeStatus;
-use crate::raft::{Gauges, Replica, ReplicaStatus, Roster};
+use crate::raft::{Gauges, Replica, ReplicaStatus};
 use crate::server::Traffic;
 use crate::telemetry::timings::Timings;
 use crate::timing::LEADERLESS_TIME;
@@ -64,7 +64,7 @@ impl NodeMetrics {
             process::write(writer)?;
             writer.info("keelfs_node", "The node and its cluster", &[("cluster", &cluster), ("node", &id)])?;
             raft(writer, &status, &node)?;
-            members(writer, &node.replica.roster(), &gauges)?;
+            members(writer, &node.replica, &gauges)?;
             writer.gauge(
                 "keelfs_state_format",
                 "The format of the state, which decides the features",
@@ -127,10 +127,20 @@ fn raft(writer: &mut Writer, NodeStatus { node: id, replica, .. }: &NodeStatus, 
 }
 
 /// Only the leader knows these values, so only it reports them.
-fn members(writer: &mut Writer, roster: &Roster, gauges: &Gauges) -> Result {
-    let may_fail = roster.failure_tolerance().map(|tolerance| tolerance.may_fail as u64);
-    let help = "Further nodes that may fail before the majority is lost";
+fn members(writer: &mut Writer, replica: &Replica, gauges: &Gauges) -> Result {
+    let (roster, ready) = (replica.roster(), replica.ready_members());
+    let voters: Vec<_> = roster.nodes.iter().filter(|(_, entry)| entry.voter).map(|(node, _)| node).collect();
+    let ready_voters = ready.as_ref().map(|ready| voters.iter().filter(|node| ready.contains(node)).count());
+    let may_fail = ready_voters.map(|ready| ready.saturating_sub(voters.len() / 2 + 1) as u64);
+    let help = "Further nodes that may fail before the majority is lost; only ready voters count";
     writer.gauge_if_known("keelfs_nodes_may_fail", help, may_fail)?;
+    let ready = roster.nodes.keys().filter_map(|node| Some((node, u64::from(ready.as_ref()?.contains(node)))));
+    writer.gauges(
+        "keelfs_member_ready",
+        "1 if the member responds, and is neither full nor behind",
+        "member",
+        ready,
+    )?;
     let responds = roster.nodes.iter().filter_map(|(node, entry)| Some((node, u64::from(entry.answers?))));
     writer.gauges("keelfs_member_responds", "1 if the member has responded recently", "member", responds)?;
     let silences = gauges.silences.iter().map(|(node, silence)| (node, silence.as_secs()));

@@ -11,6 +11,7 @@
 
 use super::bodies::{fetch_body, missing};
 use super::bookmark::Bookmark;
+use super::dead_bodies;
 use crate::base::blocking::{blocking, io_error};
 use crate::parts::Parts;
 use crate::storage::entries;
@@ -19,6 +20,7 @@ use keelfs_fs::LogIndex;
 use keelfs_log::{Log, ReadAhead, StorageError};
 use keelfs_protocol::{Finding, ScrubStatus};
 use parking_lot::Mutex;
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant, UNIX_EPOCH};
@@ -49,6 +51,8 @@ struct Demand {
 #[derive(Clone)]
 pub struct ScrubHandle {
     status: Arc<Mutex<ScrubStatus>>,
+    /// The damage that reads have met since a pass last ended. A pass may take days to get there.
+    met: Arc<Mutex<BTreeMap<LogIndex, Finding>>>,
     bookmark: Arc<Mutex<Bookmark>>,
     demanded: Arc<Mutex<u64>>,
     demands: mpsc::Sender<Demand>,
@@ -56,7 +60,29 @@ pub struct ScrubHandle {
 
 impl ScrubHandle {
     pub fn status(&self) -> ScrubStatus {
-        self.status.lock().clone()
+        let mut status = self.status.lock().clone();
+        for finding in self.met.lock().values() {
+            if status.findings.iter().all(|known| known.what != finding.what) {
+                note(&mut status, finding.clone());
+            }
+        }
+        status
+    }
+
+    /// Verify one body now, and report its damage until the next pass ends.
+    pub async fn examine(&self, parts: &Parts, index: LogIndex) {
+        let is_new = |met: &BTreeMap<_, _>| met.len() < FINDINGS_MAX && !met.contains_key(&index);
+        if !is_new(&self.met.lock()) || !parts.needs_body(index) {
+            return;
+        }
+        let log = parts.log.clone();
+        let Ok(Err(damage)) = blocking(move || Ok(log.verify(index.0))).await else { return };
+        let files = files_of(parts, index).await;
+        // The body may have been reclaimed meanwhile.
+        if parts.needs_body(index) && parts.log.has_body(index.0) {
+            tracing::warn!("a read has found: {damage}; files {files:?}");
+            self.met.lock().insert(index, Finding { what: damage.to_string(), files, mended: false });
+        }
     }
 
     /// When a pass last ended, since 1970.
@@ -78,14 +104,15 @@ impl ScrubHandle {
 /// Start the scrubber. It runs until the replica stops. `rate`: bytes per second; 0: only on request.
 pub fn start(raft: Raft, parts: Arc<Parts>, rate: u64) -> ScrubHandle {
     let (demands, wanted) = mpsc::channel(DEMANDS_MAX);
-    let handle = ScrubHandle { status: Arc::default(), bookmark: Arc::default(), demanded: Arc::default(), demands };
+    let (status, met, bookmark, demanded) = Default::default();
+    let handle = ScrubHandle { status, met, bookmark, demanded, demands };
     let (stop, shared) = (parts.stop.clone(), handle.clone());
     tokio::spawn(stop.run_until_cancelled_owned(async move { run(&raft, &parts, &shared, rate, wanted).await }));
     handle
 }
 
 async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wanted: mpsc::Receiver<Demand>) {
-    let ScrubHandle { status, bookmark, .. } = shared;
+    let ScrubHandle { status, met, bookmark, .. } = shared;
     let loaded = Bookmark::load(&parts.log).await;
     *bookmark.lock() = loaded;
     let mut next = Instant::now() + if loaded.next.is_some() { Duration::ZERO } else { FIRST_AFTER };
@@ -95,6 +122,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
             next = Instant::now() + PASS_EVERY;
             let from = *bookmark.lock();
             Pass { raft, parts, status, bookmark, repair: true, rate: Some(rate) }.run(from).await;
+            met.lock().clear();
         };
         // A requested pass replaces the slow one.
         tokio::select! {
@@ -102,6 +130,7 @@ async fn run(raft: &Raft, parts: &Parts, shared: &ScrubHandle, rate: u64, mut wa
             demand = wanted.recv() => {
                 let Some(Demand { number, repair }) = demand else { return };
                 Pass { raft, parts, status, bookmark, repair, rate: None }.run(Bookmark::default()).await;
+                met.lock().clear();
                 status.lock().demand_done = number;
             }
         }
@@ -279,11 +308,13 @@ impl Pass<'_> {
         if !repaired && !self.is_needed(index) {
             return None;
         }
+        // A full node frees dead bodies before its own state knows that they are dead.
+        if !repaired && matches!(damage, StorageError::NoBody { .. }) && dead_bodies::is_dead(self.parts, index).await {
+            return None;
+        }
         let mut files = Vec::new();
         if !has_many_findings(&self.status.lock()) {
-            let root = self.parts.published.root();
-            let paths = blocking(move || Ok(root.files_of_body(LogIndex(index), FILES_MAX))).await.unwrap_or_default();
-            files.extend(paths.iter().map(|path| path.escape_ascii().to_string()));
+            files = files_of(self.parts, LogIndex(index)).await;
             tracing::warn!("the scrub found: {damage}; files {files:?}; repaired: {repaired}");
         }
         note(&mut self.status.lock(), Finding { what: damage.to_string(), files, mended: repaired });
@@ -314,6 +345,12 @@ impl Pass<'_> {
             None => tokio::task::yield_now().await,
         }
     }
+}
+
+async fn files_of(parts: &Parts, index: LogIndex) -> Vec<String> {
+    let root = parts.published.root();
+    let paths = blocking(move || Ok(root.files_of_body(index, FILES_MAX))).await.unwrap_or_default();
+    paths.iter().map(|path| path.escape_ascii().to_string()).collect()
 }
 
 /// Whether further findings are only counted.

@@ -243,7 +243,8 @@ impl Replica {
         loop {
             self.leading()?;
             let view = self.view(begun.elapsed());
-            if view.responding.len() == view.nodes.len() || begun.elapsed() >= patience {
+            // A new leader may have a response before it knows how far the member's log reaches.
+            if view.nodes.keys().all(|node| view.can_follow(*node)) || begun.elapsed() >= patience {
                 return Ok(view);
             }
             tokio::time::sleep(ASK_EVERY).await;
@@ -251,7 +252,7 @@ impl Replica {
     }
 
     pub(super) fn view(&self, within: Duration) -> MembershipView {
-        MembershipView::new(&self.parts.reports.now(), &self.state(), &self.parts.log, within)
+        MembershipView::new(&self.parts.reports.now(), &self.state(), &self.parts.log, &self.parts.disks, within)
     }
 
     /// The membership as this node knows it.

@@ -3,7 +3,7 @@
 use super::finding::{Check, Finding};
 use crate::client::Survey;
 use crate::machine::remote::Remote;
-use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, setup};
+use crate::monitor::health::{CLOCK_ADVICE, ClockOffset, NodeReport, Problem, Severity, damage, is_witness, setup};
 use crate::net::{NodeId, NodeList, is_revocation};
 use crate::proxy::NodeStatus;
 use crate::raft::Roster;
@@ -117,7 +117,7 @@ fn of_members(roster: &Roster, addresses: &BTreeMap<NodeId, SocketAddr>, probes:
         match addresses.get(node) {
             None => findings.push(Check::Nodes.bad(
                 format!("cannot look up {name}, which is node {node}"),
-                format!("check DNS and /etc/hosts. If the machine is lost, run `keelfs member remove {node}`"),
+                "check DNS and /etc/hosts. If the machine is lost, replace or remove its node (docs/membership.md)",
             )),
             Some(address) if entry.answers == Some(false) && !has_failed(*address) => {
                 findings.push(Check::Nodes.bad(format!("the leader does not reach {name}"), "see `keelfs status`"));
@@ -154,14 +154,22 @@ pub fn keys(probes: &[Probe]) -> Vec<Finding> {
     found.collect()
 }
 
-/// Full disks of the nodes. They refuse changes.
-pub fn space(probes: &[Probe]) -> Vec<Finding> {
-    let full = responding(probes).filter(|(_, status)| status.replica.storage_full);
-    let found = full.map(|(_, status)| {
-        Check::DiskSpace
-            .bad(format!("the disk of node {} is full", status.node), "free space there, or delete files of the tree")
-    });
-    found.collect()
+/// Disks of the nodes that are full or damaged.
+pub fn disks(probes: &[Probe]) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (probe, status @ NodeStatus { node, replica, .. }) in responding(probes) {
+        if replica.storage_full {
+            // Deleted files free nothing on a witness.
+            let is_witness = probe.metrics.as_ref().is_some_and(|metrics| is_witness(metrics, *node));
+            let advice =
+                if is_witness { "see `keelfs status`" } else { "free space there, or delete files of the tree" };
+            findings.push(Check::DiskSpace.bad(format!("the disk of node {node} is full"), advice));
+        }
+        for Problem { what, advice, .. } in damage(&NodeReport::of(*node, probe.address, Ok(status.clone()))) {
+            findings.push(Check::Nodes.bad(format!("node {node}: {what}"), advice));
+        }
+    }
+    findings
 }
 
 pub fn clocks(probes: &[Probe]) -> Vec<Finding> {

@@ -14,7 +14,8 @@ use std::path::Path;
 use std::time::Duration;
 
 const CHECK: Check = Check::Service;
-const RESTART: &str = "run `systemctl restart keelfs`";
+const RESTART: &str =
+    "run `systemctl restart keelfs`, unless `keelfs status` shows that another node is down, full or behind";
 
 /// `None`: this machine is not meant to run a node.
 pub fn check(local: &Local) -> Option<Finding> {

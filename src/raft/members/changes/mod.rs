@@ -13,7 +13,8 @@
 //! wait until the new node has caught up, and a change of leaders does not matter. A change that was interrupted, with
 //! two sets of voters, is finished by the next leader.
 
-use super::catching_up::CLOSE_BYTES;
+use super::catching_up::{BEHIND_BYTES, CLOSE_BYTES};
+use super::disks::Disks;
 use super::progress::{lacking_bytes, lag, responding};
 use super::voters::Voters;
 use crate::base::types::{LogId, Types};
@@ -29,6 +30,8 @@ use std::time::Duration;
 
 /// A learner that lacks at most so many entries has caught up, unless they are large. The rest is in flight.
 const LAG_ENTRIES_MAX: u64 = 256;
+/// A member that lacks fewer entries than this may only be a moment behind.
+const BEHIND_ENTRIES: u64 = 5000;
 /// The refusal that ends by itself, usually within a second.
 pub const IN_PROGRESS: &str = "another change of the membership is in progress: wait a moment and try again";
 const SHRINK_ADVICE: &str = ". To shrink the cluster, name a data node and a witness in one `keelfs member remove`";
@@ -74,6 +77,9 @@ pub struct MembershipView {
     pub committed: bool,
     /// The members that respond, this node included.
     pub responding: BTreeSet<NodeId>,
+    /// Those of them that can store the next change now: they are neither full nor far behind. The others still vote,
+    /// but a majority that depends on them commits no data.
+    pub ready: BTreeSet<NodeId>,
     /// Entries of this log that each member is not known to have.
     pub lags: BTreeMap<NodeId, u64>,
     pub lacking_bytes: BTreeMap<NodeId, u64>,
@@ -97,18 +103,27 @@ pub enum Step {
 
 impl MembershipView {
     /// `within`: members that have responded within this time count as alive.
-    pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, within: Duration) -> MembershipView {
+    pub fn new(metrics: &RaftMetrics<Types>, state: &State, log: &Log, disks: &Disks, within: Duration) -> Self {
         let membership = &metrics.membership_config;
         let nodes: BTreeMap<_, _> = membership.nodes().map(|(node, member)| (*node, member.clone())).collect();
         let is_applied = membership.log_id().is_none_or(|entry| entry.index <= state.applied().0);
+        let responding = responding(metrics, within);
+        let lacking_bytes = lacking_bytes(metrics, log, state.applied());
+        let is_behind = |node| {
+            let last = metrics.last_log_index.unwrap_or(0);
+            let lag = lag(metrics, node).unwrap_or(last);
+            let needs_snapshot = metrics.purged.is_some_and(|purged| purged.index > last - lag);
+            needs_snapshot || lag >= BEHIND_ENTRIES || lacking_bytes.get(&node) >= Some(&BEHIND_BYTES)
+        };
         MembershipView {
             own: metrics.id,
             voters: Voters::of(membership),
             entry: *membership.log_id(),
             committed: metrics.committed_membership_config == *membership && is_applied,
-            responding: responding(metrics, within),
+            ready: responding.iter().copied().filter(|node| disks.has_space(*node) && !is_behind(*node)).collect(),
+            responding,
             lags: nodes.keys().filter_map(|node| Some((*node, lag(metrics, *node)?))).collect(),
-            lacking_bytes: lacking_bytes(metrics, log, state.applied()),
+            lacking_bytes,
             started: nodes.keys().copied().filter(|node| state.node_start(*node).is_some()).collect(),
             witnesses: nodes.keys().copied().filter(|node| state.is_witness(*node)).collect(),
             covering: nodes.keys().copied().filter(|node| state.covered_by(*node) >= Some(state.horizon())).collect(),
@@ -121,19 +136,40 @@ impl MembershipView {
         self.nodes.get(&node).ok_or_else(|| format!("node {node} is not a member: the members are {}", list()).into())
     }
 
-    /// Check that a majority of these voters would respond.
+    /// Check that a majority of these voters would respond, and store changes.
     fn must_live(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
         let silent: Vec<_> = voters.difference(&self.responding).map(u64::to_string).collect();
         let (all, responding) = (voters.len(), voters.len() - silent.len());
         match Voters::from([voters.clone()]).have_majority(|node| self.responding.contains(&node)) {
             _ if all == 0 => Err(format!("{what} would leave the cluster without a voter").into()),
-            true => Ok(()),
+            true => self.must_stay_ready(voters, what),
             false => Err(format!(
                 "{what} would leave {all} voters of which only {responding} answer, and nothing could be changed any more: first \
                  start node {}, or replace it",
                 silent.join(", ")
             ).into()),
         }
+    }
+
+    /// Whether the member can store a change of the membership. A full node has a reserve for that, unless it is behind.
+    pub fn can_follow(&self, node: NodeId) -> bool {
+        self.ready.contains(&node) || (self.responding.contains(&node) && self.lags.get(&node) == Some(&0))
+    }
+
+    /// A cluster that is full anyway may change, if the change can be committed.
+    fn must_stay_ready(&self, voters: &BTreeSet<NodeId>, what: &str) -> Result<(), MemberError> {
+        let ready = voters.intersection(&self.ready).count();
+        let is_full_anyway = !self.voters.have_majority(|node| self.ready.contains(&node));
+        let following = voters.iter().filter(|node| self.can_follow(**node)).count();
+        if ready > voters.len() / 2 || (is_full_anyway && following > voters.len() / 2) {
+            return Ok(());
+        }
+        Err(MemberError::Refused(format!(
+            "{what} would leave {} voters of which only {ready} can store changes: first let node {} catch up, as \
+             `keelfs status` advises, or replace it",
+            voters.len(),
+            listed(voters.difference(&self.ready))
+        )))
     }
 
     /// Check that a majority of these voters has the bodies that witnesses have freed, or can get them.

@@ -19,6 +19,7 @@ fn view(voters: &[NodeId], learners: &[(NodeId, TargetRole)], responding: &[Node
         entry: None,
         committed: true,
         responding: set(responding),
+        ready: set(responding),
         lacking_bytes: Default::default(),
         lags: responding.iter().map(|node| (*node, 0)).collect(),
         started: set(responding),
@@ -51,6 +52,18 @@ fn no_removal_leaves_the_cluster_without_a_majority_that_responds() {
     refused(five.may_remove(&set(&[9])), "the members are 1, 2, 3, 4, 5");
     refused(view(&[1], &[], &[1]).may_remove(&set(&[1])), "without a voter");
     assert_eq!(view(&[1], &[(2, TargetRole::Learner)], &[1]).may_remove(&set(&[2])), Ok(()), "a learner never counts");
+}
+
+#[test]
+fn no_change_makes_the_majority_depend_on_a_node_that_is_full_or_behind() {
+    let three = |ready| MembershipView { ready: set(ready), ..view(&[1, 2, 3], &[], &[1, 2, 3]) };
+    refused(three(&[1, 2]).may_remove(&set(&[2])), "only 1 can store changes: first let node 3 catch up");
+    assert_eq!(three(&[1, 2]).may_remove(&set(&[3])), Ok(()));
+    assert_eq!(three(&[]).may_remove(&set(&[3])), Ok(()), "it gets no worse");
+    let stuck = MembershipView { ready: set(&[1]), lags: [(1, 0), (3, 9)].into(), ..view(&[1, 2, 3], &[], &[1, 3]) };
+    refused(stuck.may_remove(&set(&[2])), "first let node 3 catch up");
+    let replacing = view(&[1, 2, 3], &[(7, TargetRole::Instead(2))], &[1, 2, 3, 7]);
+    assert_eq!(MembershipView { ready: set(&[1, 2]), ..replacing }.due(), None, "the new node is full too");
 }
 
 #[test]

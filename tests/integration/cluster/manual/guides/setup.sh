@@ -213,6 +213,7 @@ says 'needs attention' ssh keel1 keelfs status
 grep 'keelfs member remove keel5' said
 refused 'not compared: node 4' ssh keel1 keelfs check
 refused 'cannot look up keel5' ssh keel1 keelfs doctor
+refused 'the majority needs node 1' ssh keel1 keelfs remount
 says 'keel5 is removed' ssh keel1 keelfs member remove keel5
 
 # The name of keys does not show which node depends on them.

@@ -57,6 +57,9 @@ done
 write_marked late
 purge_on w
 says 'for node 2' keelfs status
+has_said 'the next failure of a node stops the cluster'
+soon says 'keelfs_nodes_may_fail 0' keelfs metrics --node "$NODE2"
+refused 'first let node 2 catch up' keelfs member remove 3
 stores w late
 mount -o remount,size=2G disk-b
 soon lacks w late

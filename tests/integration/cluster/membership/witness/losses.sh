@@ -7,11 +7,21 @@ printf X | dd of="$segment" bs=1 seek="$offset" conv=notrunc
 start a
 mounted fresh "$NODE2"
 refused 'Input/output error' cmp fresh/old old
-refused /old keelfs check --repair
+says 'not repaired: 1, in /old' keelfs status
+
+# After a restart, only the copy for a new node meets the damage. The wait for that node uses up the time of the check.
+crash a
+start a
+add_node c --learner
+soon says 'not repaired: 1, in /old' keelfs status
+refused 'node 1, in /old. A node that is down may have an intact copy' keelfs check --repair --timeout 3s
+crash c
+keelfs member remove 4
 start b
 soon cmp fresh/old old
 # That read may have succeeded before the damaged copy was repaired.
 soon keelfs check --repair
+soon says healthy keelfs status
 
 # One data node is lost, but the other one and the witness need no recovery.
 crash b
@@ -21,6 +31,7 @@ keelfs umount fresh
 keelfs umount mnt
 crash a
 refused 'has a majority with this node' keelfs recover --data disk-b/data --yes
+has_said 'stop the witness'
 
 # Both data nodes are lost. The witness does not pretend to have the files.
 crash w

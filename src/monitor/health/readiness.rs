@@ -1,0 +1,60 @@
+//! Which voters the majority can rely on. Every count of spare nodes, and every command that stops a node, asks here.
+//!
+//! A voter is *ready* if it responds, and can store the next change. A node that is full or far behind still votes, but a
+//! majority that depends on it commits no data. The leader judges this too, for its metrics and for changes of the
+//! members. It takes a moment to notice a fault, and may run an earlier release, so the reports of the nodes also count.
+
+use super::report::NodeReport;
+use crate::net::NodeId;
+use crate::raft::Roster;
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Readiness {
+    pub ready: BTreeSet<NodeId>,
+    /// The other voters, each with its fault and what to do.
+    pub unready: BTreeMap<NodeId, &'static str>,
+}
+
+impl Readiness {
+    pub fn of(reports: &[NodeReport], roster: &Roster) -> Readiness {
+        let mut readiness = Readiness::default();
+        for (&node, entry) in roster.nodes.iter().filter(|(_, entry)| entry.voter) {
+            let report = reports.iter().find(|report| report.id == node);
+            let fault = match report.filter(|report| report.responds() && entry.answers != Some(false)) {
+                None => "does not respond: start or replace it",
+                Some(report) if report.storage_full == Some(true) => "is full: free space on its disk",
+                Some(report) if report.is_behind() => "is behind the leader: let it catch up",
+                Some(_) => {
+                    readiness.ready.insert(node);
+                    continue;
+                }
+            };
+            readiness.unready.insert(node, fault);
+        }
+        readiness
+    }
+
+    pub fn voters(&self) -> usize {
+        self.ready.len() + self.unready.len()
+    }
+
+    /// So many of the ready voters may fail before the majority is lost.
+    pub fn may_fail(&self) -> usize {
+        self.ready.len().saturating_sub(self.voters() / 2 + 1)
+    }
+
+    pub fn has_majority(&self) -> bool {
+        self.has_majority_without(|_| false)
+    }
+
+    /// Whether a majority is ready when these nodes have stopped.
+    pub fn has_majority_without(&self, stops: impl Fn(NodeId) -> bool) -> bool {
+        self.ready.iter().filter(|node| !stops(**node)).count() > self.voters() / 2
+    }
+
+    /// `; node 3 is full: free space on its disk`, for each voter that is not ready.
+    pub fn faults(&self) -> String {
+        self.unready.iter().map(|(node, fault)| format!("; node {node} {fault}")).collect()
+    }
+}
