@@ -62,6 +62,7 @@ pub struct RestoreOptions {
     pub(crate) to: Option<PathBuf>,
     pub(crate) replace: bool,
     pub(crate) missing: bool,
+    pub(crate) force: bool,
 }
 
 /// What a restore does with what is at its path.
@@ -103,6 +104,11 @@ impl RestoreOptions {
     /// Whether to delete what is at the path now.
     pub fn replace(self, replace: bool) -> RestoreOptions {
         RestoreOptions { replace, ..self }
+    }
+
+    /// Whether to replace files even if a database runs in them. That database can then damage the restored files.
+    pub fn force(self, force: bool) -> RestoreOptions {
+        RestoreOptions { force, ..self }
     }
 
     /// Whether to put back only the names that are missing. Then nothing is replaced.

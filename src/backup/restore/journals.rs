@@ -9,7 +9,7 @@ use crate::proxy::Failure;
 use std::collections::HashMap;
 
 /// SQLite and DuckDB add these to the name of the database.
-const SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
+pub const SUFFIXES: [&str; 3] = ["-wal", "-journal", ".wal"];
 /// SQLite's index of the journal. It has no data of its own.
 const INDEX_SUFFIX: &str = "-shm";
 

@@ -11,19 +11,26 @@
 //! | `snapshot` | the same from a snapshot, whose data is shared |
 //! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
 //! | `missing`, `journals` | which of the missing names come back, and which would damage a database |
+//! | `databases` | which databases run in the target |
+//! | `outline`, `selection` | the names that archives leave, and one directory of them |
 
+mod databases;
 mod effects;
 mod journals;
 mod missing;
+mod outline;
 mod preview;
+mod selection;
 mod snapshot;
 mod staging;
 mod steps;
 mod tasks;
 mod upload;
 
+pub use databases::Databases;
 pub use effects::{Effect, EffectKind};
 pub use preview::Preview;
-pub use staging::{Observer, Plan, Staging};
+pub use selection::{Selection, Survey};
+pub use staging::{Observer, Plan, Staging, bash_word};
 pub use tasks::Failed;
 pub use upload::{Top, Upload};

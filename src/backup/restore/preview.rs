@@ -1,9 +1,12 @@
 //! What the restore of archives would change. The tree is built in memory, with a hash in place of each content.
 
-use super::effects::{Effect, PathMap, list, of_replacement, parent_of};
+use super::effects::{Effect, PathMap, list, of_replacement};
+use super::outline::Outline;
 use super::steps;
+use super::tasks::Failed;
 use super::upload::EPHEMERAL;
-use crate::archive::{Content, Item, Kind, Listed, Member, Segment};
+use crate::archive::{Content, Item, Kind, Member, Segment};
+use crate::backup::nightly::record::is_record;
 use crate::backup::source::PIECE_BYTES;
 use crate::client::{Client, TreePath};
 use crate::fs::{Attributes, FileKind};
@@ -14,8 +17,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 #[derive(Default)]
 pub struct Preview {
-    /// `None`: a directory that no member describes.
-    names: PathMap<Option<Described>>,
+    outline: Outline<Described>,
     /// The file whose data is being read.
     open: Option<(Vec<u8>, Box<Xxh3>)>,
 }
@@ -28,15 +30,16 @@ struct Described {
 }
 
 impl Preview {
-    pub fn add(&mut self, item: Item) {
+    pub fn add(&mut self, item: Item) -> Result<(), Failed> {
         match item {
             Item::Data { bytes, .. } => self.hash(&bytes),
             Item::Member(member, data) => {
                 self.close_file();
-                self.add_member(member);
+                self.add_member(member)?;
                 self.hash(&data.unwrap_or_default());
             }
         }
+        Ok(())
     }
 
     fn hash(&mut self, data: &[u8]) {
@@ -47,55 +50,31 @@ impl Preview {
 
     fn close_file(&mut self) {
         if let Some((path, hash)) = self.open.take()
-            && let Some(Some(file)) = self.names.get_mut(&path)
+            && let Some(Some(file)) = self.outline.names.get_mut(&path)
         {
             file.hash = hash.digest128();
         }
     }
 
-    fn add_member(&mut self, mut member: Member) {
+    fn add_member(&mut self, mut member: Member) -> Result<(), Failed> {
         let path = std::mem::take(&mut member.path);
-        for parent in std::iter::successors(parent_of(&path), |path| parent_of(path)) {
-            if self.names.contains_key(parent) {
-                break;
-            }
-            self.names.insert(parent.into(), None);
-        }
+        let kind = member.kind.clone();
         match &mut member.kind {
-            Kind::Directory { names } => names.take().into_iter().for_each(|names| self.keep_only(&path, &names)),
-            _ => self.keep_only(&path, &[]),
+            Kind::File(_) => self.open = Some((path.clone(), Box::default())),
+            // The list can be long, and only the outline needs it.
+            Kind::Directory { names } => *names = None,
+            _ => {}
         }
-        if matches!(member.kind, Kind::File(_)) {
-            self.open = Some((path.clone(), Box::default()));
-        }
-        let described = match &member.kind {
-            Kind::Link { to } => self.names.get(to).cloned().flatten(),
-            _ => Some(Described { member: Arc::new(member), hash: 0 }),
-        };
-        self.names.insert(path, described);
-    }
-
-    /// Remove the other entries of a directory, with all below them.
-    fn keep_only(&mut self, directory: &[u8], names: &[Listed]) {
-        let kept: HashSet<&[u8]> = names.iter().map(|listed| &listed.name[..]).collect();
-        let prefix = if directory.is_empty() { Vec::new() } else { [directory, b"/"].concat() };
-        let below =
-            self.names.range(prefix.clone()..).map_while(|(path, _)| Some((path, path.strip_prefix(&prefix[..])?)));
-        let is_kept =
-            |rest: &[u8]| rest.is_empty() || rest.split(|byte| *byte == b'/').take(1).any(|name| kept.contains(name));
-        let deleted: Vec<_> = below.filter(|(_, rest)| !is_kept(rest)).map(|(path, _)| path.clone()).collect();
-        for path in deleted {
-            self.names.remove(&path);
-        }
+        self.outline.add(path, &kind, Described { member: Arc::new(member), hash: 0 })
     }
 
     /// After the last archive. Reads the live files that have the size, the time and the owner of the restored ones.
     pub async fn effects(mut self, client: &Client, top: &TreePath) -> Result<Vec<Effect>, Failure> {
         self.close_file();
-        self.names.entry(Vec::new()).or_default();
+        self.outline.names.entry(Vec::new()).or_default();
         let live = list(client, client.find(top).await?).await?;
         let mut restored = PathMap::new();
-        for (path, described) in self.names {
+        for (path, described) in self.outline.names {
             let kind = described.as_ref().map_or(FileKind::Directory, |described| kind_of(&described.member.kind));
             let is_ephemeral =
                 described.as_ref().is_some_and(|file| steps::expiry(&file.member.xattrs) == Ok(EPHEMERAL));
@@ -125,7 +104,8 @@ impl Described {
             return Ok(false);
         }
         let live_xattrs = client.ask(ask::details(live.ino)).await?.xattrs;
-        if live_xattrs.iter().collect::<HashSet<_>>() != xattrs.iter().collect() {
+        let live_xattrs: HashSet<_> = live_xattrs.iter().filter(|(name, _)| !is_record(name)).collect();
+        if live_xattrs != xattrs.iter().collect() {
             return Ok(false);
         }
         Ok(match kind {

@@ -2,6 +2,7 @@
 //!
 //! Decision: a restore copies, and never rolls back. So versions, inode numbers and fencing tokens keep rising.
 
+use super::databases::Databases;
 use super::effects::{ChangeDetector, Effect, EffectKind, PathMap, list, of_replacement};
 use super::journals::{Journals, Names};
 use super::missing::{Missing, Target};
@@ -68,7 +69,8 @@ impl Snapshot {
     /// one step, and no data is copied. If the future is dropped, a hidden name that begins with `.keelfs-` may be left.
     ///
     /// An old journal is never put beside its database, nor an old database beside a newer journal. That is an error,
-    /// or with [`RestoreOptions::missing`], the file is left out.
+    /// or with [`RestoreOptions::missing`], the file is left out. Replacing the files of a running database is an
+    /// error too, except with [`RestoreOptions::force`].
     pub async fn restore(&self, path: impl AsRef<Path>, options: RestoreOptions) -> Result<u64> {
         let parsed = |path: &Path| {
             TreePath::new(path.as_os_str().as_bytes()).map_err(|error| error.during("restore", &path.display()))
@@ -77,8 +79,11 @@ impl Snapshot {
         let to = parsed(options.to.as_deref().unwrap_or(path.as_ref()))?;
         let existing = Existing::of(options.replace, options.missing);
         let restore = Box::pin(self.prepare_restore((&from, &to), existing, &METHODS)).await?;
+        if existing == Existing::Replace && !options.force {
+            Box::pin(Databases::at(&restore.live, &to)).await?.check(&to, "RestoreOptions::force")?;
+        }
         restore.warnings(&METHODS).iter().for_each(|warning| Unattended::warn(warning));
-        Box::pin(restore.run(&mut Unattended, |_| ())).await
+        Box::pin(restore.run(options.force, &mut Unattended, |_| ())).await
     }
 
     pub(crate) async fn prepare_restore(
@@ -199,12 +204,20 @@ impl Restore {
         self.missing.as_ref().map_or(&self.names, |missing| &missing.restored).len() as u64
     }
 
-    /// Returns [`Restore::count`]. `progress` gets the number of names so far.
-    pub async fn run<O: Observer>(mut self, observer: &mut O, progress: impl FnMut(u64)) -> Result<u64> {
+    /// Returns [`Restore::count`]. `is_forced`: see [`Plan::is_forced`]. `progress` gets the number of names so far.
+    pub async fn run<O: Observer>(
+        mut self,
+        is_forced: bool,
+        observer: &mut O,
+        progress: impl FnMut(u64),
+    ) -> Result<u64> {
         let count = self.count();
         let restored = match self.plan.take() {
             _ if count == 0 => Ok(()),
-            Some(plan) => self.restore_directory(plan, observer, progress).await,
+            Some(mut plan) => {
+                plan.is_forced = is_forced;
+                self.restore_directory(plan, observer, progress).await
+            }
             None => self.restore_file().await.map_err(|error| error.during("restore", &self.to)),
         };
         match (restored, &self.missing) {

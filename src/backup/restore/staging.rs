@@ -5,8 +5,10 @@
 //!   it stays the same directory for mounts and programs that use it, and the root can be restored too.
 //! * If it has entries, only those that differ are exchanged, at any depth. That is a merge.
 
+use super::databases::Databases;
 use super::steps::{self, Steps};
 use super::upload::{ABOVE_QUOTA, Headroom, SavedAttributes, TOO_MANY_NAMES, Top, Upload};
+use crate::backup::nightly::record;
 use crate::client::{Client, Error, ErrorKind, Existing, TreePath, remove_entry};
 use crate::fs::*;
 use crate::limits::{EXCHANGED_BYTES_MAX, EXCHANGED_NAME_BYTES, RESTORED_BYTES_MAX};
@@ -39,6 +41,8 @@ pub struct Plan {
     /// What the quotas leave that will hold for the restored tree.
     space: Option<Space>,
     is_backup: bool,
+    /// Replace the files of running databases too.
+    pub is_forced: bool,
 }
 
 /// How the tree becomes visible.
@@ -74,7 +78,9 @@ impl Plan {
         let failed = |failure: Failure| Error::call("restore", path, &failure);
         let (parent, parent_path, old_names, way) = match client.resolve(path).await {
             Ok(found) if found.kind != FileKind::Directory => {
-                return Err(Error::other(format!("cannot restore {path}: it exists, and is not a directory")));
+                return Err(Error::other(format!(
+                    "cannot restore {path}: it exists, and is not a directory; name another path"
+                )));
             }
             Ok(found) => {
                 let keeps_quota = !is_backup || (client.proxy.nodes().is_limited() && found.ino == Ino::ROOT);
@@ -84,8 +90,10 @@ impl Plan {
             }
             Err(Failure::Refused(Refusal::NoSuchName)) => {
                 let (parent_path, name) = path.parent_and_name().map_err(|error| error.during("restore", path))?;
-                let found = client.resolve(&parent_path).await;
-                let found = found.map_err(|failure| Error::call("restore into", &parent_path, &failure))?;
+                let Some(found) = client.find(&parent_path).await.map_err(failed)? else {
+                    let why = format!("{parent_path} does not exist; restore or create that directory");
+                    return Err(Error::new(ErrorKind::NotFound, why).during("restore", path));
+                };
                 (found, parent_path, Vec::new(), Way::Rename(name))
             }
             Err(failure) => return Err(failed(failure)),
@@ -102,7 +110,7 @@ impl Plan {
             Some(ino) => client.ask(ask::space(ino)).await.ok(),
             None => None,
         };
-        Ok(Plan { path: path.clone(), old_names, way, parent, parent_path, space, is_backup })
+        Ok(Plan { path: path.clone(), old_names, way, parent, parent_path, space, is_backup, is_forced: false })
     }
 
     /// Where the files were that programs may use in place of the restored ones. `is_return`: the tree was saved at
@@ -188,8 +196,13 @@ impl Staging {
         load: impl Future<Output = Result<(u64, Top), Error>>,
         observer: &mut impl Observer,
     ) -> Result<u64, Error> {
+        let checked_load = async {
+            let loaded = load.await?;
+            self.check_databases().await?;
+            Ok(loaded)
+        };
         let loaded = tokio::select! {
-            loaded = load => loaded,
+            loaded = checked_load => loaded,
             () = observer.interrupted() => Err(Error::other(format!("cannot restore {}: interrupted", self.plan.path))),
         };
         let published = match loaded {
@@ -203,6 +216,17 @@ impl Staging {
             }
             Err(unpublished) => Err(self.abandon(unpublished, observer.interrupted()).await),
         }
+    }
+
+    /// The callers check this before the upload, but an upload can take hours.
+    async fn check_databases(&self) -> Result<(), Error> {
+        if self.existing != Existing::Replace || self.plan.is_forced {
+            return Ok(());
+        }
+        let databases = Databases::at(&self.steps.client, &self.plan.path).await?;
+        let Some(sign) = databases.running.first() else { return Ok(()) };
+        let why = format!("a database was started during the restore: {sign}. Stop it, and repeat the restore");
+        Err(Error::other(why).during("restore", &self.plan.path))
     }
 
     async fn publish(&self, top: &Top) -> Result<(), Unpublished> {
@@ -236,6 +260,10 @@ impl Staging {
         let (directory, name, inner) = (self.plan.parent.ino, self.hidden.name.clone(), self.ino());
         if matches!(self.plan.way, Way::Rename(_)) && quota.is_limited() {
             self.steps.submit(Command::SetQuota { ino: inner, quota }).await?;
+        }
+        if matches!(self.plan.way, Way::Exchange { .. }) && !self.only_adds() {
+            let live = metadata(&self.steps.client, &self.plan.parent).await?;
+            record::copy(&self.steps.client, live.xattrs, inner).await?;
         }
         if self.try_merge(quota).await? {
             return Ok(());
@@ -276,8 +304,8 @@ impl Staging {
             merged => return merged.map(|()| true),
         };
         (self.warn)(&format!(
-            "all directories and files below {} are replaced, also unchanged ones, because {why}; restart the containers \
-             and programs that use them",
+            "replacing all directories and files below {}, also unchanged ones, because {why}; afterwards, restart the \
+             containers and programs that use them",
             self.plan.path
         ));
         Ok(false)
@@ -309,7 +337,7 @@ impl Staging {
         }
         tokio::select! {
             () = self.remove_old() => {}
-            () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with `keelfs rm --recursive {}`", self.hidden_path)),
+            () = interrupted => (self.warn)(&format!("interrupted; delete what was replaced with {}", self.removal())),
         }
         self.set_time(top.mtime).await;
         if ino != Ino::ROOT {
@@ -340,9 +368,9 @@ impl Staging {
                 "{} was empty at the start: what others have created there since is now in {hidden_path}",
                 self.plan.path
             )),
-            Err(failure) => (self.warn)(&format!(
-                "cannot delete what was replaced: {failure}; delete it with `keelfs rm --recursive {hidden_path}`"
-            )),
+            Err(failure) => {
+                (self.warn)(&format!("cannot delete what was replaced: {failure}; delete it with {}", self.removal()))
+            }
         }
     }
 
@@ -377,11 +405,12 @@ impl Staging {
             () = interrupted => false,
         };
         let error = error.and(&format!("{path} was not changed"));
-        if is_removed {
-            error
-        } else {
-            error.and(&format!("delete the unfinished copy with `keelfs rm --recursive {hidden_path}`"))
-        }
+        if is_removed { error } else { error.and(&format!("delete the unfinished copy with {}", self.removal())) }
+    }
+
+    /// The command that deletes the hidden directory.
+    fn removal(&self) -> String {
+        format!("`keelfs rm --recursive {}`", bash_word(&self.hidden_path.as_bytes().escape_ascii().to_string()))
     }
 
     async fn remove_hidden(&self) -> Result<(), Failure> {
@@ -394,6 +423,12 @@ impl Staging {
         }
         Ok(())
     }
+}
+
+/// A path with escapes as in `\xff`, for a command that the user will copy.
+pub fn bash_word(escaped: &str) -> String {
+    let is_plain = escaped.chars().all(|sign| sign.is_ascii_alphanumeric() || "/.-_".contains(sign));
+    if is_plain { escaped.into() } else { format!("$'{escaped}'") }
 }
 
 async fn metadata(client: &Client, found: &Attributes) -> Result<SavedAttributes, Failure> {

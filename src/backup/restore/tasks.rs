@@ -40,6 +40,10 @@ impl Failed {
         Failed { path: shortened(path), why: Error::other(why) }
     }
 
+    pub fn link(path: &[u8], to: &[u8]) -> Failed {
+        Failed::because(path, format!("it is a link to {}, and no such file comes before it", to.escape_ascii()))
+    }
+
     pub fn in_archive(self, archive: &str) -> Error {
         self.why.during("restore", &format_args!("{archive}: ./{}", printable(&self.path)))
     }

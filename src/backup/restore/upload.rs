@@ -303,12 +303,7 @@ impl Upload {
     }
 
     pub async fn link(&mut self, path: &[u8], to: &[u8]) -> Result<(), Failed> {
-        let Some(Child::File(file)) = self.find(to) else {
-            return Err(Failed::because(
-                path,
-                format!("it is a link to {}, and no such file comes before it", to.escape_ascii()),
-            ));
-        };
+        let Some(Child::File(file)) = self.find(to) else { return Err(Failed::link(path, to)) };
         // tar writes a file that it was given twice as a link to itself.
         if self.find(path) == Some(Child::File(file)) {
             return Ok(());

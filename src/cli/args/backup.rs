@@ -63,10 +63,13 @@ pub struct RestoreArgs {
     /// Apply this increment (`backup --since`) afterwards; repeat it for each further one, in order
     #[arg(long, value_name = "FILE")]
     pub then: Vec<PathBuf>,
+    /// Restore only this directory of the archive, given as a path from the top of the archive
+    #[arg(long, value_name = "DIR", requires = "path", conflicts_with = "schedules")]
+    pub only: Option<TreePath>,
     /// Delete what the directory contains now
     #[arg(long)]
     pub replace: bool,
-    /// Do so even if the backup is of only a part of that directory
+    /// Do so even if a database seems to run there, or the backup is of only a part of that directory, and ask nothing
     #[arg(long, requires = "replace")]
     pub force: bool,
     /// Only list what would appear, change and disappear

@@ -68,6 +68,9 @@ pub struct SnapshotRestoreArgs {
     /// Delete or replace what has changed since
     #[arg(long)]
     pub replace: bool,
+    /// Do so even if a database seems to run there, and ask nothing
+    #[arg(long, requires = "replace")]
+    pub force: bool,
     /// Put back only what is missing, and change nothing that exists. Journals of existing databases are left out
     #[arg(long, conflicts_with = "replace")]
     pub missing: bool,

@@ -151,11 +151,11 @@ async fn restore(tree: &Client, args: &SnapshotRestoreArgs, output: Output) -> E
         object["mixed"] = missing.is_mixed.into();
     }
     if args.replace {
-        report::warn_of_locks(tree, &former_place).await;
+        report::check_users(tree, to, args.force, args.dry_run).await?;
     }
     if !args.dry_run {
         let mut progress = Progress::new();
-        restore.run(&mut Signals::listen()?, move |names| progress.count("restoring", names, 0)).await?;
+        restore.run(args.force, &mut Signals::listen()?, move |names| progress.count("restoring", names, 0)).await?;
     }
     match &effects {
         Some(effects) if output.json => object["changes"] = report::objects(effects),

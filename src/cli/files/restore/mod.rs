@@ -32,25 +32,31 @@ async fn run(
     remote: &Remote,
     tree: &Client,
     (args, path): (&RestoreArgs, &TreePath),
-    sources: Vec<OpenArchive>,
+    mut sources: Vec<OpenArchive>,
     output: Output,
 ) -> ExitResult {
     let [first, last] = [sources.first(), sources.last()].map(|source| source?.start.clone());
     let entry = last.as_ref().map(|last| last.entry);
-    let plan = Plan::new(tree, path, first.is_some()).await?;
+    let mut plan = Plan::new(tree, path, first.is_some()).await?;
+    plan.is_forced = args.force;
     guard::check(remote, args, (path, &plan.old_names), first.as_ref()).await?;
+    let replaces = !plan.old_names.is_empty();
+    if args.replace {
+        report::check_users(tree, path, args.force, args.dry_run).await?;
+    }
+    if let Some(directory) = &args.only {
+        sources = sources::select(sources, directory).await?;
+    }
     if args.dry_run {
         return dry_run(tree, path, entry, sources, output).await;
     }
     let archives = sources.len();
     let mut signals = Signals::listen()?;
-    let former_place = plan.former_place(first.is_some_and(|first| first.path == remote.whole_path(path)));
-    let replaces = !plan.old_names.is_empty();
-    if replaces {
-        report::warn_of_locks(tree, &former_place).await;
-    }
+    let is_return = first.is_some_and(|first| guard::saved_path(&first, args) == remote.whole_path(path));
+    let former_place = plan.former_place(is_return);
     let staging = Staging::create(tree, plan, Existing::of(args.replace, false), console::warn).await?;
-    let members = Box::pin(staging.complete(load(staging.upload(archives == 1), sources), &mut signals)).await?;
+    let upload = staging.upload(archives == 1 || args.only.is_some());
+    let members = Box::pin(staging.complete(load(upload, sources), &mut signals)).await?;
     let users = report::warn_of_users(tree, &former_place, replaces).await;
     if args.schedules {
         restore_schedules(tree, path, &last.map(|last| last.schedules).unwrap_or_default()).await?;
@@ -71,9 +77,10 @@ async fn dry_run(
 ) -> ExitResult {
     let mut preview = Preview::default();
     for source in sources {
+        let name = source.name.clone();
         let mut items = source.read();
         while let Some(item) = items.next().await? {
-            preview.add(item);
+            preview.add(item).map_err(|failed| failed.in_archive(&name))?;
         }
     }
     let effects = preview.effects(tree, path).await.map_err(|failure| ExitError::call("compare", path, &failure))?;
@@ -114,14 +121,10 @@ async fn load(mut upload: Upload, sources: Vec<OpenArchive>) -> Result<(u64, Top
         let failed = |failed: Failed| failed.in_archive(&last);
         let mut items = source.read();
         while let Some(item) = items.next().await? {
-            match &item {
-                Item::Member(_, data) => {
-                    (members, bytes) = (members + 1, bytes + data.as_ref().map_or(0, |data| data.len()))
-                }
-                Item::Data { bytes: data, .. } => bytes += data.len(),
-            }
+            members += u64::from(matches!(item, Item::Member(..)));
+            bytes += sources::data_bytes(&item);
             upload.add(item).await.map_err(failed)?;
-            progress.count("restoring", members, bytes as u64);
+            progress.count("restoring", members, bytes);
         }
         upload.end_archive().await.map_err(failed)?;
     }

@@ -1,12 +1,12 @@
-//! What all restores tell: what they change, and who still uses the files that were there before.
+//! What all restores tell: what they change, who uses the target, and who still uses the files that were there before.
 
-use crate::backup::restore::{Effect, EffectKind};
+use crate::backup::restore::{Databases, Effect, EffectKind};
 use crate::cli::files::stat::kind;
 use crate::cli::output;
-use crate::client::Client;
+use crate::client::{Client, TreePath};
 use crate::fs::{FormerPlace, Ino};
 use crate::machine::console::{self, warn};
-use crate::machine::error::ExitResult;
+use crate::machine::error::{ExitError, ExitResult};
 use crate::machine::remote::all_sessions;
 use crate::proxy::ask;
 use crate::text::printable;
@@ -19,9 +19,11 @@ const ANSWER_TIME: Duration = Duration::from_secs(4);
 /// A mount that has sent nothing for so long has missed a renewal of its session.
 const SILENT_TIME: Duration = KEEP_ALIVE_INTERVAL.saturating_mul(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-const RESTART: &str = "restart the programs that have replaced files open: they still use the old ones, and what they write there is lost";
-const STOP_DATABASES: &str = "A database that runs during its restore can damage the restored files: stop it, restore \
-                              it again with --replace, and only then start it";
+/// A warning names so many databases.
+const SIGNS_SHOWN_MAX: usize = 10;
+/// The databases come first, because a plain restart is what damages them.
+const REMEDY: &str = "If such a program is a database, a restart is not enough: stop it, restore it again with \
+                      --replace, and only then start it. Restart the other programs, or their containers";
 
 pub fn objects(effects: &[Effect]) -> Value {
     let object =
@@ -49,19 +51,48 @@ fn word(effect: &Effect) -> &'static str {
     }
 }
 
-/// Warn of locks in the target, before its files are replaced. The restore ends a database that runs under
-/// `keelfs lock`, and that shutdown can damage the restored files. Afterwards, the database may be gone already.
-pub async fn warn_of_locks(tree: &Client, place: &FormerPlace) {
-    let Some(target) = place.within.first() else { return };
+/// Before a replacement: refuse it under a running database. Warn of other users, and ask a user at a terminal.
+pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_dry_run: bool) -> ExitResult {
+    let databases = Databases::at(tree, target).await?;
+    match databases.check(target, "--force") {
+        Err(refusal) if !is_forced && !is_dry_run => return Err(refusal.into()),
+        Err(_) if !is_forced => warn("without --dry-run, this restore would be refused"),
+        _ => {}
+    }
+    let mut signs = databases.running;
+    for directory in databases.doubtful {
+        signs.push(format!("{directory} looks like a database, and keelfs cannot tell whether it runs"));
+    }
+    if signs.is_empty() && has_locks(tree, target).await {
+        signs.push("programs hold locks in the target".into());
+    }
+    if signs.is_empty() {
+        return Ok(());
+    }
+    warn(&format!(
+        "{}. A database that runs during its restore can damage the restored files: stop it first. If that is too \
+         late, stop it, restore it again with --replace, and only then start it",
+        signs[..signs.len().min(SIGNS_SHOWN_MAX)].join("; ")
+    ));
+    if !is_forced && !is_dry_run && output::confirm(&format!("Replace {target} anyway?"))? == Some(false) {
+        return Err(ExitError::failed(format!("{target} was not changed")));
+    }
+    Ok(())
+}
+
+/// `false` also if the cluster does not tell, as with limited keys.
+async fn has_locks(tree: &Client, target: &TreePath) -> bool {
+    let Ok(target) = tree.resolve(target).await else { return false };
     let mut next = Some(Ino(0));
     while let Some(after) = next
-        && let Ok(locked) = tree.ask(ask::locks(*target, after, 1)).await
+        && let Ok(locked) = tree.ask(ask::locks(target.ino, after, 1)).await
     {
         if !locked.files.is_empty() {
-            return warn(&format!("programs hold locks in the target. {STOP_DATABASES}"));
+            return true;
         }
         next = locked.next;
     }
+    false
 }
 
 /// Warn of the mounts whose programs may still use deleted files, and return them. `None`: the cluster does not tell,
@@ -77,7 +108,9 @@ pub async fn warn_of_users(tree: &Client, place: &FormerPlace, has_replaced: boo
             }
             Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(_) if has_replaced => {
-                warn(&format!("{RESTART}. {STOP_DATABASES}"));
+                warn(&format!(
+                    "cannot tell whether programs have replaced files open; what they write there is lost. {REMEDY}"
+                ));
                 return None;
             }
             Err(_) => return None,
@@ -110,8 +143,6 @@ async fn name_users(tree: &Client, place: &FormerPlace, users: &[String]) {
         ));
     }
     if !active.is_empty() {
-        warn(&format!(
-            "restart those programs, or their containers, and run `keelfs doctor` on their machines. {STOP_DATABASES}"
-        ));
+        warn(&format!("{REMEDY}. On their machines, `keelfs doctor` names the containers whose volume was deleted"));
     }
 }

@@ -1,16 +1,17 @@
 //! The archives of a restore. A thread reads each, so that a slow or silent pipe delays nothing else.
 
 use crate::archive::{Item, Kind, Member, Reader, Start};
+use crate::backup::restore::{Selection, Survey};
 use crate::backup::series;
 use crate::cli::args::RestoreArgs;
 use crate::cli::files::input::Input;
-use crate::client::{Error, own_credentials};
+use crate::client::{Error, TreePath, own_credentials};
 use crate::fs::AclKind;
 use crate::fs::syntax::{Virtual, virtual_name};
-use crate::machine::console::warn;
+use crate::machine::console::{Progress, warn};
 use crate::machine::error::{ExitError, ExitResult};
 use std::io::{IsTerminal, stdin};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use tokio::sync::mpsc::{Receiver, channel};
 
 /// Items that are read ahead. Each has up to 1 MiB.
@@ -22,7 +23,10 @@ pub struct OpenArchive {
     pub name: String,
     /// `None`: it is not a backup.
     pub start: Option<Start>,
+    path: PathBuf,
     reader: Reader,
+    /// Set if only a part is read.
+    selection: Option<Selection>,
 }
 
 pub struct Items {
@@ -50,6 +54,12 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
     }
     let mut sources: Vec<OpenArchive> = Vec::new();
     for path in paths {
+        let is_stream = path == Path::new("-") || path.metadata().is_ok_and(|found| !found.is_file());
+        if is_stream && args.only.is_some() {
+            return Err(ExitError::usage(
+                "--only reads the archive twice: save the archive in a file, and name that file",
+            ));
+        }
         let mut source = open(&path)?;
         source.reader.needs_all_files = args.replace;
         if let Some(why) = series::misplaced(sources.last().map(|last| last.start.as_ref()), source.start.as_ref()) {
@@ -60,10 +70,55 @@ pub fn open_all(args: &RestoreArgs) -> ExitResult<Vec<OpenArchive>> {
     Ok(sources)
 }
 
+/// Read the archives to their end, and open them again for only one of their directories.
+pub async fn select(sources: Vec<OpenArchive>, directory: &TreePath) -> ExitResult<Vec<OpenArchive>> {
+    let mut survey = Survey::default();
+    let mut progress = Progress::new();
+    let mut again = Vec::new();
+    for (archive, source) in sources.into_iter().enumerate() {
+        let reopened = open(&source.path)?;
+        if reopened.start != source.start {
+            return Err(unusable(&source.name, "it was replaced meanwhile; repeat the restore").into());
+        }
+        let mut items = source.read();
+        let (mut members, mut bytes) = (0, 0);
+        // `Items::next` would warn of the attributes of all directories.
+        while let Some(item) = items.receive().await? {
+            bytes += data_bytes(&item);
+            if let Item::Member(member, _) = item {
+                members += 1;
+                survey.add(archive, members, member).map_err(|failed| failed.in_archive(&reopened.name))?;
+            }
+            progress.count("reading", members, bytes);
+        }
+        again.push(reopened);
+    }
+    let Some(selections) = survey.select(&directory.as_bytes()[1..], again.len()) else {
+        return Err(no_directory(&again[again.len() - 1], directory).into());
+    };
+    let selected = |(source, selection)| OpenArchive { selection: Some(selection), ..source };
+    Ok(again.into_iter().zip(selections).map(selected).collect())
+}
+
+fn no_directory(last: &OpenArchive, directory: &TreePath) -> Error {
+    let mut why = format!("it has no directory {directory}; for a file, name its directory with --only");
+    if let Some(start) = last.start.as_ref().filter(|start| start.path != "/") {
+        why += &format!(". It is a backup of {}, so leave that part of the path out", start.path);
+    }
+    unusable(&last.name, &(why + ". If the directory was deleted before this backup, name an earlier archive"))
+}
+
+pub fn data_bytes(item: &Item) -> u64 {
+    match item {
+        Item::Member(_, None) => 0,
+        Item::Member(_, Some(bytes)) | Item::Data { bytes, .. } => bytes.len() as u64,
+    }
+}
+
 fn open(path: &Path) -> ExitResult<OpenArchive> {
     let Input { source, name } = Input::open(path)?;
     let reader = Reader::open(source).map_err(|why| unusable(&name, &why))?;
-    Ok(OpenArchive { name, start: reader.start.clone(), reader })
+    Ok(OpenArchive { name, start: reader.start.clone(), path: path.into(), reader, selection: None })
 }
 
 fn unusable(name: &str, why: &str) -> Error {
@@ -72,10 +127,14 @@ fn unusable(name: &str, why: &str) -> Error {
 
 impl OpenArchive {
     pub fn read(self) -> Items {
-        let (OpenArchive { name, start, mut reader }, (sender, received)) = (self, channel(AHEAD));
+        let OpenArchive { name, start, mut reader, mut selection, .. } = self;
+        let (sender, received) = channel(AHEAD);
         std::thread::spawn(move || {
             loop {
-                let next = reader.next_item();
+                let next = match &mut selection {
+                    Some(selection) => selection.next_item(&mut reader),
+                    None => reader.next_item(),
+                };
                 let is_last = !matches!(next, Ok(Some(_)));
                 if sender.blocking_send(next).is_err() || is_last {
                     return;
@@ -89,8 +148,7 @@ impl OpenArchive {
 impl Items {
     /// `None`: the archive has ended, and was intact.
     pub async fn next(&mut self) -> Result<Option<Item>, Error> {
-        let next = self.received.recv().await.unwrap_or_else(|| Err("its reader has failed".into()));
-        let mut next = next.map_err(|why| unusable(&self.name, &why))?;
+        let mut next = self.receive().await?;
         match &mut next {
             Some(Item::Member(member, _)) if !self.is_backup => self.adapt(member),
             None if self.foreign > 0 => {
@@ -99,6 +157,11 @@ impl Items {
             _ => {}
         }
         Ok(next)
+    }
+
+    async fn receive(&mut self) -> Result<Option<Item>, Error> {
+        let next = self.received.recv().await.unwrap_or_else(|| Err("its reader has failed".into()));
+        next.map_err(|why| unusable(&self.name, &why))
     }
 
     /// Change a member of another program's archive as tar would when it extracts it into a mount.

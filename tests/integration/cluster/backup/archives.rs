@@ -19,6 +19,11 @@ fn quotas_judge_a_restore_by_its_result() {
 }
 
 #[test]
+fn one_directory_is_taken_from_a_chain() {
+    script(&Cluster::start(1, [1]), include_str!("archives/only.sh"));
+}
+
+#[test]
 fn a_mount_of_a_subdirectory_follows_its_path() {
     script(&Cluster::start(1, [1]), include_str!("archives/subdirectory.sh"));
 }

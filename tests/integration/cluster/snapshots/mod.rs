@@ -50,6 +50,12 @@ fn a_restore_names_the_mounts_that_use_old_files() {
     run(&Cluster::start(1, [1]), include_str!("users.sh"));
 }
 
+/// Holds [B9].
+#[test]
+fn a_restore_spares_running_databases() {
+    run(&Cluster::start(1, [1]), include_str!("databases.sh"));
+}
+
 #[test]
 fn history_read_and_restore_follow_links_alike() {
     run(&Cluster::start(1, [1]), include_str!("links.sh"));
@@ -84,6 +90,10 @@ fn the_library_reads_compares_and_restores() {
         let taken = snapshot.restore("/f", RestoreOptions::new()).await.unwrap_err();
         assert_eq!(taken.kind(), ErrorKind::AlreadyExists);
         assert!(taken.to_string().ends_with("delete it with RestoreOptions::replace"), "{taken}");
+        client.write("/postmaster.pid", "1").await?;
+        let running = snapshot.restore("/", RestoreOptions::new().replace(true)).await.unwrap_err();
+        assert!(running.to_string().ends_with("add RestoreOptions::force"), "{running}");
+        snapshot.restore("/", RestoreOptions::new().replace(true).force(true)).await?;
         snapshot.restore("/", RestoreOptions::new().replace(true)).await?;
         client.delete_snapshot("s").await?;
         assert_eq!(snapshot.read("/f").await.unwrap_err().kind(), ErrorKind::NotFound);

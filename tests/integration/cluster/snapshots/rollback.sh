@@ -48,4 +48,4 @@ is 'created /app/conf/later modified /app/conf/settings modified /app/data/b mod
 keelfs check
 
 # The restore of a backup also advises to restart programs. The archive is compressed with a very large window.
-keelfs backup /app | zstd --long=31 | says 'restart those programs' keelfs restore - /app --replace
+keelfs backup /app | zstd --long=31 | says 'Restart the other programs' keelfs restore - /app --replace

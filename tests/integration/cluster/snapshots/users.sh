@@ -10,7 +10,7 @@ keelfs backup /app --to full.tar
 # names_only MOUNT COMMAND…
 names_only() {
     says "mount $PWD/$1) still use deleted or replaced files" "${@:2}"
-    has_said restart
+    has_said Restart
     is 1 grep -c 'still use' said
 }
 

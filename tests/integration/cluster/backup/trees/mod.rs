@@ -153,6 +153,8 @@ fn save_and_restore(cluster: &Cluster, tree: &Tree, mut rng: Rng, scratch: &Path
     expect("a new path", &full, "/copy");
     keelfs(&format!("restore 0.tar /copy --replace --then 1.tar --then {last}"));
     expect("increments over an old tree", &changed, "/copy");
+    keelfs(&format!("restore 0.tar /copy --replace --only / --then 1.tar --then {last}"));
+    expect("a selection from increments", &changed, "/copy");
     keelfs("snapshot restore full /tree --replace");
     expect("a rollback", &lasting, "/tree");
     let rolled_back = Manifest::of_tree(tree, "/tree");

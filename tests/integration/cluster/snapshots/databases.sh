@@ -1,0 +1,71 @@
+# A restore does not replace the files of a running database, and its advice leads to the restored rows.
+
+mounted behind "$NODE1" -o write-behind
+mkdir -p mnt1/app/{sql,pg/base,level,redis} mnt1/www
+sqlite3 mnt1/app/sql/db 'create table rows as select * from generate_series(1, 100)'
+touch mnt1/app/{pg/{PG_VERSION,pg_hba.conf,base/1},level/{CURRENT,LOCK},redis/dump.rdb} mnt1/www/lock
+echo 1234 >mnt1/app/pg/postmaster.pid
+keelfs snapshot create s
+keelfs backup /app --to full.tar
+
+# The pid file is all that shows an idle PostgreSQL. A part of its directory is protected too, except for the settings.
+echo new >mnt1/app/pg/base/1
+for restore in 'restore full.tar /app' 'snapshot restore s /'{,app/pg,app/pg/base,app/pg/base/1}; do
+    # shellcheck disable=SC2086 # several words
+    refused 'as /app/pg/postmaster.pid shows' keelfs $restore --replace
+done
+keelfs snapshot restore s /app/pg/pg_hba.conf --replace
+says 'would be refused' keelfs snapshot restore s /app --replace --dry-run
+is new cat mnt1/app/pg/base/1
+
+# After a crash, --force helps.
+says 'restore it again' keelfs snapshot restore s /app/pg --replace --force
+is '' cat mnt1/app/pg/base/1
+
+# A restored pid file does not stand in the way of the next restore. Redis leaves no sign at all.
+keelfs restore full.tar /app --replace --force
+says '/app/pg looks like a database' keelfs restore full.tar /app --replace
+has_said '/app/redis looks like a database'
+
+# SQLite stays connected after a wrong deletion.
+for mount in mnt1 behind; do
+    rm -f statements deleted
+    mkfifo statements
+    sqlite3 -vfs unix-excl "$mount/app/sql/db" <statements &
+    database=$!
+    exec 3>statements
+    printf '%s\n' 'pragma journal_mode = wal; delete from rows;' '.shell touch deleted' >&3
+    soon test -e deleted
+    refused 'locked the database file /app/sql/db' keelfs restore full.tar /app --replace
+    refused 'Stop the database' keelfs snapshot restore s /app/sql --replace
+    exec 3>&-
+    wait "$database"
+    keelfs snapshot restore s /app/sql --replace
+    is 100 sqlite3 "$mount/app/sql/db" 'select count(*) from rows'
+done
+
+# A database starts during the upload.
+mkfifo archive
+refused 'started during the restore' keelfs restore archive /app --replace &
+restore=$!
+exec 4>archive
+head -c 4096 full.tar >&4
+soon compgen -G 'mnt1/app/.keelfs-restore-*'
+exec 3<mnt1/app/level/LOCK
+flock 3
+tail -c +4097 full.tar >&4
+exec 4>&-
+wait "$restore"
+is 'level pg redis sql' on_one_line ls -A mnt1/app
+exec 3<&-
+
+# Another lock only causes a warning, and a question on a terminal.
+exec 3<mnt1/www/lock
+flock 3
+touch mnt1/www/new
+echo n | refused 'Replace /www anyway?' script -qec 'keelfs snapshot restore s /www --replace' /dev/null
+test -e mnt1/www/new
+echo y | says 'is restored' script -qec 'keelfs snapshot restore s /www --replace' /dev/null
+test ! -e mnt1/www/new
+says 'hold locks' keelfs snapshot restore s /www --replace
+exec 3<&-
