@@ -136,6 +136,22 @@ groups:
         annotations:
           summary: "The schedule {{ $labels.name }} of {{ $labels.job }} cannot take or keep its snapshots"
 
+      - alert: KeelfsBackupFails
+        expr: max by (job, machine) (keelfs_backup_failed + keelfs_backup_overdue) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The nightly backup of {{ $labels.job }} on {{ $labels.machine }} has failed, or is overdue"
+
+      - alert: KeelfsProgramsFenced
+        expr: max by (job) (keelfs_fenced_programs) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Mounts of {{ $labels.job }} refuse {{ $value }} running programs"
+
       - alert: KeelfsMountFails
         expr: sum by (job, instance, error) (rate(keelfs_fuse_failures_total[5m])) > 0
         for: 5m

@@ -241,6 +241,40 @@ tests:
           - exp_labels: {severity: warning, job: keelfs, name: hourly}
             exp_annotations: {summary: The schedule hourly of keelfs cannot take or keep its snapshots}
 
+  - name: a nightly backup fails, and another is overdue
+    interval: 1m
+    input_series:
+      - series: keelfs_backup_failed{job="keelfs", instance="a", machine="keel1"}
+        values: 0x10 1x10
+      - series: keelfs_backup_overdue{job="keelfs", instance="a", machine="keel1"}
+        values: 0x21
+      - series: keelfs_backup_failed{job="keelfs", instance="a", machine="keel2"}
+        values: 0x21
+      - series: keelfs_backup_overdue{job="keelfs", instance="a", machine="keel2"}
+        values: 0x10 1x10
+    alert_rule_test:
+      - {alertname: KeelfsBackupFails, eval_time: 10m}
+      - alertname: KeelfsBackupFails
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: keelfs, machine: keel1}
+            exp_annotations: {summary: "The nightly backup of keelfs on keel1 has failed, or is overdue"}
+          - exp_labels: {severity: warning, job: keelfs, machine: keel2}
+            exp_annotations: {summary: "The nightly backup of keelfs on keel2 has failed, or is overdue"}
+
+  - name: programs are fenced
+    interval: 1m
+    input_series:
+      - series: keelfs_fenced_programs{job="keelfs", instance="a"}
+        values: 0x10 2x10
+    alert_rule_test:
+      - {alertname: KeelfsProgramsFenced, eval_time: 10m}
+      - alertname: KeelfsProgramsFenced
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: keelfs}
+            exp_annotations: {summary: Mounts of keelfs refuse 2 running programs}
+
   - name: a witness fills up
     interval: 1m
     input_series:

@@ -9,6 +9,7 @@
 //! * Everything below a directory that was moved, because the inodes there have not changed ([`Details::moved`]).
 //! * Each directory with such names, with the list of its entries. So a restore finds what was deleted.
 
+use super::nightly::record::is_record;
 use super::source::{PIECE_BYTES, Source};
 use crate::archive::{Content, Kind, Listed, Member, Segment, Writer};
 use crate::client::TreePath;
@@ -330,7 +331,8 @@ async fn find(source: Source, entry: DirectoryEntry) -> (DirectoryEntry, Result<
 
 fn member(path: Vec<u8>, found: &Attributes, details: &Details, kind: Kind) -> Member {
     let Attributes { mode, uid, gid, atime, mtime, .. } = *found;
-    Member { path, kind, mode, uid, gid, atime, mtime, xattrs: details.xattrs.clone() }
+    let xattrs = details.xattrs.iter().filter(|(name, _)| !is_record(name)).cloned().collect();
+    Member { path, kind, mode, uid, gid, atime, mtime, xattrs }
 }
 
 pub(super) fn join(directory: &[u8], entry: &DirectoryEntry) -> Vec<u8> {

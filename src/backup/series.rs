@@ -55,8 +55,10 @@ impl Series {
         let unusable = |why: io::Error| failed("use", directory, &why);
         match directory.join(MARKER).metadata() {
             Err(why) if why.kind() == ErrorKind::NotFound => {
-                let why =
-                    format!("it lacks the file {MARKER}, so it is not mounted, or no directory of nightly backups");
+                let why = format!(
+                    "it lacks the file {MARKER}, so it is not mounted, or no directory of nightly backups; \
+                     mount it, or create that file if it was deleted"
+                );
                 return Err(failed("use", directory, &why));
             }
             marker => marker.map_err(unusable)?,
@@ -79,6 +81,12 @@ impl Series {
         self.archives.chunk_by(|_, next| !next.is_full).collect()
     }
 
+    /// Whether the names show that the newest chain has lost an archive.
+    pub fn has_gap(&self) -> bool {
+        let Some(chain @ [first, ..]) = self.chains().pop() else { return false };
+        !first.is_full || chain.windows(2).any(|pair| pair[1].number - pair[0].number > 1)
+    }
+
     pub fn next_archive(&self, time: SystemTime, is_full: bool) -> Archive {
         let number = self.archives.last().map_or(1, |last| last.number.saturating_add(1));
         // Some file systems allow no colons.
@@ -89,6 +97,10 @@ impl Series {
 }
 
 impl Archive {
+    pub fn name(&self) -> String {
+        self.path.file_name().unwrap_or_default().to_string_lossy().into()
+    }
+
     fn parse(path: PathBuf) -> Option<Archive> {
         let name = path.file_name()?.to_str()?;
         let (number, time) = name.strip_suffix(FULL).or(name.strip_suffix(INCREMENT))?.split_once('-')?;

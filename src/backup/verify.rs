@@ -28,7 +28,8 @@ pub fn of_chain(chain: &[Archive], progress: Progress) -> Result<Vec<Verdict>> {
         let mut verdict = of_file(&archive.path, progress)?;
         let broken_chain = match verdicts.last() {
             Some(last) if last.error.is_some() => Some("it continues an archive that cannot be restored".into()),
-            last => misplaced(last.map(|last| last.start.as_ref()), verdict.start.as_ref()),
+            Some(last) => misplaced(Some(last.start.as_ref()), verdict.start.as_ref()),
+            None => misplaced(None, verdict.start.as_ref()).map(|_| "its full backup is missing".into()),
         };
         verdict.error = verdict.error.or(broken_chain);
         verdicts.push(verdict);

@@ -1,70 +1,89 @@
 //! The rules of the nightly backup: when a backup is due, which archive it continues, and which archives are deleted.
+//!
+//! Decision: each run reads the whole chain that it continues. That costs a reading of the full backup each night, but
+//! nothing less shows that the new archive can be restored.
 
+mod plan;
+pub mod record;
 #[cfg(test)]
 mod tests;
 
-use super::series::{Archive, Series, misplaced, start_of};
+pub use plan::{Plan, is_on_time};
+
+use super::series::{Archive, Series, start_of};
 use super::verify::{self, Progress, Verdict};
-use crate::archive::Start;
 use crate::client::{Error, ErrorKind, Result};
 use crate::net::lineage;
-use serde::{Deserialize, Serialize};
+use record::Records;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 use uuid::Uuid;
 
-/// The flags of `keelfs nightly on`.
-#[derive(Serialize, Deserialize)]
-pub struct Plan {
-    pub directory: PathBuf,
-    pub keep: u32,
-    pub increments: u32,
-    pub every_seconds: u64,
-}
-
 /// The tree that is to be saved.
 pub struct Subject {
     pub cluster: Uuid,
-    /// As in [`Start::path`].
+    /// As in [`Start::path`](crate::archive::Start::path).
     pub path: String,
+    pub records: Records,
+}
+
+/// What to do with the older chains.
+pub struct Pruning {
+    /// The archives to delete, oldest first.
+    pub surplus: Vec<Archive>,
+    /// For each chain that stays without counting: why it cannot be restored.
+    pub damage: Vec<String>,
 }
 
 impl Plan {
-    pub fn every(&self) -> Duration {
-        Duration::from_secs(self.every_seconds)
-    }
-
     /// The margin is for timers that fire a little earlier than the night before.
     pub fn is_recent(&self, archive: &Archive, now: SystemTime) -> bool {
         let age = now.duration_since(archive.time).unwrap_or_else(|ahead| ahead.duration());
-        age < self.every() / 6 * 5
+        age < Duration::from_secs(self.every_seconds) / 6 * 5
     }
 
-    /// The archive that the next one continues. `None`: a full backup is due.
-    pub fn base(&self, series: &Series, subject: &Subject) -> Option<PathBuf> {
-        let chain = series.chains().pop().filter(|chain| chain.len() <= self.increments as usize)?;
-        let mut last: Option<Start> = None;
-        for archive in chain {
-            let start = start_of(&archive.path).ok()?;
-            if misplaced(last.as_ref().map(Some), Some(&start)).is_some() {
-                return None;
+    /// The archive that the next one continues. `None`: a full backup is due. The error says why the newest chain
+    /// must end early.
+    pub fn base(&self, series: &Series, subject: &Subject, progress: Progress) -> Result<Option<PathBuf>, String> {
+        let chain = series.chains().pop().filter(|chain| chain.len() <= self.increments as usize);
+        let Some(chain @ [.., last]) = chain else { return Ok(None) };
+        let shown = last.path.display();
+        let start = start_of(&last.path).map_err(|why| format!("cannot verify {shown}: {why}"))?;
+        if start.cluster != subject.cluster {
+            return Err(format!("{shown} was made before `keelfs recover`"));
+        }
+        if start.path != subject.path {
+            return Err(format!("{shown} is a backup of {}, not of {}", start.path, subject.path));
+        }
+        if !subject.records.0.values().any(|record| record.made == Some(last.name())) {
+            return Err(format!(
+                "the cluster has no record of {shown}, so its nodes may have returned to older disks since then"
+            ));
+        }
+        check_chain(chain, progress)?;
+        Ok(Some(last.path.clone()))
+    }
+
+    /// The caller has verified the newest chain. Only intact chains count, and all chains older than those go.
+    pub fn pruning(&self, series: &Series, progress: Progress) -> Pruning {
+        let mut older = series.chains();
+        older.pop();
+        let mut wanted = (self.keep as usize).saturating_sub(1);
+        let mut damage = Vec::new();
+        // With no more chains than are wanted, nothing can go, so nothing is read.
+        while wanted > 0 && older.len() > wanted {
+            match check_chain(older.remove(older.len() - 1), progress) {
+                Ok(()) => wanted -= 1,
+                Err(why) => damage.push(why),
             }
-            last = Some(start);
         }
-        last.filter(|last| last.cluster == subject.cluster && last.path == subject.path)?;
-        chain.last().map(|archive| archive.path.clone())
+        Pruning { surplus: if wanted == 0 { older.concat() } else { Vec::new() }, damage }
     }
+}
 
-    /// The archives of the chains that are too many, oldest first. Fails if the newest chain cannot replace them.
-    pub fn surplus(&self, series: &Series, progress: Progress) -> Result<Vec<Archive>> {
-        let chains = series.chains();
-        let old = chains[..chains.len().saturating_sub(self.keep as usize)].concat();
-        // A single archive was verified when it was written.
-        if let Some(newest) = chains.last().filter(|newest| newest.len() > 1 && !old.is_empty()) {
-            verify::of_chain(newest, progress)?.iter().try_for_each(check_intact)?;
-        }
-        Ok(old)
-    }
+fn check_chain(chain: &[Archive], progress: Progress) -> Result<(), String> {
+    let verdicts = verify::of_chain(chain, progress);
+    verdicts.and_then(|verdicts| verdicts.iter().try_for_each(check_intact)).map_err(|why| why.to_string())
 }
 
 /// After a disaster, the backups of an empty new cluster must not push out the only copies of the files.

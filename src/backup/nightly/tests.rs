@@ -1,5 +1,6 @@
+use super::record::Record;
 use super::*;
-use crate::archive::{FORMAT, Writer};
+use crate::archive::{FORMAT, Kind, Member, Start, Writer};
 use std::fs;
 use std::time::UNIX_EPOCH;
 use tempfile::TempDir;
@@ -21,14 +22,27 @@ fn series(kinds: &str) -> (TempDir, Series) {
         let since = (kind == 'i').then(|| entry - 1);
         let (path, of_snapshot, of_disk, schedules) = ("/".into(), false, false, Vec::new());
         let start = Start { format: FORMAT, cluster: CLUSTER, path, entry, since, of_snapshot, of_disk, schedules };
-        Writer::new(&mut fs::File::create(&archive.path).unwrap(), &start).unwrap().finish().unwrap();
+        let mut file = fs::File::create(&archive.path).unwrap();
+        let mut writer = Writer::new(&mut file, &start).unwrap();
+        let (path, atime, mtime, xattrs) = Default::default();
+        let kind = Kind::Directory { names: since.map(|_| Vec::new()) };
+        writer.member(&Member { path, kind, mode: 0o755, uid: 0, gid: 0, atime, mtime, xattrs }).unwrap();
+        writer.finish().unwrap();
         series.archives.push(archive);
     }
     (directory, series)
 }
 
-fn subject() -> Subject {
-    Subject { cluster: CLUSTER, path: "/".into() }
+/// A cluster that has a record of this archive.
+fn subject(made: &Archive) -> Subject {
+    let record = Record { made: Some(made.name()), ..Record::new(&plan(1, 1), UNIX_EPOCH) };
+    Subject { cluster: CLUSTER, path: "/".into(), records: Records([("keel1".into(), record)].into()) }
+}
+
+/// The start stays readable.
+fn truncate(archive: &Archive) {
+    fs::File::options().write(true).open(&archive.path).unwrap().set_len(2048).unwrap();
+    assert!(start_of(&archive.path).is_ok());
 }
 
 #[test]
@@ -41,20 +55,66 @@ fn a_backup_is_due_a_little_early_and_after_a_clock_was_far_ahead() {
 }
 
 #[test]
-fn only_a_short_and_complete_chain_of_the_same_tree_is_continued() {
-    let (_directory, mut series) = series("FiFii");
-    assert_eq!(plan(1, 3).base(&series, &subject()), Some(series.archives[4].path.clone()));
-    assert_eq!(plan(1, 2).base(&series, &subject()), None);
-    assert_eq!(plan(1, 3).base(&series, &Subject { path: "/app".into(), ..subject() }), None);
-    series.archives.remove(3);
-    assert_eq!(plan(1, 3).base(&series, &subject()), None);
+fn only_a_short_chain_of_this_tree_and_this_history_is_continued() {
+    let (_directory, series) = series("FiFii");
+    let base = |increments, subject| plan(1, increments).base(&series, &subject, &mut |_, _| {});
+    let last = &series.archives[4];
+    assert_eq!(base(3, subject(last)), Ok(Some(last.path.clone())));
+    assert_eq!(base(2, subject(last)), Ok(None));
+    assert!(base(3, Subject { path: "/app".into(), ..subject(last) }).is_err());
+    assert!(base(3, Subject { cluster: lineage::successor(CLUSTER, 9), ..subject(last) }).is_err());
+    assert!(base(3, subject(&series.archives[3])).unwrap_err().contains("no record"));
 }
 
 #[test]
-fn the_oldest_chains_are_deleted_whole() {
-    let (_directory, series) = series("FiFiF");
-    let deleted = |keep| plan(keep, 1).surplus(&series, &mut |_, _| {}).unwrap().len();
-    assert_eq!([1, 2, 3].map(deleted), [4, 2, 0]);
+fn a_chain_with_a_damaged_or_missing_archive_is_not_continued() {
+    let is_refused = |series: &Series| {
+        let subject = subject(series.archives.last().unwrap());
+        plan(1, 6).base(series, &subject, &mut |_, _| {}).is_err_and(|why| why.contains("cannot verify"))
+    };
+    for at in 0..3 {
+        let (_directory, mut series) = series("Fii");
+        truncate(&series.archives[at]);
+        assert!(is_refused(&series), "archive {at} is truncated");
+        series.archives.remove(at);
+        assert_eq!(is_refused(&series), at < 2, "archive {at} is missing");
+    }
+}
+
+#[test]
+fn only_intact_chains_count_as_kept() {
+    let (_directory, series) = series("FiFiFiF");
+    let deleted = |keep| plan(keep, 1).pruning(&series, &mut |_, _| {}).surplus.len();
+    assert_eq!([1, 2, 3, 4].map(deleted), [6, 4, 2, 0]);
+    truncate(&series.archives[4]);
+    assert_eq!([1, 2, 3, 4].map(deleted), [6, 2, 0, 0]);
+}
+
+#[test]
+fn a_backup_is_overdue_unless_a_machine_with_that_directory_has_made_one() {
+    let record = |directory: &str, newest| Record {
+        directory: directory.into(),
+        newest,
+        ..Record::new(&plan(1, 1), UNIX_EPOCH)
+    };
+    let is_overdue = |other: Record, now| {
+        let records = Records([("keel2".into(), other)].into());
+        records.is_overdue(&record("/nas", None), now)
+    };
+    let now = UNIX_EPOCH + DAY * 2;
+    assert!(!is_overdue(record("/nas", None), UNIX_EPOCH + DAY));
+    assert!(!is_overdue(record("/nas", Some(now - DAY)), now));
+    assert!(is_overdue(record("/nas", None), now));
+    assert!(is_overdue(record("/usb", Some(now)), now));
+    assert!(is_overdue(record("/nas", Some(now + DAY)), now));
+}
+
+/// Records are a stored format.
+#[test]
+fn a_record_of_this_release_stays_readable() {
+    let value = r#"{"directory":"/nas","every_seconds":9,"since":{"secs_since_epoch":1,"nanos_since_epoch":0},
+        "newest":null,"made":null,"has_failed":true}"#;
+    assert!(Records::parse(&[("trusted.keelfs.nightly.keel1".into(), value.into())]).0["keel1"].has_failed);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The commands that restore one inode. They are sent as root, because they set any owner, and quotas.
 
+use crate::backup::nightly::record::is_record;
 use crate::client::Client;
 use crate::fs::syntax::{self, Virtual};
 use crate::fs::*;
@@ -97,9 +98,10 @@ impl Steps {
         self.submit(Command::SetAttributes { ino, changes }).await
     }
 
-    /// All but the expiry. They must come after the owner and the content, whose changes remove capabilities.
+    /// All but the expiry and the records of nightly backups. They must come after the owner and the content, whose
+    /// changes remove capabilities.
     pub async fn set_xattrs(&self, ino: Ino, xattrs: &[(Bytes, Bytes)]) -> Result<(), Failure> {
-        for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires)) {
+        for (name, value) in xattrs.iter().filter(|(name, _)| !is_virtual(name, Virtual::Expires) && !is_record(name)) {
             let command = match AclKind::named(name) {
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
                 None => syntax::set_attribute(ino, name, value, XattrMode::Any)?.0,

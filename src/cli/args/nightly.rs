@@ -16,7 +16,11 @@ pub enum NightlyCommand {
     On(NightlyArgs),
     /// Make no further backups on this machine; the archives stay
     #[command(after_help = "Example:\n  keelfs nightly off")]
-    Off,
+    Off {
+        /// Instead, let `keelfs status` forget the backups of a machine that is gone
+        #[arg(long, value_name = "NAME")]
+        machine: Option<String>,
+    },
     /// Make a backup now
     #[command(after_help = "Example:\n  keelfs nightly run")]
     Run(NightlyRunArgs),
@@ -26,7 +30,7 @@ pub enum NightlyCommand {
 pub struct NightlyArgs {
     /// Where the archives go, such as a directory on a mount of another machine. It must exist
     pub directory: PathBuf,
-    /// How many full backups stay, each with its increments
+    /// How many intact full backups stay, each with its increments
     #[arg(long, value_name = "COUNT", default_value_t = 4, value_parser = value_parser!(u32).range(1..=10_000))]
     pub keep: u32,
     /// How many increments follow a full backup
@@ -42,6 +46,9 @@ pub struct NightlyRunArgs {
     /// As the timer does: make none if another machine has just made one
     #[arg(long)]
     pub if_due: bool,
+    /// Begin a new chain with a full backup
+    #[arg(long)]
+    pub full: bool,
     #[command(flatten)]
     pub remote: RemoteArgs,
 }

@@ -1,5 +1,6 @@
 //! `keelfs verify`: read archives as a restore would, without a cluster.
 
+use crate::archive::Start;
 use crate::backup::series::Series;
 use crate::backup::verify::{self, Verdict};
 use crate::cli::args::VerifyArgs;
@@ -31,7 +32,11 @@ pub fn verify(args: VerifyArgs, output: Output) -> ExitResult {
     output.show(&value, || verdicts.iter().map(line).collect::<Vec<_>>().join("\n"))?;
     match verdicts.iter().filter(|verdict| verdict.error.is_some()).count() {
         0 => Ok(()),
-        bad => Err(ExitError::new(Exit::Damaged, format!("{bad} of {} archives cannot be restored", verdicts.len()))),
+        bad => {
+            let advice = "make a full backup, unless an intact one is newer";
+            let why = format!("{bad} of {} archives cannot be restored; {advice}", verdicts.len());
+            Err(ExitError::new(Exit::Damaged, why))
+        }
     }
 }
 
@@ -50,6 +55,9 @@ fn line(Verdict { path, error, members, start }: &Verdict) -> String {
     let archive = for_stdout(path.as_os_str().as_bytes());
     match (error, start) {
         (Some(why), _) => format!("{archive}: {why}"),
+        (None, Some(Start { entry, since: Some(since), .. })) => {
+            format!("{archive}: intact, {members} names as of entry {entry}; it needs the backups up to entry {since}")
+        }
         (None, Some(start)) => format!("{archive}: intact, {members} names as of entry {}", start.entry),
         (None, None) => {
             format!("{archive}: complete, {members} names; it is no backup, so its contents have no checksum")

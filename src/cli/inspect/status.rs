@@ -7,8 +7,8 @@ use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use crate::monitor::health::{
-    NodeReport, Severity, WitnessReport, clients, damage, leader, of_clocks, of_losses, of_nodes, of_snapshots, setup,
-    summary,
+    NodeReport, Severity, WitnessReport, clients, damage, leader, of_backups, of_clocks, of_losses, of_nodes,
+    of_snapshots, setup, summary,
 };
 use crate::net::is_revocation;
 use crate::timing::MAJORITY_TIMEOUT;
@@ -85,6 +85,7 @@ pub async fn status(args: RemoteArgs, output: Output) -> ExitResult {
     problems.retain(|problem| problem.severity != Severity::Notice && (majority || responds(problem.node)));
     problems.extend(reports.iter().flat_map(damage));
     problems.extend([setup(&reports), of_snapshots(&reports), of_losses(&reports), of_clocks(&reports)].concat());
+    problems.extend(of_backups(&reports));
     if let Some(leader) = reports.iter().find(|report| Some(report.id) == leader(&reports)) {
         let activity = remote.client().activity_of(leader.id, leader.address, Instant::now() + ACTIVITY_TIMEOUT).await;
         problems.extend(clients::old_mounts(&clients::clients(&activity.unwrap_or_default()), &reports));

@@ -9,6 +9,7 @@
 //! | `setup` | nodes that accept other keys than the rest, have keys that expire, or hold the format back |
 //! | `clock_offset`, `clocks` | nodes with a wrong clock |
 //! | `snapshots` | the snapshots of the tree |
+//! | `backups` | nightly backups that have failed, or are overdue |
 //! | `losses` | changes that mounts with write-behind have lost |
 //! | `incidents` | programs that mounts refuse, or have restarted |
 //! | `catching_up` | nodes that copy the data of the others |
@@ -20,6 +21,7 @@
 //! Every asker gets the state of all nodes from the nodes themselves. So it does not matter which node serves the page,
 //! and the answer is right also while the nodes disagree.
 
+mod backups;
 mod catching_up;
 pub mod clients;
 mod clock_offset;
@@ -43,7 +45,7 @@ pub use clocks::{CLOCK_ADVICE, of_clocks};
 pub use incidents::IncidentReport;
 pub use losses::LossReport;
 pub use problem::{Problem, Severity};
-pub use problems::{damage, in_files, of_losses, of_nodes, of_snapshots, problems, summary};
+pub use problems::{damage, in_files, of_backups, of_losses, of_nodes, of_snapshots, problems, summary};
 pub use readiness::Readiness;
 pub use report::{KeysReport, NodeReport, gather, gather_members, leader, with_lags};
 pub use setup::setup;

@@ -26,6 +26,7 @@ pub fn problems(reports: &[NodeReport], roster: &Roster) -> Vec<Problem> {
     problems.extend(of_nodes(reports, roster));
     problems.extend(full(reports, roster));
     problems.extend(of_snapshots(reports));
+    problems.extend(of_backups(reports));
     problems.extend(of_losses(reports));
     problems.extend(of_clocks(reports));
     problems.extend(too_few(roster));
@@ -73,6 +74,12 @@ pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
     let data_nodes = reports.iter().filter(|report| report.witness.is_none());
     let is_short = data_nodes.filter_map(|report| report.free_bytes).any(|free| free < REFUSING_BYTES);
     snapshots.failure().into_iter().chain(snapshots.kept_space().filter(|_| is_short)).collect()
+}
+
+/// According to the node with the newest state, among those that tell.
+pub fn of_backups(reports: &[NodeReport]) -> Vec<Problem> {
+    let known = reports.iter().filter_map(|report| Some((report.applied, report.backups.as_ref()?)));
+    known.max_by_key(|(applied, _)| *applied).map_or_else(Vec::new, |(_, backups)| backups.problems())
 }
 
 /// The losses, and the programs that they have hit, according to the node with the newest state.

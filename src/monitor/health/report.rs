@@ -1,5 +1,6 @@
 //! What each node says about itself.
 
+use super::backups::BackupsReport;
 use super::catching_up;
 use super::clock_offset::ClockOffset;
 use super::incidents::IncidentReport;
@@ -89,6 +90,7 @@ pub struct NodeReport {
     pub keys_expiry_seconds: Option<u64>,
     pub invited_expiry_seconds: Option<u64>,
     pub tree_snapshots: Option<SnapshotsReport>,
+    pub backups: Option<BackupsReport>,
     /// Compared with the clock of the machine that has asked.
     pub clock: Option<ClockOffset>,
     /// Of mounts with write-behind, oldest first.
@@ -166,6 +168,7 @@ impl NodeReport {
             keys_expiry_seconds: None,
             invited_expiry_seconds: None,
             tree_snapshots: None,
+            backups: None,
             clock: None,
             losses: Vec::new(),
             incidents: Vec::new(),
@@ -197,6 +200,7 @@ impl NodeReport {
             catch_up: catching_up::parse(metrics, self.id),
             scrub_ended_seconds: number("keelfs_scrub_ended_timestamp_seconds").filter(|time| *time > 0),
             tree_snapshots: SnapshotsReport::parse(metrics),
+            backups: BackupsReport::parse(metrics),
             ..self
         }
     }

@@ -11,6 +11,7 @@
 //! Decision: no label has more values than there are types of requests or members. Paths, users and clients are in the
 //! log or in `keelfs status`. Prometheus would keep a series for each of them.
 
+mod backups;
 mod mount;
 mod node;
 mod process;

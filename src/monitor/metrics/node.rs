@@ -1,7 +1,7 @@
 //! The metrics of a node.
 
 use super::text::{Writer, text};
-use super::{process, snapshots, upkeep};
+use super::{backups, process, snapshots, upkeep};
 use crate::fs::{Answer, FORMAT, Query, State, Usage};
 use crate::net::Keys;
 use crate::net::keys::Summary;
@@ -78,6 +78,7 @@ impl NodeMetrics {
             keys(writer, node.keys.as_ref().map(Keys::summary))?;
             key_expiry(writer, node.keys.as_ref())?;
             quotas(writer, &state)?;
+            backups::write(writer, &state)?;
             snapshots::write(writer, &node.replica, &node.snapshot_sizes)?;
             let Traffic { written, read } = &*node.traffic;
             writer.counter(

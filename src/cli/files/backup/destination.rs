@@ -81,9 +81,9 @@ impl ArchiveTarget {
     /// The same, but a file gets its name only if it passes a check, which gets its temporary path.
     pub fn keep_if(self, check: impl FnOnce(&Path) -> ExitResult) -> ExitResult {
         let ArchiveTarget::File(mut unfinished) = self else { return Ok(()) };
-        let Unfinished { file, temporary, path, is_kept } = &mut unfinished;
+        unfinished.close()?;
+        let Unfinished { temporary, path, is_kept, .. } = &mut unfinished;
         let what = || format!("cannot create {}", path.display());
-        file.sync_all().context(what)?;
         check(temporary)?;
         fs::rename(&*temporary, &*path).context(what)?;
         *is_kept = true;
@@ -118,6 +118,22 @@ impl Unfinished {
         lock(&file)?;
         Ok(ArchiveTarget::File(Unfinished { file, temporary, path, is_kept: false }))
     }
+
+    /// Close the file, and lock it again as a reader. A mount of an object store stores a file only at its close, and
+    /// cannot read the file before.
+    fn close(&mut self) -> ExitResult {
+        let what = || format!("cannot create {}", self.path.display());
+        self.file.sync_all().context(what)?;
+        let length = self.file.metadata().context(what)?.len();
+        // The assignment closes the file.
+        self.file = File::open("/dev/null").context(what)?;
+        self.file = File::open(&self.temporary).context(what)?;
+        let is_locked = flock(&self.file, FlockOperation::NonBlockingLockShared).is_ok();
+        if !is_locked || self.file.metadata().context(what)?.len() != length {
+            return Err(ExitError::failed(format!("{}: it was not stored, or another backup writes it", what())));
+        }
+        Ok(())
+    }
 }
 
 impl Drop for Unfinished {
@@ -125,5 +141,26 @@ impl Drop for Unfinished {
         if !self.is_kept {
             let _ = fs::remove_file(&self.temporary);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_archive_is_checked_after_its_close_and_under_its_lock() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().canonicalize().unwrap().join("archive");
+        let check = |written: &Path| {
+            let descriptors = fs::read_dir("/proc/self/fd").unwrap().flatten();
+            for link in descriptors.filter(|link| link.path().read_link().is_ok_and(|file| file == written)) {
+                // The mode of such a link shows how the file is open.
+                assert!(link.metadata().unwrap().permissions().readonly());
+            }
+            assert!(ArchiveTarget::open(Some(&path)).is_err());
+            Ok(())
+        };
+        ArchiveTarget::open(Some(&path)).unwrap().keep_if(check).unwrap();
     }
 }

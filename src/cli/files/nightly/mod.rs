@@ -1,22 +1,26 @@
 //! `keelfs nightly`: a backup of the whole tree into a [directory](crate::backup::series), started by a timer of systemd.
 //!
-//! Decision: the directory is the only record of which backups exist. The cluster gives only a lock. So machines with
-//! the same directory share the work, and a full cluster is still backed up.
+//! Decision: the directory says which backups exist. The cluster gives a lock, and keeps a [record] for each machine.
+//! So machines with the same directory share the work. A full cluster refuses the record, and is still backed up.
 
+mod report;
 mod round;
 mod settings;
 
 pub use settings::{NightlyHealth, health};
 
+use crate::backup::nightly::record::{self, Records};
 use crate::backup::nightly::{self, Plan};
 use crate::backup::series::Series;
 use crate::cli::args::{NightlyArgs, NightlyCommand};
 use crate::cli::output::Output;
 use crate::cli::{find, paths};
-use crate::machine::console::shell_word;
-use crate::machine::error::{Context, ExitError, ExitResult};
+use crate::client::Client;
+use crate::machine::console::{shell_word, warn};
+use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::host::manager;
 use crate::machine::remote::Remote;
+use report::{own_name, report_to};
 use serde_json::json;
 use std::time::Duration;
 
@@ -29,7 +33,8 @@ pub async fn run(subcommand: NightlyCommand, output: Output) -> ExitResult {
     }
     match subcommand {
         NightlyCommand::On(args) => turn_on(args, output).await,
-        NightlyCommand::Off => turn_off(output),
+        NightlyCommand::Off { machine: None } => turn_off(output).await,
+        NightlyCommand::Off { machine: Some(machine) } => forget_machine(&machine, output).await,
         NightlyCommand::Run(args) => Box::pin(round::run(&args, output)).await,
     }
 }
@@ -49,13 +54,16 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
         return refused("it is in the data directory of this node; name a directory on another disk");
     }
     if let Some(point) = settings::missing_mount(&directory) {
-        return refused(&format!("{} is not mounted", point.display()));
+        return refused(&format!("{0} is not mounted; run `mount {0}`", shell_word(&point)));
     }
     // The service has no arguments, so this is the cluster that it will find.
-    let cluster = Remote::of_machine(&local, None, ANSWER_TIME)?.cluster().await?;
+    let remote = Remote::of_machine(&local, None, ANSWER_TIME)?;
+    let cluster = remote.cluster().await?;
     Series::create(&directory)?;
     nightly::check_cluster(&Series::open(&directory)?, cluster)?;
-    settings::save(&Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) })?;
+    let plan = Plan { directory: directory.clone(), keep, increments, every_seconds: every.as_secs().max(1) };
+    settings::save(&plan)?;
+    report_to(&remote, &plan, |_| {}).await;
     let has_timer = manager::has_systemd();
     if has_timer {
         manager::enable(TIMER)?;
@@ -72,10 +80,39 @@ async fn turn_on(NightlyArgs { directory, keep, increments, every }: NightlyArgs
     })
 }
 
-fn turn_off(output: Output) -> ExitResult {
+async fn turn_off(output: Output) -> ExitResult {
+    let was_on = !matches!(settings::load(), Ok(None));
     if manager::has_systemd() {
         manager::disable(TIMER)?;
     }
     settings::remove()?;
+    let machine = own_name();
+    if was_on
+        && let Err(why) = remove_record(&machine).await
+        && why.exit != Exit::NotFound
+    {
+        warn(&format!("{why}; if `keelfs status` misses these backups, run `keelfs nightly off --machine {machine}`"));
+    }
     output.show(&json!({ "directory": null }), || "this machine makes no nightly backups".into())
+}
+
+async fn forget_machine(machine: &str, output: Output) -> ExitResult {
+    remove_record(machine).await?;
+    output.show(&json!({ "machine": machine }), || {
+        format!("no nightly backup is expected of {machine}, until it runs one")
+    })
+}
+
+async fn remove_record(machine: &str) -> ExitResult {
+    let failed = |failure| ExitError::call("forget the nightly backup of", machine, &failure);
+    let remove = async |tree: &Client| {
+        let known: Vec<String> = Records::load(tree).await.map_err(failed)?.0.into_keys().collect();
+        if !known.iter().any(|name| name == machine) {
+            let known = if known.is_empty() { "none".into() } else { known.join(", ") };
+            let why = format!("the cluster knows no nightly backup of {machine}; it knows those of: {known}");
+            return Err(ExitError::new(Exit::NotFound, why));
+        }
+        record::remove(tree, machine).await.map_err(failed)
+    };
+    Remote::of_machine(&find::node_of_package()?, None, ANSWER_TIME)?.with_tree(remove).await
 }

@@ -1,22 +1,25 @@
 //! One run of the nightly backup: save, verify, and only then delete.
 
+use super::report::{report, report_to};
 use super::settings::{self, LastRun};
 use crate::archive::Compression;
-use crate::backup::nightly::{Plan, Subject, check_cluster, check_intact};
-use crate::backup::series::{Archive, Series, remove};
+use crate::backup::nightly::record::{Record, Records};
+use crate::backup::nightly::{Plan, Pruning, Subject, check_cluster, check_intact};
+use crate::backup::series::{Archive, Series, remove, start_of};
 use crate::backup::verify;
 use crate::cli::args::{NightlyRunArgs, Since};
 use crate::cli::files::backup::{self, ArchiveTarget, BackupJob};
 use crate::cli::files::verify::progress;
 use crate::cli::find;
 use crate::cli::output::Output;
-use crate::client::{Lock, TreePath};
+use crate::client::{Client, Lock, TreePath};
 use crate::machine::console::warn;
 use crate::machine::error::{Exit, ExitError, ExitResult};
 use crate::machine::remote::Remote;
 use serde_json::json;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
+use uuid::Uuid;
 
 /// How long another machine may take for its backup. Its service ends earlier.
 const LOCK_WAIT: Duration = Duration::from_secs(24 * 3600);
@@ -30,13 +33,20 @@ struct RoundOutcome {
 }
 
 pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
-    let Some(settings) = settings::load()? else {
-        return Err(ExitError::failed("the nightly backup is off on this machine: see `keelfs nightly on --help`"));
+    let Some(plan) = settings::load()? else {
+        return Err(ExitError::failed(
+            "the nightly backup is off on this machine: turn it on with `keelfs nightly on DIR`",
+        ));
     };
     let mut last_run = LastRun::load();
-    let done = with_lock(args, &settings, &mut last_run).await;
+    let done = with_lock(args, &plan, &mut last_run).await;
     last_run.failure = done.as_ref().err().map(|error| error.message.clone());
     let recorded = last_run.save();
+    if done.is_err()
+        && let Ok(remote) = find::cluster(&args.remote)
+    {
+        report_to(&remote, &plan, |record| record.has_failed = true).await;
+    }
     let RoundOutcome { newest, is_own, deleted } = done?;
     recorded?;
     output.show(&json!({ "archive": newest.to_string_lossy(), "made": is_own, "deleted": deleted }), || {
@@ -48,13 +58,16 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
     })
 }
 
-async fn with_lock(args: &NightlyRunArgs, settings: &Plan, last_run: &mut LastRun) -> ExitResult<RoundOutcome> {
+async fn with_lock(args: &NightlyRunArgs, plan: &Plan, last_run: &mut LastRun) -> ExitResult<RoundOutcome> {
     // A machine whose directory hangs must not keep the others waiting.
-    Series::open(&settings.directory)?;
+    if Series::open(&plan.directory).is_err() {
+        settings::mount_missing(&plan.directory)?;
+        Series::open(&plan.directory)?;
+    }
     let remote = find::cluster(&args.remote)?;
-    let work = async |tree: &crate::client::Client| {
+    let work = async |tree: &Client| {
         let lock = tree.lock_root(LOCK_WAIT).await?;
-        let done = Round { remote: &remote, settings, lock: &lock }.run(last_run, args.if_due).await;
+        let done = Round { remote: &remote, plan, tree, lock: &lock }.run(last_run, args).await;
         lock.unlock().await;
         // As an error of the tree, a full directory would get the advice for a full cluster.
         Ok(done)
@@ -64,30 +77,46 @@ async fn with_lock(args: &NightlyRunArgs, settings: &Plan, last_run: &mut LastRu
 
 struct Round<'a> {
     remote: &'a Remote,
-    settings: &'a Plan,
+    plan: &'a Plan,
+    tree: &'a Client,
     lock: &'a Lock,
 }
 
 impl Round<'_> {
-    async fn run(&self, last_run: &mut LastRun, if_due: bool) -> ExitResult<RoundOutcome> {
-        let mut series = Series::open(&self.settings.directory)?;
+    async fn run(&self, last_run: &mut LastRun, args: &NightlyRunArgs) -> ExitResult<RoundOutcome> {
+        let mut series = Series::open(&self.plan.directory)?;
         let cluster = self.remote.cluster().await?;
         check_cluster(&series, cluster)?;
         if let Some(newest) = series.archives.last()
-            && if_due
+            && args.if_due
             && last_run.archive.as_ref() != Some(&newest.path)
-            && self.settings.is_recent(newest, SystemTime::now())
+            && self.plan.is_recent(newest, SystemTime::now())
+            && start_of(&newest.path).is_ok()
         {
+            report(self.tree, self.plan, |record| note_success(record, newest)).await;
             return Ok(RoundOutcome { newest: newest.path.clone(), is_own: false, deleted: 0 });
         }
         series.unfinished.iter().try_for_each(|file| remove(file))?;
-        let subject = Subject { cluster, path: self.remote.whole_path(&TreePath::root()) };
-        let base = self.settings.base(&series, &subject);
+        let base = if args.full { None } else { self.base(&series, cluster).await? };
         let new = series.next_archive(SystemTime::now(), base.is_none());
         self.save(&new, base.map(Since::Archive)).await?;
         last_run.archive = Some(new.path.clone());
+        let note_own = |record: &mut Record| {
+            note_success(record, &new);
+            record.made = Some(new.name());
+        };
+        report(self.tree, self.plan, note_own).await;
         series.archives.push(new.clone());
         Ok(RoundOutcome { newest: new.path, is_own: true, deleted: self.prune(&series)? })
+    }
+
+    /// The archive that the next one continues. `None`: a new chain begins.
+    async fn base(&self, series: &Series, cluster: Uuid) -> ExitResult<Option<PathBuf>> {
+        let root = TreePath::root();
+        let records = Records::load(self.tree).await.map_err(|failure| ExitError::call("back up", &root, &failure))?;
+        let subject = Subject { cluster, path: self.remote.whole_path(&root), records };
+        let base = self.plan.base(series, &subject, &mut progress());
+        Ok(base.inspect_err(|why| warn(&format!("{why}; a full backup begins a new chain"))).unwrap_or_default())
     }
 
     async fn save(&self, archive: &Archive, since: Option<Since>) -> ExitResult {
@@ -103,20 +132,28 @@ impl Round<'_> {
 
     /// Delete the chains that are too many. Returns the number of their archives.
     fn prune(&self, series: &Series) -> ExitResult<usize> {
-        let old = self.settings.surplus(series, &mut progress()).inspect_err(|_| warn("no old backup is deleted"))?;
+        let Pruning { surplus, damage } = self.plan.pruning(series, &mut progress());
+        for why in damage {
+            warn(&format!("{why}; its chain stays, and does not count for --keep"));
+        }
         self.check_lock()?;
         // From the end, so that an interruption leaves whole chains.
-        old.iter().rev().try_for_each(|archive| remove(&archive.path))?;
-        Ok(old.len())
+        surplus.iter().rev().try_for_each(|archive| remove(&archive.path))?;
+        Ok(surplus.len())
     }
 
     fn check_lock(&self) -> ExitResult {
         if self.lock.is_lost() {
             return Err(ExitError::new(
                 Exit::Unavailable,
-                "this machine was cut off, so another one may make the backup",
+                "this machine has lost the lock of the backup, so another one may make it; repeat `keelfs nightly run`",
             ));
         }
         Ok(())
     }
+}
+
+fn note_success(record: &mut Record, newest: &Archive) {
+    record.newest = Some(newest.time);
+    record.has_failed = false;
 }

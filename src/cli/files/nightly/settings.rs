@@ -1,21 +1,25 @@
 //! What this machine knows of its nightly backup: the settings, the last run, and whether both are well.
 
-use crate::backup::nightly::Plan;
+use crate::backup::nightly::{Plan, is_on_time};
 use crate::backup::series::{Series, start_of};
 use crate::durable;
 use crate::fuse::table;
-use crate::machine::error::{Context, ExitResult};
+use crate::machine::console::shell_word;
+use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::machine::host::fstab::{FSTAB, FstabLine};
+use crate::machine::host::manager;
+use crate::machine::process::programs;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 pub const SETTINGS: &str = "/etc/keelfs/nightly.toml";
 const LAST_RUN: &str = "/var/lib/keelfs-nightly.json";
-/// The clocks of two machines may differ by so much.
-const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
+/// systemd gives a mount 90 seconds.
+const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Default, Serialize, Deserialize)]
 pub struct LastRun {
@@ -27,7 +31,8 @@ pub struct LastRun {
 /// For `keelfs doctor`.
 pub enum NightlyHealth {
     Good(String),
-    Bad(String),
+    /// What was found, and what to do.
+    Bad(String, &'static str),
 }
 
 /// `None`: the nightly backup is off.
@@ -35,7 +40,9 @@ pub fn load() -> ExitResult<Option<Plan>> {
     let what = || format!("cannot use {SETTINGS}");
     match fs::read_to_string(SETTINGS) {
         Err(why) if why.kind() == ErrorKind::NotFound => Ok(None),
-        text => toml::from_str(&text.context(what)?).context(what),
+        text => toml::from_str(&text.context(what)?).context(what).map_err(|why| {
+            ExitError::failed(format!("{}; write it anew with `keelfs nightly on DIR`", why.message.trim_end()))
+        }),
     }
 }
 
@@ -75,32 +82,49 @@ pub fn missing_mount(directory: &Path) -> Option<PathBuf> {
     points.filter(|point| directory.starts_with(point)).find(|point| table::mounted_at(point).is_none())
 }
 
+/// systemd tries a line of `/etc/fstab` only once, at boot, when the other machine may have been down.
+pub fn mount_missing(directory: &Path) -> ExitResult {
+    let Some(point) = missing_mount(directory) else { return Ok(()) };
+    // The process of a FUSE mount would end with the service of the backup, so it needs a unit of its own.
+    let (program, verb): (_, &[&str]) = if manager::has_systemd() { ("systemctl", &["start"]) } else { ("mount", &[]) };
+    let mounted = programs::run(Command::new(program).args(verb).arg(&point), MOUNT_TIMEOUT);
+    mounted.map(drop).context(|| format!("cannot use {}: {} is not mounted", directory.display(), point.display()))
+}
+
 /// Blocks while the directory does not respond. `None`: the nightly backup is off.
 pub fn health() -> ExitResult<Option<NightlyHealth>> {
-    let Some(settings) = load()? else { return Ok(None) };
+    const NEW_CHAIN: &str = "begin a new chain with `keelfs nightly run --full`";
+    let Some(plan) = load()? else { return Ok(None) };
+    let bad = |found, advice| Ok(Some(NightlyHealth::Bad(found, advice)));
     if let Some(failure) = LastRun::load().failure {
-        return Ok(Some(NightlyHealth::Bad(format!("the last nightly backup has failed: {failure}"))));
+        let found = format!("the last nightly backup has failed: {failure}");
+        return bad(found, "mend the cause, and run `keelfs nightly run`");
     }
-    let series = Series::open(&settings.directory)?;
-    let directory = settings.directory.display();
+    let series = Series::open(&plan.directory)?;
+    let directory = shell_word(&plan.directory);
+    if series.has_gap() {
+        return bad(format!("the newest chain in {directory} lacks an archive"), NEW_CHAIN);
+    }
     let (since, found) = match series.archives.last() {
         Some(newest) => {
             if let Err(why) = start_of(&newest.path) {
-                return Ok(Some(NightlyHealth::Bad(format!("{} is unusable: {why}", newest.path.display()))));
+                return bad(format!("{} is unusable: {why}", newest.path.display()), NEW_CHAIN);
             }
             let time = humantime::format_rfc3339_seconds(newest.time);
-            (newest.time, format!("the newest backup in {directory} is from {time}"))
+            (newest.time, format!("the newest backup is from {time}; `keelfs verify {directory}` checks its contents"))
         }
         None => {
             let turned_on = fs::metadata(SETTINGS).and_then(|file| file.modified());
             (turned_on.context(|| format!("cannot use {SETTINGS}"))?, format!("{directory} has no backup yet"))
         }
     };
-    Ok(Some(match SystemTime::now().duration_since(since) {
-        Ok(age) if age > settings.every().saturating_mul(3) / 2 => {
-            NightlyHealth::Bad(format!("a backup is overdue: {found}"))
-        }
-        Err(ahead) if ahead.duration() > CLOCK_MARGIN => NightlyHealth::Bad(format!("a clock is wrong: {found}")),
-        _ => NightlyHealth::Good(found),
-    }))
+    let now = SystemTime::now();
+    if is_on_time(since, plan.every_seconds, now) {
+        Ok(Some(NightlyHealth::Good(found)))
+    } else if since > now {
+        bad(format!("a clock is or was wrong: {found}"), "correct the clock, and run `keelfs nightly run`")
+    } else {
+        let advice = "run `keelfs nightly run`, and check the timer with `systemctl status keelfs-nightly.timer`";
+        bad(format!("a backup is overdue: {found}"), advice)
+    }
 }

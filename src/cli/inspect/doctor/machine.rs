@@ -76,14 +76,14 @@ pub fn open_files() -> Finding {
 
 /// Other machines may make the backups, so a node without them only gets a hint. `None`: no node, and no backups.
 pub fn backup(is_node: bool) -> Option<Finding> {
-    const ADVICE: &str = "see `journalctl -u keelfs-nightly`, mend the cause, and run `keelfs nightly run`";
+    const ADVICE: &str = "mend the cause, and run `keelfs nightly run`";
     const HINT: &str = "this machine makes no nightly backup; turn it on with `keelfs nightly on DIR`";
     let Some(health) = nightly::health().transpose() else {
         return is_node.then(|| Check::Backup.good(HINT));
     };
     Some(match health {
         Ok(NightlyHealth::Good(found)) => Check::Backup.good(found),
-        Ok(NightlyHealth::Bad(found)) => Check::Backup.bad(found, ADVICE),
+        Ok(NightlyHealth::Bad(found, advice)) => Check::Backup.bad(found, advice),
         Err(why) if rustix::process::geteuid().is_root() => Check::Backup.bad(why.message, ADVICE),
         Err(why) => Check::Backup.skipped(why.message),
     })

@@ -5,7 +5,39 @@
 backups=/mnt/nas/keelfs
 
 connect_nas() {
-    ssh "$1" mount --bind "$PWD/nas" /mnt/nas
+    ssh "$1" mount /mnt/nas
+}
+
+# status_says MACHINE PATTERN
+status_says() {
+    ssh "$1" keelfs status >said 2>&1
+    grep -E "$2" said
+}
+
+status_is_silent() {
+    ssh "$1" keelfs status >said 2>&1
+    ! grep nightly said
+}
+
+# while_stopped COMMAND: each machine runs the command while no node runs.
+while_stopped() {
+    local starts=()
+    for machine in keel1 keel2 keel3; do
+        ssh "$machine" "systemctl stop keelfs && keelfs umount --lazy /srv/shared && $1"
+    done
+    for machine in keel1 keel2 keel3; do
+        ssh "$machine" systemctl start keelfs &
+        starts+=($!)
+    done
+    wait "${starts[@]}"
+    for machine in keel1 keel2 keel3; do
+        soon ssh "$machine" mountpoint /srv/shared
+    done
+}
+
+# Only the end of the archive is lost.
+damage() {
+    truncate -s -10 nas/keelfs/00000"$1"-*
 }
 
 # night MACHINE: a file changes, and the machine makes a backup.
@@ -30,7 +62,7 @@ nodes 3
 mkdir -p nas/keelfs
 for machine in keel1 keel2 keel3; do
     ssh "$machine" 'mount -t tmpfs tmpfs /mnt && mkdir /mnt/nas'
-    echo 'nas:/backups /mnt/nas nfs _netdev 0 0' >>"$machine/etc/fstab"
+    echo "$PWD/nas /mnt/nas none bind,nofail 0 0" >>"$machine/etc/fstab"
 done
 ssh keel1 keelfs snapshot schedule hourly --every 1h --keep 24
 
@@ -61,6 +93,36 @@ run_example 2
 has_archives '1-full 2-changes'
 doctor_finds 'good .*the newest backup'
 
+# Restores leave the records of the backups alone, so the chain goes on.
+ssh keel1 keelfs snapshot create early
+night keel2
+says ' 0 would change' ssh keel1 keelfs restore $backups / --replace --dry-run
+ssh keel1 keelfs restore $backups / --replace
+ssh keel1 keelfs snapshot restore early / --replace
+night keel1
+says 'saved and verified' ssh keel1 keelfs nightly run --full
+has_archives '1-full 2-changes 3-changes 4-changes 5-full'
+if zstd -dc nas/keelfs/*-full.tar.zst | grep -a trusted.keelfs; then
+    exit 1
+fi
+
+# --- chains that must not be continued
+
+damage 5
+exits_with 75 ssh keel1 keelfs verify $backups
+says 'a new chain' ssh keel1 keelfs nightly run
+night keel1
+rm nas/keelfs/000006-*
+doctor_finds '.*lacks an archive'
+says 'a new chain' ssh keel1 keelfs nightly run
+doctor_finds 'good'
+ssh keel1 keelfs nightly run --full
+
+# The damaged chain does not push out the intact one before it.
+ssh keel1 keelfs nightly on $backups --keep 4
+says 'does not count' ssh keel1 keelfs nightly run --full
+ssh keel1 keelfs verify "$backups/000001-*"
+
 # --- old backups
 
 rm nas/keelfs/*.zst
@@ -78,12 +140,23 @@ has_archives '3-full 4-changes 5-full'
 test -e nas/keelfs/unrelated
 soon doctor_finds '.*overdue'
 
+# Every machine knows, and the advice ends the warning.
+soon status_says keel3 'on keel2, no nightly backup was reported in time'
+grep 'needs attention' said
+ssh keel3 keelfs nightly off --machine keel2
+refused 'knows no nightly backup of keel2' ssh keel3 keelfs nightly off --machine keel2
+ssh keel1 keelfs nightly on $backups --keep 2 --increments 1
+soon status_is_silent keel3
+
 # A directory that is not mounted, or full, costs no backup.
 ssh keel1 umount /mnt/nas
 ssh keel1 mkdir $backups
+mv nas nas-is-down
 refused 'not mounted' ssh keel1 keelfs nightly run
 is '' ssh keel1 ls $backups
 doctor_finds '.*has failed'
+soon status_says keel2 'on keel1, the last nightly backup has failed'
+mv nas-is-down nas
 ssh keel1 "mount -t tmpfs -o size=1M tmpfs /mnt/nas && cp -a $PWD/nas/keelfs /mnt/nas"
 ssh keel1 'keelfs snapshot create manual && head -c 2097152 /dev/urandom >/srv/shared/medium'
 refused 'no space left' ssh keel1 keelfs nightly run
@@ -91,17 +164,11 @@ no_match snapshot said
 doctor_finds '.*no space left'
 ssh keel1 diff -r "$PWD/nas" /mnt/nas
 ssh keel1 'rm /srv/shared/medium && umount /mnt/nas'
-connect_nas keel1
 
-# Nothing is deleted for the sake of a chain whose full backup has lost its end.
-damaged=$(echo nas/keelfs/000005-*)
-cp "$damaged" intact
-head -c -10 intact >"$damaged"
-exits_with 75 ssh keel1 keelfs verify $backups
-ssh keel1 keelfs nightly on $backups --keep 1 --increments 1 --every 1s
-refused 'no old backup is deleted' ssh keel1 keelfs nightly run
+# The next run mounts the directory by itself.
+night keel1
 has_archives '3-full 4-changes 5-full 6-changes'
-cp intact "$damaged"
+soon status_is_silent keel2
 
 # --- a dead machine, and a new cluster
 
@@ -122,5 +189,17 @@ grep -E '^hourly +1h +24' printed
 run_example 4
 ssh keel1 keelfs nightly run
 
+# --- all machines return to older disks
+
+while_stopped 'cp -a /var/lib/keelfs /var/lib/older'
+ssh keel1 'echo abandoned | keelfs write /night && keelfs nightly run'
+while_stopped 'rm -r /var/lib/keelfs && mv /var/lib/older /var/lib/keelfs'
+# The log must pass its former end.
+ssh keel1 'cd /srv/shared && seq 50 | xargs touch'
+says 'no record' ssh keel1 keelfs nightly run
+ssh keel1 keelfs restore /mnt/nas/keelfs-2 /old
+is "$nights" ssh keel1 keelfs read /old/night
+
 ssh keel1 keelfs nightly off
+refused 'knows no nightly backup of keel1' ssh keel2 keelfs nightly off --machine keel1
 refused 'is off' ssh keel1 keelfs nightly run

@@ -1,0 +1,25 @@
+//! The settings of the nightly backup of one machine.
+
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+/// The clocks of two machines may differ by so much.
+pub const CLOCK_MARGIN: Duration = Duration::from_secs(3600);
+
+/// The flags of `keelfs nightly on`.
+#[derive(Serialize, Deserialize)]
+pub struct Plan {
+    pub directory: PathBuf,
+    pub keep: u32,
+    pub increments: u32,
+    pub every_seconds: u64,
+}
+
+/// Whether a backup of this time is neither overdue, nor far in the future.
+pub fn is_on_time(time: SystemTime, every_seconds: u64, now: SystemTime) -> bool {
+    match now.duration_since(time) {
+        Ok(age) => age <= Duration::from_secs(every_seconds).saturating_mul(3) / 2,
+        Err(ahead) => ahead.duration() <= CLOCK_MARGIN,
+    }
+}

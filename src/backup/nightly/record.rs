@@ -1,0 +1,104 @@
+//! What the cluster knows of the nightly backup of each machine: a record in an extended attribute of the root.
+//!
+//! Records serve `keelfs status`, and they prove that an archive is of the cluster's history: a record is written
+//! after its archive, so a log that has the record also has all entries that the archive reflects.
+//!
+//! Records describe the cluster, not its files. So backups omit them, and restores keep those of their target.
+
+use super::plan::{CLOCK_MARGIN, Plan, is_on_time};
+use crate::client::Client;
+use crate::fs::{Command, Ino, XattrMode};
+use crate::proxy::{Failure, ask};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::SystemTime;
+
+/// The name of the machine follows.
+const PREFIX: &str = "trusted.keelfs.nightly.";
+
+/// Stored as JSON. A new field needs a default.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct Record {
+    pub directory: PathBuf,
+    pub every_seconds: u64,
+    /// When the machine began to use the directory.
+    pub since: SystemTime,
+    /// The time of the newest backup that the machine has seen there.
+    pub newest: Option<SystemTime>,
+    /// The name of the last archive that the machine has made.
+    pub made: Option<String>,
+    pub has_failed: bool,
+}
+
+/// By the name of the machine.
+pub struct Records(pub BTreeMap<String, Record>);
+
+impl Records {
+    pub fn parse(xattrs: &[(Bytes, Bytes)]) -> Records {
+        let records = xattrs.iter().filter_map(|(name, value)| {
+            let machine = machine_name(str::from_utf8(name).ok()?.strip_prefix(PREFIX)?);
+            Some((machine, serde_json::from_slice(value).ok()?))
+        });
+        Records(records.collect())
+    }
+
+    pub async fn load(client: &Client) -> Result<Records, Failure> {
+        Ok(Records::parse(&client.ask(ask::details(Ino::ROOT)).await?.xattrs))
+    }
+
+    /// Machines with the same directory stand in for each other.
+    pub fn is_overdue(&self, record: &Record, now: SystemTime) -> bool {
+        let partners = self.0.values().filter(|other| other.directory == record.directory);
+        let newest = partners.filter_map(|other| other.newest).filter(|time| *time <= now + CLOCK_MARGIN).max();
+        !is_on_time(newest.or(record.newest).unwrap_or(record.since), record.every_seconds, now)
+    }
+}
+
+/// Change the record of a machine. With another directory, the record begins anew.
+pub async fn update(
+    client: &Client,
+    machine: &str,
+    plan: &Plan,
+    change: impl FnOnce(&mut Record),
+) -> Result<(), Failure> {
+    let old = Records::load(client).await?.0.remove(machine).filter(|old| old.directory == plan.directory);
+    let mut record = old.unwrap_or_else(|| Record::new(plan, SystemTime::now()));
+    record.every_seconds = plan.every_seconds;
+    change(&mut record);
+    let value = serde_json::to_vec(&record).expect("the settings were text, and the times are after 1970").into();
+    client.run(Command::SetXattr { ino: Ino::ROOT, name: attribute(machine), value, mode: XattrMode::Any }).await
+}
+
+pub async fn remove(client: &Client, machine: &str) -> Result<(), Failure> {
+    client.run(Command::RemoveXattr { ino: Ino::ROOT, name: attribute(machine) }).await
+}
+
+/// Give a directory the records among these attributes.
+pub async fn copy(client: &Client, xattrs: Vec<(Bytes, Bytes)>, ino: Ino) -> Result<(), Failure> {
+    for (name, value) in xattrs.into_iter().filter(|(name, _)| is_record(name)) {
+        client.run(Command::SetXattr { ino, name, value, mode: XattrMode::Any }).await?;
+    }
+    Ok(())
+}
+
+impl Record {
+    pub fn new(plan: &Plan, since: SystemTime) -> Record {
+        let directory = plan.directory.clone();
+        Record { directory, every_seconds: plan.every_seconds, since, newest: None, made: None, has_failed: false }
+    }
+}
+
+pub fn is_record(attribute: &[u8]) -> bool {
+    attribute.starts_with(PREFIX.as_bytes())
+}
+
+/// A host name that is safe as the label of a metric, and in a printed command.
+pub fn machine_name(host: &str) -> String {
+    host.trim().replace(|sign: char| !sign.is_ascii_alphanumeric() && !".-".contains(sign), "_")
+}
+
+fn attribute(machine: &str) -> Bytes {
+    format!("{PREFIX}{machine}").into()
+}

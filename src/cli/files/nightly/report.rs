@@ -1,0 +1,27 @@
+//! Tells the cluster the state of this machine's nightly backup.
+
+use crate::backup::nightly::Plan;
+use crate::backup::nightly::record::{self, Record};
+use crate::client::Client;
+use crate::machine::console::warn;
+use crate::machine::remote::Remote;
+
+/// Change the record of this machine. A backup is good without its record, so a failure is only a warning.
+pub async fn report(tree: &Client, plan: &Plan, change: impl FnOnce(&mut Record)) {
+    if let Err(failure) = record::update(tree, &own_name(), plan, change).await {
+        warn(&format!("cannot record the state of the backup in the cluster, so `keelfs status` lacks it: {failure}"));
+    }
+}
+
+/// The same, in a session of its own.
+pub async fn report_to(remote: &Remote, plan: &Plan, change: impl FnOnce(&mut Record)) {
+    // The caller has reached the cluster, or reports why not.
+    if let Ok(tree) = remote.tree().await {
+        report(&tree, plan, change).await;
+        tree.close().await;
+    }
+}
+
+pub fn own_name() -> String {
+    record::machine_name(&std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default())
+}

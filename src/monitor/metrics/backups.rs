@@ -1,0 +1,25 @@
+//! The metrics of the nightly backups, from their records in the tree.
+
+use super::text::Writer;
+use crate::backup::nightly::record::{Record, Records};
+use crate::fs::{Answer, Ino, Query, State};
+use std::fmt::Result;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+pub fn write(writer: &mut Writer, state: &State) -> Result {
+    let records = match state.answer(&Query::Details { ino: Ino::ROOT }) {
+        Ok(Answer::Details(root)) => Records::parse(&root.xattrs),
+        _ => Records::parse(&[]),
+    };
+    let mut gauges = |name, help, value: &dyn Fn(&Record) -> u64| {
+        writer.gauges(name, help, "machine", records.0.iter().map(|(machine, record)| (machine, value(record))))
+    };
+    let help = "1 if the last nightly backup of the machine has failed";
+    gauges("keelfs_backup_failed", help, &|record| record.has_failed.into())?;
+    let help = "1 if no nightly backup in its directory was reported in time";
+    gauges("keelfs_backup_overdue", help, &|record| records.is_overdue(record, SystemTime::now()).into())?;
+    let help = "The time of the newest backup that it has seen there, since 1970; 0: none";
+    gauges("keelfs_backup_timestamp_seconds", help, &|record| {
+        record.newest.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default().as_secs()
+    })
+}
