@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::remove::UnusedSegments;
 use crate::Log;
 use crate::error::StorageError;
 use crate::memory::index::BodyPosition;
@@ -64,10 +65,10 @@ struct Candidate {
 }
 
 impl Log {
-    /// Compact segments below `below`, up to the limit of one call. Returns whether there is more to do.
-    pub(crate) fn compact(&self, below: u32, compaction: Compaction) -> Result<bool, StorageError> {
+    /// Compact some of these segments, up to the limit of one call. Returns whether there is more to do.
+    pub(super) fn compact(&self, unused: UnusedSegments, compaction: Compaction) -> Result<bool, StorageError> {
         let mut written = 0;
-        for Candidate { segment, live_bytes } in self.shared.worth_compacting(below, compaction) {
+        for Candidate { segment, live_bytes } in self.shared.worth_compacting(unused, compaction) {
             if written > 0 && written + live_bytes > ROUND_BYTES_MAX {
                 return Ok(true);
             }
@@ -82,7 +83,7 @@ impl Log {
             }
             drop(segment);
             if self.shared.free_space().free == 0 {
-                self.shared.remove_segments(below)?;
+                self.shared.remove_segments(unused)?;
             }
         }
         Ok(false)
@@ -138,19 +139,23 @@ impl Shared {
         matches!(body.kind, Kind::Entry | Kind::Import) && self.memory.lock().index.body(index) == Some(body)
     }
 
-    /// The segments below `below` that are worth compacting, those with the fewest live bytes first.
-    fn worth_compacting(&self, below: u32, compaction: Compaction) -> Vec<Candidate> {
+    /// Those of the segments that are worth compacting, those with the fewest live bytes first.
+    fn worth_compacting(&self, unused: UnusedSegments, compaction: Compaction) -> Vec<Candidate> {
         let candidates: Vec<Candidate> = {
             let memory = self.memory.lock();
             let mut older_end = 0;
-            let segments = memory.segments.range(..below).filter_map(|(at, segment)| {
-                // A segment that truncates entries of older segments is removed after them. Until then, compaction
-                // frees nothing.
-                let is_removable = !segment.bounds.truncates_below(older_end);
-                older_end = older_end.max(segment.bounds.entries_end());
-                let live = memory.index.live_in(*at).filter(|_| is_removable)?;
-                Some(Candidate { segment: segment.clone(), live_bytes: live.bytes + live.bodies * ROW_BYTES as u64 })
-            });
+            let segments =
+                memory.segments.iter().filter(|(_, segment)| unused.contains(segment)).filter_map(|(at, segment)| {
+                    // A segment that truncates entries of older segments is removed after them. Until then, compaction
+                    // frees nothing.
+                    let is_removable = !segment.bounds.truncates_below(older_end);
+                    older_end = older_end.max(segment.bounds.entries_end());
+                    let live = memory.index.live_in(*at).filter(|_| is_removable)?;
+                    Some(Candidate {
+                        segment: segment.clone(),
+                        live_bytes: live.bytes + live.bodies * ROW_BYTES as u64,
+                    })
+                });
             segments.collect()
         };
         let is_nearly_full = self.free_space().free < NEARLY_FULL_SEGMENTS * self.options.segment_bytes;

@@ -7,6 +7,7 @@
 //! Holes are not recorded: if a large body does not verify and reads as zeros, it was reclaimed.
 
 use super::compact::Compaction;
+use super::remove::UnusedSegments;
 use crate::Log;
 use crate::error::StorageError;
 use crate::memory::queue::{Memory, Shared};
@@ -20,8 +21,7 @@ const STEP_BODIES: usize = 1024;
 struct Cutoff {
     /// Only bodies of entries below this index may be dead.
     purged_next: u64,
-    /// Segments below this one hold no entry of the Raft log, and are not written any more.
-    unused_below: u32,
+    unused: UnusedSegments,
     /// The active segment. Holes are punched only in older ones.
     active: u32,
     dead: Vec<Position>,
@@ -41,14 +41,14 @@ impl Log {
         let mut cutoff = None;
         self.barrier(|memory| cutoff = Some(Cutoff::take(memory)))?;
         let Some(cutoff) = cutoff else { return Ok(false) };
-        let unused_below = cutoff.unused_below;
+        let unused = cutoff.unused;
         match self.shared.reclaim(cutoff, is_live) {
             // Compaction may still free space.
             Err(error) if error.is_full() => tracing::warn!("cannot free all space: {error}"),
             done => done?,
         }
-        let more = self.compact(unused_below, compaction)?;
-        self.shared.remove_segments(unused_below)?;
+        let more = self.compact(unused, compaction)?;
+        self.shared.remove_segments(unused)?;
         Ok(more)
     }
 
@@ -81,7 +81,7 @@ impl Cutoff {
     fn take(memory: &mut Memory) -> Cutoff {
         Cutoff {
             purged_next: memory.index.purged.map_or(0, |purged| purged.index + 1),
-            unused_below: memory.index.first_segment().unwrap_or(memory.active).min(memory.batch_segment),
+            unused: UnusedSegments::of(memory),
             active: memory.active,
             dead: std::mem::take(&mut memory.index.dead),
         }
@@ -94,7 +94,7 @@ impl Shared {
         let dropped = self.drop_dead_bodies(&cutoff, is_live);
         let mut dead = cutoff.dead;
         dead.extend(dropped);
-        let removed = self.remove_segments(cutoff.unused_below);
+        let removed = self.remove_segments(cutoff.unused);
         // Also after an error, because only this call has the list of dead bodies.
         let punched = self.punch_holes(dead, cutoff.active);
         removed.and(punched)

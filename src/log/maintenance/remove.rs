@@ -7,14 +7,34 @@
 use std::sync::Arc;
 
 use crate::error::StorageError;
-use crate::memory::queue::Shared;
+use crate::memory::queue::{Memory, Shared};
 use crate::segment::{Segment, segment_name};
 use crate::space::{allocate, spare_name};
 
+/// The segments that hold no entry of the Raft log, and are not written any more.
+#[derive(Clone, Copy)]
+pub struct UnusedSegments {
+    first_with_entries: u32,
+    written_below: u32,
+}
+
+impl UnusedSegments {
+    pub fn of(memory: &Memory) -> UnusedSegments {
+        let first_with_entries = memory.index.first_segment().unwrap_or(memory.active);
+        UnusedSegments { first_with_entries, written_below: memory.batch_segment }
+    }
+
+    /// A node that waits for a snapshot stores the bodies from its peers behind the entries of its log.
+    pub fn contains(&self, segment: &Segment) -> bool {
+        let (sequence, has_only_imports) = (segment.header.sequence, segment.bounds.is_empty());
+        sequence < self.written_below && (sequence < self.first_with_entries || has_only_imports)
+    }
+}
+
 impl Shared {
-    /// Remove the segments below this one that are not needed.
-    pub fn remove_segments(&self, below: u32) -> Result<(), StorageError> {
-        let mut detached = self.detach_segments(below).into_iter();
+    /// Remove those of the segments that are not needed.
+    pub fn remove_segments(&self, unused: UnusedSegments) -> Result<(), StorageError> {
+        let mut detached = self.detach_segments(unused).into_iter();
         while let Some(segment) = detached.next() {
             if let Err(error) = self.remove_segment(&segment) {
                 // The segments that stay must still delay the removal of those that truncate their entries.
@@ -35,7 +55,7 @@ impl Shared {
     }
 
     /// Take the segments that are not needed out of the shared state, oldest first.
-    fn detach_segments(&self, below: u32) -> Vec<Arc<Segment>> {
+    fn detach_segments(&self, unused: UnusedSegments) -> Vec<Arc<Segment>> {
         let mut memory = self.memory.lock();
         if !memory.imports.is_empty() {
             // The index already has the new position of a body that is being moved, but the body is not durable there
@@ -43,7 +63,7 @@ impl Shared {
             return Vec::new();
         }
         let candidates: Vec<Arc<Segment>> =
-            memory.segments.range(..below).map(|(_, segment)| segment.clone()).collect();
+            memory.segments.values().filter(|segment| unused.contains(segment)).cloned().collect();
         let mut detached = Vec::new();
         // The remaining older segments hold only entries below this index.
         let mut remaining_end = 0;

@@ -105,6 +105,11 @@ impl IndexBounds {
         self.entries_end.load(Ordering::Relaxed)
     }
 
+    /// Whether the segment has neither entries nor truncations.
+    pub fn is_empty(&self) -> bool {
+        self.entries_end() == 0 && !self.truncates()
+    }
+
     pub fn truncates(&self) -> bool {
         self.truncates_below(u64::MAX)
     }

@@ -294,6 +294,29 @@ fn a_full_disk_compacts_segments_with_few_dead_bodies() {
     }
 }
 
+/// A node that waits for a snapshot has imported small bodies, and most of their files are deleted before it gets one.
+#[test]
+fn discarded_imports_behind_the_entries_of_the_log_are_freed() {
+    let disk = SimulatedDisk::new();
+    let log = open(&disk, 1).unwrap();
+    let entries: Vec<_> = (0..5).map(|i| entry(1, i, 60, 1500)).collect();
+    append(&log, &entries).unwrap();
+    let content = |index| body(&entry(1, index, 0, 4000)).clone();
+    (100..700).for_each(|index| log.import_body(index, content(index), callback().0));
+    while log.pump() {}
+    assert!(segments(&disk) >= 10, "{:?}", disk.list());
+    let dead: Vec<_> = (0..700).filter(|index| !is_live(*index)).collect();
+    log.discard_bodies(&dead);
+    while log.reclaim(&|_| true).unwrap() {}
+    assert!(segments(&disk) <= 3, "{:?}", disk.list());
+    drop(log);
+    let log = open(&disk.crash(Survival::Nothing), 2).unwrap();
+    assert_eq!(log.entries(0, 99, usize::MAX, true).unwrap(), entries);
+    for index in (100..700).filter(|index| is_live(*index)) {
+        assert_eq!(log.read_body(index, 0, 4000).unwrap(), content(index));
+    }
+}
+
 #[test]
 fn a_spare_with_a_name_that_is_not_durable_is_removed() {
     let disk = SimulatedDisk::new();
