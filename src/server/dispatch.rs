@@ -40,7 +40,7 @@ impl Handler for Dispatch {
         match (message.kind >= KIND_FIRST, from.node, &from.limit) {
             (true, _, None) => self.server.handle(from.node, message),
             (true, _, Some(limit)) => self.limited.handle(from.key, limit.clone(), message),
-            (false, Some(_), _) => self.replica.handle_and_examine(from, message),
+            (false, Some(_), _) => self.replica.handle(from, message),
             (false, None, _) => ready(Message::refused("only nodes may send Raft messages")).boxed(),
         }
     }

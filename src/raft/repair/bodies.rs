@@ -40,9 +40,9 @@ const REPAIR_AGAIN_AFTER: Duration = Duration::from_secs(60);
 
 const _: () = assert!(RESPONSE_BYTES_MAX + BODY_BYTES_MAX <= keelfs_base::limits::FRAME_BODY_BYTES_MAX);
 
-/// Respond to a peer. Reads the disk.
-pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<Message> {
-    let (mut found, mut bodies, mut bytes) = (Vec::new(), Vec::new(), 0);
+/// Respond to a peer. Reads the disk. Also returns the bodies that cannot be read.
+pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<(Message, Vec<LogIndex>)> {
+    let (mut found, mut bodies, mut bytes, mut unreadable) = (Vec::new(), Vec::new(), 0, Vec::new());
     for index in indexes {
         if bytes >= RESPONSE_BYTES_MAX {
             break;
@@ -55,10 +55,14 @@ pub fn serve(log: &Log, published: &Published, indexes: Vec<u64>) -> io::Result<
                 FetchedBody::Here { length: length as u32 }
             }
             Ok(Err(at)) => FetchedBody::Dead { at: at.0 },
-            Err(e) => FetchedBody::Unreadable { why: e.to_string() },
+            Err(e) => {
+                unreadable.push(LogIndex(index));
+                FetchedBody::Unreadable { why: e.to_string() }
+            }
         });
     }
-    messages::message(FETCH_BODIES, &found, messages::joined(bodies)).map_err(io_error)
+    let response = messages::message(FETCH_BODIES, &found, messages::joined(bodies)).map_err(io_error)?;
+    Ok((response, unreadable))
 }
 
 /// The body of an entry, or the index at which no file refers to it.

@@ -5,11 +5,9 @@ use crate::base::blocking::compute;
 use crate::leases::LeaseCounts;
 use crate::members::catching_up::CatchUp;
 use crate::members::progress;
-use crate::peers::messages::{self, FetchedBody};
-use futures_util::future::BoxFuture;
 use keelfs_base::telemetry::timings::Histogram;
 use keelfs_fs::LogIndex;
-use keelfs_net::{Caller, Message, NodeId};
+use keelfs_net::NodeId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
@@ -37,26 +35,6 @@ impl Replica {
     pub fn ready_members(&self) -> Option<BTreeSet<NodeId>> {
         self.leading().ok()?;
         Some(self.view(self.silence_max).ready)
-    }
-
-    /// As [`Replica::handle`]. A body that a peer wants and cannot get is [examined](Replica::examine_body).
-    #[inline(never)]
-    pub fn handle_and_examine(&self, from: &Caller, message: Message) -> BoxFuture<'static, Message> {
-        if message.kind != messages::FETCH_BODIES {
-            return self.handle(from, message);
-        }
-        let asked: Vec<u64> = messages::header(&message).unwrap_or_default();
-        let (replica, response) = (self.clone(), self.handle(from, message));
-        Box::pin(async move {
-            let response = response.await;
-            let found: Vec<FetchedBody> = messages::header(&response).unwrap_or_default();
-            for (index, found) in asked.into_iter().zip(found) {
-                if matches!(found, FetchedBody::Unreadable { .. }) {
-                    replica.examine_body(LogIndex(index)).await;
-                }
-            }
-            response
-        })
     }
 
     /// After a failed read: if the body is damaged, the status of this node says so, and names its files.

@@ -90,7 +90,11 @@ impl Replica {
             }
             messages::FETCH_BODIES => {
                 let (indexes, log, published) = (messages::header(&message)?, log.clone(), published.clone());
-                blocking(move || bodies::serve(&log, &published, indexes)).await?
+                let (response, unreadable) = blocking(move || bodies::serve(&log, &published, indexes)).await?;
+                for index in unreadable {
+                    self.examine_body(index).await;
+                }
+                response
             }
             messages::DEAD_BODIES => {
                 let (indexes, state) = (messages::header(&message)?, published.root());
