@@ -269,7 +269,6 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     let down: Vec<_> = comparison.nodes.iter().filter(|n| n.is_down).map(|n| n.id).collect();
     let late: Vec<_> = comparison.nodes.iter().filter(|n| n.error.is_some() && !n.is_down).map(|n| n.id).collect();
     let damaged: Vec<_> = comparison.nodes.iter().filter(|n| unrepaired(n) > 0).map(|n| n.id).collect();
-    let diverging = diverging(&comparison.nodes);
     let mut parts = Vec::new();
     if !damaged.is_empty() {
         let files = in_files(comparison.nodes.iter().flat_map(|node| &node.scrub));
@@ -279,9 +278,15 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
             parts.push("a file in a snapshot is deleted with `keelfs snapshot delete`".into());
         }
     }
-    if !diverging.is_empty() {
-        let advice = "Stop it, replace it (docs/membership.md), and keep its data directory for an analysis";
-        parts.push(format!("diverging: node {}. {advice}", list(diverging)));
+    match diverging(&comparison.nodes) {
+        Some(diverging) if diverging.is_empty() => {}
+        Some(diverging) => {
+            let advice = "Stop it, replace it (docs/membership.md), and keep its data directory for an analysis";
+            parts.push(format!("diverging: node {}. {advice}", list(diverging)));
+        }
+        None => parts.push(
+            "the states differ, and no state is the most frequent. Replace no node before all are compared".into(),
+        ),
     }
     if !broken.is_empty() {
         parts.push(format!("with a broken invariant: node {}. Make a backup, and report this defect", list(broken)));
@@ -296,19 +301,16 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     format!("the replicas are not all valid and equal at index {}; {}", comparison.index, parts.join("; "))
 }
 
-/// The nodes whose hash differs from the most frequent one. If several are equally frequent, the first node's counts.
-fn diverging(nodes: &[NodeResult]) -> Vec<NodeId> {
+/// The nodes whose hash differs from the most frequent one. `None`: several are equally frequent.
+fn diverging(nodes: &[NodeResult]) -> Option<Vec<NodeId>> {
+    let hashes = || nodes.iter().filter_map(|node| Some((node.id, node.state_hash.as_deref()?)));
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
-    for hash in nodes.iter().filter_map(|node| node.state_hash.as_deref()) {
+    for (_, hash) in hashes() {
         *counts.entry(hash).or_default() += 1;
     }
     let most = counts.values().max().copied().unwrap_or(0);
-    let accepted = nodes.iter().filter_map(|node| node.state_hash.as_deref()).find(|hash| counts[hash] == most);
-    nodes
-        .iter()
-        .filter(|node| node.state_hash.is_some() && node.state_hash.as_deref() != accepted)
-        .map(|n| n.id)
-        .collect()
+    let is_tied = counts.values().filter(|count| **count == most).count() > 1;
+    (!is_tied).then(|| hashes().filter(|(_, hash)| counts[hash] < most).map(|(node, _)| node).collect())
 }
 
 #[cfg(test)]
@@ -340,6 +342,12 @@ mod tests {
         let error = of(vec![node(1, Some("bad")), node(2, Some("a")), node(3, Some("a"))]).unwrap_err();
         assert_eq!(error.exit, Exit::Failed);
         assert!(error.message.contains("index 7; diverging: node 1."), "{error}");
+    }
+
+    #[test]
+    fn a_tie_blames_no_node() {
+        let error = of(vec![node(1, Some("a")), node(2, Some("b")), node(3, None)]).unwrap_err();
+        assert!(error.message.contains("the states differ") && !error.message.contains("diverging"), "{error}");
     }
 
     #[test]
