@@ -14,11 +14,9 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 use uuid::Uuid;
 
-pub const NODES: u64 = 5;
+pub const NODES_MAX: u64 = 5;
 /// The place of an additional node.
-pub const EXTRA_NODE: u64 = NODES + 1;
-/// In a cluster with witnesses, the data nodes have the places up to this one.
-const DATA_NODES: u64 = 3;
+pub const EXTRA_NODE: u64 = NODES_MAX + 1;
 const PORT: u16 = 7700;
 /// For anything that the cluster should reach by itself. It is long, because a busy machine is slow.
 pub const PATIENCE: Duration = Duration::from_secs(90);
@@ -37,6 +35,8 @@ pub struct Setup {
     /// Mounts may serve stale data, which the checks must notice.
     pub stale_reads: bool,
     pub write_behind: bool,
+    pub size: u64,
+    /// A minority of the nodes, those with the last places, are witnesses.
     pub witnesses: bool,
     /// Nodes get their wall clock from a file of the harness.
     pub own_clocks: bool,
@@ -70,7 +70,7 @@ impl Cluster {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
         let runtime = runtime.map_err(|e| format!("cannot start the runtime: {e}"))?;
         let mut cluster = Cluster { nodes: Vec::new(), setup, network, id: Uuid::new_v4(), runtime };
-        for id in 1..=NODES {
+        for id in 1..=cluster.size() {
             let node = cluster.make_node(id);
             cluster.nodes.push(node);
         }
@@ -82,19 +82,28 @@ impl Cluster {
             cluster.start_node(witness)?;
         }
         cluster.wait_until_healthy()?;
-        for id in 1..=NODES {
+        for id in 1..=cluster.size() {
             cluster.start_mount(id)?;
         }
         Ok(cluster)
     }
 
+    pub fn size(&self) -> u64 {
+        self.setup.size
+    }
+
+    /// How many nodes may fail.
+    pub fn minority(&self) -> usize {
+        (self.size() / 2) as usize
+    }
+
     fn data_nodes(&self) -> u64 {
-        if self.setup.witnesses { DATA_NODES } else { NODES }
+        if self.setup.witnesses { self.size() / 2 + 1 } else { self.size() }
     }
 
     /// The places of the witnesses.
     pub fn witnesses(&self) -> Range<u64> {
-        self.data_nodes() + 1..NODES + 1
+        self.data_nodes() + 1..self.size() + 1
     }
 
     fn make_node(&self, id: u64) -> Node {
@@ -190,7 +199,7 @@ impl Cluster {
 
     /// Mount with the node at the same place first, then the others.
     fn start_mount(&mut self, id: u64) -> Result<(), String> {
-        let others = (1..NODES).map(|step| (id - 1 + step) % NODES + 1);
+        let others = (1..self.size()).map(|step| (id - 1 + step) % self.size() + 1);
         let nodes: Vec<String> = std::iter::once(id).chain(others).map(|node| self.address(node)).collect();
         let path = self.node(id).mount.clone();
         let consistency = if self.setup.stale_reads { "local" } else { "strict" };
@@ -264,7 +273,7 @@ impl Cluster {
     /// The status of each node that responds in time.
     pub fn statuses(&self) -> Vec<NodeStatus> {
         let deadline = Instant::now() + STATUS_TIME;
-        let asked = (1..=NODES).map(|id| self.status_of(id, deadline));
+        let asked = (1..=self.size()).map(|id| self.status_of(id, deadline));
         let asked = futures_util::future::join_all(asked);
         self.runtime.block_on(asked).into_iter().flatten().collect()
     }
@@ -336,7 +345,7 @@ impl Cluster {
                 && status.replica.leader.is_some()
                 && status.replica.applied + 300 >= last
         };
-        all.len() as u64 == NODES && all.iter().all(follows)
+        all.len() as u64 == self.size() && all.iter().all(follows)
     }
 
     /// A description of the cluster for messages.
@@ -356,7 +365,7 @@ impl Cluster {
 
     /// The addresses of all nodes except the one at this place, comma-separated. 0 excludes none.
     pub fn addresses_but(&self, place: u64) -> String {
-        let others = (1..=NODES).filter(|other| *other != place).map(|other| self.address(other));
+        let others = (1..=self.size()).filter(|other| *other != place).map(|other| self.address(other));
         others.collect::<Vec<_>>().join(",")
     }
 

@@ -75,7 +75,10 @@ struct Arguments {
     /// Mount with write-behind, unless the fault is meant to end a session
     #[arg(long)]
     write_behind: bool,
-    /// Make two of the five nodes witnesses
+    /// Start three nodes instead of five
+    #[arg(long)]
+    three: bool,
+    /// Make a minority of the nodes witnesses
     #[arg(long)]
     witnesses: bool,
     /// A workload that each run has, beside random ones
@@ -90,6 +93,12 @@ struct Arguments {
     /// List the nemeses, with the rows of FAULTS.md that they cover
     #[arg(long)]
     list: bool,
+}
+
+impl Arguments {
+    fn size(&self) -> u64 {
+        if self.three { 3 } else { cluster::NODES_MAX }
+    }
 }
 
 fn main() -> ExitCode {
@@ -188,6 +197,7 @@ fn fail_over(arguments: &Arguments, kills: usize, root: &Path, network: &Rc<Netw
         timeout_s: 30,
         stale_reads: false,
         write_behind: false,
+        size: arguments.size(),
         witnesses: arguments.witnesses,
         own_clocks: false,
     };
@@ -233,6 +243,7 @@ fn run_all(arguments: &Arguments, chosen: &[&'static Nemesis], root: &Path, netw
             ease: arguments.ease,
             stale_reads: arguments.stale_reads,
             write_behind: arguments.write_behind,
+            size: arguments.size(),
             witnesses: arguments.witnesses,
             workload: arguments.workload.clone(),
         };

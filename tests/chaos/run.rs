@@ -1,7 +1,7 @@
 //! One run: a new cluster, clients, a nemesis, healing, and all checks.
 
 use crate::client::{THIS_PROGRAM, Task};
-use crate::cluster::{Cluster, NODES, PATIENCE, Setup, wait};
+use crate::cluster::{Cluster, PATIENCE, Setup, wait};
 use crate::common::random::{Choose, Rng};
 use crate::final_tree::FinalTree;
 use crate::history::{Call, History, Nanos, Op, Outcome, now};
@@ -51,6 +51,7 @@ pub struct Plan {
     pub ease: u64,
     pub stale_reads: bool,
     pub write_behind: bool,
+    pub size: u64,
     pub witnesses: bool,
     pub workload: Option<String>,
 }
@@ -104,6 +105,7 @@ fn try_run(plan: &Plan, network: &Rc<Network>, report: &mut Report) -> Result<()
         timeout_s: if plan.nemesis.unnoticed { DEFAULT_TIMEOUT_S } else { *rng.pick(&[4, 10, DEFAULT_TIMEOUT_S]) },
         stale_reads: plan.stale_reads,
         write_behind: plan.write_behind && !plan.nemesis.errors.contains(&"ESTALE"),
+        size: plan.size,
         witnesses: plan.witnesses,
         own_clocks: plan.nemesis.needs == Needs::Clocks,
     };
@@ -192,7 +194,8 @@ fn write_old_data(cluster: &Cluster) -> Result<(), String> {
     // More than a segment. The nodes write their Raft snapshots in the pause afterwards.
     write("filler", "count=140")?;
     fs::remove_file(format!("{root}/filler")).map_err(|e| format!("cannot remove the filler: {e}"))?;
-    let is_purged = || cluster.statuses().iter().filter(|it| it.replica.purged > written).count() as u64 == NODES;
+    let is_purged =
+        || cluster.statuses().iter().filter(|it| it.replica.purged > written).count() as u64 == cluster.size();
     if until(PATIENCE, is_purged) {
         Ok(())
     } else {
@@ -401,7 +404,7 @@ fn check(
         report.violations.push(format!("the replicas do not agree: {checked}"));
     }
     let agreed = checked["index"].as_u64().unwrap_or_default();
-    for node in 1..=NODES {
+    for node in 1..=cluster.size() {
         match cluster.stop(node)? {
             Some(0) => {}
             code => report.violations.push(format!("node {node} ended with {code:?} on SIGTERM")),
@@ -426,7 +429,7 @@ fn wait_for_expiries(mount: &Path, history: &History) {
 
 fn check_logs(cluster: &Cluster, agreed: u64, history: &History, report: &mut Report) -> Result<(), String> {
     let mut logs = Vec::new();
-    for node in 1..=NODES {
+    for node in 1..=cluster.size() {
         let path = cluster.setup.directory.join(format!("node{node}.log"));
         let lines = fs::read_to_string(&path).map_err(|e| format!("cannot read {}: {e}", path.display()))?;
         let stall = lines.lines().find(|line| line.contains(keelfs::telemetry::stalls::REPORT));

@@ -3,7 +3,6 @@
 use super::members::{members, number_at, replace_node};
 use super::storage::NOTICE_LIMIT;
 use super::{Context, Episode};
-use crate::cluster::NODES;
 use crate::common::random::Choose;
 use crate::disk::{self, Record, records_of, segments};
 use crate::host;
@@ -31,7 +30,8 @@ fn kill_and_go_ahead(context: &mut Context) -> Result<u64, String> {
     context.cluster.network.drop_packets(&[]);
     let ahead = |context: &mut Context| {
         let others = context.cluster.statuses();
-        others.len() as u64 == NODES - 1 && others.iter().all(|status| status.replica.applied > last + 20)
+        others.len() as u64 == context.cluster.size() - 1
+            && others.iter().all(|status| status.replica.applied > last + 20)
     };
     if host::until(NOTICE_LIMIT, || ahead(context)) {
         Ok(node)
@@ -43,7 +43,8 @@ fn kill_and_go_ahead(context: &mut Context) -> Result<u64, String> {
 /// Cut a log in the middle of its last record, as if the power had failed during the write. If the leader knows that
 /// the node had acknowledged this record, the node is rejected and replaced, as its message says.
 pub fn torn(context: &mut Context) -> Episode {
-    let (before, numbers) = (members(context)?, (1..=NODES).map(|place| number_at(context, place)).collect::<Vec<_>>());
+    let (before, numbers) =
+        (members(context)?, (1..=context.cluster.size()).map(|place| number_at(context, place)).collect::<Vec<_>>());
     let node = kill_and_go_ahead(context)?;
     let log = context.cluster.log(node);
     let segment = segments(&log)?.pop().ok_or("no segment")?;

@@ -14,8 +14,8 @@ pub fn leader(context: &mut Context) -> Episode {
 
 pub fn followers(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
-    let two = context.nodes_but(&[leader], 2);
-    fill(context, &two)
+    let minority = context.minority_but(leader);
+    fill(context, &minority)
 }
 
 /// Fill these disks and write more than a segment holds; the other nodes must accept it. True if all these nodes
@@ -37,31 +37,31 @@ fn fill(context: &mut Context, nodes: &[u64]) -> Episode {
     Ok(nodes.iter().all(|node| full.contains(node)) && leader.is_none_or(|(leader, _)| !nodes.contains(&leader)))
 }
 
-/// Fill three of five disks. Writes must fail without any effect, deletes must succeed, and everything must work again
+/// Fill most disks. Writes must fail without any effect, deletes must succeed, and everything must work again
 /// when there is space.
 pub fn majority(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
-    let mut three = context.nodes_but(&[leader], 2);
-    three.push(leader);
+    let mut majority = context.minority_but(leader);
+    majority.push(leader);
     let writer = context.any_node();
     let mount = context.cluster.node(writer).mount.clone();
     let [old, new] = ["ballast", "filler"].map(|name| mount.join(name).display().to_string());
     write(&old, 4)?;
-    three.iter().try_for_each(|node| context.cluster.node(*node).disk.fill())?;
+    majority.iter().try_for_each(|node| context.cluster.node(*node).disk.fill())?;
     match write(&new, TOO_MUCH_MIB) {
         Err(why) if why.contains("No space left on device") => {}
-        other => return Err(format!("{TOO_MUCH_MIB} MiB were written while three disks were full: {other:?}")),
+        other => return Err(format!("{TOO_MUCH_MIB} MiB were written while most disks were full: {other:?}")),
     }
     // The clients' writes use up the rest. A witness has more left than the others, and the leader may refuse writes a
     // little before that is used up.
     let witnesses = context.cluster.witnesses();
-    let data_nodes = || three.iter().filter(|node| !witnesses.contains(node));
+    let data_nodes = || majority.iter().filter(|node| !witnesses.contains(node));
     let all_full = |context: &Context| data_nodes().all(|node| context.cluster.full().contains(node));
     let reported = host::until(NOTICE_LIMIT, || all_full(context));
-    remove(&old).map_err(|why| format!("a delete failed while three disks were full: {why}"))?;
+    remove(&old).map_err(|why| format!("a delete failed while most disks were full: {why}"))?;
     context.hold(500, 2500);
-    expect_running(context, &three)?;
-    three.iter().for_each(|node| context.cluster.node(*node).disk.empty());
+    expect_running(context, &majority)?;
+    majority.iter().for_each(|node| context.cluster.node(*node).disk.empty());
     context.cluster.wait_until_healthy()?;
     if !host::until(NOTICE_LIMIT, || write(&old, 4).is_ok()) {
         return Err(format!(
@@ -71,7 +71,7 @@ pub fn majority(context: &mut Context) -> Episode {
     }
     remove(&old)?;
     remove(&new)?;
-    context.note(format!("the disks of {three:?} were filled; all reported it: {reported}"));
+    context.note(format!("the disks of {majority:?} were filled; all reported it: {reported}"));
     Ok(reported)
 }
 

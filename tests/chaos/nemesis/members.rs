@@ -2,7 +2,7 @@
 //! joins again. Node ids are never reused.
 
 use super::{Context, Episode};
-use crate::cluster::{EXTRA_NODE, NODES, PATIENCE, wait};
+use crate::cluster::{EXTRA_NODE, PATIENCE, wait};
 use crate::common::random::Choose;
 use crate::host::until;
 use std::collections::BTreeMap;
@@ -53,7 +53,7 @@ pub fn remove_leader(context: &mut Context) -> Episode {
     wait_for_replacement(context, place, &before)
 }
 
-/// A sixth node joins, becomes a voter, and leaves again.
+/// Another node joins, becomes a voter, and leaves again.
 pub fn add(context: &mut Context) -> Episode {
     let before = members(context)?;
     let directory = context.cluster.setup.directory.join("extra");
@@ -63,13 +63,15 @@ pub fn add(context: &mut Context) -> Episode {
     context.cluster.join(EXTRA_NODE, &directory.join("data"))?;
     let process = context.cluster.serve(EXTRA_NODE, &directory.join("data"))?;
     let mut extra = ExtraNode { process, directory };
-    let six = voters(context, NODES + 1)?;
-    let new: Vec<u64> = six.keys().filter(|number| !before.contains_key(number)).copied().collect();
-    let &[number] = new.as_slice() else { return Err(format!("expected one new member: {six:?}, before {before:?}")) };
+    let grown = voters(context, context.cluster.size() + 1)?;
+    let new: Vec<u64> = grown.keys().filter(|number| !before.contains_key(number)).copied().collect();
+    let &[number] = new.as_slice() else {
+        return Err(format!("expected one new member: {grown:?}, before {before:?}"));
+    };
     context.hold(1000, 4000);
     let checked = context.cluster.check(&format!("{all},{address}"))?;
     if checked["agree"] != true {
-        return Err(format!("six replicas do not agree: {checked}"));
+        return Err(format!("the replicas do not agree: {checked}"));
     }
     if context.rng.percent(50) {
         context.cluster.keelfs(&["member", "remove", &number.to_string(), "--node", &all])?
@@ -80,7 +82,7 @@ pub fn add(context: &mut Context) -> Episode {
         Some(status) if status.success() => {}
         other => return Err(format!("the process of node {number} ended with {other:?} after its removal")),
     }
-    if voters(context, NODES)?.keys().ne(before.keys()) {
+    if voters(context, context.cluster.size())?.keys().ne(before.keys()) {
         return Err(format!("a node joined and left, but the members are not {before:?} again"));
     }
     context.cluster.wait_until_healthy()?;
@@ -107,9 +109,9 @@ fn wipe(context: &mut Context, place: u64) -> Result<(), String> {
     fs::remove_dir_all(&data).map_err(|e| format!("cannot remove {}: {e}", data.display()))
 }
 
-/// Wait for five voters and check that the new one has a new id.
+/// Wait for all voters and check that the new one has a new id.
 fn wait_for_replacement(context: &mut Context, place: u64, before: &BTreeMap<u64, String>) -> Episode {
-    voters(context, NODES)?;
+    voters(context, context.cluster.size())?;
     context.cluster.wait_until_healthy()?;
     let new = number_at(context, place)?;
     context.note(format!("node {new} runs at place {place}"));

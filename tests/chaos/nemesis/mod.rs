@@ -14,7 +14,7 @@ mod storage;
 
 pub use held::main as holder;
 
-use crate::cluster::{Cluster, NODES, libfaketime};
+use crate::cluster::{Cluster, libfaketime};
 use crate::common::random::{Choose, Rng};
 use crate::host;
 use std::time::Duration;
@@ -75,13 +75,18 @@ impl Context<'_> {
     }
 
     pub fn any_node(&mut self) -> u64 {
-        self.rng.u64(1..=NODES)
+        self.rng.u64(1..=self.cluster.size())
     }
 
     /// This many random nodes, without those in `but`.
     pub fn nodes_but(&mut self, but: &[u64], count: usize) -> Vec<u64> {
-        let others: Vec<u64> = (1..=NODES).filter(|node| !but.contains(node)).collect();
+        let others: Vec<u64> = (1..=self.cluster.size()).filter(|node| !but.contains(node)).collect();
         self.rng.sample(&others, count)
+    }
+
+    /// As many random followers as may fail.
+    pub fn minority_but(&mut self, leader: u64) -> Vec<u64> {
+        self.nodes_but(&[leader], self.cluster.minority())
     }
 }
 

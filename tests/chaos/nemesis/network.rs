@@ -2,7 +2,7 @@
 
 use super::held::{HeldLock, LostLock};
 use super::{Context, Episode};
-use crate::cluster::NODES;
+use crate::cluster::NODES_MAX;
 use std::time::Instant;
 
 type Ways = Vec<(u64, u64, u64)>;
@@ -13,7 +13,7 @@ fn cut(some: &[u64]) -> Ways {
 }
 
 fn pairs(is_cut: impl Fn(u64, u64) -> bool) -> Ways {
-    let all = (1..=NODES).flat_map(|from| (1..=NODES).map(move |to| (from, to)));
+    let all = (1..=NODES_MAX).flat_map(|from| (1..=NODES_MAX).map(move |to| (from, to)));
     all.filter(|(from, to)| from != to && is_cut(*from, *to)).map(|(from, to)| (from, to, 100)).collect()
 }
 
@@ -30,8 +30,8 @@ fn hold(context: &mut Context, ways: &Ways, during: impl FnOnce(&mut Context) ->
 
 pub fn cut_minority(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
-    let two = context.nodes_but(&[leader], 2);
-    hold(context, &cut(&two), |context| {
+    let minority = context.minority_but(leader);
+    hold(context, &cut(&minority), |context| {
         context.hold_perhaps_until_calls_fail(3000, 7000);
         Ok(())
     })
@@ -48,8 +48,9 @@ pub fn cut_leader(context: &mut Context) -> Episode {
 
 pub fn cut_leader_minority(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
-    let another = context.nodes_but(&[leader], 1)[0];
-    hold(context, &cut(&[leader, another]), |context| {
+    let mut minority = context.minority_but(leader);
+    minority[0] = leader;
+    hold(context, &cut(&minority), |context| {
         context.cluster.wait_for_leader_but(Some(leader))?;
         context.hold(1000, 5000);
         Ok(())
@@ -83,7 +84,7 @@ pub fn mute_leader(context: &mut Context) -> Episode {
 
 /// Each node reaches only its two neighbours, which makes a different majority for each.
 pub fn ring(context: &mut Context) -> Episode {
-    let ways = pairs(|from, to| ![1, NODES - 1].contains(&from.abs_diff(to)));
+    let ways = pairs(|from, to| ![1, NODES_MAX - 1].contains(&from.abs_diff(to)));
     hold(context, &ways, |context| {
         context.hold_perhaps_until_calls_fail(5000, 10_000);
         Ok(())

@@ -2,7 +2,7 @@
 
 use super::held::HeldLock;
 use super::{Context, Episode};
-use crate::cluster::{NODES, PATIENCE, wait};
+use crate::cluster::{PATIENCE, wait};
 use crate::common::random::Choose;
 use crate::host;
 use rustix::process::Signal;
@@ -24,25 +24,25 @@ pub fn kill_leader(context: &mut Context) -> Episode {
 
 pub fn kill_followers(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
-    let two = context.nodes_but(&[leader], 2);
-    two.iter().for_each(|node| context.cluster.kill(*node));
+    let minority = context.minority_but(leader);
+    minority.iter().for_each(|node| context.cluster.kill(*node));
     context.hold(1500, 4000);
     let (_, _) = context.cluster.wait_for_leader()?;
-    two.iter().try_for_each(|node| context.cluster.start_node(*node))?;
+    minority.iter().try_for_each(|node| context.cluster.start_node(*node))?;
     context.cluster.wait_until_healthy()?;
     Ok(true)
 }
 
-/// Service must return when one of three nodes does. Before that, a waiting program can be killed.
+/// Service must return when one of the killed nodes does. Before that, a waiting program can be killed.
 pub fn kill_majority(context: &mut Context) -> Episode {
     let (leader, _) = context.cluster.wait_for_leader()?;
-    let mut three = context.nodes_but(&[leader], 2);
-    three.push(leader);
-    let left = context.nodes_but(&three, 1)[0];
-    three.iter().for_each(|node| context.cluster.kill(*node));
+    let mut majority = context.minority_but(leader);
+    majority.push(leader);
+    let left = context.nodes_but(&majority, 1)[0];
+    majority.iter().for_each(|node| context.cluster.kill(*node));
     kill_a_caller(context, left)?;
     context.hold_perhaps_until_calls_fail(500, 3000);
-    let Some((first, rest)) = three.split_first() else { return Ok(false) };
+    let Some((first, rest)) = majority.split_first() else { return Ok(false) };
     context.cluster.start_node(*first)?;
     context.cluster.wait_for_leader()?;
     rest.iter().try_for_each(|node| context.cluster.start_node(*node))?;
@@ -73,9 +73,9 @@ fn kill_a_caller(context: &mut Context, node: u64) -> Result<(), String> {
 
 pub fn kill_all(context: &mut Context) -> Episode {
     let (_, term) = context.cluster.wait_for_leader()?;
-    (1..=NODES).for_each(|node| context.cluster.kill(node));
+    (1..=context.cluster.size()).for_each(|node| context.cluster.kill(node));
     context.hold(0, 1000);
-    for node in context.nodes_but(&[], NODES as usize) {
+    for node in context.nodes_but(&[], context.cluster.size() as usize) {
         context.cluster.start_node(node)?;
         context.hold(0, 600);
     }
@@ -106,7 +106,7 @@ pub fn pause_leader(context: &mut Context) -> Episode {
 /// Pause one or two followers. The service must continue, and no election may happen when they resume.
 pub fn pause_followers(context: &mut Context) -> Episode {
     let (leader, term) = context.cluster.wait_for_leader()?;
-    let count = context.rng.usize(1..=2);
+    let count = context.rng.usize(1..=context.cluster.minority());
     let some = context.nodes_but(&[leader], count);
     some.iter().for_each(|node| context.cluster.signal(*node, Signal::STOP));
     context.hold(3000, 9000);
@@ -115,11 +115,11 @@ pub fn pause_followers(context: &mut Context) -> Episode {
     context.cluster.wait_until_healthy()?;
     let (_, next) = context.cluster.wait_for_leader()?;
     context.note(format!("{some:?} were paused; the term went from {term} to {next}"));
-    Ok(answered + count <= NODES as usize)
+    Ok(answered + count <= context.cluster.size() as usize)
 }
 
 pub fn rolling_restart(context: &mut Context) -> Episode {
-    for node in context.nodes_but(&[], NODES as usize) {
+    for node in context.nodes_but(&[], context.cluster.size() as usize) {
         match context.cluster.stop(node)? {
             Some(0) => {}
             code => return Err(format!("node {node} ended with {code:?} on SIGTERM")),

@@ -1,7 +1,6 @@
 //! Faults of whole disks: power cuts, failing and slow syncs.
 
 use super::{Context, Episode};
-use crate::cluster::NODES;
 use rustix::process::Signal;
 use std::fs;
 use std::time::{Duration, Instant};
@@ -51,7 +50,7 @@ pub fn power_one(context: &mut Context) -> Episode {
 pub fn power_all(context: &mut Context) -> Episode {
     let (leader, term) = context.cluster.wait_for_leader()?;
     let mut order = vec![leader];
-    order.extend(context.nodes_but(&[leader], NODES as usize - 1));
+    order.extend(context.nodes_but(&[leader], context.cluster.size() as usize - 1));
     let lost = cut_power(context, &order)?;
     match context.cluster.wait_for_leader()? {
         (_, next) if next > term => Ok(lost),
