@@ -12,6 +12,7 @@
 #[path = "../common/linearizability/mod.rs"]
 mod linearizability;
 
+mod ballast;
 mod borrowers;
 mod clients;
 mod coordinators;

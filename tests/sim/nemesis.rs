@@ -6,6 +6,7 @@
 //! effect, and are armed again if there is none. A run is void if a planned kind never happened. Each fault undoes only
 //! its own changes.
 
+use crate::ballast;
 use crate::network::{Host, Impairment, Network, TICK_MS};
 use crate::node::{self, Machine, Node, NodeState};
 use crate::operator::{Order, Orders};
@@ -83,6 +84,9 @@ pub enum Fault {
     HastyTransfer,
     /// A data node is down for a while, and another one is killed as it returns. Only with witnesses.
     Relay,
+    /// The node with a small disk is down while its files are overwritten. Soon after its return, the node or the leader
+    /// loses power. Only with [`ballast`].
+    SmallDiskAway,
     /// A new data node reaches only the witnesses, and one of them leads. Never planned: it follows a new node.
     WitnessLeads,
     /// A client machine is paused or cut off for longer than its session lives. Only in long runs.
@@ -173,6 +177,8 @@ enum Undo {
     Strobe(NodeId, u64),
     /// The second node of a relay.
     Relay(NodeId),
+    /// The node with a small disk is catching up.
+    SmallDiskBack,
 }
 
 /// Evidence that an armed fault had an effect. The last number is the counter's value when the fault was armed.
@@ -274,6 +280,12 @@ impl Nemesis {
         let accompanied = is_small.then(BTreeSet::new);
         let seen_nodes = has_witnesses.then_some(voters as usize);
         Nemesis { rng, plan, undo, armed, happened: BTreeMap::new(), hosts, accompanied, seen_nodes, faults: 0 }
+    }
+
+    /// Let the node with a small disk miss changes, once the ballast has filled its disk.
+    pub fn plan_absence(&mut self) {
+        self.plan.push((self.rng.between(2 * QUIET_MS, 3 * QUIET_MS), Fault::SmallDiskAway));
+        self.plan.sort_by_key(|(at, _)| std::cmp::Reverse(*at));
     }
 
     fn plan_with_witnesses(rng: &mut Rng, voters: u64, until_ms: u64) -> Vec<(u64, Fault)> {
@@ -402,7 +414,13 @@ impl Nemesis {
         match undo {
             Undo::Network(fault) => on.network.repair(fault),
             Undo::SlowDisk(node) => node::of_mut(on.nodes, node).slow_ms = None,
-            Undo::FullDisk(node) => node::of(on.nodes, node).disk.set_capacity(None),
+            Undo::FullDisk(node) => node::of(on.nodes, node).restore_capacity(),
+            Undo::SmallDiskBack => {
+                let node = leader(on.nodes).filter(|_| self.rng.chance(50)).unwrap_or(ballast::SMALL_NODE);
+                if node::of(on.nodes, node).process().is_some() {
+                    self.crash(on, &[node], true);
+                }
+            }
             Undo::Relay(node) if node::of(on.nodes, node).process().is_some() => {
                 node::of_mut(on.nodes, node).crash(on.network, None, os::now_ms() + RELAY_MS);
             }
@@ -475,6 +493,7 @@ impl Nemesis {
             }
             (Fault::AddMember | Fault::ReplaceMember | Fault::RemoveMember, _) => self.order(fault, on),
             (Fault::Relay, Some(_)) => self.relay(on, &up),
+            (Fault::SmallDiskAway, _) => self.stop_small_node(on),
             (Fault::Resize, _) => self.resize(on),
             (Fault::HastyElection, Some(leader)) if up.len() >= 3 => self.elect_hastily(on, leader),
             (Fault::HastyTransfer, Some(leader)) if up.len() >= 3 => self.transfer_hastily(on, leader, &up),
@@ -500,6 +519,17 @@ impl Nemesis {
         let back = os::now_ms() + RELAY_MS;
         node::of_mut(on.nodes, first).crash(on.network, Some(Survival::Nothing), back);
         self.undo.extend(data_nodes.first().map(|second| (back, Undo::Relay(*second))));
+        Attempt::Done
+    }
+
+    fn stop_small_node(&mut self, on: &mut Targets) -> Attempt {
+        let (node, back) = (node::of_mut(on.nodes, ballast::SMALL_NODE), os::now_ms() + ballast::ABSENCE_MS);
+        match node.state {
+            NodeState::Refused | NodeState::Removed => return Attempt::Skipped,
+            NodeState::Down { .. } => return Attempt::Impossible,
+            NodeState::Up(_) => node.crash(on.network, None, back),
+        }
+        self.undo.push((back + self.rng.below(3_000), Undo::SmallDiskBack));
         Attempt::Done
     }
 
@@ -583,7 +613,8 @@ impl Nemesis {
                 (Evidence::SlowSyncs(node.id, node.slow_syncs), until, 0)
             }
             Fault::DiskFull if !self.has_full_disk(node.id) => {
-                node.disk.set_capacity(Some(used(&node.disk) + self.rng.below(3) * 65_536));
+                let capacity = used(&node.disk) + self.rng.below(3) * 65_536;
+                node.disk.set_capacity(Some(capacity.min(node.capacity.unwrap_or(u64::MAX))));
                 self.undo.push((until, Undo::FullDisk(node.id)));
                 (Evidence::Full(node.id, fired.full + fired.free_space_reports), until, 0)
             }
@@ -839,7 +870,7 @@ fn hosts_of(nodes: &[Node]) -> Vec<Host> {
 fn heal_disk(node: &mut Node) {
     node.cut_after_vote = false;
     node.slow_ms = None;
-    node.disk.set_capacity(None);
+    node.restore_capacity();
     node.disk.halt_after(NEVER);
     node.disk.fail_sync_after(NEVER, libc::EIO);
     node.disk.fail_write_after(NEVER, libc::EIO);

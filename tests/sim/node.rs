@@ -250,6 +250,8 @@ pub struct Node {
     /// The members, as the node last knew them.
     pub members: BTreeMap<NodeId, SocketAddr>,
     pub disk: SimulatedDisk,
+    /// The size of the disk when no fault has filled it.
+    pub capacity: Option<u64>,
     pub incarnation: u64,
     pub state: NodeState,
     pub wall_offset_ms: i64,
@@ -294,6 +296,7 @@ impl Node {
             host,
             members,
             disk: SimulatedDisk::new(),
+            capacity: None,
             incarnation: 0,
             state: NodeState::Down { until_ms: 0 },
             wall_offset_ms: rng.between(0, 4000) as i64 - 2000,
@@ -309,6 +312,10 @@ impl Node {
             last_vote: None,
             rng,
         }
+    }
+
+    pub fn restore_capacity(&self) {
+        self.disk.set_capacity(self.capacity);
     }
 
     pub fn process(&self) -> Option<&Process> {

@@ -4,6 +4,7 @@
 //! runs until it is idle, every disk that is not busy executes one batch, and the invariants are checked. The first
 //! phase has faults and tests safety. Then all faults are healed, and everything must finish, which tests liveness.
 
+use crate::ballast;
 use crate::borrowers::Sleeper;
 use crate::clients::{self, History};
 use crate::history::Answered;
@@ -151,6 +152,9 @@ impl World {
         if seed % 4 == 1 && !away {
             world.add_sleeper();
         }
+        if seed % 7 == 2 && node::voter_count(seed) >= 3 && !away {
+            world.add_ballast();
+        }
         world
     }
 
@@ -189,6 +193,16 @@ impl World {
         let (client, Environment { seed, network, history, .. }) = (self.client(), &self.environment);
         let machine = Machine::new(self.client_machines[0].host(), *seed);
         self.sleeper = Some(Sleeper::new(machine, network, &client, history.clone(), Rng::new(*seed, 7)));
+    }
+
+    fn add_ballast(&mut self) {
+        let small = node::of_mut(&mut self.nodes, ballast::SMALL_NODE);
+        small.capacity = Some(ballast::SMALL_DISK_BYTES);
+        small.restore_capacity();
+        self.nemesis.plan_absence();
+        let (client, history) = (self.client(), self.environment.history.clone());
+        let start = || drop(tokio::spawn(ballast::run(client.proxy("ballast"), history)));
+        self.client_machines[0].within(&self.environment.network, 0, start);
     }
 
     /// Start the operator on the first client machine.
@@ -264,6 +278,7 @@ impl World {
             self.environment.history.with(|records| records.ending |= ending);
             if ending && os::now_ms() % CHECK_EVERY_MS < TICK_MS {
                 self.switch_off_stranded()?;
+                ballast::make_data_fit(&mut self.nodes);
             }
             if ending && self.unfinished().is_none() {
                 return self.invariants.in_the_end(&self.environment.history, &self.replicas());
