@@ -4,6 +4,7 @@ mkdir -p bin registry/src/mock/bare-1.0.0
 touch registry/src/mock/bare-1.0.0/LICENSE
 cat >bin/cargo <<'CARGO'
 #!/bin/sh
+[ "$1" != --version ] || exec echo cargo 99.0.0
 echo 'bare v1.0.0|MIT|'
 CARGO
 chmod +x bin/cargo

@@ -30,7 +30,8 @@ moves_the_file() {
 }
 
 start() {
-    exits_with 1 follow "$@" &
+    local -A exit_codes=([WITH_KEELFS]=5 [WITH_DD]=1)
+    exits_with "${exit_codes[$2]}" follow "$@" &
     runs+=($!)
 }
 
