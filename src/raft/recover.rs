@@ -2,11 +2,16 @@
 //!
 //! The log gets one more entry: a membership with only this node. A majority of the old members has never accepted it.
 //! That does no harm, because the new cluster has an id of its own, so that no process of the old one can take part.
+//!
+//! A node that was receiving a snapshot has bodies of entries that it lacks. The new cluster must not take them for those
+//! of its own entries with the same indexes. So it then begins with a snapshot above these indexes.
 
 use super::base::blocking::{durable, io_error};
-use super::base::payload::{Recorded, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
-use super::base::types::{Entry, Membership, log_id};
-use keelfs_fs::Timestamp;
+use super::base::payload::{Recorded, StoredMeta, StoredVote, decode_vote, encode_formatted, recorded, to_stored};
+use super::base::types::{Entry, Membership, StoredMembership, log_id};
+use super::storage::snapshot;
+use super::stored::StoredTree;
+use keelfs_fs::{LogIndex, Timestamp};
 use keelfs_log::{EntryId, Log};
 use keelfs_net::{NodeAddress, NodeId};
 use keelfs_protocol::Member;
@@ -46,13 +51,47 @@ pub async fn lead_alone(log: &Log, own: NodeId, address: &NodeAddress, last: Ent
     let term = voted.map_or(0, |vote| vote.term).max(last.term) + 1;
     let members = BTreeMap::from([(own, Member::at(address))]);
     let members = Membership::new(vec![BTreeSet::from([own])], members).map_err(io::Error::other)?;
-    let entry = Entry {
-        log_id: log_id(EntryId { term, node: own, index: last.index + 1 }),
-        payload: EntryPayload::Membership(members),
-    };
-    let entry = to_stored(&entry).map_err(io_error)?;
     let vote = StoredVote { term, node: own, committed: false };
     let vote = encode_formatted("vote", &vote).map_err(io_error)?;
+    prefer_own_bodies(log, last).await?;
+    if let Some(imported) = log.stored_bodies(last.index + 1, usize::MAX).pop() {
+        // With the vote, this becomes durable. The purge then keeps the bodies of all entries.
+        log.save_committed(Some(last));
+        durable(|done| log.save_vote(vote, done)).await?;
+        return begin_with_snapshot(log, EntryId { term, node: own, index: imported + 1 }, members).await;
+    }
+    let id = EntryId { term, node: own, index: last.index + 1 };
+    let entry = Entry { log_id: log_id(id), payload: EntryPayload::Membership(members) };
+    let entry = to_stored(&entry).map_err(io_error)?;
     durable(|done| log.save_vote(vote, done)).await?;
     durable(|done| log.append(vec![entry], done)).await
+}
+
+/// The entries of this log become committed, also where the old cluster has committed others. After a purge, an imported
+/// body of such another entry would take the place of the own one.
+async fn prefer_own_bodies(log: &Log, last: EntryId) -> io::Result<()> {
+    // A completely received snapshot of the old cluster replaces the log.
+    if snapshot::newest(log).ok().flatten().is_some_and(|meta| log.entry_id(meta.last.index) != Some(meta.last)) {
+        return Ok(());
+    }
+    let uncertain = log.committed().map_or(0, |committed| committed.index + 1)..=last.index;
+    for index in uncertain.filter(|index| log.entry_id(*index).is_some() && log.has_import(*index)) {
+        let length = log.body_length(index).unwrap_or(0);
+        let body = log.read_body(index, 0, length).map_err(io_error)?;
+        durable(|done| log.import_body(index, body, done)).await?;
+    }
+    Ok(())
+}
+
+/// Apply the whole log, and store the result as a snapshot that ends with this membership.
+async fn begin_with_snapshot(log: &Log, mut id: EntryId, members: Membership) -> io::Result<()> {
+    let StoredTree { mut state, damage, .. } = StoredTree::replay(log.clone(), Vec::new())?;
+    if let Some(damage) = damage.into_iter().next() {
+        return Err(io::Error::other(damage));
+    }
+    id.index = id.index.max(state.applied().0 + 1);
+    state.set_members(LogIndex(id.index), &[id.node]);
+    let membership = (&StoredMembership::new(Some(log_id(id)), members)).into();
+    snapshot::write(log, &StoredMeta { last: id, membership }, &state)?;
+    durable(|done| log.purge(id, done)).await
 }

@@ -40,7 +40,7 @@ impl StoredTree {
         StoredTree::replay(log, [refusal.clone()].into_iter().chain(found).collect())
     }
 
-    fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
+    pub(crate) fn replay(log: Log, mut damage: Vec<String>) -> io::Result<StoredTree> {
         let (mut state, first) = match snapshot::load(&log)? {
             None => (State::new(), 0),
             // The node was installing this snapshot of a peer, and its own entries are from another history.

@@ -40,6 +40,7 @@ mod bodies;
 mod downtime;
 mod formats;
 mod install;
+mod recovery;
 mod replication;
 mod rot;
 mod space;
