@@ -132,6 +132,11 @@ impl Disks {
         self.free_space().free < FULL_BYTES
     }
 
+    /// Whether users find the disk full. Their own write is in flight when the leader decides about it.
+    pub fn refuses_writes(&self) -> bool {
+        self.free_space().free < FULL_BYTES + BODY_BYTES_MAX as u64
+    }
+
     /// Whether this node, as the leader, must not append any more, with so many bytes in flight. The rest is for votes,
     /// and for the few entries that Raft itself creates.
     pub fn is_exhausted(&self, in_flight: u64) -> bool {

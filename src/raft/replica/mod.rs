@@ -227,7 +227,7 @@ impl Replica {
             compared: self.compared.lock().clone(),
             scrub: self.scrub.status(),
             free_bytes: self.parts.disks.free_space().free,
-            storage_full: self.parts.disks.is_full(),
+            storage_full: self.parts.disks.refuses_writes(),
         }
     }
 
