@@ -64,9 +64,13 @@ pub fn damage(report: &NodeReport) -> Vec<Problem> {
 
 /// `, in /a, /b`: the files with damage that is not repaired. Empty if the scrubs name none.
 pub fn in_files<'a>(scrubs: impl IntoIterator<Item = &'a ScrubStatus>) -> String {
-    let findings = scrubs.into_iter().flat_map(|scrub| &scrub.findings).filter(|finding| !finding.mended);
+    let scrubs = Vec::from_iter(scrubs);
+    let findings = scrubs.iter().flat_map(|scrub| &scrub.findings).filter(|finding| !finding.mended);
+    // A scrub looks for the files of its first findings only.
+    let unrepaired: u64 = scrubs.iter().map(|scrub| scrub.damaged.saturating_sub(scrub.mended)).sum();
+    let more = if unrepaired > findings.clone().count() as u64 { " and perhaps in further files" } else { "" };
     let files: BTreeSet<&str> = findings.flat_map(|finding| &finding.files).map(String::as_str).collect();
-    if files.is_empty() { String::new() } else { format!(", in {}", Vec::from_iter(files).join(", ")) }
+    if files.is_empty() { String::new() } else { format!(", in {}{more}", Vec::from_iter(files).join(", ")) }
 }
 
 pub fn of_snapshots(reports: &[NodeReport]) -> Vec<Problem> {
