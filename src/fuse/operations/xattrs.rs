@@ -28,6 +28,8 @@ use std::time::{Instant, UNIX_EPOCH};
 /// The log shows at most so much of a value that was refused, in bytes.
 const SHOWN_BYTES_MAX: usize = 60;
 const VIRTUAL_PREFIX: &[u8] = b"user.keelfs.";
+/// The records of nightly backups are not listed. Otherwise `rsync -X` would delete them.
+const OWN_PREFIX: &[u8] = b"trusted.keelfs.nightly.";
 const STORED_PREFIXES: [&[u8]; 3] = [b"user.", b"trusted.", b"security."];
 /// The `security.*` attributes with rules of their own. The kernel may change them for a caller without privileges.
 const KERNEL_NAMES: [&[u8]; 4] = [b"capability", b"selinux", b"ima", b"evm"];
@@ -184,8 +186,8 @@ impl Call {
     /// All names, each followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read
     /// it, because programs that copy files fail if they cannot read a listed attribute.
     pub async fn xattr_names(&self, ino: Ino) -> Result<Bytes, Errno> {
-        let names = self.ask(ask::list_xattrs(ino)).await?;
-        let public = without_trusted(&names);
+        let names = without(OWN_PREFIX, &self.ask(ask::list_xattrs(ino)).await?);
+        let public = without(b"trusted.", &names);
         // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each
         // file.
         Ok(if public == names || rights::is_administrator(self.tid, self.credentials) { names } else { public })
@@ -216,8 +218,8 @@ fn full_name(name: &OsStr) -> Bytes {
     }
 }
 
-fn without_trusted(names: &[u8]) -> Bytes {
-    let kept = names.split_inclusive(|&byte| byte == 0).filter(|name| !name.starts_with(b"trusted."));
+fn without(prefix: &[u8], names: &[u8]) -> Bytes {
+    let kept = names.split_inclusive(|&byte| byte == 0).filter(|name| !name.starts_with(prefix));
     Bytes::from(kept.collect::<Vec<_>>().concat())
 }
 
@@ -227,7 +229,7 @@ mod tests {
 
     #[test]
     fn trusted_names_are_hidden_from_users() {
-        assert_eq!(without_trusted(b"user.a\0trusted.b\0user.trusted.c\0").as_ref(), b"user.a\0user.trusted.c\0");
-        assert_eq!(without_trusted(b"").as_ref(), b"");
+        assert_eq!(without(b"trusted.", b"user.a\0trusted.b\0user.trusted.c\0").as_ref(), b"user.a\0user.trusted.c\0");
+        assert_eq!(without(b"trusted.", b"").as_ref(), b"");
     }
 }

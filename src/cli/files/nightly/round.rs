@@ -53,6 +53,7 @@ pub async fn run(args: &NightlyRunArgs, output: Output) -> ExitResult {
         match (is_own, deleted) {
             (false, _) => format!("no backup is due after {}", newest.display()),
             (true, 0) => format!("saved and verified {}", newest.display()),
+            (true, 1) => format!("saved and verified {}; deleted 1 old archive", newest.display()),
             (true, _) => format!("saved and verified {}; deleted {deleted} old archives", newest.display()),
         }
     })

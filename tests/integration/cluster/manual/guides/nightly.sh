@@ -102,6 +102,8 @@ ssh keel1 keelfs snapshot restore early / --replace
 night keel1
 says 'saved and verified' ssh keel1 keelfs nightly run --full
 has_archives '1-full 2-changes 3-changes 4-changes 5-full'
+# rsync -X deletes the listed attributes that its source lacks.
+is '' ssh keel1 getfattr --absolute-names -m trusted /srv/shared
 if zstd -dc nas/keelfs/*-full.tar.zst | grep -a trusted.keelfs; then
     exit 1
 fi
