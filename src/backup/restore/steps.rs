@@ -106,12 +106,7 @@ impl Steps {
                 Some(kind) => Command::SetAcl { ino, kind, acl: Some(value.clone()), keep_setgid: true },
                 None => syntax::set_attribute(ino, name, value, XattrMode::Any)?.0,
             };
-            self.submit(command).await.map_err(|failure| match failure {
-                Failure::Refused(Refusal::Unsupported) if is_virtual(name, Virtual::DefaultTtl) => {
-                    Failure::Stopped("a folder for temporary files needs release 0.8.0; upgrade all nodes first".into())
-                }
-                other => other,
-            })?;
+            self.submit(command).await?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The tasks of a restore that are in flight. Their number and their data are bounded.
 
-use crate::client::Error;
+use crate::client::{Error, ErrorKind};
 use crate::proxy::Failure;
 use crate::text::printable;
 use std::collections::VecDeque;
@@ -45,7 +45,11 @@ impl Failed {
     }
 
     pub fn in_archive(self, archive: &str) -> Error {
-        self.why.during("restore", &format_args!("{archive}: ./{}", printable(&self.path)))
+        let why = match self.why.kind() {
+            ErrorKind::Unsupported => self.why.and("if some nodes run an earlier release, upgrade them first"),
+            _ => self.why,
+        };
+        why.during("restore", &format_args!("{archive}: ./{}", printable(&self.path)))
     }
 }
 
