@@ -167,6 +167,9 @@ fn configure_proxy(mounted: &Arc<Mounted>) {
     if options.freshness == Freshness::Linearizable {
         proxy.enable_cache(options.memory_bytes, invalidate_kernel(mounted));
     }
+    let weak = Arc::downgrade(mounted);
+    let open_files = move || weak.upgrade().map(|mounted| mounted.files.handles().open_inodes()).unwrap_or_default();
+    proxy.list_open_files_with(Box::new(open_files));
     if let Some(names) = mounted.kernel.names().cloned() {
         proxy.delay_changes(Box::new(move || Box::pin(names.clone().touched_expired())));
     }

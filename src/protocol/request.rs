@@ -5,7 +5,9 @@ use crate::errors::TryError;
 use crate::members::{MemberChange, MemberChanged, Roster};
 use crate::response::Response;
 use crate::status::NodeStatus;
-use crate::values::{BodyPart, Capacity, Events, FileRange, Freshness, Gap, Head, LeasedAnswer, LeasedHead, Renewal};
+use crate::values::{
+    BodyPart, Capacity, Events, FileRange, Freshness, Gap, Head, LeasedAnswer, LeasedHead, OpenFiles, Renewal,
+};
 use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
 use keelfs_base::limits::{ACTIVE_CLIENTS_MAX, ACTIVE_PATHS_MAX, BODY_BYTES_MAX, FRAME_BODY_BYTES_MAX, PATH_BYTES_MAX};
@@ -22,6 +24,9 @@ use uuid::Uuid;
 pub const READ_BYTES_MAX: u32 = FRAME_BODY_BYTES_MAX as u32 / 2;
 /// A report of the activity has a label and a profile for each client, and the paths.
 const ACTIVITY_BYTES_MAX: usize = ACTIVE_CLIENTS_MAX * 1024 + ACTIVE_PATHS_MAX * PATH_BYTES_MAX;
+/// The most files that a mount reports as open, and the most mounts whose reports a node collects.
+pub const OPEN_FILES_MAX: usize = 4096;
+pub const REPORTING_MOUNTS_MAX: usize = 64;
 /// The most inodes that name the place of deleted files.
 const FORMER_INODES_MAX: usize = 8;
 /// The rest of a response, beside the data that was asked for.
@@ -117,7 +122,8 @@ requests! {
     GetCapacity { wait_ms: u32 } -> Capacity(Capacity);
     /// From a node to the leader: the bytes that a majority's disks have space for.
     GetWritable {} -> Writable(u64);
-    /// Orphans above `after` about which the cluster asks this session, the first of them.
+    /// Orphans above `after` about which the cluster asks this session, the first of them. The response has a body if the
+    /// node wants [`ReportOpenFiles`].
     GetOrphans { session: SessionId, after: Ino } -> Orphans(Vec<Ino>);
     /// The applied index, once it is above `seen`, or when the time is up.
     AwaitChange { seen: LogIndex, wait_ms: u32 } -> Index(LogIndex);
@@ -177,6 +183,10 @@ requests! {
     GetActivity {} -> Activity(fs::Activity);
     /// The labels of the mounts that may still use files which were deleted at this place.
     GetUsersOfDeleted { place: fs::FormerPlace, wait_ms: u32 } -> Labels(Vec<String>);
+    /// Ask the mounts that use this node which files are open. Takes two seconds.
+    ListOpenFiles {} -> OpenFiles(Vec<OpenFiles>);
+    /// The answer of a mount.
+    ReportOpenFiles { session: SessionId, files: Vec<Ino> } -> Body(());
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -252,6 +262,7 @@ impl Request {
             | Request::LeasedRead(LeasedRead { range, .. })
             | Request::ReadView(ReadView { range, .. }) => range.length.min(READ_BYTES_MAX) as usize,
             Request::GetActivity(_) | Request::GetUsersOfDeleted(_) => ACTIVITY_BYTES_MAX,
+            Request::ListOpenFiles(_) => REPORTING_MOUNTS_MAX * (OPEN_FILES_MAX * 9 + 1024),
             Request::FetchBody(FetchBody { part }) => (part.length as usize).min(BODY_BYTES_MAX),
             Request::RunQuery(RunQuery { query, .. })
             | Request::LeasedQuery(LeasedQuery { query, .. })
@@ -279,6 +290,7 @@ impl Request {
             Request::GetUsersOfDeleted(request) if request.place.within.len() > FORMER_INODES_MAX => {
                 Err("the place has too many inodes")
             }
+            Request::ReportOpenFiles(report) if report.files.len() > OPEN_FILES_MAX => Err("there are too many files"),
             Request::Propose(_) | Request::Submit(_) | Request::TimelyPropose(_) | Request::TimelySubmit(_) => Ok(()),
             Request::Flush(_) => Ok(()),
             Request::HolderRead(_) => self.clone().without_holder().0.check(body),

@@ -4,7 +4,7 @@ use crate::envelope::{KIND_RESPONSE, decode};
 use crate::errors::{Failure, TryError};
 use crate::members::{MemberChanged, Roster};
 use crate::status::NodeStatus;
-use crate::values::{Capacity, Events, Gap, Head, LeasedAnswer, LeasedHead, Renewal};
+use crate::values::{Capacity, Events, Gap, Head, LeasedAnswer, LeasedHead, OpenFiles, Renewal};
 use bytes::Bytes;
 use keelfs_base::codec::{self, CodecError};
 use keelfs_base::limits::FRAME_HEADER_BYTES_MAX;
@@ -56,6 +56,7 @@ pub enum Response {
     Receipt(Result<Box<Receipt>, Refusal>),
     Activity(fs::Activity),
     Labels(Vec<String>),
+    OpenFiles(Vec<OpenFiles>),
 }
 
 /// The response to [`Submit`](crate::Submit) on the wire.

@@ -180,7 +180,9 @@ fn requests() -> Vec<Request> {
         MemberChange::RemoveWith { node: 2, others: [3].into() },
     ];
     let about_witnesses = changes.map(|change| ChangeMembers { change, wait_ms }.into());
-    requests.into_iter().chain(queries().into_iter().map(query)).chain(about_users).chain(about_witnesses).collect()
+    let about_files = [ListOpenFiles {}.into(), ReportOpenFiles { session: SessionId(7), files: vec![Ino(2)] }.into()];
+    let later = about_users.into_iter().chain(about_witnesses).chain(about_files);
+    requests.into_iter().chain(queries().into_iter().map(query)).chain(later).collect()
 }
 
 /// The remaining queries. The fields of a sample differ, so that a change of their order changes the bytes.
@@ -270,7 +272,9 @@ fn responses() -> Vec<Response> {
         Response::Format(7),
         Response::Receipt(Ok(Box::default())),
     ];
-    let about_users = [Response::Activity(activity()), Response::Labels(vec!["c".into()])];
+    let open = OpenFiles { label: "c".into(), files: vec![Ino(2)] };
+    let about_users =
+        [Response::Activity(activity()), Response::Labels(vec!["c".into()]), Response::OpenFiles(vec![open])];
     responses.into_iter().chain(answers().into_iter().map(Ok).map(Response::Answer)).chain(about_users).collect()
 }
 

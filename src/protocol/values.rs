@@ -104,3 +104,10 @@ pub enum Gap {
     /// The log ends before it.
     Future { newest: LogIndex },
 }
+
+/// The files that programs have open on one mount.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenFiles {
+    pub label: String,
+    pub files: Vec<Ino>,
+}

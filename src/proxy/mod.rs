@@ -424,6 +424,11 @@ impl Proxy {
         self.shared.opens.lock().closed(ino);
     }
 
+    /// How to list the files that programs have open, when a node asks. Only the first call counts.
+    pub fn list_open_files_with(&self, list: Box<dyn Fn() -> Vec<Ino> + Send + Sync>) {
+        let _ = self.shared.open_files.set(list);
+    }
+
     /// Wait until the cluster asks about orphans that are in use here. It asks about every second, as long as there are
     /// some. A front end that does not need one calls [`Proxy::closed`].
     pub async fn nameless(&self) -> Vec<Ino> {

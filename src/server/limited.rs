@@ -111,7 +111,11 @@ impl Scope<'_> {
             Request::GetRoster(_) if !self.sees_all() => {
                 return Ok(server.respond_with_roster(addresses(server.inner.replica.roster())).await);
             }
+            Request::ReportOpenFiles(report) if !self.owns(&server.inner.replica.state(), report.session) => {
+                respond::<ReportOpenFiles>(Ok(()))
+            }
             Request::GetOrphans(_)
+            | Request::ReportOpenFiles(_)
             | Request::AwaitChange(_)
             | Request::GetStatus(_)
             | Request::GetRoster(_)
@@ -154,6 +158,7 @@ impl Scope<'_> {
             | Request::CheckState(_)
             | Request::GetActivity(_)
             | Request::GetUsersOfDeleted(_)
+            | Request::ListOpenFiles(_)
             | Request::StartScrub(_)
             | Request::TestAddress(_)
             | Request::Propose(_)

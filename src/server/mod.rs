@@ -10,12 +10,13 @@
 //!
 //! | layer | modules | contents |
 //! |---|---|---|
-//! | 1 | `leader` `gate` | requests of this node to the leader; one read index serves many reads |
+//! | 1 | `leader` `gate` `census` | requests of this node to the leader; one read index serves many reads; the open files of mounts |
 //! | 2 | `delegations` `reading` | recalls and queued entries of write-behind; queries and reads from this node's state |
 //! | 3 | `requests` | the response to each request |
 //! | 4 | `limited` | the checks for keys that are limited to a directory, or to reading |
 //! | 5 | `dispatch` | where the messages that arrive at a node go |
 
+mod census;
 mod delegations;
 mod dispatch;
 mod gate;

@@ -1,5 +1,6 @@
 //! The response to each request.
 
+use super::census::Census;
 use super::leader::LeaderPath;
 use super::reading::{Reader, Terms};
 use bytes::Bytes;
@@ -48,6 +49,7 @@ pub(crate) struct Inner {
     metrics: OnceLock<Box<dyn Fn() -> String + Send + Sync>>,
     /// Held during a check of the state: it cannot be stopped, and it occupies one of the threads that read the log.
     checking: Arc<tokio::sync::Mutex<()>>,
+    census: Census,
 }
 
 /// The data of files that clients have sent to a node, and got from it, in bytes.
@@ -68,7 +70,9 @@ impl Server {
         let reader = Reader::new(replica.clone(), leader.clone());
         let (status, requests) = (Box::new(status), Arc::new(Timings::new(REQUEST_TYPES)));
         let (metrics, checking, traffic) = (OnceLock::new(), Arc::default(), Arc::default());
-        Server { inner: Arc::new(Inner { replica, leader, reader, own, status, requests, traffic, metrics, checking }) }
+        let census = Census::default();
+        let inner = Inner { replica, leader, reader, own, status, requests, traffic, metrics, checking, census };
+        Server { inner: Arc::new(inner) }
     }
 
     /// The answered requests by type.
@@ -141,6 +145,7 @@ impl Server {
             Request::LeasedRead(read) => return self.leased_read(read, holder).await,
             Request::ReadView(read) => return self.read_view(read).await,
             Request::FetchBody(fetch) => return self.fetch_body(fetch).await,
+            Request::GetOrphans(get) => return self.orphans(get),
             Request::GetRoster(_) => return self.respond_with_roster(replica.roster()).await,
 
             Request::Flush(flush) => self.respond_to_flush(from, flush, body).await,
@@ -157,7 +162,8 @@ impl Server {
             Request::AwaitEvents(wait) => respond::<AwaitEvents>(self.await_events(wait).boxed().await),
             Request::GetCapacity(get) => respond::<GetCapacity>(Ok(reader.capacity(deadline(get.wait_ms)).await)),
             Request::GetWritable(_) => respond::<GetWritable>(Ok(replica.writable_bytes())),
-            Request::GetOrphans(get) => self.orphans(get),
+            Request::ListOpenFiles(_) => self.open_files().await,
+            Request::ReportOpenFiles(report) => self.note_open_files(report),
             Request::GetUsersOfDeleted(get) => self.users_of_deleted(get).await,
             Request::GetStatus(_) => respond::<GetStatus>(Ok(Box::new((self.inner.status)()))),
             Request::GetMetrics(_) => self.metrics(),
@@ -271,8 +277,22 @@ impl Server {
         respond::<AwaitChange>(Ok(*applied.borrow()))
     }
 
-    fn orphans(&self, GetOrphans { session, after }: GetOrphans) -> Response {
-        respond::<GetOrphans>(Ok(self.inner.replica.state().orphans_of(session, after, ORPHANS_MAX)))
+    fn orphans(&self, GetOrphans { session, after }: GetOrphans) -> (Response, Bytes) {
+        let orphans = self.inner.replica.state().orphans_of(session, after, ORPHANS_MAX);
+        let body = if self.inner.census.is_running() { Bytes::from_static(b"census") } else { Bytes::new() };
+        (respond::<GetOrphans>(Ok(orphans)), body)
+    }
+
+    async fn open_files(&self) -> Response {
+        let reports = self.inner.census.take().await;
+        let state = self.inner.replica.state();
+        let labelled = |(session, files)| Some(OpenFiles { label: state.session_label(session)?.into(), files });
+        respond::<ListOpenFiles>(Ok(reports.into_iter().filter_map(labelled).collect()))
+    }
+
+    fn note_open_files(&self, ReportOpenFiles { session, files }: ReportOpenFiles) -> Response {
+        self.inner.census.receive(session, files);
+        respond::<ReportOpenFiles>(Ok(()))
     }
 
     async fn users_of_deleted(&self, GetUsersOfDeleted { place, wait_ms }: GetUsersOfDeleted) -> Response {

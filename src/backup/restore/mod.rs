@@ -11,7 +11,7 @@
 //! | `snapshot` | the same from a snapshot, whose data is shared |
 //! | `effects`, `preview` | what the restore of a snapshot or of archives would change |
 //! | `missing`, `journals` | which of the missing names come back, and which would damage a database |
-//! | `databases` | which databases run in the target |
+//! | `databases`, `users` | which databases run in the target, and which mounts have files open there |
 //! | `outline`, `selection` | the names that archives leave, and one directory of them |
 
 mod databases;
@@ -26,6 +26,7 @@ mod staging;
 mod steps;
 mod tasks;
 mod upload;
+mod users;
 
 pub use databases::Databases;
 pub use effects::{Effect, EffectKind};
@@ -34,3 +35,4 @@ pub use selection::{Selection, Survey};
 pub use staging::{Observer, Plan, Staging, bash_word};
 pub use tasks::Failed;
 pub use upload::{Top, Upload};
+pub use users::mounts_with_open_files;

@@ -234,6 +234,10 @@ impl Handles {
         inodes.into_iter().filter(|ino| held.get(ino).is_some_and(|held| held.opens == 0)).collect()
     }
 
+    pub fn open_inodes(&self) -> Vec<Ino> {
+        self.held.lock().iter().filter(|(_, held)| held.opens > 0).map(|(ino, _)| *ino).collect()
+    }
+
     /// Count a close.
     pub fn close(&self, ino: Ino) {
         self.change(ino, |held| held.opens = held.opens.saturating_sub(1));

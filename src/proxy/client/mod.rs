@@ -234,6 +234,12 @@ impl Client {
         self.ask(|wait_ms| GetUsersOfDeleted { place: place.clone(), wait_ms }, deadline).await
     }
 
+    /// The files that are open on the mounts which use this member. Takes two seconds. `None`: the member does not answer,
+    /// runs an earlier release, or does not tell this key.
+    pub async fn open_files_at(&self, node: NodeId, address: SocketAddr, deadline: Instant) -> Option<Vec<OpenFiles>> {
+        self.ask_member(node, address, ListOpenFiles {}, deadline).await
+    }
+
     /// Ask one member, once. The node of this process answers through memory.
     async fn ask_member<C: Call>(
         &self,

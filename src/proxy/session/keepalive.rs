@@ -1,11 +1,11 @@
-//! Keeps a proxy's session: sends signs of life, and answers the cluster's questions about orphans.
+//! Keeps a proxy's session: sends signs of life, and answers the cluster's questions about orphans and open files.
 
 use super::current::State;
 use super::shared::Shared;
 use bytes::Bytes;
 use keelfs_base::timing::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIME};
 use keelfs_fs::{Command, Credentials, Ino, SessionId};
-use keelfs_protocol::GetOrphans;
+use keelfs_protocol::{GetOrphans, OPEN_FILES_MAX, ReportOpenFiles};
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -63,7 +63,11 @@ impl Shared {
     /// The next orphans that the cluster asks about and that are not in use here.
     async fn orphans_to_answer(&self, session: SessionId, after: &mut Ino, deadline: Instant) -> Vec<Ino> {
         // Without an answer, the next tick asks again.
-        let orphans = self.client.ask(|_| GetOrphans { session, after: *after }, deadline).await.unwrap_or_default();
+        let answered = self.client.ask_of(None, |_| GetOrphans { session, after: *after }, deadline).await;
+        let (orphans, census) = answered.map(|answered| (answered.response, answered.body)).unwrap_or_default();
+        if !census.is_empty() && *after == Ino(0) {
+            self.report_open_files(session, deadline).await;
+        }
         *after = orphans.last().copied().unwrap_or(Ino(0));
         if orphans.is_empty() {
             return orphans;
@@ -71,5 +75,14 @@ impl Shared {
         let closed = self.opens.lock().answer(orphans);
         self.asked.notify_waiters();
         closed
+    }
+
+    async fn report_open_files(&self, session: SessionId, deadline: Instant) {
+        let mut files = self.open_files.get().map(|list| list()).unwrap_or_default();
+        files.truncate(OPEN_FILES_MAX);
+        if !files.is_empty() {
+            // The report is only a hint.
+            let _ = self.client.ask(|_| ReportOpenFiles { session, files: files.clone() }, deadline).await;
+        }
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use keelfs_base::limits::BODY_BYTES_MAX;
 use keelfs_base::uptime::since_boot;
-use keelfs_fs::{Command, Credentials, Query, Refusal, Reply, SessionId};
+use keelfs_fs::{Command, Credentials, Ino, Query, Refusal, Reply, SessionId};
 use keelfs_protocol::{Executed, Failure, Freshness, check_body};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -32,6 +32,8 @@ pub(crate) struct Shared {
     pub(crate) cache: OnceLock<Arc<Cache>>,
     /// The cluster has asked about orphans.
     pub(crate) asked: Notify,
+    /// Set for a mount: lists the files that its programs have open.
+    pub(crate) open_files: OnceLock<Box<dyn Fn() -> Vec<Ino> + Send + Sync>>,
     pub(crate) peeks_own_changes: AtomicBool,
     in_flight: Semaphore,
 }
@@ -40,7 +42,8 @@ impl Shared {
     pub(crate) fn new(client: Client, label: &str) -> Shared {
         let (current, opens, asked) = (CurrentSession::new(client.clone(), label), Mutex::default(), Notify::new());
         let (cache, in_flight) = (OnceLock::new(), Semaphore::new(IN_FLIGHT_BYTES_MAX));
-        Shared { client, current, opens, cache, asked, peeks_own_changes: AtomicBool::new(false), in_flight }
+        let (open_files, peeks_own_changes) = (OnceLock::new(), AtomicBool::new(false));
+        Shared { client, current, opens, cache, asked, open_files, peeks_own_changes, in_flight }
     }
 
     #[inline(never)]

@@ -1,6 +1,6 @@
 //! What all restores tell: what they change, who uses the target, and who still uses the files that were there before.
 
-use crate::backup::restore::{Databases, Effect, EffectKind};
+use crate::backup::restore::{Databases, Effect, EffectKind, mounts_with_open_files};
 use crate::cli::files::stat::kind;
 use crate::cli::output;
 use crate::client::{Client, TreePath};
@@ -12,6 +12,7 @@ use crate::proxy::ask;
 use crate::text::printable;
 use crate::timing::KEEP_ALIVE_INTERVAL;
 use serde_json::{Value, json};
+use std::io::{IsTerminal, stdin};
 use std::time::{Duration, Instant};
 
 /// Within this time, a mount has answered whether it uses a deleted file.
@@ -65,6 +66,12 @@ pub async fn check_users(tree: &Client, target: &TreePath, is_forced: bool, is_d
     }
     if signs.is_empty() && has_locks(tree, target).await {
         signs.push("programs hold locks in the target".into());
+    }
+    // This takes two seconds. A script cannot answer, and is told after the restore which mounts use replaced files.
+    if signs.is_empty() && !is_forced && stdin().is_terminal() {
+        for mount in mounts_with_open_files(tree, target).await? {
+            signs.push(format!("programs on a mount ({}) have files open in the target", printable(mount.as_bytes())));
+        }
     }
     if signs.is_empty() {
         return Ok(());

@@ -69,3 +69,11 @@ echo y | says 'is restored' script -qec 'keelfs snapshot restore s /www --replac
 test ! -e mnt1/www/new
 says 'hold locks' keelfs snapshot restore s /www --replace
 exec 3<&-
+
+# So does an open file, but only in the target.
+exec 3<mnt1/app/level/LOCK
+says 'is restored' script -qec 'keelfs snapshot restore s /www --replace' /dev/null </dev/null
+exec 3>>mnt1/www/log
+echo n | refused 'have files open in the target' script -qec 'keelfs snapshot restore s /www --replace' /dev/null
+test -e mnt1/www/log
+exec 3<&-
