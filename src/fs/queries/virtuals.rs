@@ -68,7 +68,11 @@ impl State {
     /// attributes only on files and directories.
     fn is_kept_in_folder(&self, ino: Ino, inode: &Inode) -> bool {
         let has_attributes = matches!(inode.kind, InodeKind::File { .. } | InodeKind::Directory { .. });
-        has_attributes && self.derived.parents_from(ino, Ino(0)).any(|parent| self.folder_of(parent).is_some())
+        // The tree of a snapshot has no index of its folders.
+        let may_have_folders = self.is_snapshot || !self.derived.temporary_folders.is_empty();
+        let is_folder = |directory| self.inodes.get(&directory).is_some_and(Inode::is_temporary_folder);
+        let is_inside = |parent| self.derived.upwards(parent).any(is_folder);
+        has_attributes && may_have_folders && self.derived.parents_from(ino, Ino(0)).any(is_inside)
     }
 
     /// At least 1, because 0 means that there is no deadline. The deadline may have passed if the removal is pending, or
