@@ -392,7 +392,10 @@ impl Staging {
     ) -> Error {
         let (path, hidden_path) = (&self.plan.path, &self.hidden_path);
         if is_unknown {
-            return error.and(&format!("if {hidden_path} exists, it has the tree that is not in {path}"));
+            return error.and(&format!(
+                "{path} has either the old or the restored files, and {hidden_path} may have the others. Repeating a restore \
+                 with --replace is safe, and deletes that directory"
+            ));
         }
         let is_slow = async {
             tokio::time::sleep(SILENT_TIME).await;

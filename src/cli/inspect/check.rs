@@ -289,7 +289,9 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
         ),
     }
     if !broken.is_empty() {
-        parts.push(format!("with a broken invariant: node {}. Make a backup, and report this defect", list(broken)));
+        let advice = "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it \
+                      (docs/membership.md), keep its data directory, and report this defect";
+        parts.push(format!("with a broken invariant: node {}. {advice}", list(broken)));
     }
     if !down.is_empty() {
         parts.push(format!("not compared: node {}, which is down. Start it, or replace it", list(down)));

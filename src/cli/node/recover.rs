@@ -26,9 +26,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let local = find::node(&args.local)?;
-    let mut directory = local.open_node()?;
-    directory.check_member()?;
     let data = local.data.display();
+    let no_data = |exit| {
+        let advice = "Mount the node's disk, name its directory with --data, or recover on another machine. If no node has \
+                      data, restore a backup (docs/recovery.md)";
+        ExitError::new(exit, format!("cannot recover from {data}: it contains no data. {advice}"))
+    };
+    let is_missing = !DataDirectory::exists(&local.data) && local.check_access().is_ok();
+    let mut directory = local.open_node().map_err(|why| if is_missing { no_data(why.exit) } else { why })?;
+    directory.check_member()?;
     if witness::is_marked(&directory.path) {
         return Err(ExitError::failed(format!(
             "cannot recover from {data}: its node is a witness, which lacks the contents of most files. Recover from a \
@@ -38,9 +44,7 @@ pub async fn recover(args: RecoverArgs, output: Output) -> ExitResult {
     let lock = if args.dry_run { DirectoryLock::acquire_shared } else { DirectoryLock::acquire };
     let _locked = lock(&directory.path)?;
     let log_end = log_end(&open(&directory)?).context(|| format!("cannot read the log in {data}"))?;
-    let Some(log_end) = log_end else {
-        return Err(ExitError::failed(format!("cannot recover from {data}: it contains no data")));
-    };
+    let log_end = log_end.ok_or_else(|| no_data(Exit::Failed))?;
     if args.dry_run {
         return report(&directory, &log_end, output);
     }

@@ -69,7 +69,9 @@ impl LossReport {
         };
         let advice = match self.pending {
             true => "they are lost unless it returns within ten minutes, and before another client needs these files",
-            false => "check these files, and restart the programs that have changed them",
+            false => {
+                "check these files, and restart the programs that have changed them. After an hour, this is only a notice"
+            }
         };
         Some(Problem { severity, node: None, what: self.to_string(), advice: advice.into() })
     }

@@ -124,7 +124,11 @@ pub fn health() -> ExitResult<Option<NightlyHealth>> {
     } else if since > now {
         bad(format!("a clock is or was wrong: {found}"), "correct the clock, and run `keelfs nightly run`")
     } else {
-        let advice = "run `keelfs nightly run`, and check the timer with `systemctl status keelfs-nightly.timer`";
+        let advice = if manager::has_systemd() {
+            "run `keelfs nightly run`, and check the timer with `systemctl status keelfs-nightly.timer`"
+        } else {
+            "run `keelfs nightly run`, and check that cron runs `keelfs nightly run --if-due`"
+        };
         bad(format!("a backup is overdue: {found}"), advice)
     }
 }

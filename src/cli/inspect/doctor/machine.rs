@@ -5,6 +5,7 @@ use crate::cli::files::nightly::{self, NightlyHealth};
 use crate::fuse::kernel;
 use crate::limits::{CLIENTS_MAX, OPEN_FILES_PER_CLIENT};
 use crate::machine::mount::points::check_fuse;
+use crate::machine::process::children::{Daemon, Service};
 use crate::net::Keys;
 use crate::net::keys::{EXPIRY_WARNING, valid_for};
 use crate::node::{OPEN_FILES_WANTED, memory};
@@ -21,6 +22,8 @@ const SPACE_MIN_BYTES: u64 = 1 << 30;
 const SYNC_MAX: Duration = Duration::from_millis(20);
 /// The median of so many syncs counts, because other programs use the disk as well.
 const SYNCS: usize = 15;
+/// A very slow disk gets fewer of them, so that the check ends in time.
+const SYNCS_TIME_MAX: Duration = Duration::from_secs(1);
 const SYNC_BYTES: usize = 4096;
 
 pub fn disk_space(data: &Path) -> Finding {
@@ -57,21 +60,34 @@ fn sync_times(data: &Path) -> rustix::io::Result<Vec<Duration>> {
         write(&file, &[0; SYNC_BYTES])?;
         fdatasync(&file)?;
         times.push(begun.elapsed());
+        if times.iter().sum::<Duration>() >= SYNCS_TIME_MAX {
+            break;
+        }
     }
     times.sort_unstable();
     Ok(times)
 }
 
 /// The hard limit, which a node raises its own limit to.
-pub fn open_files() -> Finding {
-    let limit = getrlimit(Resource::Nofile).maximum;
-    let found = limit.map_or("no limit".into(), |files| {
-        let clients = CLIENTS_MAX.min(files as usize / OPEN_FILES_PER_CLIENT);
-        format!("a process may open {files} files, enough for {clients} clients")
-    });
-    let advice =
-        format!("a node needs {OPEN_FILES_WANTED}: set LimitNOFILE=524288 in its service, or raise `ulimit -Hn`");
-    Check::OpenFiles.judge(limit.is_none_or(|files| files >= OPEN_FILES_WANTED), found, &advice)
+pub fn open_files(data: &Path) -> Finding {
+    let node = data.canonicalize().ok().and_then(|data| Daemon::find(&Service::Node(data)));
+    let of_node = node.or_else(|| Daemon::find(&Service::AnyNode)).and_then(|node| open_files_limit(node.pid));
+    let (who, limit) = match of_node {
+        Some(files) => ("the node", files),
+        None => ("a node that is started from this shell", getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX)),
+    };
+    let clients = CLIENTS_MAX.min(limit as usize / OPEN_FILES_PER_CLIENT);
+    let found = format!("{who} may open {limit} files, enough for {clients} clients");
+    let advice = format!(
+        "it needs {OPEN_FILES_WANTED}: set LimitNOFILE=524288 in its service, or raise `ulimit -Hn`, and start it again"
+    );
+    Check::OpenFiles.judge(limit >= OPEN_FILES_WANTED, found, &advice)
+}
+
+fn open_files_limit(pid: u32) -> Option<u64> {
+    let limits = std::fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
+    let soft_and_hard = limits.lines().find_map(|line| line.strip_prefix("Max open files"))?;
+    soft_and_hard.split_whitespace().nth(1)?.parse().ok()
 }
 
 /// Other machines may make the backups, so a node without them only gets a hint. `None`: no node, and no backups.
@@ -102,8 +118,9 @@ pub fn keys(directory: Option<&Path>) -> Finding {
         Ok(()) => {
             check.good(format!("the keys of a {role} in {shown} are private, and valid for more than {days} days"))
         }
-        Err(why) => check.bad(
-            format!("the keys in {shown} expire within {days} days: {why}"),
+        // The reason is about that later day.
+        Err(_) => check.bad(
+            format!("the keys in {shown} expire within {days} days"),
             "replace them, and those of the other machines (docs/keys.md)",
         ),
     }

@@ -77,7 +77,7 @@ async fn check_machine(local: Arc<Local>, data: Option<PathBuf>, keys: Option<Pa
     let checks: [LocalCheck; 10] = [
         (Check::Service, Box::new(move || service::check(&local).into_iter().collect())),
         with_data(Check::DiskSpace, machine::disk_space),
-        with_data(Check::OpenFiles, |_| machine::open_files()),
+        with_data(Check::OpenFiles, machine::open_files),
         with_data(Check::DiskSync, machine::disk_sync),
         (Check::Keys, Box::new(move || vec![machine::keys(keys.as_deref())])),
         (Check::Mounts, Box::new(move || mounts::check(&for_mounts))),

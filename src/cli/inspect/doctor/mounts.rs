@@ -144,8 +144,9 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
         Health::Silent => CHECK.bad(
             format!("{shown} does not respond"),
             format!(
-                "programs there wait: see `keelfs status`, and the log of the mount. If it still waits a minute \
-                 after `keelfs recover`, run `keelfs umount --lazy {shown}`, and mount it again"
+                "programs there wait: see `keelfs status`, and the log of the mount. If it still waits a minute after \
+                 the cluster works again, its process is stopped or hangs: run `keelfs umount --lazy {shown}`, and \
+                 mount it again"
             ),
         ),
     }
