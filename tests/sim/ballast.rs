@@ -5,6 +5,7 @@
 
 use crate::borrowers::{ensure, name, soon};
 use crate::history::History;
+use crate::nemesis::used;
 use crate::node::{self, Node};
 use crate::os;
 use bytes::Bytes;
@@ -19,17 +20,22 @@ pub const SMALL_NODE: NodeId = 1;
 pub const SMALL_DISK_BYTES: u64 = 8_500_000;
 /// Long enough to overwrite all files.
 pub const ABSENCE_MS: u64 = 6_000;
-const FILES: usize = 80;
+const WRITERS: usize = 10;
+/// Of each writer.
+const FILES: usize = 8;
 /// Large bodies are freed by holes, small ones by compaction. These four nearly fill a segment.
 const LENGTHS: [usize; 4] = [70 << 10, 70 << 10, 70 << 10, 16 << 10];
-const PAUSE: Duration = Duration::from_millis(40);
+const PAUSE: Duration = Duration::from_millis(400);
 
 /// A file, and the byte with which it was last filled.
 type Written = (Ino, u8);
 
-/// Enlarge the small disk, if snapshots of the tree or other programs keep more data than it can hold. Half as much again
+/// Enlarge the small disk, if the other programs keep more data than it can hold. Half as much again
 /// is for partly used segments, and 1 MiB for the reserve.
 pub fn make_data_fit(nodes: &mut [Node]) {
+    if node::of(nodes, SMALL_NODE).capacity.is_none() {
+        return;
+    }
     let live_bytes = |node: &Node| {
         let (state, log) = (node.replica()?.state(), &node.process()?.log);
         let lengths = state.live_bodies(LogIndex(0)).filter_map(|index| log.body_length(index.0));
@@ -37,11 +43,19 @@ pub fn make_data_fit(nodes: &mut [Node]) {
     };
     let live = nodes.iter().filter(|node| node.id != SMALL_NODE).filter_map(live_bytes).max().unwrap_or(0);
     let small = node::of_mut(nodes, SMALL_NODE);
-    small.capacity = small.capacity.map(|bytes| bytes.max(live + live / 2 + (1 << 20)));
+    // A simulated power cut can bring deleted files back, whose blocks were used again.
+    let needed = used(&small.disk).max(live + live / 2 + (1 << 20));
+    small.capacity = small.capacity.map(|bytes| bytes.max(needed));
     small.restore_capacity();
 }
 
-pub async fn run(proxy: Proxy, history: History) {
+pub fn start(proxy: &Proxy, history: &History) {
+    for writer in 0..WRITERS {
+        tokio::spawn(run(proxy.clone(), history.clone(), writer * FILES));
+    }
+}
+
+async fn run(proxy: Proxy, history: History, first_file: usize) {
     let mut files: [Option<Written>; FILES] = [None; FILES];
     for step in 0.. {
         if history.with(|records| records.ending) {
@@ -51,7 +65,7 @@ pub async fn run(proxy: Proxy, history: History) {
         if let Some(written) = files[number].filter(|_| step % 7 == 0) {
             verify(&proxy, &history, written).await;
         }
-        files[number] = write(&proxy, number, round).await.ok();
+        files[number] = write(&proxy, first_file + number, round).await.ok();
         sleep(PAUSE).await;
     }
 }

@@ -924,7 +924,7 @@ impl Evidence {
     }
 }
 
-fn used(disk: &SimulatedDisk) -> u64 {
+pub fn used(disk: &SimulatedDisk) -> u64 {
     let files = disk.list().unwrap_or_default();
     let sizes = files.iter().filter_map(|name| disk.open(name).ok()?.allocated().ok());
     sizes.sum()

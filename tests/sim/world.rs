@@ -152,7 +152,7 @@ impl World {
         if seed % 4 == 1 && !away {
             world.add_sleeper();
         }
-        if seed % 7 == 2 && node::voter_count(seed) >= 3 && !away {
+        if world.has_ballast() {
             world.add_ballast();
         }
         world
@@ -176,12 +176,11 @@ impl World {
             proxy.register_mount(Default::default());
             proxy.enable_cache(node::MEMORY_BYTES, Box::new(|_| ()));
             clients::start(&proxy, host * 10, PROGRAMS, &history, &rng);
-            tokio::spawn(crate::keepers::run(
-                proxy.clone(),
-                host * 10 + 9,
-                history,
-                Rng::new(self.environment.seed, 6000 + host),
-            ));
+            // Snapshots would keep the old contents of the ballast.
+            if !self.has_ballast() {
+                let rng = Rng::new(self.environment.seed, 6000 + host);
+                tokio::spawn(crate::keepers::run(proxy.clone(), host * 10 + 9, history, rng));
+            }
             proxy
         });
         self.client_machines.push(machine);
@@ -195,13 +194,18 @@ impl World {
         self.sleeper = Some(Sleeper::new(machine, network, &client, history.clone(), Rng::new(*seed, 7)));
     }
 
+    fn has_ballast(&self) -> bool {
+        let seed = self.environment.seed;
+        seed % 7 == 2 && node::voter_count(seed) >= 3 && self.long_fault == LongFault::None
+    }
+
     fn add_ballast(&mut self) {
         let small = node::of_mut(&mut self.nodes, ballast::SMALL_NODE);
         small.capacity = Some(ballast::SMALL_DISK_BYTES);
         small.restore_capacity();
         self.nemesis.plan_absence();
         let (client, history) = (self.client(), self.environment.history.clone());
-        let start = || drop(tokio::spawn(ballast::run(client.proxy("ballast"), history)));
+        let start = || ballast::start(&client.proxy("ballast"), &history);
         self.client_machines[0].within(&self.environment.network, 0, start);
     }
 
