@@ -1,10 +1,15 @@
 # Quotas, versions, locks and expiry are exact, although mnt1 has `write-behind`.
 
-# queue_writes FILE: writes often enough that the mount begins to queue.
-queue_writes() {
+borrows_for_writes() {
     for n in {1..9}; do
-        echo "$n" >>"$1"
+        echo "$n" >>"$1" || exit
     done
+    says BORROWED keelfs sessions
+}
+
+# queue_writes FILE: writes until the mount queues. After a recall, the mount borrows nothing for a while.
+queue_writes() {
+    soon borrows_for_writes "$1"
 }
 
 mounted other "$NODE1"
