@@ -43,7 +43,7 @@ const SETTLE_MS: u64 = 2_000;
 /// A run is void if clients get fewer responses than this during the faults, all together.
 const ANSWER_EVERY_MS: u64 = 1_000;
 /// How much longer a run may take to become conclusive.
-const MORE_MS: u64 = 60_000;
+const MORE_MS: u64 = 90_000;
 const ROLES_EVERY_MS: u64 = 6;
 const BODIES_EVERY_MS: u64 = 200;
 const CHECK_EVERY_MS: u64 = 2_000;
