@@ -129,6 +129,11 @@ break_and_follow_doctor() {
     follow_doctor keel3 'will not start at the next boot'
     on keel3 systemctl stop keelfs
     follow_doctor keel3 'the node does not run'
+    on keel3 systemctl --quiet mask --runtime --now keelfs
+    follow_doctor keel3 'the service is masked'
+    on keel3 systemctl stop keelfs
+    on keel3 systemd-run --quiet keelfs serve --config /etc/keelfs/keelfs.toml
+    follow_doctor keel3 'outside its service'
     on keel3 umount /srv/shared
     follow_doctor keel3 'which is not mounted'
     ssh keel3 'echo scrub-rate = 1000000 >>/etc/keelfs/keelfs.toml'

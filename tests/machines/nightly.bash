@@ -35,6 +35,17 @@ turn_on_nightly() {
     first_night=$SECONDS
 }
 
+break_timer() {
+    local order
+    for order in stop disable 'mask --now' 'mask --now --runtime'; do
+        # shellcheck disable=SC2086 # an order is words
+        on keel2 systemctl --quiet $order keelfs-nightly.timer
+        follow_doctor keel2 'backups will be missed'
+        on keel2 systemctl --quiet is-active keelfs-nightly.timer
+        prints '^enabled' keel2 systemctl is-enabled keelfs-nightly.timer
+    done
+}
+
 shorten_nights() {
     printf '[Timer]\nOnCalendar=\nOnCalendar=*:*:0/%s\nAccuracySec=100ms\n' $night_seconds |
         install -D -m 644 /dev/stdin "/run/$1/disk/etc/systemd/system/keelfs-nightly.timer.d/override.conf"

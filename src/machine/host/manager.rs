@@ -43,7 +43,21 @@ pub fn disable(timer: &str) -> ExitResult {
 }
 
 pub fn node_property(name: &str) -> ExitResult<String> {
-    run("systemctl", &["show", "--value", &format!("--property={name}"), NODE_UNIT])
+    property(NODE_UNIT, name)
+}
+
+pub fn property(unit: &str, name: &str) -> ExitResult<String> {
+    run("systemctl", &["show", "--value", &format!("--property={name}"), unit])
+}
+
+/// The command that starts a unit with this `UnitFileState` now, and at each boot.
+pub fn enabling_command(unit: &str, file_state: &str) -> String {
+    let enable = format!("systemctl enable --now {unit}");
+    match file_state {
+        "masked" => format!("systemctl unmask {unit} && {enable}"),
+        "masked-runtime" => format!("systemctl unmask --runtime {unit} && {enable}"),
+        _ => enable,
+    }
 }
 
 pub fn mount_unit(target: &Path) -> ExitResult<String> {

@@ -31,8 +31,8 @@ impl BackupsReport {
 
 fn warning(machine: &str, what: &str) -> Problem {
     let advice = format!(
-        "run `keelfs nightly run` there, which gives the reason if it fails. If that machine makes no more backups, run \
-         `keelfs nightly off --machine {machine}`"
+        "run `keelfs nightly run` there, which gives the reason if it fails, and then `keelfs doctor`. If that machine \
+         makes no more backups, run `keelfs nightly off --machine {machine}`"
     );
     Problem { severity: Severity::Warning, node: None, what: format!("on {machine}, {what}"), advice }
 }

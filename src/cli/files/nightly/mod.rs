@@ -22,9 +22,9 @@ use crate::machine::host::manager;
 use crate::machine::remote::Remote;
 use report::{own_name, report_to};
 use serde_json::json;
+use settings::TIMER;
 use std::time::Duration;
 
-const TIMER: &str = "keelfs-nightly.timer";
 const ANSWER_TIME: Duration = Duration::from_secs(30);
 
 pub async fn run(subcommand: NightlyCommand, output: Output) -> ExitResult {

@@ -17,6 +17,7 @@ use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 pub const SETTINGS: &str = "/etc/keelfs/nightly.toml";
+pub const TIMER: &str = "keelfs-nightly.timer";
 const LAST_RUN: &str = "/var/lib/keelfs-nightly.json";
 /// systemd gives a mount 90 seconds.
 const MOUNT_TIMEOUT: Duration = Duration::from_secs(120);
@@ -32,7 +33,7 @@ pub struct LastRun {
 pub enum NightlyHealth {
     Good(String),
     /// What was found, and what to do.
-    Bad(String, &'static str),
+    Bad(String, String),
 }
 
 /// `None`: the nightly backup is off.
@@ -91,11 +92,29 @@ pub fn mount_missing(directory: &Path) -> ExitResult {
     mounted.map(drop).context(|| format!("cannot use {}: {} is not mounted", directory.display(), point.display()))
 }
 
+/// `None`: the timer needs no command. A machine without the timer's unit uses cron.
+fn command_for_timer() -> ExitResult<Option<String>> {
+    if !manager::has_systemd() {
+        return Ok(None);
+    }
+    let at_boot = manager::property(TIMER, "UnitFileState")?;
+    if at_boot.is_empty() || (at_boot == "enabled" && manager::property(TIMER, "ActiveState")? == "active") {
+        return Ok(None);
+    }
+    Ok(Some(manager::enabling_command(TIMER, &at_boot)))
+}
+
 /// Blocks while the directory does not respond. `None`: the nightly backup is off.
 pub fn health() -> ExitResult<Option<NightlyHealth>> {
     const NEW_CHAIN: &str = "begin a new chain with `keelfs nightly run --full`";
     let Some(plan) = load()? else { return Ok(None) };
-    let bad = |found, advice| Ok(Some(NightlyHealth::Bad(found, advice)));
+    let bad = |found, advice: &str| Ok(Some(NightlyHealth::Bad(found, advice.into())));
+    if let Some(command) = command_for_timer()? {
+        return bad(
+            format!("{TIMER} is stopped or not enabled, so backups will be missed"),
+            &format!("run `{command}`"),
+        );
+    }
     if let Some(failure) = LastRun::load().failure {
         let found = format!("the last nightly backup has failed: {failure}");
         return bad(found, "mend the cause, and run `keelfs nightly run`");

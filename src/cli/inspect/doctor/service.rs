@@ -2,7 +2,7 @@
 
 use super::finding::{Check, Finding};
 use crate::machine::error::{Exit, ExitResult};
-use crate::machine::host::manager;
+use crate::machine::host::{manager, workloads};
 use crate::machine::process::children::{Daemon, Service};
 use crate::machine::settings::Settings;
 use crate::machine::settings::local::{Local, NODES};
@@ -57,16 +57,18 @@ fn without_data(settings: &Settings) -> Option<Finding> {
 
 fn of_unit(data: &Path) -> ExitResult<Finding> {
     let at_boot = manager::node_property("UnitFileState")?;
+    let enable = manager::enabling_command("keelfs", &at_boot);
     if at_boot.starts_with("masked") {
-        return Ok(CHECK.bad("the service is masked", "run `systemctl unmask keelfs && systemctl enable --now keelfs`"));
+        return Ok(CHECK.bad("the service is masked", format!("run `{enable}`")));
     }
     let Some(pid) = manager::node_process()? else {
+        if let Some(Daemon { pid, .. }) = Daemon::all(&Service::AnyNode).into_iter().find(|node| has_open(node, data)) {
+            let advice = format!("run `kill {pid} && tail --pid {pid} -f /dev/null && {enable}`");
+            return Ok(CHECK.bad(format!("the node runs outside its service, as process {pid}"), advice));
+        }
         let exit = manager::node_property("ExecMainStatus")?;
-        let advice = if exit.parse() == Ok(Exit::Damaged as i32) {
-            remedy::of_package(data)
-        } else {
-            "run `systemctl enable --now keelfs`".into()
-        };
+        let advice =
+            if exit.parse() == Ok(Exit::Damaged as i32) { remedy::of_package(data) } else { format!("run `{enable}`") };
         return Ok(CHECK.bad("the node does not run; `journalctl -u keelfs` gives the reason", advice));
     };
     Ok(if manager::node_property("ActiveState")? == "activating" {
@@ -80,6 +82,12 @@ fn of_unit(data: &Path) -> ExitResult<Finding> {
     } else {
         CHECK.good("the node runs, and starts at each boot")
     })
+}
+
+/// A machine may also run the nodes of another cluster.
+fn has_open(node: &Daemon, data: &Path) -> bool {
+    let Ok(data) = data.canonicalize() else { return false };
+    workloads::files_of(node.pid).iter().any(|file| file.link.read_link().is_ok_and(|path| path.starts_with(&data)))
 }
 
 fn are_settings_newer(started_microseconds: &str) -> bool {
