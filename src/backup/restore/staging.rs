@@ -234,7 +234,8 @@ impl Staging {
         let why = match self.try_publish(top.quota).await {
             Ok(()) => return Ok(()),
             Err(Failure::Refused(Refusal::TOO_MUCH_WORK)) if self.only_adds() => {
-                "too much is missing for one step; restore its subdirectories one by one"
+                "too much is missing for one step; restore its subdirectories one by one, or all of it into a new \
+                 directory, without --missing"
             }
             Err(Failure::Refused(Refusal::Unsupported)) if self.only_adds() => {
                 "some nodes run a release before 0.6.0; upgrade them"

@@ -281,7 +281,7 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     match diverging(&comparison.nodes) {
         Some(diverging) if diverging.is_empty() => {}
         Some(diverging) => {
-            let advice = "Stop it, replace it (docs/membership.md), and keep its data directory for an analysis";
+            let advice = "Stop it, and replace it with `keelfs setup --rejoin`, which keeps its data for an analysis";
             parts.push(format!("diverging: node {}. {advice}", list(diverging)));
         }
         None => parts.push(
@@ -290,7 +290,7 @@ fn problems(comparison: &CheckReport, was_repaired: bool) -> String {
     }
     if !broken.is_empty() {
         let advice = "A backup may copy its fault. So if a majority is left, stop it first. Then make a backup, replace it \
-                      (docs/membership.md), keep its data directory, and report this defect";
+                      with `keelfs setup --rejoin`, which keeps its data, and report this defect";
         parts.push(format!("with a broken invariant: node {}. {advice}", list(broken)));
     }
     if !down.is_empty() {
