@@ -160,10 +160,12 @@ pub const INITIAL_EVENT_BYTES: usize = 100;
 /// Highest number of files whose close one entry reports.
 pub const CLOSED_FILES_MAX: usize = 1000;
 
-/// Highest number of concurrent requests of one mount. Every [`FUSE_REQUEST_DATA_BYTES`] of data count as one more
-/// request.
-pub const FUSE_REQUESTS_MAX: usize = 2048;
+/// Highest number of concurrent requests of one mount. Every [`FUSE_REQUEST_DATA_BYTES`] of data that a request holds
+/// while it waits count as one more request. A waiting read holds none.
+pub const FUSE_REQUESTS_MAX: usize = 8192;
 pub const FUSE_REQUEST_DATA_BYTES: usize = 32 << 10;
+/// The reads that one mount serves at a time ask for at most so many bytes. Further reads wait for their turn.
+pub const FUSE_READ_BYTES_MAX: usize = 64 << 20;
 /// Highest number of concurrent waits for locks in one mount.
 pub const FUSE_LOCK_WAITS_MAX: usize = 16_384;
 

@@ -1,14 +1,14 @@
 //! The negotiation with the kernel, and the tasks that serve its requests.
 //!
 //! A handler ([`requests`](super::requests)) runs on an event loop of fuser. It must not panic and must not wait for
-//! the cluster. It may wait until the number of requests in flight is below [`FUSE_REQUESTS_MAX`]. Then the event loops
-//! read no further requests, and the callers of those that the kernel still queues can be killed.
+//! the cluster. While the event loops read no requests, `df` hangs, and no process can close a file or end. So a handler
+//! waits only at [`FUSE_REQUESTS_MAX`], which bounds the memory.
 
 use super::abi::polling::Polling;
 use super::abi::start::start;
 use super::abi::{waiting, wire};
 use super::activity::Begun;
-use super::callers::signals;
+use super::callers::{proc, signals};
 use super::kernel_cache::notifier::PRUNES_SINCE;
 use super::mount::options::MountOptions;
 use super::mount::table::{self, MountEntry};
@@ -21,7 +21,7 @@ use super::operations::xattrs;
 use super::replay::answers::Replayed;
 use super::respond::Respond;
 use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
-use keelfs_base::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
+use keelfs_base::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_READ_BYTES_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
 use keelfs_fs::{AclKind, Credentials};
 use keelfs_proxy::Caller;
 use std::ffi::OsStr;
@@ -70,18 +70,20 @@ const REQUIRED: InitFlags = InitFlags::FUSE_POSIX_LOCKS.union(InitFlags::FUSE_FL
 const BACKGROUND_MAX: u16 = 128;
 /// The size of a listing in bytes, as it counts for the limit of requests in flight.
 const LISTING_BYTES: usize = 32 << 10;
+/// How long the service manager waits once an outage is known. That is enough for the last known attributes of a mount
+/// point.
+const MANAGER_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub struct Adapter {
     pub mounted: Arc<Mounted>,
     /// The mount point, if the options are `ro` and `notify`.
     read_only_at: Option<PathBuf>,
     pub polling: Polling,
-    /// How long a call waits for the cluster.
-    timeout: Duration,
     write_bytes_max: u32,
     /// Access lists are supported only if the kernel enforces them.
     supports_acls: bool,
     in_flight: Arc<Semaphore>,
+    read_bytes: Arc<Semaphore>,
     lock_waits: Arc<Semaphore>,
     /// A warning was logged that a lock wait timed out because the caller is in an invisible pid namespace.
     has_warned: Arc<AtomicBool>,
@@ -93,10 +95,10 @@ impl Adapter {
             mounted,
             read_only_at: (options.read_only && options.notify).then(|| point.into()),
             polling,
-            timeout: if options.hard { FOREVER } else { options.timeout },
             write_bytes_max: options.write_bytes_max,
             supports_acls: false,
             in_flight: Arc::new(Semaphore::new(FUSE_REQUESTS_MAX)),
+            read_bytes: Arc::new(Semaphore::new(FUSE_READ_BYTES_MAX)),
             lock_waits: Arc::new(Semaphore::new(FUSE_LOCK_WAITS_MAX)),
             has_warned: Arc::default(),
         }
@@ -151,8 +153,26 @@ impl Adapter {
             credentials: credentials(request),
             tid: request.pid(),
             arrived,
-            deadline: arrived + self.timeout,
+            deadline: arrived + self.timeout(request.pid()),
         }
+    }
+
+    /// How long a call of this thread waits for the cluster. `hard` does not apply to the service manager, which must
+    /// remain able to start the node, and to shut down.
+    fn timeout(&self, tid: u32) -> Duration {
+        match &self.mounted.outage {
+            Some(_) if !proc::is_service_manager(tid) => FOREVER,
+            Some(outage) if outage.is_on() => MANAGER_TIMEOUT,
+            _ => self.mounted.options.timeout,
+        }
+    }
+
+    /// Waits in the task of a read until the mount may fetch so many more bytes.
+    pub fn turn_to_read(&self, bytes: u32) -> impl Future<Output = Result<OwnedSemaphorePermit, Errno>> + use<> {
+        // Each read costs some memory, and a small read may fetch more than its range.
+        let counted = bytes.clamp(FUSE_REQUEST_DATA_BYTES as u32, BODY_BYTES_MAX as u32);
+        let acquired = self.read_bytes.clone().acquire_many_owned(counted);
+        async { acquired.await.map_err(|_| Errno::EIO) }
     }
 
     /// Wait until another request with this amount of data may be in flight, at most until the deadline of the request.

@@ -20,14 +20,20 @@ const UNCHECKED_TIME: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 /// Requests of one thread that follow each other so closely belong to one command, such as `df`.
 const COMMAND_TIME: Duration = Duration::from_secs(1);
 
+/// A question about the extended attributes of the root.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+pub enum RootXattr {
+    Names,
+    Value(&'static str),
+}
+
 pub struct Outage {
     mount_point: PathBuf,
     is_on: watch::Sender<bool>,
     probing: Arc<tokio::sync::Mutex<()>>,
     /// For a mount whose root the kernel has never asked for.
     first_root: OnceLock<Attributes>,
-    /// The last answer about the access list of the root.
-    root_list: Mutex<Option<Result<Bytes, Errno>>>,
+    root_xattrs: Mutex<HashMap<RootXattr, Result<Bytes, Errno>>>,
     capacities: Mutex<HashMap<Ino, (Capacity, Space)>>,
     /// Directory and thread: the kernel may have checked this search with the last known permissions.
     unchecked: Mutex<Expiring<(Ino, u32), ()>>,
@@ -42,7 +48,7 @@ impl Outage {
             is_on: watch::Sender::new(false),
             probing: Arc::default(),
             first_root: OnceLock::new(),
-            root_list: Mutex::default(),
+            root_xattrs: Mutex::default(),
             capacities: Mutex::default(),
             unchecked: Mutex::default(),
             answered: Mutex::default(),
@@ -104,14 +110,14 @@ impl Outage {
         self.first_root.get().copied()
     }
 
-    pub fn note_root_list(&self, list: &Result<Bytes, Errno>) {
-        if matches!(list, Ok(_) | Err(Errno::NO_XATTR)) {
-            *self.root_list.lock() = Some(list.clone());
+    pub fn note_root_xattr(&self, asked: RootXattr, answer: &Result<Bytes, Errno>) {
+        if matches!(answer, Ok(_) | Err(Errno::NO_XATTR)) {
+            self.root_xattrs.lock().insert(asked, answer.clone());
         }
     }
 
-    pub fn last_root_list(&self) -> Option<Result<Bytes, Errno>> {
-        self.root_list.lock().clone()
+    pub fn last_root_xattr(&self, asked: RootXattr) -> Option<Result<Bytes, Errno>> {
+        self.root_xattrs.lock().get(&asked).cloned()
     }
 
     pub fn note_capacity(&self, ino: Ino, capacity: (Capacity, Space)) {

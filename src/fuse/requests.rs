@@ -294,13 +294,17 @@ impl Filesystem for Adapter {
     ) {
         // Only a read into a buffer of the caller contains the lock owner (fs/fuse/file.c, `fuse_send_read`).
         let is_page_read = caller.is_none();
-        self.run(request, size as usize, reply, move |call| {
+        let turn = self.turn_to_read(size);
+        self.run(request, 0, reply, move |call| {
             let from = Position { ino: call.ino(inode), offset };
             let page_read = is_page_read.then(|| {
                 call.inodes().with(from.ino, |inode| inode.note_page_read(call.caller()));
                 call.mounted.files.overlay().page_read_arrived(from.ino, offset)
             });
-            async move { call.read(from, handle.0, size, page_read).await }
+            async move {
+                let _turn = turn.await?;
+                call.read(from, handle.0, size, page_read).await
+            }
         });
     }
 
@@ -490,7 +494,7 @@ impl Filesystem for Adapter {
 
     fn listxattr(&self, request: &Request, inode: INodeNo, size: u32, reply: ReplyXattr) {
         let reply = XattrReply { reply, size };
-        self.run(request, size as usize, reply, move |call| async move { call.xattr_names(call.ino(inode)).await });
+        self.run(request, size as usize, reply, move |call| async move { call.list_xattrs(inode).await });
     }
 
     fn removexattr(&self, request: &Request, inode: INodeNo, name: &OsStr, reply: ReplyEmpty) {

@@ -54,6 +54,11 @@ pub(crate) fn living_name(tid: u32) -> Option<String> {
     field(&status, "Name:").map(String::from)
 }
 
+/// In a container, process 1 may be any program.
+pub(crate) fn is_service_manager(tid: u32) -> bool {
+    tid == 1 && matches!(living_name(tid).as_deref(), Some("systemd" | "init"))
+}
+
 /// Whether the thread is ending, and only closes its files.
 pub(crate) fn is_exiting(tid: u32) -> bool {
     status(tid).is_some_and(|status| field(&status, "VmSize:").is_none())

@@ -1,6 +1,6 @@
 //! The mount option `hard`: calls wait until the majority is back.
 //!
-//! `df` must answer meanwhile, and it opens and examines each mount point before it asks for the capacity. So during an
+//! `df` must answer meanwhile, and so must `ls -l` of the directory above. Both examine the mount point. So during an
 //! outage, these requests get what the mount has last known. The kernel uses the same attributes to check permissions.
 //! Therefore the lookup, listing or read of an attribute that follows checks them again, once the majority is back.
 //!
@@ -14,7 +14,7 @@ use crate::abi::errno::{Kind, of_failure};
 use crate::callers::rights::READ;
 use crate::callers::{mounts, proc};
 use crate::mounted::Mounted;
-use crate::outage::Outage;
+use crate::outage::{Outage, RootXattr};
 use bytes::Bytes;
 use fuser::{Errno, INodeNo};
 use keelfs_fs::{Attributes, Credentials, FileKind, Ino, Space};
@@ -37,6 +37,8 @@ const SUSPICION_TIME: Duration = Duration::from_secs(1);
 const CURRENT_TIME: Duration = Duration::from_secs(3);
 /// How often a request checks whether the processes that wait for it are ending.
 const EXIT_POLL: Duration = Duration::from_millis(500);
+/// What `ls -l` reads. The kernel also needs the first before it lets another user open the mount point.
+const REMEMBERED_XATTRS: [&str; 3] = [ACCESS_LIST, "system.posix_acl_default", "security.selinux"];
 
 impl Mounted {
     /// Run the work of a request, and notice if it waits for a lost majority.
@@ -64,8 +66,10 @@ impl Mounted {
         if let Ok(attributes) = attributes.and_then(ask::typed) {
             outage.note_first_root(attributes);
         }
-        let list = call.proxy().peek(ask::xattr(root, ACCESS_LIST.into()).query, call.deadline).await;
-        outage.note_root_list(&list.map_err(|failure| of_failure(&failure, Kind::Query)).and_then(typed));
+        for asked in REMEMBERED_XATTRS.map(RootXattr::Value).into_iter().chain([RootXattr::Names]) {
+            let answer = call.proxy().peek(question(asked, root).query, call.deadline).await;
+            outage.note_root_xattr(asked, &answer.map_err(|failure| of_failure(&failure, Kind::Query)).and_then(typed));
+        }
         if let Ok(capacity) = call.capacity(root).await {
             outage.note_capacity(root, capacity);
         }
@@ -96,22 +100,34 @@ impl Call {
         self.or_in_outage(current, last_known).await
     }
 
-    /// `getxattr`. The kernel needs the access list of the root before it lets another user open the mount point.
     pub async fn get_xattr(&self, inode: INodeNo, name: &OsStr) -> Result<Bytes, Errno> {
         let ino = self.ino(inode);
         if name.as_bytes().starts_with(b"user.") && self.take_unchecked(ino) {
             Box::pin(self.check_current_access(ino, READ)).await?;
         }
-        let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT && name == ACCESS_LIST)
-        else {
-            return self.xattr(ino, name).await;
+        match REMEMBERED_XATTRS.into_iter().find(|remembered| name == *remembered) {
+            Some(name) => self.remembered_xattr(inode, RootXattr::Value(name)).await,
+            None => self.xattr(ino, name).await,
+        }
+    }
+
+    pub async fn list_xattrs(&self, inode: INodeNo) -> Result<Bytes, Errno> {
+        Ok(self.visible_xattr_names(&self.remembered_xattr(inode, RootXattr::Names).await?))
+    }
+
+    /// Only the answers about the root are remembered.
+    async fn remembered_xattr(&self, inode: INodeNo, asked: RootXattr) -> Result<Bytes, Errno> {
+        let ino = self.ino(inode);
+        let Some(outage) = self.mounted.outage.as_ref().filter(|_| inode == INodeNo::ROOT) else {
+            return self.ask(question(asked, ino)).await;
         };
         let current = async {
-            let list = self.xattr(ino, name).await;
-            outage.note_root_list(&list);
-            Ok(list)
+            let answer = self.ask(question(asked, ino)).await;
+            outage.note_root_xattr(asked, &answer);
+            Ok(answer)
         };
-        let last_known = async |outage: &Outage| outage.last_root_list().filter(|_| self.note_unchecked(outage, ino));
+        let last_known =
+            async |outage: &Outage| outage.last_root_xattr(asked).filter(|_| self.note_unchecked(outage, ino));
         Box::pin(self.or_in_outage(current, last_known)).await?
     }
 
@@ -198,6 +214,13 @@ impl Call {
         }
         let is_mounted = tokio::task::spawn_blocking(move || mounts::has_mounted(tid, device, ino)).await.ok()?;
         newest().filter(|found| is_mounted && found.kind == FileKind::Directory)
+    }
+}
+
+fn question(asked: RootXattr, ino: Ino) -> ask::Ask<Bytes> {
+    match asked {
+        RootXattr::Names => ask::list_xattrs(ino),
+        RootXattr::Value(name) => ask::xattr(ino, name.into()),
     }
 }
 

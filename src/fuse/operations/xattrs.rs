@@ -183,14 +183,14 @@ impl Call {
         self.ask(ask::xattr(ino, full_name(name))).await
     }
 
-    /// All names, each followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read
-    /// it, because programs that copy files fail if they cannot read a listed attribute.
-    pub async fn xattr_names(&self, ino: Ino) -> Result<Bytes, Errno> {
-        let names = without(OWN_PREFIX, &self.ask(ask::list_xattrs(ino)).await?);
+    /// Each name is followed by NUL. As on other file systems, `trusted.*` is listed only for callers who may read it,
+    /// because programs that copy files fail if they cannot read a listed attribute.
+    pub fn visible_xattr_names(&self, stored: &[u8]) -> Bytes {
+        let names = without(OWN_PREFIX, stored);
         let public = without(b"trusted.", &names);
         // Compared first, because it is slow to find out who the caller is, and `ls -l` asks for the names of each
         // file.
-        Ok(if public == names || rights::is_administrator(self.tid, self.credentials) { names } else { public })
+        if public == names || rights::is_administrator(self.tid, self.credentials) { names } else { public }
     }
 
     pub async fn read_link(&self, ino: Ino) -> Result<Bytes, Errno> {

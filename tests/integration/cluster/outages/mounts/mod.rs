@@ -19,6 +19,12 @@ fn with_hard_an_outage_is_a_pause() {
     run(&Cluster::start(1, []), &kernel::with_optional_mappings(include_str!("pause.sh")));
 }
 
+/// Holds [Q3], [Q6].
+#[test]
+fn a_waiting_mount_does_not_stop_its_machine() {
+    run(&Cluster::start(1, []), include_str!("host.sh"));
+}
+
 /// Holds [D4], [L6], [L7], [Q6].
 #[test]
 fn a_taken_lock_fences_its_holder_and_nobody_else() {
