@@ -21,7 +21,9 @@ use super::operations::xattrs;
 use super::replay::answers::Replayed;
 use super::respond::Respond;
 use fuser::{Errno, INodeNo, InitFlags, KernelConfig, ReplyDirectory, ReplyEmpty, Request};
-use keelfs_base::limits::{BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_READ_BYTES_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX};
+use keelfs_base::limits::{
+    BODY_BYTES_MAX, FUSE_LOCK_WAITS_MAX, FUSE_READ_BYTES_MAX, FUSE_REQUEST_DATA_BYTES, FUSE_REQUESTS_MAX,
+};
 use keelfs_fs::{AclKind, Credentials};
 use keelfs_proxy::Caller;
 use std::ffi::OsStr;

@@ -56,7 +56,7 @@ pub use activity::Activity;
 #[doc(hidden)]
 pub use callers::lineage::{GUARD_NAME, LOST_GUARD_NAME};
 #[doc(hidden)]
-pub use callers::proc;
+pub use callers::{cgroup, proc};
 #[doc(hidden)]
 pub use fencing::queue_note::ForeignNote;
 pub use mount::namespace::Namespace;

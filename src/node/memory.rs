@@ -13,7 +13,6 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::fmt;
 use std::fs::read_to_string;
 use std::io::Write;
-use std::path::Path;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -159,9 +158,8 @@ pub fn machine() -> Option<Limit> {
 
 /// The limit of the control group, which systemd sets.
 fn group(status: &str) -> Option<Limit> {
-    let groups = read_to_string("/proc/self/cgroup").ok()?;
-    let path = groups.lines().find_map(|line| line.strip_prefix("0::/"))?;
-    let bytes = read_to_string(Path::new("/sys/fs/cgroup").join(path).join("memory.max")).ok()?.trim().parse().ok()?;
+    let path = crate::fuse::cgroup::of(std::process::id())?;
+    let bytes = read_to_string(format!("/sys/fs/cgroup{path}/memory.max")).ok()?.trim().parse().ok()?;
     Some(Limit { what: "control group, MemoryMax=", used: kib(status, "VmRSS:")?, bytes })
 }
 

@@ -13,7 +13,7 @@
 //! | module | tells |
 //! |---|---|
 //! | `proc` `process` | what the files in `/proc` say of one thread or process |
-//! | `program` `lineage` | to whom a process belongs |
+//! | `cgroup` `program` `lineage` | to whom a process belongs |
 //! | `rights` | its groups and capabilities |
 //! | `signals` | whether it is killed or interrupted |
 //! | `threads` | whether it has left a section of the kernel |
@@ -21,6 +21,7 @@
 //! | `mounts` | what it has mounted |
 //! | `replay` | whether it is the mount's own replay process, and what that process is shown |
 
+pub mod cgroup;
 pub mod intent;
 pub mod lineage;
 pub mod mounts;

@@ -1,6 +1,6 @@
 //! The files of a thread in `/proc`, and the system calls that tell the same. Only reading `stat` can block.
 
-use procfs_core::{FromRead, ProcessCGroups};
+use procfs_core::FromRead;
 use std::path::PathBuf;
 use std::sync::LazyLock;
 
@@ -91,12 +91,6 @@ pub(crate) fn process_of(tid: u32) -> Option<u32> {
     // SAFETY: the call takes only numbers, and the signal 0 is not sent.
     let is_main_thread = tid == 0 || unsafe { libc::syscall(libc::SYS_tgkill, tid, tid, 0) } == 0;
     if is_main_thread { Some(tid) } else { number(tid, "Tgid:") }
-}
-
-/// The path of a thread's cgroup in the unified hierarchy.
-pub(crate) fn cgroup(tid: u32) -> Option<String> {
-    let cgroups: ProcessCGroups = parse(tid, "cgroup")?;
-    cgroups.into_iter().find(|cgroup| cgroup.hierarchy == 0).map(|cgroup| cgroup.pathname)
 }
 
 /// A link for each open file of a thread. Empty if this process may not list them.

@@ -1,6 +1,6 @@
 //! One process, as `/proc/<pid>/stat` shows it.
 
-use super::proc;
+use super::{cgroup, proc};
 use procfs_core::process::{Stat, StatFlags};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -101,7 +101,7 @@ impl Process {
         if self.pid == 0 {
             return "programs in other pid namespaces".into();
         }
-        let cgroup = proc::cgroup(self.pid).unwrap_or_default();
+        let cgroup = cgroup::of(self.pid).unwrap_or_default();
         let unit: String =
             cgroup.rsplit('/').next().unwrap_or_default().chars().take(CGROUP_CHARACTERS_SHOWN).collect();
         let place = if unit.is_empty() { unit } else { format!(" in {unit}") };

@@ -9,7 +9,7 @@
 //! Decision: a cgroup is not a program. `cron.service` and many containers start independent programs for months, and a
 //! loss would refuse all the later ones. A cgroup only tells that two programs have nothing to do with each other.
 
-use super::proc;
+use super::cgroup;
 use super::process::{GENERATIONS_MAX, Process, Ticks};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -33,8 +33,8 @@ impl Program {
         let first = Process::of_thread(tid).map(head_of_sid);
         let heads = std::iter::successors(first, |head| employer_of(head).map(head_of_sid));
         let heads: Vec<Process> = heads.take(GENERATIONS_MAX).collect();
-        let cgroup = heads.last().and_then(|head| proc::cgroup(head.pid)).unwrap_or_else(|| "/".into());
-        let is_service = cgroup != "/" && !cgroup.contains("/user.slice/");
+        let cgroup = heads.last().and_then(|head| cgroup::of(head.pid)).unwrap_or_else(|| "/".into());
+        let is_service = cgroup::is_service(&cgroup);
         Program { heads, cgroup: xxh3_64(cgroup.as_bytes()), is_service }
     }
 
@@ -79,13 +79,14 @@ fn head_of_sid(member: Process) -> Process {
 /// The process for which this head works.
 fn employer_of(head: &Process) -> Option<Process> {
     let parent = head.parent().filter(|parent| parent.sid != head.sid)?;
-    let is_part_of_parent = head.is_copy_of(&parent) && proc::cgroup(head.pid) == proc::cgroup(parent.pid);
+    let is_part_of_parent = head.is_copy_of(&parent) && cgroup::of(head.pid) == cgroup::of(parent.pid);
     (is_part_of_parent || USER_SWITCHERS.contains(&parent.name.as_str())).then_some(parent)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::callers::proc;
 
     #[test]
     fn a_caller_that_cannot_be_identified_may_be_anybody() {

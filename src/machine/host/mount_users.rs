@@ -2,8 +2,8 @@
 
 use super::mount_table::{Device, Table};
 use super::workloads;
-use crate::fuse::proc;
 use crate::fuse::table::MountInfo;
+use crate::fuse::{cgroup, proc};
 use crate::machine::process::children::{Daemon, Service};
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,30 +12,25 @@ use std::path::{Path, PathBuf};
 pub struct MountUser {
     pub pid: u32,
     pub name: String,
-    /// The text of `/proc/PID/cgroup`.
-    pub cgroups: String,
+    /// One path for each hierarchy.
+    pub cgroups: Vec<String>,
 }
 
 impl MountUser {
     pub fn read(pid: u32) -> Option<MountUser> {
-        let cgroups = fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
-        Some(MountUser { pid, name: workloads::program_of(pid)?, cgroups })
+        Some(MountUser { pid, name: workloads::program_of(pid)?, cgroups: cgroup::all_of(pid) })
     }
 
     /// Whether the process is in this cgroup, or below it.
     pub fn is_in(&self, cgroup: &str) -> bool {
-        !cgroup.is_empty() && self.paths().any(|path| Path::new(path).starts_with(cgroup))
+        !cgroup.is_empty() && self.cgroups.iter().any(|path| Path::new(path).starts_with(cgroup))
     }
 
     /// The service of the system to which the process belongs.
     pub fn service(&self) -> Option<&str> {
-        let mut units = self.paths().filter_map(|path| path.split('/').skip(1).find(|step| !step.ends_with(".slice")));
+        let mut units =
+            self.cgroups.iter().filter_map(|path| path.split('/').skip(1).find(|step| !step.ends_with(".slice")));
         units.find(|unit| unit.ends_with(".service"))
-    }
-
-    /// One for each hierarchy.
-    fn paths(&self) -> impl Iterator<Item = &str> {
-        self.cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2))
     }
 }
 

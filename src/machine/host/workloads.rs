@@ -10,6 +10,7 @@
 
 use super::containers;
 use super::mount_table::{Device, Table};
+use crate::fuse::cgroup::{self, container_id};
 use crate::fuse::proc;
 use crate::fuse::table::MountInfo;
 use crate::machine::process::children::{Daemon, Service};
@@ -22,7 +23,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fmt, fs, io};
 
-const ID_DIGITS: usize = 64;
 /// As engines show an id.
 const SHORT_ID_DIGITS: usize = 12;
 /// The unit of times in `/proc`.
@@ -160,10 +160,8 @@ impl Hierarchy {
     }
 
     fn workload_of(&self, pid: u32, listed: &[String]) -> Option<Workload> {
-        let text = fs::read(directory_of(pid).join("cgroup")).ok()?;
-        let text = String::from_utf8_lossy(&text);
-        let path = text.lines().find_map(|line| line.strip_prefix("0::"))?;
-        let (cgroup, kind) = classify(Path::new(path), listed)?;
+        let path = cgroup::of(pid)?;
+        let (cgroup, kind) = classify(Path::new(&path), listed)?;
         Some(Workload { cgroup: self.directory.join(cgroup.strip_prefix(&self.root).ok()?), kind })
     }
 }
@@ -182,14 +180,6 @@ fn classify<'p>(path: &'p Path, listed: &[String]) -> Option<(&'p Path, Kind)> {
     // systemd escapes names that could be those of the kernel's files.
     let unit = name.strip_prefix('_').unwrap_or(name);
     is_listed_service(unit, listed).then(|| (*cgroup, Kind::Service { unit: unit.into() }))
-}
-
-/// Podman and CRI-O also name the cgroups of their monitor and of their health checks after the container.
-fn container_id(name: &str) -> Option<&str> {
-    if name.contains("conmon") || name.ends_with(".service") || name.ends_with(".mount") {
-        return None;
-    }
-    name.split(|letter: char| !letter.is_ascii_hexdigit()).find(|digits| digits.len() == ID_DIGITS)
 }
 
 fn is_listed_service(unit: &str, listed: &[String]) -> bool {

@@ -94,7 +94,7 @@ fn containers(status: &str, mounts: &Mounts, users: &[MountUser]) -> ExitResult<
 }
 
 fn is_part_of(process: &MountUser, container: &Container) -> bool {
-    process.pid == container.pid || process.cgroups.contains(&container.id)
+    process.pid == container.pid || process.cgroups.iter().any(|path| path.contains(&container.id))
 }
 
 /// What the command has begun to stop.
