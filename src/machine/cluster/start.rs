@@ -9,7 +9,8 @@ use crate::machine::console::{Progress, warn};
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::machine::mount::beside_node::NodeMount;
 use crate::machine::mount::guard::hidden_by_mount;
-use crate::machine::mount::points::{self, Found, Health};
+use crate::machine::mount::points::{self, Found};
+use crate::machine::mount::probe::{self, Health};
 use crate::machine::process::children;
 use crate::machine::remote::Remote;
 use crate::monitor::health::{NodeReport, leader};
@@ -270,7 +271,7 @@ fn unready_nodes(nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
 /// The mounts that do not respond. Without a majority none can, so none is waited for.
 fn unready_mounts(cluster: &ClusterDir, nodes: &[&NodeConfig], reports: &[NodeReport]) -> Vec<String> {
     let mounts = nodes.iter().filter_map(|node| node.mount.as_deref());
-    let responds = |path: &Path| serves_mount(cluster, path) && points::health(path) == Health::Responds;
+    let responds = |path: &Path| serves_mount(cluster, path) && probe::health(path) == Health::Responds;
     let unready = mounts.filter(|path| have_majority(reports) && !responds(path));
     unready.map(|path| format!("{} does not respond", path.display())).collect()
 }

@@ -2,7 +2,8 @@
 
 use super::directory::{ClusterDir, NodeConfig};
 use crate::machine::error::ExitResult;
-use crate::machine::mount::points::{self, Found, Health};
+use crate::machine::mount::points::{self, Found};
+use crate::machine::mount::probe::{self, Health};
 use crate::machine::process::children::{Daemon, Service};
 use crate::machine::process::runtime::block_on;
 use crate::machine::remote::Remote;
@@ -47,5 +48,5 @@ pub fn mount_server(cluster: &ClusterDir, path: &Path) -> Option<Daemon> {
 /// Whether there is a keelfs mount at this path that does not belong to this cluster. A dead mount counts as this
 /// cluster's own.
 pub fn is_foreign_mount(cluster: &ClusterDir, path: &Path) -> bool {
-    points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && points::health(path) != Health::Dead
+    points::found(path) == Found::Ours && mount_server(cluster, path).is_none() && probe::health(path) != Health::Dead
 }

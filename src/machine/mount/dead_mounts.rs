@@ -8,33 +8,32 @@
 //! process is known to run gets none.
 
 use super::overlap::announced_devices;
+use super::probe::{self, Health};
+use crate::fuse::proc;
 use crate::fuse::table::{MountEntry, mounted_at, parse_device};
 use crate::machine::host::mount_table::Device;
 use crate::machine::host::workloads::{self, Use};
-use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
-use rustix::io::Errno;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::time::Duration;
 use std::{fs, io};
 
 pub const RECORDS: &str = "/run/keelfs-mounts";
-/// A record begins with this line, because `/run` may be on a disk.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// The kernel answers for a dead mount at once.
-const ANSWER_TIME: Duration = Duration::from_secs(1);
 
 /// Leave the record of a mount.
 pub fn record(mount: &MountEntry) -> io::Result<()> {
     fs::create_dir_all(RECORDS)?;
-    let text = [&fs::read(BOOT_ID)?, mount.path.as_os_str().as_bytes()].concat();
+    let text = [boot_line().as_bytes(), mount.path.as_os_str().as_bytes()].concat();
     fs::write(Path::new(RECORDS).join(&mount.device), text)
 }
 
-/// The same for the mount at this path, if it has no record: earlier releases leave none.
+/// A record begins with this line, because `/run` may be on a disk.
+fn boot_line() -> String {
+    proc::boot_id() + "\n"
+}
+
+/// Leave the record of the mount at this path, if it has no record: earlier releases leave none.
 pub fn record_if_unknown(path: &Path) {
     if let Some(mount) = mounted_at(path).filter(MountEntry::is_ours)
         && mount.device_numbers().is_some_and(|device| !records().contains_key(&device))
@@ -46,10 +45,10 @@ pub fn record_if_unknown(path: &Path) {
 
 /// The mount points of this boot. A mount may be gone, and another file system may have its device by now.
 pub fn records() -> BTreeMap<Device, PathBuf> {
-    let boot = fs::read(BOOT_ID).unwrap_or_default();
+    let boot = boot_line();
     let read = |entry: fs::DirEntry| {
         let text = fs::read(entry.path()).ok()?;
-        let path = OsStr::from_bytes(text.strip_prefix(&boot[..])?);
+        let path = OsStr::from_bytes(text.strip_prefix(boot.as_bytes())?);
         Some((parse_device(entry.file_name().to_str()?)?, path.into()))
     };
     fs::read_dir(RECORDS).into_iter().flatten().flatten().filter_map(read).collect()
@@ -127,39 +126,10 @@ impl Search {
         if !is_wanted || self.living.contains(&held.device) {
             return false;
         }
-        let (sender, receiver) = mpsc::channel();
-        let asked = held.clone();
-        // After a timeout nobody receives the result.
-        std::thread::spawn(move || _ = sender.send(ask(&asked)));
-        match receiver.recv_timeout(ANSWER_TIME) {
-            Ok(Answer::Dead) => true,
-            Ok(Answer::Unknown) => false,
-            Ok(Answer::Alive) | Err(_) => {
-                self.living.insert(held.device);
-                false
-            }
+        let health = probe::health_on(&held.link, Some(held.device));
+        if matches!(health, Health::Responds | Health::Silent) {
+            self.living.insert(held.device);
         }
-    }
-}
-
-enum Answer {
-    Dead,
-    Alive,
-    /// For example, the file was closed, or another mount covers this one.
-    Unknown,
-}
-
-fn ask(held: &Use) -> Answer {
-    // The handle keeps the request from reaching another file system, if the link changes.
-    let Ok(handle) = open(&held.link, OFlags::PATH | OFlags::CLOEXEC, Mode::empty()) else { return Answer::Unknown };
-    let stat = |how, fields| statx(&handle, "", AtFlags::EMPTY_PATH | how, fields);
-    let remembered = stat(AtFlags::STATX_DONT_SYNC, StatxFlags::empty());
-    if !remembered.is_ok_and(|found| (found.stx_dev_major, found.stx_dev_minor) == held.device) {
-        return Answer::Unknown;
-    }
-    match stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS) {
-        Ok(_) => Answer::Alive,
-        Err(Errno::NOTCONN) => Answer::Dead,
-        Err(_) => Answer::Unknown,
+        health == Health::Dead
     }
 }

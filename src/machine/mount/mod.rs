@@ -10,5 +10,6 @@ pub mod options;
 pub mod overlap;
 pub mod parent;
 pub mod points;
+pub mod probe;
 mod restarts;
 pub mod serving;

@@ -4,20 +4,17 @@
 
 use super::dead_mounts;
 use super::guard::{MountPoint, is_closed};
+use super::probe::{Health, health, within};
 pub use crate::fuse::Unmount;
 use crate::fuse::table::{is_automounted, mounted_at};
 use crate::fuse::{ForeignNote, try_unmount};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
 use crate::timing::MOUNT_SYNC_TIMEOUT;
-use rustix::fs::{Access, AtFlags, CWD, StatxFlags, access, statx};
+use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
-use std::time::Duration;
 
 const DEVICE: &str = "/dev/fuse";
-/// How long a mount may take to respond.
-pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What is mounted on exactly this path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,48 +48,15 @@ pub fn absolute(path: &Path) -> ExitResult<PathBuf> {
     }
 }
 
-/// Whether a mount responds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Health {
-    Responds,
-    /// The process that served it has ended (ENOTCONN).
-    Dead,
-    /// It did not respond in time: its process is paused, or the cluster has no majority.
-    Silent,
-    /// It has lost changes that it had queued (EIO).
-    Failed,
-    /// It responds, but shows a directory or a file that has no name any more.
-    Deleted,
-}
-
-/// Use a mount in a separate thread, because its process may never reply.
-fn within<T: Send + 'static>(limit: Duration, path: &Path, call: fn(&Path) -> T) -> Result<T, mpsc::RecvTimeoutError> {
-    let ((sender, receiver), path) = (mpsc::channel(), path.to_owned());
-    // After a timeout nobody receives the result.
-    std::thread::spawn(move || _ = sender.send(call(&path)));
-    receiver.recv_timeout(limit)
-}
-
-pub fn health(path: &Path) -> Health {
-    // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
-    let stat = |path: &Path| statx(CWD, path, AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS);
-    match within(RESPONSE_TIMEOUT, path, stat) {
-        Ok(Ok(found)) if found.stx_nlink > 0 => Health::Responds,
-        Ok(Ok(_) | Err(rustix::io::Errno::STALE)) => Health::Deleted,
-        Ok(Err(rustix::io::Errno::NOTCONN)) => Health::Dead,
-        Ok(Err(rustix::io::Errno::IO)) => Health::Failed,
-        Ok(Err(_)) | Err(_) => Health::Silent,
-    }
-}
-
 /// Make the changes of a mount with `write-behind` durable. Other mounts are not touched, because that waits for a
 /// majority. A dead mount has nothing left to send.
 pub fn sync(path: &Path) -> std::io::Result<()> {
     if !mounted_at(path).is_some_and(|entry| entry.has("write-behind")) {
         return Ok(());
     }
-    let synced = within(MOUNT_SYNC_TIMEOUT, path, |path| std::fs::File::open(path)?.sync_all());
-    let synced = synced.unwrap_or_else(|_| Err(rustix::io::Errno::TIMEDOUT.into()));
+    let path = path.to_owned();
+    let synced = within(MOUNT_SYNC_TIMEOUT, move || std::fs::File::open(path)?.sync_all());
+    let synced = synced.unwrap_or_else(|| Err(rustix::io::Errno::TIMEDOUT.into()));
     synced.or_else(|error| if error.raw_os_error() == Some(libc::ENOTCONN) { Ok(()) } else { Err(error) })
 }
 

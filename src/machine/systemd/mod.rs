@@ -6,7 +6,6 @@
 pub mod generator;
 mod majority;
 mod notice;
-mod probes;
 mod remount;
 pub mod shutdown;
 mod starter;

@@ -1,13 +1,13 @@
 //! Mounts the lines of `/etc/fstab` again after the process of their mount was killed. systemd does not notice that,
 //! because the dead mount stays in the kernel's table. A node starts its own mount again, but not the bind mounts.
 
-use super::probes::Probes;
 use crate::fuse::table::mounted_at;
 use crate::machine::error::ExitResult;
 use crate::machine::host::fstab::{self, FstabLine};
 use crate::machine::host::manager;
 use crate::machine::mount::overlap::is_announced;
-use crate::machine::mount::points::{self, Found, Health, Unmount};
+use crate::machine::mount::points::{self, Found, Unmount};
+use crate::machine::mount::probe::{self, Health};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,10 +18,9 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// Runs until the process is ended.
 pub fn watch() -> ExitResult {
     let mut removed = BTreeSet::new();
-    let mut probes = Probes::default();
     loop {
         for line in fstab::lines() {
-            if let Err(why) = repair(&line, &mut removed, &mut probes) {
+            if let Err(why) = repair(&line, &mut removed) {
                 tracing::warn!("cannot mount {} again: {why}", line.target.display());
             }
         }
@@ -30,9 +29,9 @@ pub fn watch() -> ExitResult {
 }
 
 /// `removed` has the dead mounts that are not replaced yet. What a user has unmounted is not among them.
-fn repair(line: &FstabLine, removed: &mut BTreeSet<PathBuf>, probes: &mut Probes) -> ExitResult {
+fn repair(line: &FstabLine, removed: &mut BTreeSet<PathBuf>) -> ExitResult {
     let target = &line.target;
-    if is_dead(target, probes) && has_source(line, probes) {
+    if is_dead(target) && has_source(line) {
         tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
         match points::underneath(target) {
             Ok(point) => point.close(),
@@ -44,19 +43,19 @@ fn repair(line: &FstabLine, removed: &mut BTreeSet<PathBuf>, probes: &mut Probes
     if points::found(target) != Found::Nothing {
         removed.remove(target);
     }
-    if removed.contains(target) && has_source(line, probes) {
+    if removed.contains(target) && has_source(line) {
         manager::begin_mount(target)?;
     }
     Ok(())
 }
 
 /// A mount whose process is known to run gets no request, because that would keep its lease alive.
-fn is_dead(target: &Path, probes: &mut Probes) -> bool {
-    let is_suspect = mounted_at(target).is_some_and(|mount| mount.is_ours() && !is_announced(&mount));
-    is_suspect && probes.health(target) == Some(Health::Dead)
+fn is_dead(target: &Path) -> bool {
+    let suspect = mounted_at(target).filter(|mount| mount.is_ours() && !is_announced(mount));
+    suspect.is_some_and(|mount| probe::health_on(target, mount.device_numbers()) == Health::Dead)
 }
 
 /// A bind mount must wait for the new mount of its source.
-fn has_source(line: &FstabLine, probes: &mut Probes) -> bool {
-    !line.is_bind() || probes.works(&line.source)
+fn has_source(line: &FstabLine) -> bool {
+    !line.is_bind() || probe::works(&line.source)
 }

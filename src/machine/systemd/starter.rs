@@ -3,7 +3,6 @@
 //!
 //! The starts for one failure are limited while the mount works, so a failure with another cause is not repeated for ever.
 
-use super::probes::Probes;
 use crate::fuse::table;
 use crate::machine::error::ExitResult;
 use crate::machine::host::engines::{Container, Engine};
@@ -11,6 +10,7 @@ use crate::machine::host::fstab::FstabLine;
 use crate::machine::host::units::{self, Unit};
 use crate::machine::host::{containers, manager, mounts};
 use crate::machine::mount::overlap::announcement;
+use crate::machine::mount::probe;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -37,7 +37,6 @@ pub fn watch() {
 
 #[derive(Default)]
 struct Starter {
-    probes: Probes,
     identities: Vec<(String, Option<String>)>,
     /// When the identities last changed.
     changed_at: Option<Instant>,
@@ -155,7 +154,7 @@ impl Starter {
 
     /// A mount that comes during a look counts from the next look on, which would otherwise repeat the starts.
     fn all_work(&mut self, paths: &[PathBuf]) -> bool {
-        paths.iter().all(|path| self.probes.works(path)) && identities() == self.identities
+        paths.iter().all(|path| probe::works(path)) && identities() == self.identities
     }
 }
 

@@ -8,7 +8,8 @@ use crate::machine::host::export::{Export, TLS_OPTION};
 use crate::machine::host::fstab::{self, FSTAB};
 use crate::machine::host::{containers, manager};
 use crate::machine::mount::options::mount_options;
-use crate::machine::mount::points::{self, Found, Health};
+use crate::machine::mount::points::{self, Found};
+use crate::machine::mount::probe::{self, Health};
 use crate::machine::process::children::{Daemon, Service};
 use crate::machine::settings::local::{Local, NODES};
 use crate::net::Keys;
@@ -126,7 +127,7 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
         None => format!("run `keelfs umount {shown}`, and mount it again"),
     };
     let renew = if wanted.is_some_and(|wanted| wanted.can_remount) { "run `keelfs remount`" } else { &remount };
-    match points::health(path) {
+    match probe::health(path) {
         Health::Responds => match difference(path, wanted) {
             Some(difference) => CHECK.bad(format!("{shown} {difference}"), renew),
             None if processes_of(path).iter().any(Daemon::is_outdated) => CHECK.bad(
@@ -141,6 +142,7 @@ fn judge(path: &Path, wanted: Option<&Wanted>) -> Finding {
             format!("the source of the mount at {shown} was deleted"),
             format!("restore the source if it is missing. If this finding stays, {renew}"),
         ),
+        Health::Unreachable => CHECK.skipped(format!("this user cannot access {shown}")),
         Health::Silent => CHECK.bad(
             format!("{shown} does not respond"),
             format!(

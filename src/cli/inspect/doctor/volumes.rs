@@ -4,9 +4,8 @@ use super::finding::{Check, Finding};
 use crate::fuse::proc;
 use crate::machine::host::workloads::{self, Workload};
 use crate::machine::mount::dead_mounts::{Search, replaced_devices};
-use crate::machine::mount::points::{self, Health};
+use crate::machine::mount::probe::{self, Health};
 use std::collections::BTreeSet;
-use std::time::Instant;
 
 /// A finding names so many, and counts the others.
 const NAMES_MAX: usize = 20;
@@ -46,13 +45,11 @@ fn on_deleted_volumes() -> Option<Finding> {
     let mut users = Vec::new();
     'search: for pid in Workload::all().iter().filter_map(Workload::main_process) {
         for volume in workloads::mounts_of(pid).iter().filter(|mount| !mount.mirrors(&mounts_of_machine)) {
-            let asked = Instant::now();
-            if points::health(&volume.link) == Health::Deleted {
-                users.push(pid);
-            }
-            // During an outage, each further volume would take as long.
-            if asked.elapsed() >= points::RESPONSE_TIMEOUT {
-                break 'search;
+            match probe::health(&volume.link) {
+                Health::Deleted => users.push(pid),
+                // During an outage, each further volume would take as long.
+                Health::Silent => break 'search,
+                _ => {}
             }
         }
     }

@@ -1,0 +1,81 @@
+//! Asks a mount whether it works. The request is made in a separate thread, because the mount may never reply.
+
+use crate::fuse::table::{MountEntry, mounted_at};
+use crate::machine::host::mount_table::Device;
+use parking_lot::Mutex;
+use rustix::fs::{AtFlags, Mode, OFlags, StatxFlags, open, statx};
+use rustix::io::Errno;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::mpsc;
+use std::time::Duration;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A path gets its next request only after the last one was answered. Otherwise threads would pile up in an outage.
+static UNANSWERED: Mutex<BTreeSet<(PathBuf, Option<Device>)>> = Mutex::new(BTreeSet::new());
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    Responds,
+    /// The process that served the mount has ended (ENOTCONN).
+    Dead,
+    /// It did not respond in time: its process is paused, or the cluster has no majority.
+    Silent,
+    /// It has lost changes that it had queued (EIO).
+    Failed,
+    /// It responds, but shows a directory or a file that has no name any more.
+    Deleted,
+    /// The path does not lead this user to the mount.
+    Unreachable,
+}
+
+/// Whether the path is in a mount of keelfs, and can be used. The path must have no symbolic links.
+pub fn works(path: &Path) -> bool {
+    let mount = path.ancestors().find_map(mounted_at).filter(MountEntry::is_ours);
+    mount.is_some_and(|mount| health_on(path, mount.device_numbers()) == Health::Responds)
+}
+
+pub fn health(path: &Path) -> Health {
+    health_on(path, None)
+}
+
+/// The same, but only the file system with this device gets the request.
+pub fn health_on(path: &Path, device: Option<Device>) -> Health {
+    let request = (path.to_owned(), device);
+    if !UNANSWERED.lock().insert(request.clone()) {
+        return Health::Silent;
+    }
+    let links = within(RESPONSE_TIMEOUT, move || {
+        let links = count_links(&request.0, device);
+        UNANSWERED.lock().remove(&request);
+        links
+    });
+    match links {
+        Some(Ok(1..)) => Health::Responds,
+        Some(Ok(0) | Err(Errno::STALE)) => Health::Deleted,
+        Some(Err(Errno::NOTCONN)) => Health::Dead,
+        Some(Err(Errno::IO)) => Health::Failed,
+        Some(Err(Errno::TIMEDOUT)) | None => Health::Silent,
+        Some(Err(_)) => Health::Unreachable,
+    }
+}
+
+fn count_links(path: &Path, device: Option<Device>) -> Result<u32, Errno> {
+    // The handle keeps the request from reaching another file system, if the path changes.
+    let handle = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
+    let stat = |how, fields| statx(&handle, "", AtFlags::EMPTY_PATH | how, fields);
+    let remembered = stat(AtFlags::STATX_DONT_SYNC, StatxFlags::empty())?;
+    if device.is_some_and(|device| device != (remembered.stx_dev_major, remembered.stx_dev_minor)) {
+        return Err(Errno::XDEV);
+    }
+    // For some time, the kernel answers an ordinary `stat` of a dead mount from its memory.
+    Ok(stat(AtFlags::STATX_FORCE_SYNC, StatxFlags::BASIC_STATS)?.stx_nlink)
+}
+
+/// `None`: the call has not returned in time, and continues in its thread.
+pub fn within<T: Send + 'static>(limit: Duration, call: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (sender, receiver) = mpsc::channel();
+    std::thread::spawn(move || _ = sender.send(call()));
+    receiver.recv_timeout(limit).ok()
+}
