@@ -80,4 +80,7 @@ pub struct UmountArgs {
     /// Detach the mount now, even if programs use it; it ends when the last of them closes its files
     #[arg(long)]
     pub lazy: bool,
+    /// Let programs write to the local directory under the mount, even if this machine mounts there at boot
+    #[arg(long)]
+    pub unlock: bool,
 }

@@ -104,7 +104,10 @@ fn change_flags(args: &MountArgs, dir: &Path) -> ExitResult {
 /// `keelfs umount`
 pub fn umount(args: UmountArgs, output: Output) -> ExitResult {
     let dir = points::absolute(&args.dir)?;
-    points::sync_and_release(&dir, args.lazy)?;
+    // Otherwise a container engine would create its volumes on the local disk.
+    let stays_locked = !args.unlock && points::is_permanent(&dir);
+    let afterwards = if stays_locked { points::Afterwards::Unchanged } else { points::Afterwards::Open };
+    points::sync_and_release(&dir, args.lazy, afterwards)?;
     if output.json { output.show(&json!({ "unmounted": dir.to_string_lossy() }), String::new) } else { Ok(()) }
 }
 

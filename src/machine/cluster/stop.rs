@@ -6,7 +6,7 @@ use crate::fuse::table;
 use crate::log::{DirectoryLock, StorageError};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, ExitError, ExitResult};
-use crate::machine::mount::points::{self, Found, Unmount};
+use crate::machine::mount::points::{self, Afterwards, Found, Unmount};
 use crate::machine::process::children;
 use std::fs;
 use std::path::Path;
@@ -84,10 +84,10 @@ fn unmount(cluster: &ClusterDir, path: &Path) -> ExitResult {
     if let Err(why) = points::sync(path) {
         warn(&format!("the last changes in {} may be lost: {why}", path.display()));
     }
-    match points::release(path, Unmount::Clean) {
+    match points::release(path, Unmount::Clean, Afterwards::Open) {
         Ok(()) => Ok(()),
         Err(_) => {
-            points::release(path, Unmount::Lazy)?;
+            points::release(path, Unmount::Lazy, Afterwards::Open)?;
             warn(&format!(
                 "{} was in use and has been detached: programs with open files in it get errors",
                 path.display()

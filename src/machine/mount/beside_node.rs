@@ -128,10 +128,7 @@ impl NodeMount {
             match ended {
                 // A mount whose process was killed stays in the kernel's mount table.
                 Ok(()) if points::found(&self.path) != Found::Ours => {
-                    tracing::info!(
-                        "{path} was unmounted. The next start of the node mounts it again; until then `keelfs umount {path}` makes \
-                         the directory usable for programs"
-                    );
+                    tracing::info!("{path} was unmounted. The next start of the node mounts it again");
                     return;
                 }
                 Ok(()) => tracing::warn!("the process of the mount at {path} was killed: mounting again"),

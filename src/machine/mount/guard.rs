@@ -3,7 +3,8 @@
 //!
 //! A closed directory has mode 0. It is also immutable, because modes do not restrict root. An extended attribute keeps
 //! the former mode and marks the directory as closed by keelfs. The directory stays closed when the mount's process or
-//! the machine ends. It is reopened by `keelfs umount`, or when its node leaves the cluster.
+//! the machine ends. It is reopened when its node leaves the cluster, and by `keelfs umount` unless the machine will
+//! mount there again.
 
 use crate::machine::error::{Context, ExitError, ExitResult};
 use crate::text::plain;

@@ -10,6 +10,7 @@ use crate::fuse::table::{is_automounted, mounted_at};
 use crate::fuse::{ForeignNote, try_unmount};
 use crate::machine::console::warn;
 use crate::machine::error::{Context, Exit, ExitError, ExitResult};
+use crate::machine::host::{fstab, mounts};
 use crate::timing::MOUNT_SYNC_TIMEOUT;
 use rustix::fs::{Access, access};
 use std::path::{Path, PathBuf};
@@ -112,16 +113,24 @@ pub fn check_fuse() -> ExitResult {
     }
 }
 
-/// Unmount a keelfs mount, and make its directory usable for programs. Fails if nothing or another file system is
-/// mounted there.
-pub fn release(path: &Path, how: Unmount) -> ExitResult {
+/// What becomes of the directory under a mount that has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Afterwards {
+    Open,
+    Unchanged,
+}
+
+/// Unmount a keelfs mount. Fails if another file system is mounted there, or if the path is no mount point.
+pub fn release(path: &Path, how: Unmount, afterwards: Afterwards) -> ExitResult {
     match found(path) {
+        Found::Ours if afterwards == Afterwards::Unchanged => detach(path, how),
         Found::Ours => {
             detach(path, how)?;
             reopen(path);
             Ok(())
         }
         // The mount has ended already, or was never made.
+        Found::Nothing if is_closed(path) && afterwards == Afterwards::Unchanged => Ok(()),
         Found::Nothing if is_closed(path) => MountPoint::at(path)?.reopen(),
         Found::Nothing => Err(ExitError::failed(format!("{} is not mounted", path.display()))),
         Found::Foreign => Err(ExitError::failed(format!(
@@ -132,7 +141,7 @@ pub fn release(path: &Path, how: Unmount) -> ExitResult {
 }
 
 /// The same after the mount has sent its last changes, unless `is_lazy`. Also fails if the mount has lost changes.
-pub fn sync_and_release(dir: &Path, is_lazy: bool) -> ExitResult {
+pub fn sync_and_release(dir: &Path, is_lazy: bool, afterwards: Afterwards) -> ExitResult {
     let failure = if is_lazy { None } else { sync(dir).err().and_then(|error| error.raw_os_error()) };
     if failure == Some(libc::ETIMEDOUT) {
         let why = "its process or the majority does not answer, so its last changes may not be durable; try again later, \
@@ -142,7 +151,7 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool) -> ExitResult {
     let mut notes = ForeignNote::all(dir);
     // A mount that is dead, or that continues after a lazy unmount, may have losses that nobody was told of.
     notes.retain(|note| !is_lazy && note.is_locked());
-    release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean })?;
+    release(dir, if is_lazy { Unmount::Lazy } else { Unmount::Clean }, afterwards)?;
     notes.iter().for_each(ForeignNote::remove);
     if failure == Some(libc::EIO) {
         return Err(ExitError::failed(format!(
@@ -151,6 +160,12 @@ pub fn sync_and_release(dir: &Path, is_lazy: bool) -> ExitResult {
         )));
     }
     Ok(())
+}
+
+/// Whether the node or `/etc/fstab` mounts keelfs at this path when the machine boots.
+pub fn is_permanent(path: &Path) -> bool {
+    let at_boot = fstab::lines().into_iter().filter(|line| !line.has("noauto")).map(|line| line.target);
+    at_boot.chain(mounts::of_node()).any(|point| point == path || absolute(&point).is_ok_and(|point| point == path))
 }
 
 /// The directory at this path, even if a keelfs mount covers it.
@@ -195,10 +210,12 @@ mod tests {
     #[test]
     fn foreign_mounts_and_plain_directories_are_left_alone() {
         assert_eq!(found(Path::new("/proc")), Found::Foreign);
-        assert!(release(Path::new("/proc"), Unmount::Lazy).unwrap_err().message.contains("left alone"));
+        assert!(
+            release(Path::new("/proc"), Unmount::Lazy, Afterwards::Open).unwrap_err().message.contains("left alone")
+        );
         let tmp = tempfile::tempdir().unwrap();
         assert_eq!(found(tmp.path()), Found::Nothing);
-        assert!(release(tmp.path(), Unmount::Clean).unwrap_err().message.contains("is not mounted"));
+        assert!(release(tmp.path(), Unmount::Clean, Afterwards::Open).unwrap_err().message.contains("is not mounted"));
     }
 
     #[test]

@@ -18,8 +18,13 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// Runs until the process is ended.
 pub fn watch() -> ExitResult {
     let mut removed = BTreeSet::new();
+    let mut closed = BTreeSet::new();
     loop {
         for line in fstab::lines() {
+            // A bind mount may be missing after the next boot, and has no process that would close its directory.
+            if line.is_bind() && points::found(&line.target) == Found::Ours && closed.insert(line.target.clone()) {
+                close_directory(&line.target);
+            }
             if let Err(why) = repair(&line, &mut removed) {
                 tracing::warn!("cannot mount {} again: {why}", line.target.display());
             }
@@ -33,10 +38,7 @@ fn repair(line: &FstabLine, removed: &mut BTreeSet<PathBuf>) -> ExitResult {
     let target = &line.target;
     if is_dead(target) && has_source(line) {
         tracing::warn!("the process of the mount at {} was killed: mounting again", target.display());
-        match points::underneath(target) {
-            Ok(point) => point.close(),
-            Err(why) => tracing::warn!("{why}"),
-        }
+        close_directory(target);
         points::detach(target, Unmount::Lazy)?;
         removed.insert(target.clone());
     }
@@ -47,6 +49,13 @@ fn repair(line: &FstabLine, removed: &mut BTreeSet<PathBuf>) -> ExitResult {
         manager::begin_mount(target)?;
     }
     Ok(())
+}
+
+fn close_directory(target: &Path) {
+    match points::underneath(target) {
+        Ok(point) => point.close(),
+        Err(why) => tracing::warn!("{why}"),
+    }
 }
 
 /// A mount whose process is known to run gets no request, because that would keep its lease alive.

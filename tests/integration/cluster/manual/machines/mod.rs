@@ -227,9 +227,9 @@ impl Machines {
 impl Drop for Machines {
     fn drop(&mut self) {
         for machine in ADMIN..self.holders.len() as u8 {
-            // A mount point stays locked until `keelfs umount`, and could not be deleted.
+            // A mount point stays locked otherwise, and could not be deleted.
             for mount in ["/srv/shared", "/srv/www"] {
-                self.run(machine, &format!("keelfs umount --lazy {mount}"));
+                self.run(machine, &format!("keelfs umount --lazy --unlock {mount}"));
             }
         }
         for machine in 0..self.holders.len() as u8 {
