@@ -12,7 +12,7 @@ const SNAPSHOTS: &str = "snapshots=root";
 /// With these options, a program meets only a slow disk or a crash. Each is paired with its opposite.
 const OUTAGE_OPTIONS: [[&str; 2]; 2] = [["hard", "soft"], ["restart", "norestart"]];
 /// Exists on a machine that was prepared for containers.
-const LIST: &str = "/etc/keelfs/containers";
+pub const LIST: &str = "/etc/keelfs/containers";
 const DEFAULT_LIST: &str = "\
 # These units start after the mount of keelfs, and stop before it. They need not be installed.
 # After a change: systemctl daemon-reload
@@ -26,6 +26,7 @@ podman.service
 podman-restart.service
 snap.docker.dockerd.service
 ";
+const UNIT_TYPES: &str = ".automount .device .mount .path .scope .service .slice .socket .swap .target .timer";
 
 /// These services may be listed for their order at boot, but keelfs never kills or stops them.
 const ENGINES: &str = "containerd cri-docker crio docker k0scontroller k0sworker k3s k3s-agent kubelet podman \
@@ -76,18 +77,33 @@ pub fn choose() -> ExitResult {
     durable::replace(Path::new(LIST), DEFAULT_LIST.as_bytes(), 0o644).context(|| format!("cannot write {LIST}"))
 }
 
-/// The listed units. As for `systemctl`, a name without a suffix is a service.
+/// The listed units.
 pub fn units() -> Vec<String> {
-    let text = std::fs::read(LIST).unwrap_or_default();
-    let text = String::from_utf8_lossy(&text);
+    parse(&String::from_utf8_lossy(&std::fs::read(LIST).unwrap_or_default()))
+}
+
+/// The listed units that the administrator has added.
+pub fn added_units() -> Vec<String> {
+    let defaults = parse(DEFAULT_LIST);
+    units().into_iter().filter(|unit| !defaults.contains(unit)).collect()
+}
+
+/// As for `systemctl`, a name that does not end in a type of unit is a service.
+fn parse(text: &str) -> Vec<String> {
     let names = text.lines().filter_map(|line| line.split('#').next()).flat_map(str::split_whitespace);
-    let with_suffix = |name: &str| if name.contains('.') { name.into() } else { format!("{name}.service") };
-    names.filter(|name| name.is_ascii() && !name.contains('/')).map(with_suffix).collect()
+    let has_type = |name: &str| UNIT_TYPES.split(' ').any(|suffix| name.ends_with(suffix));
+    let with_type = |name: &str| if has_type(name) { name.into() } else { format!("{name}.service") };
+    names.filter(|name| name.is_ascii() && !name.contains('/')).map(with_type).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_dot_in_a_name_is_not_always_a_type() {
+        assert_eq!(parse("php8.2-fpm backup.timer # old"), ["php8.2-fpm.service", "backup.timer"]);
+    }
 
     #[test]
     fn the_choices_of_the_administrator_stay() {

@@ -6,7 +6,7 @@ use crate::machine::console::shell_word;
 use crate::machine::error::ExitResult;
 use crate::machine::host::export::{Export, TLS_OPTION};
 use crate::machine::host::fstab::{self, FSTAB};
-use crate::machine::host::{containers, manager};
+use crate::machine::host::{containers, manager, units};
 use crate::machine::mount::options::mount_options;
 use crate::machine::mount::points::{self, Found};
 use crate::machine::mount::probe::{self, Health};
@@ -50,6 +50,7 @@ pub fn check(local: &Local) -> Vec<Finding> {
         findings.push(CHECK.bad(format!("this client has no line in {FSTAB}"), "run `keelfs setup`"));
     }
     findings.extend(check_container_options(local));
+    findings.extend(check_listed_units());
     if findings.is_empty() { vec![CHECK.good("none on this machine")] } else { findings }
 }
 
@@ -86,6 +87,19 @@ fn check_container_options(local: &Local) -> Option<Finding> {
             missing.join(" and ")
         ),
         "run `keelfs setup --containers && keelfs remount`, or choose the options soft and norestart",
+    ))
+}
+
+fn check_listed_units() -> Option<Finding> {
+    let mut unknown = containers::added_units();
+    // systemd shows only the instances of a template.
+    unknown.retain(|name| units::show(&[name.replace("@.", "@any.")]).is_ok_and(|found| found.is_empty()));
+    if unknown.is_empty() {
+        return None;
+    }
+    Some(CHECK.bad(
+        format!("{} lists {}, which systemd cannot load", containers::LIST, unknown.join(", ")),
+        "correct or delete the name, and run `systemctl daemon-reload`",
     ))
 }
 
