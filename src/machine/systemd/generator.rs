@@ -1,6 +1,7 @@
 //! Adds to the units that systemd makes of `/etc/fstab`, to that of the node, and to those of container
 //! engines and VPNs: see systemd.generator(7).
 
+use super::quadlets;
 use crate::machine::error::{Context, ExitResult};
 use crate::machine::host::containers;
 use crate::machine::host::fstab::{self, FstabLine};
@@ -34,8 +35,13 @@ pub fn generate(directory: &Path) -> ExitResult {
         let path = data.to_string_lossy().replace('%', "%%");
         add(directory, NODE_UNIT, &format!("[Unit]\nRequiresMountsFor={path:?}\n"))?;
     }
-    for engine in containers::units() {
-        add(directory, &engine, &drop_in_of_engine()?)?;
+    let mut users = containers::units();
+    if containers::are_chosen() {
+        let points = fstab::lines().into_iter().map(|line| line.target).chain(settings::path_of_package("mount"));
+        users.extend(quadlets::services_using(&Vec::from_iter(points)));
+    }
+    for unit in users {
+        add(directory, &unit, &drop_in_of_user()?)?;
     }
     Ok(())
 }
@@ -51,7 +57,7 @@ fn add(directory: &Path, unit: &str, text: &str) -> ExitResult {
 
 /// Only an order, because the boot starts these units anyway. With Requires=, each restart of the node would restart
 /// all containers; with Wants=, an engine would start a node that has left its cluster.
-fn drop_in_of_engine() -> ExitResult<String> {
+fn drop_in_of_user() -> ExitResult<String> {
     let mut text = format!("[Unit]\nAfter={NODE_UNIT}\n");
     for line in fstab::lines() {
         text += &format!("After={}\n", manager::mount_unit(&line.target)?);

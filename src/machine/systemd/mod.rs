@@ -6,6 +6,7 @@
 pub mod generator;
 mod majority;
 mod notice;
+mod quadlets;
 mod remount;
 pub mod shutdown;
 mod starter;
