@@ -254,11 +254,16 @@ fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
     let error = (0..10_000).find_map(|number| small(&number).err()).expect("an error");
     assert_eq!(error.kind(), ErrorKind::StorageFull);
     (1..=3).for_each(|id| setup.wait_until_full(id, true));
+    // A refused write was itself in flight. Only with less than 1 MiB is every command refused, however small.
+    wait_for("less than 1 MiB on all disks", || {
+        fs::rename(directory.join("file-1"), directory.join("moved")).expect("a rename");
+        fs::rename(directory.join("moved"), directory.join("file-1")).expect("a rename");
+        (1..=3).all(|id| setup.node(id).row["free_bytes"].as_u64().expect("a number") < 1 << 20).then_some(())
+    });
 
     let refused =
         |result: std::io::Result<()>| assert_eq!(result.expect_err("it grows").kind(), ErrorKind::StorageFull);
     refused(fs::create_dir(directory.join("another")));
-    refused(fs::write(directory.join("file-0"), content(3)));
     let mut half = File::options().append(true).open(directory.join("file-0")).expect("an open");
     refused(half.write_all(b"more"));
     fs::rename(directory.join("file-1"), directory.join("renamed")).expect("a rename");
@@ -267,6 +272,8 @@ fn a_full_cluster_refuses_what_grows_and_can_be_emptied() {
     assert!(write.stderr.contains("no space left"), "{}", write.stderr);
     cluster.keelfs(&["txn", &dir, "--mv=files/file-2=files/two", "--mv=files/two=files/file-2"]).expect_success();
     cluster.keelfs(&["lock", &dir, "/files/file-2", "--", "true"]).expect_success();
+    // Last, because the truncation frees some space.
+    refused(fs::write(directory.join("file-0"), content(3)));
 
     // All nodes are restarted with full disks.
     setup.disks.values().for_each(Disk::fill);
